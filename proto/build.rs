@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",
@@ -18,6 +18,7 @@ const FILES: [&str; 15] = [
     "elastickv/v1/jobs.proto",
     "elastickv/v1/peer.proto",
     "elastickv/v1/ranges.proto",
+    "elastickv/v1/recovery.proto",
     "elastickv/v1/txn.proto",
     "elastickv/v1/users.proto",
 ];

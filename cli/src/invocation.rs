@@ -89,6 +89,7 @@ fn default_deadline(command: &AdminCommand) -> Duration {
         AdminCommand::Encryption(command) if command.takes_long() => LONG_DEADLINE,
         AdminCommand::Backup(_)
         | AdminCommand::Doctor(_)
+        | AdminCommand::Recover(_)
         | AdminCommand::Redis(_)
         | AdminCommand::SupportBundle(_) => LONG_DEADLINE,
         _ => DEFAULT_DEADLINE,

@@ -111,6 +111,12 @@ impl Ui {
         }
     }
 
+    /// Shows a plan on standard error, so that it is not lost if the command is interrupted later.
+    pub fn preview(&self, report: &impl Report) {
+        let theme = Theme { width: self.theme.width, ..self.stderr_theme };
+        self.aside(&human::render(&report.table(), &theme, ColumnSelection::Everything).text);
+    }
+
     /// Prints one result of `--watch`. Returns false if the output is closed.
     pub fn frame<R: Report>(
         &self,

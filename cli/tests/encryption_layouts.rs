@@ -4,8 +4,8 @@ use elastickv_admin::client::Survey;
 use elastickv_admin::error::Code;
 use elastickv_admin::model::doctor::{DoctorReport, Examination, of_encryption, of_gate, of_survey};
 use elastickv_admin::model::encryption::{
-    BackupNeed, CheckReport, DisableReport, EncryptionStatusReport, EvidenceReport, ForecastReport, Gathered,
-    GivenRates, JudgementView, KeyReport, KeyView, KeysReport, LeakEvidence, MemberKek, MemberReply,
+    CheckReport, DisableReport, EncryptionStatusReport, EvidenceReport, ForecastReport, Gathered, GivenRates,
+    JudgementView, KeyReport, KeyView, KeysReport, LeakEvidence, MemberKek, MemberReply,
     OperationHistoryReport, OperationReport, OperationView, RegisteredReport, RegisteredRow,
     SimulationReport,
 };
@@ -14,8 +14,8 @@ use elastickv_admin::model::{
     SupportReport,
 };
 use elastickv_proto::v1;
-use elastickv_types::KekLabel;
 
+use crate::backup_layouts::backups;
 use crate::encryption_samples::{self as responses, OLD_KEY, RAFT_KEY, STORAGE_KEY};
 use crate::golden_files::{self, CLI, check, check_report, finished};
 use crate::samples;
@@ -83,27 +83,13 @@ fn preflight_checks() {
     assert_eq!(again.exit.code(), 4);
 }
 
-fn need(directory: &str, rows: u64, wrapped: bool) -> BackupNeed {
-    let kek = || KekLabel { provider: "file".into(), key: "kek.bin".into(), version: "1".into() };
-    BackupNeed {
-        directory: directory.to_owned(),
-        taken_at: "2026-11-21T10:15:00Z".to_owned(),
-        rows: Decimal(rows),
-        wrapped_by: wrapped.then(kek),
-    }
-}
-
 #[test]
 fn simulated_retirement() {
     let judgement = JudgementView::from(&responses::blocked_retirement());
     let problem = judgement.refusal();
-    let backups = vec![
-        need("/backup/2026-08-01", 41_203_118, true),
-        need("/backup/2026-09-01", 12, false),
-        need("/backup/2026-11-21", 0, false),
-    ];
+    let backups = Some(backups().keks);
     let report = SimulationReport::new("prod-tokyo".to_owned(), OLD_KEY, judgement, backups);
-    check("encryption-retire-simulated", 3, &finished(problem, report.warnings(), report));
+    check("encryption-retire-simulated", 3, &finished(problem, Vec::new(), report));
 }
 
 fn operation(operation: OperationView) -> FinishedCommand<OperationReport> {
@@ -210,7 +196,7 @@ fn doctor(survey: &Survey, replies: &MemberReply, gate: &v1::Judgement) -> Docto
     examination
         .examined("DEKs and their limits, sidecars, stage", of_encryption(&encryption(survey, replies)));
     examination.examined("KEKs, with a test on each member", of_gate(&JudgementView::from(gate)));
-    examination.not_named("backups", "the cluster does not know its backups; use --backup DIR");
+    examination.not_named("backups", "there are none; see `backup schedule`");
     let keks = MemberKek::of(&encryption(survey, replies));
     DoctorReport { keks, ..examination.report("prod-tokyo", samples::NOW, CLI) }
 }
@@ -252,6 +238,7 @@ fn evidence() {
         operations: vec![done],
         operations_cut: false,
         leak_scans: vec![LeakEvidence::parse("n1.json", scan).unwrap()],
+        backup_keks: Some(backups().keks),
     });
     assert!(report.leak().is_none());
     check_report("encryption-report", report);

@@ -6,14 +6,13 @@ use elastickv_admin::args::OutputFormat;
 use elastickv_admin::error::{Blocker, CliError, Code, Warning};
 use elastickv_admin::model::encryption::{ResyncKey, ResyncReport};
 use elastickv_admin::model::{
-    BackupKeysReport, BackupProof, BackupReport, CommandFacts, Credential, CredentialReport, Decimal,
-    DeleteRangeReport, DemoReport, DigestReport, DigestRow, DisplayBytes, DrainReport, DynamodbTablesReport,
-    ExplainReport, ExportReport, FinishedCommand, GetReport, ImportReport, KekCheckReport, KekMadeReport,
-    KekPolicyReport, KekSchemesReport, KeyHistoryReport, KeyValuePair, LeaderTransferReport, LeakFinding,
-    LeakReport, MemberRow, MembersReport, MembershipChangeReport, MembershipStep, Millis, NeededKey,
-    NodeIdsReport, PutReport, RecoverReport, Report, RestoreReport, ScanReport, SnapshotReport, SnapshotRow,
-    StageView, StatusReport, Strictness, SurvivorRow, TxnReport, TxnRow, TxnVerb, VersionRow, WaitReport,
-    WritesView, envelope, status_warnings, utc,
+    CommandFacts, Credential, CredentialReport, Decimal, DeleteRangeReport, DemoReport, DigestReport,
+    DigestRow, DisplayBytes, DrainReport, DynamodbTablesReport, ExplainReport, ExportReport, FinishedCommand,
+    GetReport, ImportReport, KekCheckReport, KekMadeReport, KekPolicyReport, KekSchemesReport,
+    KeyHistoryReport, KeyValuePair, LeaderTransferReport, LeakFinding, LeakReport, MemberRow, MembersReport,
+    MembershipChangeReport, MembershipStep, Millis, NodeIdsReport, PutReport, Report, ScanReport,
+    SnapshotReport, SnapshotRow, StageView, StatusReport, Strictness, TxnReport, TxnRow, TxnVerb, VersionRow,
+    WaitReport, WritesView, envelope, status_warnings, utc,
 };
 use elastickv_admin::notation::Notation;
 use elastickv_admin::schema::KINDS;
@@ -145,79 +144,6 @@ fn demonstrations() {
     let problem = CliError::new(Code::StageFailed, "read back: live/000017 was acknowledged, but is lost");
     let failed = report(bad, Some("/tmp/elastickv-demo-0b1f"));
     check("demo-failed", 9, &finished(Some(problem), Vec::new(), failed));
-}
-
-#[test]
-fn backups() {
-    let report = |proof| BackupReport {
-        directory: "/backup/2026-11-21".to_owned(),
-        cluster_id: "c7e1f0aa-3c52-4f1e-9d0b-6a1f2e3d4c5b".to_owned(),
-        cluster_name: "prod-tokyo".to_owned(),
-        node: "n2".to_owned(),
-        taken_at: utc(1_793_520_843_007),
-        read_ts: "117540181968000000".to_owned(),
-        applied_index: Decimal(184_273),
-        bytes: Decimal(3_221_225_472),
-        rows: Decimal(41_205),
-        clear_rows: Decimal(2),
-        encrypted_rows: Decimal(41_203),
-        proof,
-    };
-    check_report("backup-create", report(None));
-    let proof = BackupProof { keys_unwrapped: 3, values_decrypted: 2, needs_previous_kek: false };
-    check_report("backup-verify", report(Some(proof)));
-    let kek = KekLabel { provider: "file".into(), key: "kek".into(), version: "b9a0478b".into() };
-    let (key_id, key_hex) = (0x1234_5678, "0x12345678".to_owned());
-    let keys = vec![NeededKey { key_id, key_hex, purpose: "storage", rows: Decimal(41_203), kek }];
-    let needs =
-        BackupKeysReport { directory: "/backup/2026-11-21".into(), cluster_name: "prod-tokyo".into(), keys };
-    check_report("backup-needs-keys", needs);
-    check_report("backup-restore", restored());
-}
-
-fn restored() -> RestoreReport {
-    RestoreReport {
-        directory: "/var/lib/elastickv".to_owned(),
-        node: "r1".to_owned(),
-        address: "10.0.0.21:50051".to_owned(),
-        cluster_id: "01937a5e-3c52-4f1e-9d0b-6a1f2e3d4c5b".to_owned(),
-        cluster_name: "prod-restored".to_owned(),
-        store_id: "0c7f4f3e-7d1c-4b59-8f4e-0f3c9a6f2b11".to_owned(),
-        source_cluster_id: "c7e1f0aa-3c52-4f1e-9d0b-6a1f2e3d4c5b".to_owned(),
-        rows: Decimal(41_205),
-        bytes: Decimal(3_221_225_472),
-        applied_index: Decimal(184_273),
-        encrypted: true,
-        kek: Some("file:/etc/elastickv/kek".to_owned()),
-    }
-}
-
-#[test]
-fn recoveries() {
-    let survivor = |node: &str, last_index, applied_index| SurvivorRow {
-        directory: format!("/srv/{node}"),
-        node: node.to_owned(),
-        last_term: Some(Decimal(7)),
-        last_index: Some(Decimal(last_index)),
-        applied_index: Some(Decimal(applied_index)),
-        last_write_at: Some("2026-11-21T10:15:00.000Z".to_owned()),
-    };
-    let report = |survivors: Vec<SurvivorRow>, missing: &[&str]| RecoverReport {
-        cluster_id: "c7e1f0aa-3c52-4f1e-9d0b-6a1f2e3d4c5b".to_owned(),
-        cluster_name: "prod-tokyo".to_owned(),
-        surviving_voters: survivors.len(),
-        survivors,
-        missing: missing.iter().map(|name| (*name).to_owned()).collect(),
-        voters: 5,
-        recovered: None,
-    };
-    let two = vec![survivor("n2", 184_273, 184_270), survivor("n5", 184_201, 184_201)];
-    let lost = report(two, &["n1", "n3", "n4"]);
-    check_report("recover-dry-run", lost.clone());
-    let recovered = RecoverReport { recovered: Some(restored()), ..lost };
-    check_report("recover", recovered);
-    let three = ["n2", "n5", "n1"].map(|node| survivor(node, 184_273, 184_270)).to_vec();
-    check_report("recover-needless", report(three, &["n3", "n4"]));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
-mod backup_create;
+mod backup_layouts;
 mod command_line;
 mod contexts;
 mod encryption_commands;

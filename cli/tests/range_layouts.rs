@@ -141,7 +141,7 @@ fn rebalance_shows_the_next_moves() {
 #[test]
 fn doctor_explains_the_problems_of_ranges() {
     let mut examination = Examination::default();
-    examination.examined("ranges", of_placement(&troubled()));
+    examination.examined("ranges", of_placement(&crate::samples::troubled(), &troubled()));
     let report = examination.report("prod-tokyo", samples::NOW, CLI);
     check("doctor-ranges", 9, &finished(report.problem(), Vec::new(), report));
 }

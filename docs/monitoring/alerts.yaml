@@ -46,6 +46,19 @@ groups:
         annotations:
           summary: "{{ $value }} data groups have too few working replicas"
           action: "See the ranges and the next step: elastickv-admin doctor"
+      # A member that lags reports an older state, so the youngest age counts.
+      - alert: ElastickvBackupOld
+        expr: min by (job) (elastickv_backup_age_seconds) > 300 + 4 * max by (job) (elastickv_backup_interval_seconds > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: "no backup has the writes of the last {{ $value | humanizeDuration }}"
+          action: "See the cause: elastickv-admin backup list"
+      - alert: ElastickvBackupsHaveAGap
+        expr: min by (job) (elastickv_backup_hold_expired) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "backups have failed for so long that garbage collection no longer waits for them"
+          action: "See the cause: elastickv-admin backup list"
       - alert: ElastickvCertificateExpiresSoon
         expr: (elastickv_certificate_expires_unix_seconds > 0) - time() < 30 * 86400
         labels: {severity: warning}

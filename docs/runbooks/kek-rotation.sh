@@ -4,7 +4,7 @@
 #: Replaces the key encryption key (KEK). The script restarts every node with both KEKs. It then wraps (encrypts) all
 #: data encryption keys (DEKs) with the new KEK. Finally, it restarts every node without the old KEK. NEW_KEK and
 #: OLD_KEK are URIs such as file:/etc/elastickv/kek-2. This machine must be able to read the new KEK. Keep the old KEK
-#: as long as a backup needs it (elastickv-admin backup needs-keys).
+#: as long as a backup needs it (elastickv-admin backup list).
 #:
 #: In a key management service (KMS), you can also replace the KEK by pointing its alias to a new key. In that case,
 #: NEW_KEK is the alias, and OLD_KEK is a URI with the permanent id of the old key.

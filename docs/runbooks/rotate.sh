@@ -6,7 +6,7 @@
 #: does not rotate twice.
 #:
 #: Exit status:
-#:   3  a member does not answer, or the DEK is still needed (for example by a running backup); see the output
+#:   3  a member does not answer, or the DEK is still needed; see the output
 #:   8  encrypting the old data again took longer than EK_REWRITE_PATIENCE; it continues in the background
 set -eu
 . "$(dirname "$0")/common.sh"
@@ -53,4 +53,4 @@ while in_use; do
     done
 done
 again step encryption retire-dek --key-id "$key" --prepare --deadline "$EK_REWRITE_PATIENCE"
-say "key $key is retired; backups that need it contain their own copy"
+say "key $key is retired"

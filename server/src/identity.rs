@@ -145,16 +145,8 @@ impl LocalIdentity {
     }
 }
 
-/// Fails if the directory has data but no identity file. Either the file was lost, or a restore is unfinished. Creating
-/// a new identity would assign the old data to a different node.
+/// Fails if the directory has data but no identity file. A new identity would assign the old data to another node.
 fn check_not_orphaned(files: &SharedFiles, dir: &Path) -> Result<(), StopReason> {
-    if datadir::is_restoring(&**files, dir)? {
-        return Err(StopReason::refused(
-            "RestoreUnfinished",
-            format!("the restore of a backup into {} was not finished", dir.display()),
-            "run `elastickv-admin backup restore` again, or empty the directory",
-        ));
-    }
     if !datadir::has_groups(&**files, dir).unwrap_or(false) {
         return Ok(());
     }
@@ -238,14 +230,12 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             load(dir.path(), "n1").unwrap_err().name
         };
-        assert_eq!(refusal(&good.replace("\"format\": 3", "\"format\": 2")), "DataDirFormat");
-        assert_eq!(refusal(r#"{"format": 4, "other_field": 1}"#), "DataDirFormat");
+        assert_eq!(refusal(&good.replace("\"format\": 4", "\"format\": 3")), "DataDirFormat");
+        assert_eq!(refusal(r#"{"format": 5, "other_field": 1}"#), "DataDirFormat");
         assert_eq!(refusal(&good.replace("store_id", "stored_id")), "IdentityDamaged");
         assert_eq!(refusal(&good.replace("0101-", "0102-")), "IdentityDamaged");
         assert_eq!(refusal(""), "IdentityDamaged");
-        std::fs::rename(&path, path.with_added_extension("restoring")).unwrap();
-        assert_eq!(load(dir.path(), "n1").unwrap_err().name, "RestoreUnfinished");
-        std::fs::remove_file(path.with_added_extension("restoring")).unwrap();
+        std::fs::remove_file(&path).unwrap();
         std::fs::create_dir(dir.path().join("groups")).unwrap();
         assert_eq!(load(dir.path(), "n1").unwrap_err().name, "IdentityMissing");
     }

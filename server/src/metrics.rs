@@ -7,6 +7,7 @@ mod redis;
 
 use std::collections::BTreeMap;
 
+use elastickv_backup::BackupState;
 use elastickv_consensus::GroupRole;
 use elastickv_ranges::GroupHealth;
 use elastickv_store::{Authenticator, Group};
@@ -27,6 +28,7 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
     node.hosting.replicas().iter().for_each(|replica| page.read_group(&replica.group));
     page.read_memory(node);
     page.read_balancer(node);
+    page.read_backups(node);
     page.read_encryption(node);
     page.read_redis(&node.metrics.redis);
     let mut text = String::new();
@@ -121,6 +123,22 @@ impl Page {
         self.counter("memory_evictions", help, memory.evictions);
         let help = "Requests and reads that did not fit into the memory budget";
         self.counter("memory_refusals", help, memory.refusals);
+    }
+
+    fn read_backups(&mut self, node: &Node) {
+        let (state, now) = (BackupState::of(&node.store), node.store.groups().control().clock().wall_time());
+        let help = "Age of the newest time that can be restored; 0 if the cluster has neither a backup nor a schedule";
+        self.gauge("backup_age_seconds", help, state.age(now).as_secs());
+        let interval = state.schedule.as_ref().map_or(0, |schedule| schedule.every.as_secs().max(1));
+        self.gauge(
+            "backup_interval_seconds",
+            "Time between scheduled increments; 0 without a schedule",
+            interval,
+        );
+        let help =
+            "1 if scheduled backups have failed for so long that garbage collection no longer waits for them";
+        self.gauge("backup_hold_expired", help, state.has_hold_expired(now));
+        self.gauge("restore_running", "1 while a restore makes some keys unavailable", state.is_restoring());
     }
 
     fn read_balancer(&mut self, node: &Node) {

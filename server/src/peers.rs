@@ -18,7 +18,8 @@ use elastickv_log::Vote;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_client::PeerClient;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
-use elastickv_store::{EncodedCall, Transport, TransportError};
+use elastickv_store::{EncodedCall, StoreError, Transport, TransportError};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{GroupId, KeyId, LogIndex, NodeName, PeerAddress, StoreId};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, Stream, StreamExt};
@@ -53,7 +54,7 @@ pub struct Peers {
     pub connections: PeerConnections,
     pub memory: elastickv_store::MemoryBudget,
     /// The member that reported that this node was removed from the cluster.
-    pub removed_by: Mutex<Option<String>>,
+    pub removed_by: Arc<Mutex<Option<String>>>,
     /// Set if another node has used this node's name before. This node notices it when a member expects a different
     /// store id (the id of the data directory). The values are the member's name and the expected store id.
     pub predecessor: Mutex<Option<(String, StoreId)>>,
@@ -321,10 +322,16 @@ impl Transport for Peers {
             request,
             request_id,
         };
-        let memory = self.memory.clone();
-        Box::pin(
-            async move { connections.map_err(|_| TransportError::NotSent)?.call(request, &memory).await },
-        )
+        let (memory, removed_by, member) = (self.memory.clone(), self.removed_by.clone(), to.name.clone());
+        Box::pin(async move {
+            let result = connections.map_err(|_| TransportError::NotSent)?.call(request, &memory).await;
+            // A learner whose groups are all on removed nodes sends nothing but calls to the members.
+            if matches!(&result, Err(TransportError::Failed(StoreError::Refused { reason, .. })) if reason == "Removed")
+            {
+                *removed_by.lock() = Some(member.to_string());
+            }
+            result
+        })
     }
 }
 
@@ -337,6 +344,12 @@ impl PeerTransport for Peers {
         timeout: Duration,
     ) -> TransportFuture<'a, AppendAnswer> {
         Box::pin(async move {
+            // After a recovery, the lost members can still be a majority of the old voters. They must commit nothing.
+            if let Some(by) =
+                self.removed_by.lock().clone().filter(|_| !SafetyRule::RemovedNodeStops.is_disabled())
+            {
+                return Err(PeerError::Refused { member: by, reason: "this node was removed".to_owned() });
+            }
             // Large messages must not delay heartbeats.
             let bytes: usize = call.entries.iter().map(|entry| entry.payload.len()).sum();
             let request = convert::append_to_wire(self.envelope(group, to), call);

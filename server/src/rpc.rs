@@ -16,6 +16,7 @@ mod peer;
 mod raft_admin;
 mod ranges;
 mod raw_kv;
+mod recovery;
 mod registration;
 mod revalidate;
 mod router;
@@ -41,6 +42,7 @@ use elastickv_proto::v1::encryption_server::EncryptionServer;
 use elastickv_proto::v1::jobs_server::JobsServer;
 use elastickv_proto::v1::peer_server::PeerServer;
 use elastickv_proto::v1::ranges_server::RangesServer;
+use elastickv_proto::v1::recovery_server::RecoveryServer;
 use elastickv_proto::v1::txn_server::TxnServer;
 use elastickv_proto::v1::users_server::UsersServer;
 use tokio::sync::watch;
@@ -76,6 +78,7 @@ pub fn start_services(
     }
     let operations = lifecycle::start(node, started_ms);
     let runner = OperationRunner { node: node.clone(), operations: operations.clone() };
+    let backups = backup::start(node);
     let router = Router::default()
         .with(large!(RawKvServer::from_arc(node.clone())))
         .with(large!(TransactionalKvServer::from_arc(node.clone())))
@@ -95,7 +98,11 @@ pub fn start_services(
         .with(large!(TxnServer::new(txn::TxnService { node: node.clone() })))
         .with(ClusterServer::new(cluster::ClusterService { node: node.clone(), logs, operations }))
         .with(JobsServer::new(runner.clone()))
-        .with(large!(BackupServer::new(backup::BackupService::new(runner.clone()))))
+        .with(large!(BackupServer::new(backup::BackupService {
+            node: node.clone(),
+            backups: backups.clone()
+        })))
+        .with(large!(RecoveryServer::new(recovery::RecoveryService { node: node.clone(), backups })))
         .with(EncryptionServer::new(runner.clone()))
         .with(EncryptionAdminServer::new(runner))
         .with(health::service(node.clone()))

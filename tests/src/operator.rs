@@ -1,5 +1,6 @@
 //! Run `elastickv-admin` and read its JSON output.
 
+use std::ffi::OsString;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
@@ -46,7 +47,12 @@ pub fn command(line: &str) -> Result<Command> {
 }
 
 pub async fn admin(line: &str) -> Result<AdminCommandResult> {
-    let output = command(line)?.args(["-o", "json"]).output().await?;
+    admin_with(line, &[]).await
+}
+
+/// Like [`admin`], with environment variables.
+pub async fn admin_with(line: &str, variables: &[(String, OsString)]) -> Result<AdminCommandResult> {
+    let output = command(line)?.envs(variables.iter().cloned()).args(["-o", "json"]).output().await?;
     let document = serde_json::from_slice(&output.stdout).with_context(|| format!("{line}: {output:?}"))?;
     Ok(AdminCommandResult { line: line.to_owned(), status: output.status.code().unwrap_or(-1), document })
 }

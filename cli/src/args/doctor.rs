@@ -21,17 +21,14 @@ encryption keys (DEKs).
 
 Examples:
   elastickv-admin doctor
-  elastickv-admin doctor --fail-on warn --backup /backup/2026-11-21
+  elastickv-admin doctor --fail-on warn
   elastickv-admin doctor -o json | jq '.data.findings[] | {severity, code, subject, try}'
   runuser -u elastickv -- elastickv-admin doctor --data-dir /var/lib/elastickv")]
 #[command(mut_group("KekArgs", |keks| keks.requires("data_dir")))]
 pub struct DoctorArgs {
     /// Examine the data directory of a stopped node, instead of a cluster
-    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with = "backup")]
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub data_dir: Option<PathBuf>,
     #[command(flatten)]
     pub keks: KekArgs,
-    /// Also check the age of this backup; can be repeated
-    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
-    pub backup: Vec<PathBuf>,
 }

@@ -174,7 +174,6 @@ purges old logs and snapshots. Then it checks that no value still uses the DEK.
 
 Examples:
   elastickv-admin encryption retire-dek --key-id 286331153 --simulate      shows what needs the DEK
-  elastickv-admin encryption retire-dek --key-id 286331153 --simulate --backup /backup/2026-11-21
   elastickv-admin encryption retire-dek --key-id 0x11111111 --prepare
   elastickv-admin encryption retire-dek --all --prepare
   elastickv-admin encryption retire-dek --key-id 2863 --yes --expect-cluster prod-tokyo --prepare")]
@@ -445,9 +444,6 @@ pub struct RetireArgs {
     /// Show what still needs the DEK, without changing anything
     #[arg(long)]
     pub simulate: bool,
-    /// Also check whether this backup needs the DEK; can be repeated
-    #[arg(long, value_name = "DIR", requires = "simulate", value_hint = ValueHint::DirPath)]
-    pub backup: Vec<PathBuf>,
     #[command(flatten)]
     pub step: OperationArgs,
 }

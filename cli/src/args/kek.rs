@@ -5,7 +5,7 @@ use clap::{Args, ValueHint};
 // Clap must not validate these values. A user may type a secret here by mistake, and clap's error would print it.
 #[derive(Args, Debug, Clone, Default)]
 pub struct KekArgs {
-    /// KEK that decrypts the data encryption keys (DEKs): file:/path, env:NAME or a KMS URI
+    /// Key encryption key (KEK): file:/path, env:NAME or a KMS URI
     #[arg(long, alias = "kekUri", value_name = "URI", value_hint = ValueHint::Other, group = "current_kek")]
     kek: Option<String>,
 
@@ -14,7 +14,7 @@ pub struct KekArgs {
     #[arg(hide = true)]
     kek_file: Option<String>,
 
-    /// Previous KEK, if some DEKs are still encrypted with it; requires --kek
+    /// Previous KEK, if some keys are still wrapped with it; requires --kek
     #[arg(long, value_name = "URI", value_hint = ValueHint::Other, requires = "current_kek")]
     pub kek_previous: Option<String>,
 }

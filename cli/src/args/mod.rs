@@ -16,6 +16,7 @@ pub mod encryption;
 mod kek;
 pub mod kms;
 pub mod kv;
+mod point_in_time;
 pub mod range;
 pub mod rebalance;
 pub mod recover;
@@ -51,6 +52,7 @@ pub use encryption::EncryptionCommand;
 pub use kek::KekArgs;
 pub use kms::KmsCommand;
 pub use kv::KvCommand;
+pub use point_in_time::PointInTime;
 pub use range::RangeCommand;
 pub use recover::RecoverArgs;
 pub use redis::RedisCommand;
@@ -161,10 +163,10 @@ pub enum AdminCommand {
     /// Create and renew certificates, and create entries for the access file
     #[command(subcommand)]
     Certs(CertsCommand),
-    /// Create, verify and restore backups
+    /// Schedule, create, test and restore backups
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Recover from the permanent loss of a quorum: create a new cluster from a remaining member
+    /// Continue with the remaining members after a majority of voters or replicas is lost for good
     Recover(RecoverArgs),
     /// Search files for plaintext
     #[command(subcommand)]
@@ -202,6 +204,10 @@ impl AdminCommand {
             AdminCommand::Kv(command) => command.safety(),
             AdminCommand::Redis(RedisCommand::Import(args)) => Some(SafetyOptions::of_many(&args.expect)),
             AdminCommand::Encryption(command) => command.safety(),
+            AdminCommand::Backup(command) => command.safety(),
+            AdminCommand::Recover(args) => {
+                (!args.dry_run).then(|| SafetyOptions::of_many(&args.expect).asking())
+            }
             _ => None,
         }
     }
@@ -235,9 +241,10 @@ impl AdminCommand {
             | AdminCommand::Kv(_)
             | AdminCommand::Redis(_)
             | AdminCommand::Dynamodb(_)
+            | AdminCommand::Recover(_)
             | AdminCommand::SupportBundle(_) => true,
             AdminCommand::Encryption(command) => !matches!(command, EncryptionCommand::Disable),
-            AdminCommand::Backup(command) => matches!(command, BackupCommand::Create(_)),
+            AdminCommand::Backup(command) => command.reaches_a_cluster(),
             AdminCommand::Context(command) => command.reaches_a_cluster(),
             AdminCommand::Doctor(args) => args.data_dir.is_none(),
             _ => false,

@@ -1,72 +1,45 @@
 //! `elastickv-admin recover`
 
-use std::path::PathBuf;
-
 use clap::{Args, ValueHint};
-use elastickv_types::{ClusterName, NodeName, PeerAddress};
+use elastickv_types::NodeName;
 
-use super::KekArgs;
+use super::ExpectArgs;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "\
-Use this command only if a majority of the voters has permanently lost its data.
-If a majority still has its data, restart those voters instead. A restart loses
-no data. If ranges have moved to data groups, this command cannot help: restore
-a backup instead.
+Use this command only if the disks of the lost members are gone for good. If they
+still have their data, start them instead: that loses nothing.
 
-Specify the data directories of all remaining members. The directories must be
-on this machine, and their nodes must be stopped. The command chooses the member
-with the most recent log, and keeps all entries of that log. If a write was
-stored only on the lost members, that write is lost, even if it was
-acknowledged.
+All other members must be running. The command removes the lost members. Each
+Raft group that has lost its majority continues with its newest remaining
+replica. Writes that only the lost members had are lost, even if they were
+acknowledged. The command first shows which ranges and times that affects. Other
+ranges stay in use.
 
-The new cluster gets its own id and data encryption keys (DEKs). Nodes of the
-old cluster cannot connect to the new cluster. If the lost cluster has DEKs,
---kek is required. You need free disk space of about three times the size of the
-data. The command does not change the data in the old directories. It only
-increases the restart counter (epoch) in a directory that contains DEKs.
-
-To confirm, type the name of the cluster when the command asks for it. In
-scripts, use both --yes and --expect-cluster.
+If a range has no replica left, choose --backup or --empty. If the command is
+interrupted, run it again.
 
 Examples:
-  elastickv-admin recover /srv/n1 /srv/n2 --dry-run
-  elastickv-admin recover /srv/n1 /srv/n2 --data-dir /var/lib/elastickv --kek file:/etc/elastickv/kek
-  elastickv-admin recover /srv/n2 --data-dir /var/lib/elastickv --node-name r1 --address 10.0.0.21:50051 \\
-      --yes --expect-cluster prod-tokyo")]
+  elastickv-admin recover --lost n2,n3 --dry-run
+  elastickv-admin recover --lost n2,n3
+  elastickv-admin recover --lost n4,n5,n6 --backup s3://backups/prod
+  elastickv-admin recover --lost n2,n3 --yes --expect-cluster prod-tokyo")]
 pub struct RecoverArgs {
-    /// Data directories of stopped members
-    #[arg(required = true, value_name = "DIR", value_hint = ValueHint::DirPath)]
-    pub survivors: Vec<PathBuf>,
-
-    /// The data directory to create for the first node of the new cluster
-    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, required_unless_present = "dry_run")]
-    pub data_dir: Option<PathBuf>,
-
-    /// Name of the new node (default: the name of the recovered member)
-    #[arg(long, value_name = "NAME")]
-    pub node_name: Option<NodeName>,
-
-    /// Address at which other nodes can reach the new node (default: the address of the recovered member)
-    #[arg(long, value_name = "HOST:PORT", value_parser = super::endpoint, value_hint = ValueHint::Hostname)]
-    pub address: Option<PeerAddress>,
-
-    /// Name of the new cluster (default: the name of the lost cluster)
-    #[arg(long, value_name = "NAME")]
-    pub cluster_name: Option<ClusterName>,
-
-    #[command(flatten)]
-    pub keks: KekArgs,
-
-    /// Compare the members and show what may be lost, without recovering anything
-    #[arg(long)]
+    /// The members that are lost, separated by commas
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub lost: Vec<NodeName>,
+    /// Restore the ranges without a replica from the newest backup in this URL or directory
+    #[arg(long, value_name = "TARGET", value_hint = ValueHint::DirPath)]
+    pub backup: Option<String>,
+    /// Serve the ranges without a replica again, without their data
+    #[arg(long, conflicts_with = "backup")]
+    pub empty: bool,
+    /// Show what would be lost, and change nothing
+    #[arg(long, help_heading = "Safety")]
     pub dry_run: bool,
-
     /// Do not ask for confirmation; requires --expect-cluster
     #[arg(long, help_heading = "Safety")]
     pub yes: bool,
-
-    /// Continue only if the lost cluster has this name
-    #[arg(long, value_name = "NAME", help_heading = "Safety")]
-    pub expect_cluster: Option<String>,
+    #[command(flatten)]
+    pub expect: ExpectArgs,
 }

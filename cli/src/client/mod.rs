@@ -33,6 +33,7 @@ pub use retry::CallKind;
 pub use rpc::{backup_rpc, encryption_rpc, jobs_rpc, ranges_rpc};
 pub use survey::{GroupDescription, MembershipEntry, NodeDescription, NodeReply, Survey, SurveyedMember};
 
+use crate::args::PointInTime;
 use crate::contexts::{KnownCluster, MembersFile};
 use crate::error::{CliError, Code, Warning};
 use crate::progress::Progress;
@@ -187,6 +188,16 @@ impl Session {
         self.clock.unix_ms()
     }
 
+    /// The time of the leader's clock, if the leader was found before.
+    pub fn cluster_unix_ms(&self) -> u64 {
+        self.unix_ms().saturating_add_signed(self.clock_offset.get())
+    }
+
+    /// The timestamp for a request. Zero means now.
+    pub fn timestamp_of(&self, at: Option<PointInTime>) -> u64 {
+        at.map_or(0, |at| at.timestamp(self.cluster_unix_ms()))
+    }
+
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
@@ -233,7 +244,7 @@ impl Session {
 
     /// Creates a request id. Commands that send several writes need one id for each write.
     pub fn new_request_id(&self) -> RequestId {
-        new_op_id(self.unix_ms().saturating_add_signed(self.clock_offset.get()))
+        new_op_id(self.cluster_unix_ms())
     }
 
     pub fn set_unknown_outcome_hint(&self, hint: impl Into<String>) {
@@ -308,6 +319,10 @@ impl Session {
     /// Sets the error to report if the command is interrupted between two changes.
     pub fn set_interruption_error(&self, error: CliError) {
         *self.interruption_error.borrow_mut() = Some(error);
+    }
+
+    pub fn clear_interruption_error(&self) {
+        *self.interruption_error.borrow_mut() = None;
     }
 
     /// Call this before sending a change to several members. An interruption is then reported as an unknown outcome.

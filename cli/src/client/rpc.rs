@@ -9,6 +9,7 @@ use elastickv_proto::v1::dynamodb_client::DynamodbClient;
 use elastickv_proto::v1::encryption_client::EncryptionClient;
 use elastickv_proto::v1::jobs_client::JobsClient;
 use elastickv_proto::v1::ranges_client::RangesClient;
+use elastickv_proto::v1::recovery_client::RecoveryClient;
 use elastickv_proto::v1::txn_client::TxnClient;
 use elastickv_proto::v1::users_client::UsersClient;
 use elastickv_proto::{self as wire, v1};
@@ -48,6 +49,7 @@ calls! {
     set_log_level: ClusterClient(v1::SetLogLevelRequest) -> v1::SetLogLevelResponse;
     raise_version: ClusterClient(v1::RaiseVersionRequest) -> v1::RaiseVersionResponse;
     inspect: ClusterClient(v1::InspectRequest) -> v1::InspectResponse;
+    recover: RecoveryClient(v1::RecoverRequest) -> v1::RecoverResponse;
     list_tables: DynamodbClient(v1::ListTablesRequest) -> v1::ListTablesResponse;
     list_users: UsersClient(v1::ListUsersRequest) -> v1::ListUsersResponse;
     change_user: UsersClient(v1::ChangeUserRequest) -> v1::ChangeUserResponse;
@@ -58,8 +60,13 @@ pub mod backup_rpc {
     use super::*;
 
     calls! {
-        prepare: BackupClient(v1::PrepareBackupRequest) -> v1::PrepareBackupResponse;
-        fetch: BackupClient(v1::FetchBackupRequest) -> Streaming<v1::FetchBackupResponse>;
+        create_backup: BackupClient(v1::CreateBackupRequest) -> v1::StartedJob;
+        restore: BackupClient(v1::RestoreRequest) -> v1::StartedJob;
+        follow_job: BackupClient(v1::FollowJobRequest) -> v1::FollowJobResponse;
+        cancel_restore: BackupClient(v1::CancelRestoreRequest) -> v1::CancelRestoreResponse;
+        schedule_backups: BackupClient(v1::ScheduleBackupsRequest) -> v1::ScheduleBackupsResponse;
+        list_backups: BackupClient(v1::ListBackupsRequest) -> v1::KnownBackups;
+        digest_values: BackupClient(v1::DigestValuesRequest) -> v1::DigestValuesResponse;
     }
 }
 

@@ -70,8 +70,12 @@ pub async fn with_progress<T: Send + 'static>(
 
 /// Formats a line like `searching  42 %  1.2 GiB of 2.9 GiB  310 MiB/s  5s left`.
 pub fn progress_text(activity: &str, (done, all): (u64, u64), elapsed: Duration) -> String {
-    let Some(percent) = (done * 100).checked_div(all) else { return activity.to_owned() };
     let rate = done as f64 / elapsed.as_secs_f64().max(1e-3);
+    let percent = match (done * 100).checked_div(all) {
+        Some(percent) => percent,
+        None if done == 0 => return activity.to_owned(),
+        None => return format!("{activity}  {}  {}/s", bytes_text(done), bytes_text(rate as u64)),
+    };
     let left = Duration::from_secs_f64(((all.saturating_sub(done)) as f64 / rate.max(1.0)).min(1e9));
     let (done, all, rate) = (bytes_text(done), bytes_text(all), bytes_text(rate as u64));
     format!("{activity}  {percent} %  {done} of {all}  {rate}/s  {} left", duration_text(left))

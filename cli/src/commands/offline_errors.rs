@@ -1,13 +1,12 @@
-//! Converts errors about local files and KEKs to `CliError`.
+//! Converts errors about local files, backups and KEKs to `CliError`.
 
 use elastickv_datadir::{IdentityError, LockError};
-use elastickv_fsm::SnapshotError;
 use elastickv_kek::KekError;
 use elastickv_keyring::{KeyringError, Remedy};
 use elastickv_offline::DataDirError;
-use elastickv_offline::backup::{BackupError, RekeyError};
+use elastickv_repository::BackupError;
 
-use crate::error::{Blocker, CliError, Code};
+use crate::error::{Blocker, CliError, Code, RejectionReason};
 
 impl From<DataDirError> for CliError {
     fn from(error: DataDirError) -> Self {
@@ -58,47 +57,10 @@ impl From<KekError> for CliError {
 }
 
 impl From<BackupError> for CliError {
-    fn from(error: BackupError) -> Self {
-        let text = error.to_string();
-        let code = match error {
-            BackupError::NoManifest { dir } if dir.extension().is_some_and(|end| end == "partial") => {
-                let hint = format!("{{cli}} backup create {} --resume", dir.with_extension("").display());
-                return CliError::new(Code::BackupIncomplete, text).hint(hint);
-            }
-            BackupError::InProgress { .. } => {
-                return CliError::new(Code::DataDirInUse, text)
-                    .hint("wait until that process has ended, or use another directory");
-            }
-            BackupError::DataDir(error) => return error.into(),
-            BackupError::Keyring(error) => return CliError::from(&error),
-            BackupError::NoManifest { .. }
-            | BackupError::Missing { .. }
-            | BackupError::RangesMissing { .. } => Code::BackupIncomplete,
-            BackupError::Truncated { .. } => Code::BackupCutShort,
-            BackupError::ChecksumMismatch { .. }
-            | BackupError::Snapshot(SnapshotError::Damaged { .. })
-            | BackupError::Unreadable { .. }
-            | BackupError::Row(_)
-            | BackupError::Crypto(_) => Code::BackupAltered,
-            BackupError::Schema { .. } => Code::OtherBuild,
-            BackupError::OtherBackup { .. } | BackupError::State(_) => Code::BackupForeign,
-            BackupError::MissingSidecar { .. } => Code::BackupMissingSidecar,
-            BackupError::KeyMissing { .. } => Code::BackupKeyMissing,
-            BackupError::Exists { .. } => Code::BackupThere,
-            BackupError::NothingToResume { .. } => Code::NothingToResume,
-            BackupError::NotEmpty { .. } => Code::DirectoryNotEmpty,
-            BackupError::Io { .. } | BackupError::Snapshot(_) | BackupError::Log(_) => Code::LocalFile,
-        };
-        CliError::new(code, text)
-    }
-}
-
-impl From<RekeyError> for CliError {
-    fn from(error: RekeyError) -> Self {
-        match error {
-            RekeyError::Kek(error) => error.into(),
-            RekeyError::Backup(error) => error.into(),
-            RekeyError::Label => CliError::new(Code::KekUnusable, error.to_string()),
-        }
+    fn from(BackupError { kind, message }: BackupError) -> Self {
+        CliError::new(
+            RejectionReason::parse(&kind.to_string()).map_or(Code::Unexpected, RejectionReason::code),
+            message,
+        )
     }
 }

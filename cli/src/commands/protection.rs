@@ -88,7 +88,10 @@ mod tests {
 
     /// Commands that change nothing in a cluster. Some write local files.
     const READ_ONLY: &[&str] = &[
-        "backup",
+        "backup create",
+        "backup drill",
+        "backup list",
+        "backup verify",
         "certs",
         "cluster digest",
         "cluster init",
@@ -120,7 +123,6 @@ mod tests {
         "man",
         "range list",
         "range show",
-        "recover",
         "scan",
         "schema",
         "support-bundle",
@@ -132,6 +134,8 @@ mod tests {
 
     /// All other commands, with arguments.
     const CHANGES: &[&str] = &[
+        "backup restore",
+        "backup schedule",
         "cluster add n4=a",
         "cluster add-learner n4 a:1",
         "cluster drain n1",
@@ -166,6 +170,7 @@ mod tests {
         "range merge 1 2",
         "range move 1 --to n1",
         "range split k",
+        "recover",
         "redis import --from a:1 --to b:1",
         "user add u",
         "user grant u monitor",

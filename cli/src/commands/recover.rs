@@ -1,122 +1,126 @@
-//! `recover`
+//! `recover`: continues with the remaining members after Raft groups have lost their majority.
 
-use std::path::PathBuf;
-
-use elastickv_kek::KekError;
-use elastickv_offline::backup::{EmptyDir, RekeyError, RestoredNode};
-use elastickv_offline::{RecoverError, Survivor};
-use elastickv_sys::files::SystemFiles;
-use elastickv_sys::random::SystemRandom;
+use elastickv_proto::v1;
+use elastickv_proto::v1::restore_request::{LostRanges, Scope};
+use elastickv_types::{Span, SpanSet};
 
 use super::CommandResult;
+use super::backup::{Job, Target, restore};
 use super::confirm::{IrreversibleStep, confirm};
-use super::offline::{lock_data_dir, open_kek, with_progress};
+use super::leader::query_members;
 use crate::args::RecoverArgs;
-use crate::client::Session;
+use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, rpc};
 use crate::error::{CliError, Code};
-use crate::model::{CommandOutput, RecoverReport, RestoreReport, utc};
+use crate::model::{CommandOutput, RecoverReport, RestoreReport};
 use crate::ui::Ui;
 
+const UNFINISHED: &str = "the recovery may be partly done; no further data is lost";
+const AGAIN: &str = "correct the cause, and run the same command again";
+
 pub async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> CommandResult<RecoverReport> {
-    let kek = open_kek(&args.keks)?;
-    let survivors = read_survivors(session, args).await?;
-    let plan = RecoverReport::of(&survivors);
-    let Some(data_dir) = args.data_dir.as_ref().filter(|_| !args.dry_run) else {
-        return Ok(CommandOutput::read(plan));
+    let backup = args.backup.as_deref().map(Target::parse).transpose()?;
+    let survey = query_members(session).await?;
+    let expected = args.expect.expect_cluster.as_deref();
+    session.expect_cluster(&survey, expected)?;
+    let request = v1::RecoverRequest {
+        lost_nodes: args.lost.iter().map(ToString::to_string).collect(),
+        dry_run: true,
+        declare_empty: false,
     };
-    let best =
-        survivors.into_iter().next().ok_or_else(|| CliError::new(Code::Usage, "no directory given"))?;
-    if best.has_keys && kek.is_none() {
-        let text = format!("cluster {} has DEKs, but no KEK was given", plan.cluster_name);
-        return Err(
-            CliError::new(Code::Usage, text).hint("add the KEK of its nodes: --kek file:/path, or a KMS URI")
-        );
+    session.progress().say("comparing the remaining replicas");
+    let plan = call(session, &survey, &request).await?;
+    let mut report = RecoverReport::planned(&survey, &request, &plan);
+    if args.dry_run {
+        return Ok(CommandOutput::read(report));
     }
-    let canonical = |path: &PathBuf| std::fs::canonicalize(path).ok();
-    if args.survivors.iter().filter_map(canonical).any(|dir| Some(dir) == canonical(data_dir)) {
-        let text = format!("{} is the directory of a member to recover", data_dir.display());
-        return Err(CliError::new(Code::DirectoryNotEmpty, text).hint("use a new directory for --data-dir"));
+    if report.has_ranges_without_replica() && backup.is_none() && !args.empty {
+        return Ok(CommandOutput::read(report).with_problem(Some(needs_choice())));
     }
-    let (cluster_name, expected) = (&plan.cluster_name, args.expect_cluster.as_deref());
-    if let Some(expected) = expected.filter(|expected| expected != cluster_name) {
-        let text = format!("the directories belong to cluster {cluster_name}, not to {expected}");
-        return Err(CliError::new(Code::ClusterMismatch, text).hint("check the directories"));
-    }
-    let consequences = plan.consequences();
-    let step = IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None };
-    confirm(session, ui, &step).await?;
-    let (node, lost) = (new_node(session, args, &best)?, best.dir.cluster());
-    let target = EmptyDir::open(SystemFiles::shared(), data_dir)?;
-    let (new, now) = (node.clone(), utc(session.unix_ms()));
-    let restored = with_progress(session, "recovering", move |progress| {
-        best.recover(target, &new, kek.as_ref(), now, &SystemRandom::shared(), progress)
-    })
-    .await??;
-    session.learn_cluster(restored.cluster.to_string());
-    let recovered = RestoreReport::of(data_dir, &node, lost, &restored, args.keks.uri().as_ref());
-    Ok(CommandOutput::changed(RecoverReport { recovered: Some(recovered), ..plan }, true))
+    session.progress().clear();
+    ui.preview(&report);
+    let consequences = report.consequences(backup.as_ref().map(Target::to_string));
+    let cluster_name = &survey.cluster_name;
+    confirm(
+        session,
+        ui,
+        &IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None },
+    )
+    .await?;
+    let interrupted = CliError::new(Code::OutcomeUnknown, "interrupted during the recovery");
+    session.set_interruption_error(interrupted.state(UNFINISHED).hint("run the same command again"));
+    // Afterwards, the cluster no longer knows the losses. The report must therefore be printed even after an error.
+    Ok(
+        match recover(session, &survey, v1::RecoverRequest { dry_run: false, ..request }, &plan, backup).await
+        {
+            Ok(restored) => {
+                report.recovered = true;
+                report.restored = restored;
+                CommandOutput::changed(report, true)
+            }
+            Err(error) => CommandOutput::changed(report, None).with_problem(Some(error)),
+        },
+    )
 }
 
-/// Reads the data directories of the surviving members. The member with the newest log comes first.
-async fn read_survivors(session: &Session, args: &RecoverArgs) -> Result<Vec<Survivor>, CliError> {
-    let mut survivors: Vec<Survivor> = Vec::new();
-    for dir in &args.survivors {
-        let locked = lock_data_dir(session, dir)?;
-        let activity = format!("reading {}", dir.display());
-        let survivor = with_progress(session, &activity, |_| Survivor::read(locked)).await??;
-        if let Some(first) = survivors.first().filter(|first| first.dir.cluster() != survivor.dir.cluster()) {
-            let (one, other) = (first.dir.path().display(), dir.display());
-            let text = format!("{one} and {other} belong to different clusters");
-            let hint = "use directories of a single cluster; identity.json names the cluster";
-            return Err(CliError::new(Code::ClusterMismatch, text).hint(hint));
-        }
-        survivors.push(survivor);
-    }
-    survivors.sort_by_key(|survivor| std::cmp::Reverse(survivor.last));
-    Ok(survivors)
+fn needs_choice() -> CliError {
+    CliError::new(Code::Usage, "some ranges have no replica left")
+        .hint("add --backup TARGET to restore them, or --empty to give up their data")
 }
 
-/// By default, the new node keeps the name and address of the recovered member.
-fn new_node(session: &Session, args: &RecoverArgs, survivor: &Survivor) -> Result<RestoredNode, CliError> {
-    let identity = survivor.dir.identity();
-    let own_address = survivor.membership.by_name(&identity.node).map(|member| member.address.clone());
-    let address = args.address.clone().or(own_address).ok_or_else(|| {
-        let text = format!("the address of {} is unknown", identity.node);
-        CliError::new(Code::Usage, text)
-            .hint("add the address at which other nodes can reach the new one: --address HOST:PORT")
-    })?;
-    Ok(RestoredNode {
-        name: args.node_name.clone().unwrap_or_else(|| identity.node.clone()),
-        address,
-        cluster: args.cluster_name.clone().unwrap_or_else(|| survivor.dir.cluster_name().clone()),
-        unix_ms: session.unix_ms(),
-    })
+fn ranges_without_data(response: &v1::RecoverResponse) -> SpanSet {
+    let ranges = response.ranges.iter().filter(|range| range.complete_up_to.is_none());
+    ranges.map(|range| Span { start: range.start.clone(), end: range.end.clone() }).collect()
 }
 
-impl From<RecoverError> for CliError {
-    fn from(error: RecoverError) -> Self {
-        let text = error.to_string();
-        let unreadable = |hint: &str| CliError::new(Code::OwnStateUnreadable, text.as_str()).hint(hint);
-        match error {
-            RecoverError::Store { .. } => unreadable(
-                "start this node once, stop it even if it does not become ready, and run this again",
-            ),
-            RecoverError::LocalKeyState(found) if !found.is_damage() => CliError::new(Code::LocalFile, text),
-            RecoverError::LocalKeyState(_) | RecoverError::Open(_) | RecoverError::Replay(_) => {
-                unreadable("leave this directory out and recover another member, or restore a backup")
-            }
-            RecoverError::SidecarMissing { .. } => unreadable(
-                "recreate it, then run this again: elastickv-admin encryption resync-sidecar --data-dir DIR",
-            ),
-            RecoverError::NotRegistered | RecoverError::LaterStart(_) => {
-                unreadable("recover another member, or restore a backup")
-            }
-            RecoverError::Distributed => CliError::new(Code::DataDistributed, text),
-            RecoverError::Keyring(error) => CliError::from(&error),
-            RecoverError::Rekey(RekeyError::Kek(KekError::Mismatch { .. })) => {
-                CliError::new(Code::KekMismatch, text).hint("use the KEK that the nodes were started with")
-            }
-            RecoverError::Rekey(error) => error.into(),
-        }
+/// Without `backup`, the ranges that have no replica in `plan` become empty.
+async fn recover(
+    session: &Session,
+    survey: &Survey,
+    request: v1::RecoverRequest,
+    plan: &v1::RecoverResponse,
+    backup: Option<Target>,
+) -> Result<Option<RestoreReport>, CliError> {
+    session.progress().say("recovering");
+    let unfinished = |error: CliError| error.state(UNFINISHED).hint(AGAIN);
+    let empty = ranges_without_data(&call(session, survey, &request).await.map_err(unfinished)?);
+    if empty.is_empty() {
+        return Ok(None);
     }
+    if !empty.without(&ranges_without_data(plan)).is_empty() {
+        return Err(unfinished(CliError::new(
+            Code::RecoveryRefused,
+            "more ranges have no replica than you have confirmed",
+        )));
+    }
+    let Some(target) = backup else {
+        let request = v1::RecoverRequest { declare_empty: true, ..request };
+        return call(session, survey, &request).await.map(|_| None).map_err(unfinished);
+    };
+    let restored = async {
+        let survey = session.survey_with_leader().await?;
+        let scope = Some(Scope::LostRanges(LostRanges {}));
+        let what = restore::describe(scope.as_ref());
+        let restore =
+            v1::RestoreRequest { target: Some(target.to_wire()), scope, ..v1::RestoreRequest::default() };
+        let restored = restore::perform(&Job::reading(session, &survey, Some(&target))?, restore).await?;
+        // The restored ranges may contain the secret for names, and the schedule needs a new full copy.
+        call(session, &survey, &request).await?;
+        Ok(Some(RestoreReport::of(&target.to_string(), &what, &restored)))
+    };
+    let state = "the other ranges are recovered; the ranges without a replica are still unavailable";
+    restored.await.map_err(|error: CliError| error.state(state))
+}
+
+/// The request is idempotent. Any member that answers can begin, and then names the leader.
+async fn call(
+    session: &Session,
+    survey: &Survey,
+    request: &v1::RecoverRequest,
+) -> Result<v1::RecoverResponse, CliError> {
+    session.begin_step();
+    let answering = survey.members.iter().filter(|member| member.facts().is_some());
+    let newest = answering.max_by_key(|member| member.control().map(|replica| replica.applied));
+    let target = newest.and_then(|member| member.address()).map_or(CallTarget::Anyone, CallTarget::Leader);
+    let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::read(target) };
+    Ok(session.call(plan, request, rpc::recover).await?.message)
 }

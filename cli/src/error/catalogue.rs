@@ -6,6 +6,7 @@
 //! The compiler checks that every code has exactly one entry in its module. The entries provide the texts for error
 //! messages, JSON output, `explain` and the table in docs/cli.md.
 
+mod backups;
 mod command_line;
 mod connecting;
 mod data_keys;
@@ -103,9 +104,7 @@ codes! {
         LogStillClear
     }
     directories {
-        DataDirInUse NoDataDir NotAFile OtherUser BackupIncomplete BackupMissingSidecar BackupCutShort
-        BackupAltered BackupForeign BackupKeyMissing BackupThere NothingToResume DirectoryNotEmpty
-        BackupNeedsKey BackupOfAnother StoreUnfit LogUnfit SetAside RestoreUnfinished DataDistributed
+        DataDirInUse NoDataDir NotAFile OtherUser DirectoryNotEmpty StoreUnfit LogUnfit SetAside
     }
     values {
         KeyTooLarge ValueTooLarge EmptyKey ReservedKey UnknownGroup KeyNotFound ScanLimited Conflict ConditionFailed
@@ -115,10 +114,15 @@ codes! {
     }
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed SeriousFinding ClocksApart CertificateEnds JobStands
-        OperationStands BackupOld NoSpareVoter NotAllEncrypted NotLookedAt FilesRejected ClusterTimeWrong
+        OperationStands NoSpareVoter NotAllEncrypted NotLookedAt FilesRejected ClusterTimeWrong
     }
     ranges {
         UnknownRange NotAdjacent InvalidPlacement RangeBusy MoveFailed MovesGoOn
         RangesUnavailable RangesUnderReplicated ReplicaBroken PlacementStands LinkCut
+    }
+    backups {
+        BadTarget TargetDenied TargetMissing TargetUnavailable BackupIncomplete BackupCutShort BackupAltered
+        BackupOfAnother BackupNotEncrypted OutsideWindow RestoreRefused BackupCancelled RestoreGoesOn BackupFailing
+        BackupOld RecoveryRefused
     }
 }

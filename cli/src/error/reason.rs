@@ -72,7 +72,7 @@ reasons! {
     ServerFault: Fault;
     NoSuccessor: NoCandidate;
     HandOverFailed: TransferTimedOut;
-    SnapshotFailed: SnapshotFailed BackupGone;
+    SnapshotFailed: SnapshotFailed;
     NodeIdCollision: NodeIdCollision;
     InvitationRefused: InvitationRefused NotWaiting;
     Stranger: Removed NotAMember;
@@ -82,7 +82,7 @@ reasons! {
     Conflict: Conflict;
     KeyLocked: KeyLocked;
     ConditionFailed: ConditionFailed;
-    ReadTimestampCompacted: ReadTimestampCompacted;
+    ReadTimestampCompacted: ReadTimestampCompacted VersionsCollected;
     ReadInFuture: ReadInFuture;
     RequestExpired: RequestExpired;
     RequestAhead: RequestAhead;
@@ -117,6 +117,21 @@ reasons! {
     VersionUnsupported: ClusterVersionUnsupported;
     RangeBusy: RangeBusy RangeMoved;
     MoveFailed: MoveFailed;
+    RangesUnavailable: GroupUnavailable;
+    OtherBuild: BackupFormat;
+    BadTarget: BadTarget;
+    TargetDenied: TargetDenied;
+    TargetMissing: TargetMissing;
+    TargetUnavailable: TargetUnavailable;
+    BackupIncomplete: BackupIncomplete;
+    BackupCutShort: BackupCutShort;
+    BackupAltered: BackupAltered;
+    BackupOfAnother: BackupOfAnother;
+    BackupNotEncrypted: BackupNotEncrypted;
+    OutsideWindow: OutsideWindow;
+    RestoreRefused: RestoreRefused;
+    BackupCancelled: BackupCancelled;
+    RecoveryRefused: RecoveryRefused;
 }
 
 #[cfg(test)]

@@ -24,10 +24,6 @@ pub fn kek_label(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-pub fn optional_kek_label(generator: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "anyOf": [kek_label(generator), { "type": "null" }] })
-}
-
 pub fn kek_text(kek: &KekLabel) -> String {
     format!("{} {} version {}", kek.provider, kek.key, kek.version)
 }

@@ -23,6 +23,7 @@ pub mod placement;
 mod ranges;
 mod recover;
 mod redis;
+mod restore;
 mod setup;
 mod snapshot;
 mod status;
@@ -33,7 +34,7 @@ mod users;
 mod wait;
 mod warnings;
 
-pub use backup::{BackupKeysReport, BackupProof, BackupReport, NeededKey, RestoreReport};
+pub use backup::{BackupReport, BackupView, BackupsReport, KekNeed, VerifiedBackup, VerifyReport};
 pub use bulk::{DeleteRangeReport, ExportReport, ImportReport};
 pub use contexts::{
     ContextChangeReport, ContextReport, ContextRow, ContextStep, ContextTestReport, ContextsReport,
@@ -45,8 +46,7 @@ pub use digest::{DigestReport, DigestRow};
 pub use dynamodb::DynamodbTablesReport;
 pub use history::{KeyHistoryReport, VersionRow};
 pub use kms::{
-    KekCheckReport, KekMadeReport, KekPolicyReport, KekScheme, KekSchemesReport, kek_label,
-    optional_kek_label, precise_ms,
+    KekCheckReport, KekMadeReport, KekPolicyReport, KekScheme, KekSchemesReport, kek_label, precise_ms,
 };
 pub use kv::{DeleteReport, DisplayBytes, GetReport, KeyValuePair, PutReport, ScanReport};
 pub use kv_watch::{KeyWatchReport, LockReport, WatchedChange};
@@ -58,8 +58,9 @@ pub use members::{
 };
 pub use node_ids::{NodeIdRow, NodeIdsReport};
 pub use ranges::{RangeChangeReport, RangeListReport, RangeReport, RangeView};
-pub use recover::{RecoverReport, SurvivorRow};
+pub use recover::RecoverReport;
 pub use redis::{RedisImportReport, RejectedKey};
+pub use restore::{DigestSource, DrillReport, RestoreCancelReport, RestoreReport};
 pub use setup::{AddNodeReport, BundleView, InitReport, RenewReport};
 pub use snapshot::{SnapshotReport, SnapshotRow};
 pub use status::{GroupView, MemberView, StatusReport};

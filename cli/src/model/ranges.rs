@@ -58,7 +58,7 @@ impl RangeView {
     }
 }
 
-fn bound_cell(key: &Option<DisplayBytes>, unbounded: &str) -> Cell {
+pub(super) fn bound_cell(key: &Option<DisplayBytes>, unbounded: &str) -> Cell {
     key.as_ref().map_or_else(|| Cell::new(Tone::Dim, unbounded), |key| key.shown().into())
 }
 

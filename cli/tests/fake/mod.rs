@@ -47,8 +47,6 @@ pub struct FakeState {
     pub checks: usize,
     pub watches: usize,
     pub operations: HashMap<Vec<u8>, v1::Operation>,
-    /// The time limits of the requests for a snapshot.
-    pub prepare_timeouts: Vec<String>,
 }
 
 pub fn operation(kind: Kind, state: State, settled: bool) -> v1::Operation {
@@ -308,27 +306,35 @@ impl Encryption for FakeService {
 
 #[tonic::async_trait]
 impl Backup for FakeService {
-    async fn prepare(&self, request: Request<v1::PrepareBackupRequest>) -> Reply<v1::PrepareBackupResponse> {
-        let timeout = request.metadata().get("grpc-timeout").and_then(|timeout| timeout.to_str().ok());
-        self.state.lock().unwrap().prepare_timeouts.push(timeout.unwrap_or_default().to_owned());
-        let part =
-            v1::BackupPart { group_id: 1, snapshot_id: vec![3; 16].into(), bytes: 9, ..Default::default() };
-        Ok(Response::new(v1::PrepareBackupResponse {
-            cluster_id: CLUSTER_ID.to_vec().into(),
-            cluster_name: "demo".into(),
-            node_name: "n1".into(),
-            parts: vec![part],
-            ..Default::default()
-        }))
+    async fn list_backups(&self, _: Request<v1::ListBackupsRequest>) -> Reply<v1::KnownBackups> {
+        Ok(Response::new(v1::KnownBackups::default()))
     }
 
-    type FetchStream = BoxStream<'static, Result<v1::FetchBackupResponse, Status>>;
+    async fn create_backup(&self, _: Request<v1::CreateBackupRequest>) -> Reply<v1::StartedJob> {
+        unused()
+    }
 
-    async fn fetch(&self, _: Request<v1::FetchBackupRequest>) -> Reply<Self::FetchStream> {
-        match self.state.lock().unwrap().behaviour {
-            FakeBehaviour::Refuses(reason) => Err(refusal(reason)),
-            _ => unused(),
-        }
+    async fn restore(&self, _: Request<v1::RestoreRequest>) -> Reply<v1::StartedJob> {
+        unused()
+    }
+
+    async fn follow_job(&self, _: Request<v1::FollowJobRequest>) -> Reply<v1::FollowJobResponse> {
+        unused()
+    }
+
+    async fn cancel_restore(&self, _: Request<v1::CancelRestoreRequest>) -> Reply<v1::CancelRestoreResponse> {
+        unused()
+    }
+
+    async fn schedule_backups(
+        &self,
+        _: Request<v1::ScheduleBackupsRequest>,
+    ) -> Reply<v1::ScheduleBackupsResponse> {
+        unused()
+    }
+
+    async fn digest_values(&self, _: Request<v1::DigestValuesRequest>) -> Reply<v1::DigestValuesResponse> {
+        unused()
     }
 }
 

@@ -7,6 +7,7 @@ image:
 # The name of a Secret with ca.crt, ca.key, and kek unless kekUri is set. Required.
 secret: ""
 # A KEK in a key management service, and the name of a Secret with the environment variables for that service.
+# The Secret also holds the credentials for the target of backups.
 kekUri: ""
 environmentSecret: ""
 

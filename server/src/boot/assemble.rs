@@ -136,7 +136,7 @@ pub async fn assemble(environment: Environment, startup: Arc<Startup>) -> Result
             startup.authorizer.certificates(),
         ),
         memory: startup.memory.clone(),
-        removed_by: Mutex::default(),
+        removed_by: Arc::default(),
         predecessor: Mutex::default(),
         replica_stores: Mutex::default(),
     });

@@ -52,7 +52,7 @@ impl Procedure for PrepareCopy {
         else {
             return Ok(Err(format!("it has no replica that has applied index {needed}")));
         };
-        let snapshot = replica.group().prepare_copy(Some(*needed)).await.map_err(|error| error.to_string());
+        let snapshot = replica.group().prepare_copy(*needed).await.map_err(|error| error.to_string());
         Ok(snapshot.map(|copy| PreparedCopy {
             id: *copy.id.as_bytes(),
             bytes: copy.bytes,

@@ -9,6 +9,8 @@ pub const REQUEST_ID_HEADER: &str = "x-request-id";
 /// This RPC is meant for operators, but members may also call it.
 pub const SNAPSHOT_RPC: &str = "/elastickv.v1.Cluster/Snapshot";
 pub const DELETE_RANGE_RPC: &str = "/elastickv.v1.Txn/DeleteRange";
+/// A client calls this RPC many times for one backup or restore, whose start has its own audit line.
+pub const FOLLOW_RPC: &str = "/elastickv.v1.Backup/FollowJob";
 /// Members call this RPC on behalf of their clients.
 pub const CALL_RPC: &str = "/elastickv.v1.Peer/Call";
 
@@ -94,7 +96,13 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ),
     ("elastickv.v1.Jobs", AccessClass::State, "Get Watch"),
     ("elastickv.v1.Jobs", AccessClass::Operate, "StartRewrite Change Verify"),
-    ("elastickv.v1.Backup", AccessClass::Operate, "Prepare Fetch"),
+    ("elastickv.v1.Backup", AccessClass::State, "ListBackups"),
+    // The handlers require the role `admin` before the nodes use their own credentials or their own files.
+    ("elastickv.v1.Backup", AccessClass::Operate, "CreateBackup FollowJob"),
+    // The difference of two digests lets the caller test guesses of a value.
+    ("elastickv.v1.Backup", AccessClass::Read, "DigestValues"),
+    ("elastickv.v1.Backup", AccessClass::Admin, "ScheduleBackups Restore CancelRestore"),
+    ("elastickv.v1.Recovery", AccessClass::Admin, "Recover"),
     ("elastickv.v1.Users", AccessClass::Admin, "ListUsers ChangeUser CheckAccess"),
     ("grpc.health.v1.Health", AccessClass::Open, "Check Watch List"),
     ("grpc.reflection.v1.ServerReflection", AccessClass::Open, "ServerReflectionInfo"),

@@ -14,7 +14,7 @@ use http_body_util::{BodyStream, StreamBody};
 use tonic::body::Body;
 
 use crate::error_response::{ErrorResponse, grpc_code};
-use crate::listener::access::{AccessClass, DELETE_RANGE_RPC};
+use crate::listener::access::{AccessClass, DELETE_RANGE_RPC, FOLLOW_RPC};
 use crate::listener::{AuthorizationRequest, Authorizer, Caller, ConnectionInfo};
 
 /// Authorizes a call, and logs it if it is rejected.
@@ -55,6 +55,7 @@ impl PendingAudit {
     /// Returns `None` if the call is not audited.
     pub fn begin(authorizer: &Arc<Authorizer>, class: AccessClass, caller: &Arc<Caller>) -> Option<Self> {
         let is_audited = class.role()?.is_audited(&caller.reason) || caller.path == DELETE_RANGE_RPC;
+        let is_audited = is_audited && caller.path != FOLLOW_RPC;
         is_audited.then(|| Self {
             caller: Some(caller.clone()),
             rate_limit: (!class.is_privileged()).then(|| authorizer.clone()),

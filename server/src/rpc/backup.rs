@@ -1,106 +1,280 @@
-//! `elastickv.v1.Backup`: creates backups. A caller of this service receives all data in its stored form.
+//! `elastickv.v1.Backup`: backups, their schedule, and restores.
 
-mod parts;
-
+use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_consensus::{SnapshotBytes, SnapshotId};
-use elastickv_proto::v1;
+use elastickv_backup::{
+    BackupParts, BackupState, Backups, JobId, JobOutcome, JobStatus, KnownBackup, RestoreOutcome,
+    RestoreRequest, RowFormats, Schedule, Scope, Target,
+};
+use elastickv_crypto::Compression;
 use elastickv_proto::v1::backup_server::Backup;
-use elastickv_types::{GroupId, Timestamp};
-use futures_util::StreamExt;
-use futures_util::stream::{self, BoxStream};
+use elastickv_proto::v1::follow_job_response::Outcome;
+use elastickv_proto::v1::{self, backup_target, object_request, restore_request};
+use elastickv_repository::{BackupError, ErrorKind, Location, Moment, Reply, Verb};
+use elastickv_store::{ResourceKind, Role};
+use elastickv_types::{KekLabel, Timestamp, millis};
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
-use super::operations::OperationRunner;
-use crate::convert;
 use crate::error_response::ErrorResponse;
-use parts::{BackupParts, Part, PreparedBackup};
+use crate::listener::Caller;
+use crate::node::Node;
+
+const REDIS_DATABASES: u32 = 16;
+const MAX_DIRECTORY_BYTES: usize = 1024;
+
+pub fn start(node: &Arc<Node>) -> Arc<Backups> {
+    let kek = node.keys.as_ref().map(|keys| match keys.keks.previous.clone() {
+        Some(previous) => keys.keks.current.clone().with_previous(previous),
+        None => keys.keks.current.clone(),
+    });
+    let identity = node.identity.clone();
+    Backups::start(BackupParts {
+        store: node.store.clone(),
+        balancer: node.balancer.clone(),
+        node: node.config.node_name.clone(),
+        cluster_id: Box::new(move || identity.cluster_id()),
+        kek,
+        compresses: node.config.encryption.compression != Compression::Never,
+        formats: RowFormats {
+            table_key: elastickv_dynamodb::table_key,
+            table_spans: elastickv_dynamodb::table_spans,
+            referenced_row: elastickv_redis::referenced_row,
+        },
+    })
+}
 
 #[derive(Debug)]
 pub struct BackupService {
-    runner: OperationRunner,
-    parts: Arc<BackupParts>,
+    pub node: Arc<Node>,
+    pub backups: Arc<Backups>,
+}
+
+fn refusal(BackupError { kind, message }: BackupError) -> ErrorResponse {
+    let code = if kind == ErrorKind::BadTarget { Code::InvalidArgument } else { Code::FailedPrecondition };
+    ErrorResponse::new(code, kind.to_string(), message)
+}
+
+fn job_id(raw: &[u8]) -> Result<JobId, ErrorResponse> {
+    raw.try_into().map_err(|_| ErrorResponse::malformed("the id of a job has 16 bytes"))
+}
+
+/// A URL that is refused may contain a secret, so it is checked before it reaches the audit log.
+fn checked_url(url: &str) -> Result<String, ErrorResponse> {
+    Ok(url.parse::<Location>().map_err(refusal)?.to_string())
+}
+
+fn target(job: JobId, target: Option<v1::BackupTarget>) -> Result<Target, ErrorResponse> {
+    match target.and_then(|target| target.place) {
+        Some(backup_target::Place::Url(url)) => Ok(Target::Shared(checked_url(&url)?)),
+        Some(backup_target::Place::ClientDirectory(directory)) if directory.len() <= MAX_DIRECTORY_BYTES => {
+            Ok(Target::Client { job, directory })
+        }
+        _ => Err(ErrorResponse::malformed("the request has no valid target")),
+    }
+}
+
+fn scope(scope: Option<restore_request::Scope>) -> Result<Scope, ErrorResponse> {
+    use restore_request::Scope as Wire;
+    Ok(match scope {
+        None => Scope::All,
+        Some(Wire::Prefix(prefix)) => Scope::Prefix(prefix),
+        Some(Wire::Table(name)) => Scope::Table(name),
+        Some(Wire::LostRanges(_)) => Scope::LostRanges,
+        Some(Wire::RedisDatabases(it))
+            if it.numbers.is_empty() || it.numbers.iter().any(|it| *it >= REDIS_DATABASES) =>
+        {
+            return Err(ErrorResponse::malformed("the Redis databases have the numbers 0 to 15"));
+        }
+        Some(Wire::RedisDatabases(it)) => {
+            Scope::RedisDatabases(it.numbers.iter().map(|it| *it as u8).collect())
+        }
+    })
+}
+
+fn known_backup(state: &BackupState, backup: &KnownBackup) -> v1::KnownBackup {
+    v1::KnownBackup {
+        target: backup.target.clone(),
+        id: backup.id.clone(),
+        from: backup.from.get(),
+        until: backup.summary.until.get(),
+        increments: backup.summary.manifests.saturating_sub(1),
+        full_bytes: backup.summary.full_bytes,
+        increment_bytes: backup.summary.increment_bytes,
+        kek: backup.kek.clone().map(|KekLabel { provider, key, version }| v1::Kek { provider, key, version }),
+        expires_ms: state.expiry(backup).map_or(0, Timestamp::unix_ms),
+        managed: state.is_managed(backup),
+    }
+}
+
+fn restored(
+    RestoreOutcome { backup_id, at, commit_ts, bytes, groups, restores_users }: RestoreOutcome,
+) -> v1::Restored {
+    let commit_ts = commit_ts.map_or(0, Timestamp::get);
+    v1::Restored { backup_id, at: at.get(), commit_ts, bytes, groups, users: restores_users }
+}
+
+fn object_request((number, request): (u64, elastickv_repository::Request)) -> v1::ObjectRequest {
+    let verb = match request.verb {
+        Verb::Get => object_request::Verb::Get,
+        Verb::Put => object_request::Verb::Put,
+        Verb::List => object_request::Verb::List,
+        Verb::Delete => object_request::Verb::Delete,
+    };
+    v1::ObjectRequest { number, verb: verb.into(), name: request.name, data: request.data }
 }
 
 impl BackupService {
-    pub fn new(runner: OperationRunner) -> Self {
-        Self { parts: BackupParts::register(&runner.node), runner }
+    async fn require_leader(&self) -> Result<(), Status> {
+        self.node.balancer.leader().await.map(drop).map_err(|error| self.node.ranges_refusal(error).into())
     }
 
-    /// Returns `None` if this node no longer has the snapshot.
-    fn open(&self, group: GroupId, id: SnapshotId) -> Result<Option<SnapshotBytes>, ErrorResponse> {
-        match (self.parts.take_reserved(group, id), self.runner.node.store.groups().by_id(group)) {
-            (None, Some(group)) => {
-                group.group().snapshot_bytes(id).map_err(|error| ErrorResponse::snapshot(error.into()))
-            }
-            (reserved, _) => Ok(reserved),
+    /// Fails unless this node leads the control group.
+    async fn begin<T>(&self, request: Request<T>) -> Result<(Arc<Caller>, T), Status> {
+        self.require_leader().await?;
+        Ok(Caller::with_message(request))
+    }
+
+    fn require_admin(&self, caller: &Caller) -> Result<(), Status> {
+        caller.actor.require(Role::Admin).map_err(|error| self.node.refusal(error))
+    }
+
+    fn known_backups(&self) -> v1::KnownBackups {
+        let (state, now) =
+            (BackupState::of(&self.node.store), self.node.store.groups().control().clock().wall_time());
+        let schedule = state.schedule.as_ref().map(|schedule| v1::BackupSchedule {
+            url: schedule.target.clone(),
+            every_ms: millis(schedule.every),
+            full_every_ms: millis(schedule.full_every),
+            keep_ms: millis(schedule.keep),
+            max_hold_ms: millis(schedule.max_hold),
+        });
+        v1::KnownBackups {
+            schedule,
+            backups: state.backups.iter().map(|backup| known_backup(&state, backup)).collect(),
+            age_ms: millis(state.age(now)),
+            problems: state.problems.iter().flatten().map(ToString::to_string).collect(),
+            hold_expired: state.has_hold_expired(now),
+            copying: state.is_copying(),
+            restoring: state.is_restoring(),
         }
     }
 }
 
 #[tonic::async_trait]
 impl Backup for BackupService {
-    async fn prepare(
-        &self,
-        request: Request<v1::PrepareBackupRequest>,
-    ) -> RpcResult<v1::PrepareBackupResponse> {
-        self.runner.check_cluster(&request.into_inner().expected_cluster_id)?;
-        let node = &self.runner.node;
-        let group = node.control_group();
-        let applied = group.wait_for_acknowledged_writes().await;
-        applied.map_err(|error| ErrorResponse::group(node.control_group(), error))?;
-        let view = self.runner.cluster_view().await?;
-        let PreparedBackup { read_ts, parts } = self.parts.prepare(node).await?;
-        let (_, cluster_name) = convert::cluster(node.identity.cluster());
-        Ok(Response::new(v1::PrepareBackupResponse {
-            cluster_id: Bytes::copy_from_slice(view.cluster.as_bytes()),
-            cluster_name,
-            node_name: node.config.node_name.to_string(),
-            unix_ms: node.clock.unix_ms(),
-            parts: parts.into_iter().map(part_message).collect(),
-            read_ts: read_ts.map_or(0, Timestamp::get),
+    async fn create_backup(&self, request: Request<v1::CreateBackupRequest>) -> RpcResult<v1::StartedJob> {
+        let (caller, request) = self.begin(request).await?;
+        let id = job_id(&request.job_id)?;
+        let target = target(id, request.target)?;
+        caller.set_subject(target.to_string());
+        if matches!(target, Target::Shared(_)) {
+            self.require_admin(&caller)?;
+        }
+        self.backups.create(id, target, NonZeroU64::new(request.rate)).map_err(refusal)?;
+        Ok(Response::new(v1::StartedJob {}))
+    }
+
+    async fn restore(&self, request: Request<v1::RestoreRequest>) -> RpcResult<v1::StartedJob> {
+        let (caller, request) = self.begin(request).await?;
+        let id = job_id(&request.job_id)?;
+        let moment = match request.moment {
+            None => Moment::Newest,
+            Some(restore_request::Moment::Timestamp(at)) => Moment::Timestamp(Timestamp::from_u64(at)),
+            Some(restore_request::Moment::UnixMs(unix_ms)) => Moment::Time(unix_ms),
+        };
+        let restore = RestoreRequest {
+            target: target(id, request.target)?,
+            backup_id: Some(request.backup_id).filter(|id| !id.is_empty()),
+            moment,
+            scope: scope(request.scope)?,
+            rate: NonZeroU64::new(request.rate),
+            allows_unencrypted: request.allow_unencrypted,
+            is_dry_run: request.dry_run,
+        };
+        let dry_run = if request.dry_run { "dry run of " } else { "" };
+        caller.set_subject(format!("{dry_run}{:?} from {}", restore.scope, restore.target));
+        self.backups.restore(id, restore).map_err(refusal)?;
+        Ok(Response::new(v1::StartedJob {}))
+    }
+
+    async fn follow_job(&self, request: Request<v1::FollowJobRequest>) -> RpcResult<v1::FollowJobResponse> {
+        let (caller, request) = self.begin(request).await?;
+        let id = job_id(&request.job_id)?;
+        if self.backups.is_restore(id) {
+            self.require_admin(&caller)?;
+        }
+        let replies =
+            request.replies.into_iter().map(|it| (it.number, Reply { data: it.data, names: it.names }));
+        let Some(JobStatus { done_bytes, total_bytes, obstacle, requests, outcome }) =
+            self.backups.follow(id, replies.collect()).await
+        else {
+            return Ok(Response::new(v1::FollowJobResponse { unknown: true, ..Default::default() }));
+        };
+        let outcome = outcome.transpose().map_err(refusal)?.map(|outcome| match outcome {
+            JobOutcome::Created(backup) => Outcome::Created(known_backup(&BackupState::default(), &backup)),
+            JobOutcome::Restored(outcome) => Outcome::Restored(restored(outcome)),
+        });
+        let requests = requests.into_iter().map(object_request).collect();
+        Ok(Response::new(v1::FollowJobResponse {
+            unknown: false,
+            obstacle: obstacle.unwrap_or_default(),
+            done_bytes,
+            total_bytes,
+            requests,
+            outcome,
         }))
     }
 
-    type FetchStream = BoxStream<'static, Result<v1::FetchBackupResponse, Status>>;
-
-    async fn fetch(&self, request: Request<v1::FetchBackupRequest>) -> RpcResult<Self::FetchStream> {
-        let request = request.into_inner();
-        let unknown = || ErrorResponse::new(Code::NotFound, "UnknownGroup", "unknown group 0");
-        let group = GroupId::from_u64(request.group_id).ok_or_else(unknown)?;
-        let gone = || ErrorResponse::new(Code::NotFound, "BackupGone", "a newer snapshot has replaced it");
-        let id = SnapshotId::from_slice(&request.snapshot_id).ok_or_else(gone)?;
-        let bytes = self.open(group, id)?.ok_or_else(gone)?;
-        Ok(Response::new(stream::try_unfold((bytes, request.offset), next_chunk).boxed()))
+    async fn cancel_restore(
+        &self,
+        request: Request<v1::CancelRestoreRequest>,
+    ) -> RpcResult<v1::CancelRestoreResponse> {
+        self.begin(request).await?;
+        let job = self.backups.cancel_restore().await.map_err(refusal)?;
+        Ok(Response::new(v1::CancelRestoreResponse {
+            job_id: job.map(Bytes::from_owner).unwrap_or_default(),
+        }))
     }
-}
 
-fn part_message(part: Part) -> v1::BackupPart {
-    v1::BackupPart {
-        group_id: part.group.get(),
-        snapshot_id: Bytes::copy_from_slice(&part.id),
-        bytes: part.bytes,
-        crc32c: part.crc32c,
-        term: part.last.term.get(),
-        index: part.last.index.get(),
-        node_name: part.node.to_string(),
+    async fn schedule_backups(
+        &self,
+        request: Request<v1::ScheduleBackupsRequest>,
+    ) -> RpcResult<v1::ScheduleBackupsResponse> {
+        let (caller, request) = self.begin(request).await?;
+        let schedule = match request.schedule {
+            Some(schedule) => Some(Schedule {
+                target: checked_url(&schedule.url)?,
+                every: Duration::from_millis(schedule.every_ms),
+                full_every: Duration::from_millis(schedule.full_every_ms),
+                keep: Duration::from_millis(schedule.keep_ms),
+                max_hold: Duration::from_millis(schedule.max_hold_ms),
+            }),
+            None => None,
+        };
+        caller.set_subject(schedule.as_ref().map_or("off", |schedule| &schedule.target).to_owned());
+        let changed = self.backups.set_schedule(schedule).await.map_err(refusal)?;
+        Ok(Response::new(v1::ScheduleBackupsResponse { changed, backups: Some(self.known_backups()) }))
     }
-}
 
-/// A snapshot, and the offset of its next chunk.
-type Cursor = (SnapshotBytes, u64);
-
-async fn next_chunk((bytes, offset): Cursor) -> Result<Option<(v1::FetchBackupResponse, Cursor)>, Status> {
-    let source = bytes.clone();
-    let chunk = elastickv_sys::task::blocking(move || source.read_chunk(offset)).await;
-    let data = chunk.map_err(|error| Status::internal(error.to_string()))?;
-    let data = data.map_err(|error| ErrorResponse::new(Code::Internal, "SnapshotFailed", error))?;
-    if data.is_empty() {
-        return Ok(None);
+    async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> RpcResult<v1::KnownBackups> {
+        self.begin(request).await?;
+        Ok(Response::new(self.known_backups()))
     }
-    let end = offset + data.len() as u64;
-    Ok(Some((v1::FetchBackupResponse { offset, data }, (bytes, end))))
+
+    async fn digest_values(
+        &self,
+        request: Request<v1::DigestValuesRequest>,
+    ) -> RpcResult<v1::DigestValuesResponse> {
+        let (caller, v1::DigestValuesRequest { timestamp, unexpired_at }) = Caller::with_message(request);
+        caller.check_reads_all(ResourceKind::Everything).map_err(|error| self.node.refusal(error))?;
+        self.require_leader().await?;
+        let (at, unexpired_at) = (Timestamp::from_u64(timestamp), Timestamp::from_u64(unexpired_at));
+        let digest =
+            self.backups.digest(self.node.random.bytes16(), at, unexpired_at).await.map_err(refusal)?;
+        Ok(Response::new(v1::DigestValuesResponse { values: digest.values, digest: digest.to_string() }))
+    }
 }

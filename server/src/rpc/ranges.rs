@@ -37,6 +37,7 @@ impl Node {
             }
             RangesError::InvalidPlacement(_) => ErrorResponse::bad_request("InvalidPlacement", message),
             RangesError::Failed(_) => ErrorResponse::new(Code::Aborted, "MoveFailed", message),
+            RangesError::RecoveryRefused(_) => ErrorResponse::precondition("RecoveryRefused", message),
             RangesError::QuorumLoss { node, group } => ErrorResponse::precondition("DataQuorumLoss", message)
                 .with("member", node)
                 .with("group", group),

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::DekPurpose;
-use elastickv_tests::cluster::{Cluster, Node, kek};
-use elastickv_tests::{ports, workspace};
+use elastickv_tests::cluster::{Cluster, Node};
+use elastickv_tests::workspace;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde::Serialize;
@@ -52,7 +52,8 @@ pub async fn measure(medium: Medium, size: u64) -> Result<SingleNodeRewrite> {
     let begun = Instant::now();
     let counted_per_second = RewriteJobClient::of(&client).verify().await? as f64 / seconds(begun.elapsed());
     client.put("answers".into(), "yes".into(), Bytes::new()).await?;
-    let (backup_mib_per_second, restore_mib_per_second) = backup_and_restore_speed(&cluster, node)?;
+    let (backup_mib_per_second, restore_mib_per_second) =
+        backup_and_restore_speed(medium, &cluster, node).await?;
     cluster.finish().await?;
     Ok(SingleNodeRewrite {
         medium,
@@ -144,7 +145,7 @@ fn seconds(took: Duration) -> f64 {
 }
 
 /// Both speeds are in MiB per second.
-fn backup_and_restore_speed(cluster: &Cluster, node: &Node) -> Result<(f64, f64)> {
+async fn backup_and_restore_speed(medium: Medium, cluster: &Cluster, node: &Node) -> Result<(f64, f64)> {
     let time = |line: String| {
         let mut command = Command::new(workspace::admin()?);
         command.env_remove("ELASTICKV_ENDPOINT").current_dir(cluster.scratch()).args(line.split(' '));
@@ -155,11 +156,10 @@ fn backup_and_restore_speed(cluster: &Cluster, node: &Node) -> Result<(f64, f64)
     };
     let created = time(format!("backup create backup --expect-cluster test --endpoint {}", node.address))?;
     let size = mib(disk_usage(&cluster.scratch().join("backup")));
-    let (address, uri) = (ports::free()?, kek::uri(&cluster.kek_file()));
-    let restored = time(format!(
-        "backup restore backup --data-dir restored --node-name r1 --address {address} \
-         --cluster-name restored --kek {uri}"
-    ))?;
+    let empty = elastickv::cluster_config(medium)?.nodes(1).with_kek_of(cluster).start().await?;
+    let endpoint = elastickv::leader(&empty).await?.address;
+    let restored = time(format!("backup restore backup --yes --expect-cluster test --endpoint {endpoint}"))?;
+    empty.finish().await?;
     Ok((size / created, size / restored))
 }
 

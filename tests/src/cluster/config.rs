@@ -35,6 +35,9 @@ pub struct ClusterConfig {
     pub(super) election_timeout: Duration,
     pub(super) data_parent: PathBuf,
     pub(super) encrypted: bool,
+    /// The KEK of another cluster. By default, the cluster gets a new one.
+    pub(super) shared_kek: Option<PathBuf>,
+    pub(super) environment: Vec<(String, OsString)>,
     pub(super) fault_points: bool,
     pub(super) tls: bool,
     pub(super) redis: bool,
@@ -56,6 +59,8 @@ impl ClusterConfig {
             election_timeout: Duration::from_millis(1250),
             data_parent: std::env::temp_dir(),
             encrypted: false,
+            shared_kek: None,
+            environment: Vec::new(),
             fault_points: false,
             tls: false,
             redis: false,
@@ -126,6 +131,17 @@ impl ClusterConfig {
         Self { encrypted: true, ..self }
     }
 
+    /// Encrypt from the first write on, with the KEK of another cluster. This cluster can restore its backups.
+    pub fn with_kek_of(self, other: &Cluster) -> Self {
+        Self { shared_kek: Some(other.kek_file()), ..self.encrypted() }
+    }
+
+    /// Add environment variables to every server.
+    pub fn environment(mut self, variables: impl IntoIterator<Item = (String, OsString)>) -> Self {
+        self.environment.extend(variables);
+        self
+    }
+
     /// Use TLS and access control.
     pub fn with_tls(self) -> Self {
         Self { tls: true, ..self }
@@ -181,6 +197,7 @@ impl ClusterConfig {
             );
             arguments.extend(self.traceable.then(|| "--testing-traceable".into()));
         }
+        arguments.extend(self.shared_kek.is_some().then(|| "--require-encryption".into()));
         arguments.extend(self.settings.iter().map(|(name, value)| argument(name, value)));
         arguments
     }

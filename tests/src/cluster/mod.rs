@@ -48,7 +48,9 @@ pub struct Cluster {
 impl Cluster {
     async fn prepare(config: ClusterConfig, server: PathBuf) -> Result<Self> {
         let scratch = Scratch::under(&config.data_parent, &config.label)?;
-        if config.encrypted {
+        if let Some(shared) = &config.shared_kek {
+            std::fs::copy(shared, scratch.path().join(kek::FILE))?;
+        } else if config.encrypted {
             kek::create(&scratch.path().join(kek::FILE))?;
         }
         let links = config.links.then(Links::default);
@@ -140,7 +142,7 @@ impl Cluster {
             name: name.clone(),
             binary: self.server.clone(),
             arguments,
-            environment: Vec::new(),
+            environment: self.config.environment.clone(),
             log: self.node_file(&name, "log"),
         });
         let fault_points = FaultPoints::below(self.node_file(&name, "points"))?;

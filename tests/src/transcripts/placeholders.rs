@@ -76,6 +76,7 @@ fn replace_token(token: &str) -> String {
     let file_name_part = |part| if is_hex(part) { "#" } else { part };
     let kind = match bare {
         _ if is_uuid(bare) => "<uuid>",
+        _ if shape(bare).starts_with("00000000T000000.000Z-") => "<backup>",
         _ if bare.starts_with(MEMBER_ADDRESS_PREFIX) => "<member>",
         _ if is_amount(bare) || is_hex(bare) => "#",
         "B" | "KiB" | "MiB" | "GiB" | "TiB" => "B",

@@ -1,103 +1,95 @@
-//! Interrupts backups and restores, and restarts a node while it sends a backup.
+//! Backups and restores whose command or whose leader is killed.
 
-use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
-use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::large_data::LargeData;
 use elastickv_tests::operator::{admin, admin_on_cluster, command, endpoint_flag};
-use elastickv_tests::restored::{RestoredCluster, restore_line};
-use elastickv_tests::scale;
-use elastickv_tests::transcripts::Operator;
+use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
+use tokio::process::Child;
 
-/// Wait until more than `before` bytes are written. Returns the number of written bytes.
-async fn wait_for_growth(bytes_written: &impl Fn() -> Result<u64>, before: u64) -> Result<u64> {
-    let grown = async || Some(bytes_written()?).filter(|bytes| *bytes > before).context("no new bytes yet");
-    wait::until("the command to write something", TIMEOUT, grown).await
+use super::{ALL_THREE, YES, content, items, objects, put, run_on, start_with_data_group, wait_for_list};
+
+const SLOW: &str = "--rate 64KiB/s";
+
+fn spawn(cluster: &Cluster, line: &str) -> Result<Child> {
+    Ok(command(&format!("{line} {}", endpoint_flag(cluster)))?
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()?)
 }
 
-/// Start a command and kill it as soon as it has written something. Returns the number of bytes.
-async fn kill_after_first_write(line: &str, bytes_written: impl Fn() -> Result<u64>) -> Result<u64> {
-    let mut child = command(line)?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    let found = wait_for_growth(&bytes_written, 0).await?;
-    ensure!(child.try_wait()?.is_none(), "the command exited before it could be killed");
-    child.kill().await?;
-    Ok(found)
-}
-
-/// Resume a backup, and kill the sending node during the transfer. Restart that node after a leader election.
-async fn resume_during_restart(
-    cluster: &Cluster,
-    dir: &Path,
-    bytes_written: impl Fn() -> Result<u64>,
-) -> Result<()> {
-    let (sender, before) = (cluster.leader(TIMEOUT).await?, bytes_written()?);
-    let line =
-        format!("backup create {} --resume --rate {}", dir.display(), scale::pick("1MiB/s", "64MiB/s"));
-    let restarted = async {
-        wait_for_growth(&bytes_written, before).await?;
-        ensure!(cluster.kill(&[sender])? == 1);
-        cluster.leader_among(&cluster.others(sender), TIMEOUT).await?;
-        cluster.start(sender)
-    };
-    let (resumed, restarted) = tokio::join!(admin_on_cluster(cluster, &line), restarted);
-    restarted?;
-    resumed?.expect_status(0)?;
+async fn restart_leader(cluster: &Cluster) -> Result<()> {
+    let leader = cluster.leader(TIMEOUT).await?;
+    cluster.kill(&[leader])?;
+    cluster.leader(TIMEOUT).await?;
+    cluster.start(leader)?;
     cluster.settle(TIMEOUT).await.map(drop)
 }
 
-/// Interrupt a restore. The server must reject the incomplete directory, and a second restore must replace the
-/// directory.
-async fn check_interrupted_restore(cluster: &Cluster, backup: &Path) -> Result<()> {
-    let half = RestoredCluster::prepare(cluster, "r1", "half")?;
-    let RestoredCluster { data_dir, address, process, .. } = &half;
-    let line = restore_line(backup, data_dir, *address, Some(&cluster.kek_file()));
-    let line = format!("{line} --rate {}", scale::pick("2MiB/s", "64MiB/s"));
-    let snapshots = data_dir.join("groups/1/snapshots");
-    let bytes_written = || Ok(std::fs::read_dir(&snapshots)?.count() as u64);
-    kill_after_first_write(&line, bytes_written).await?;
-    process.start()?;
-    let status = process.wait_for_exit(TIMEOUT).await?;
-    ensure!(status.code() == Some(3), "{}", process.log_tail());
-    ensure!(process.log_tail().contains("RestoreUnfinished"), "{}", process.log_tail());
-    let resync = format!("encryption resync-sidecar --data-dir {}", data_dir.display());
-    admin(&resync).await?.expect_error(2, "NoDataDir")?;
-    let mut operator = Operator::of(cluster)?;
-    operator.expect_error("EK-1743", &format!("doctor --data-dir {}", data_dir.display()), 9)?;
-    operator.expect_error("EK-1717", "backup create new.backup --resume", 3)?;
-    operator.compare_with_golden()?;
-    let restored = RestoredCluster::of(cluster, backup, "half").await?;
-    let leader = cluster.node(cluster.leader(TIMEOUT).await?).client();
-    restored.check_content(&leader.scan_all(Linearizable).await?).await?;
-    restored.stop().await
+async fn wait_until_restoring(cluster: &Cluster) -> Result<()> {
+    wait::until("the restored keys to be unavailable", TIMEOUT, || async {
+        admin_on_cluster(cluster, "kv get a --deadline 300ms").await?.document["error"]["name"]
+            .as_str()
+            .filter(|name| *name != "KeyNotFound")
+            .context("the key can be read")?;
+        wait_for_list(cluster, "the restore", |list| list["cluster"]["restoring"] == true).await.map(drop)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_backup_can_be_resumed() -> Result<()> {
-    let cluster = ClusterConfig::new("interrupted-backup").encrypted().start().await?;
-    let leader = cluster.node(cluster.leader(TIMEOUT).await?).client();
-    leader.enable_storage().await?;
-    for number in 0..scale::pick(64, 4096) {
-        let value: Vec<u8> = (0..64 << 10).map(|_| rand::random()).collect();
-        leader.put(format!("large/{number}").into(), value.into(), Bytes::new()).await?;
+async fn backups_and_restores_survive_the_loss_of_their_command_and_of_the_leader() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = start_with_data_group(ClusterConfig::for_ranges("interrupted-backup")).await?;
+    cluster.ranges().spread(&["bulk/00000064".into()], &[ALL_THREE]).await?;
+    LargeData::of_mib(4).write(&cluster.nodes()[0].client()).await?;
+    let dir = cluster.scratch().join("backups");
+    let (create, restore) =
+        (format!("backup create {}", dir.display()), format!("backup restore {} {YES}", dir.display()));
+
+    let mut killed = spawn(&cluster, &format!("{create} {SLOW}"))?;
+    let has_checkpoint =
+        || async { objects(&dir).is_ok_and(|all| all.iter().any(|path| path.ends_with("checkpoint"))) };
+    wait::until_true("a checkpoint", TIMEOUT, has_checkpoint).await?;
+    killed.kill().await?;
+    let listed = admin(&format!("backup list {}", dir.display())).await?.expect_status(0)?["data"].take();
+    ensure!(
+        listed["backups"][0]["state"] == "unfinished" && items(&listed["windows"]).is_empty(),
+        "{listed}"
+    );
+    admin_on_cluster(&cluster, &restore).await?.expect_error(2, "TargetMissing")?;
+
+    put(&cluster, "z", "written before the second command").await?;
+    let line = format!("{create} --rate 1MiB/s");
+    let (created, ()) = tokio::try_join!(run_on(&cluster, &line), restart_leader(&cluster))?;
+    ensure!(created["id"] == listed["backups"][0]["id"], "the backup began again: {created}");
+    let backed_up = content(&cluster).await?;
+
+    for key in ["a", "bulk/00000001", "bulk/00000100", "z"] {
+        put(&cluster, key, "written after the backup").await?;
     }
-    let dir = cluster.scratch().join("interrupted");
-    let partial_file = cluster.scratch().join("interrupted.partial/group-1.snap");
-    let create = format!("backup create {}", dir.display());
-    let line = format!("{create} --rate 256KiB/s {}", endpoint_flag(&cluster));
-    let bytes_written = || -> Result<u64> { Ok(std::fs::metadata(&partial_file)?.len()) };
-    let fetched = kill_after_first_write(&line, bytes_written).await?;
-    ensure!(!dir.exists(), "an incomplete backup has its final name");
-    admin_on_cluster(&cluster, &create).await?.expect_error(3, "BackupThere")?;
-    resume_during_restart(&cluster, &dir, bytes_written).await?;
-    let report = admin(&format!("backup verify {}", dir.display())).await?.expect_status(0)?;
-    let total_bytes: u64 = report["data"]["bytes"].as_str().context("no size")?.parse()?;
-    ensure!(fetched < total_bytes, "{fetched} of {total_bytes} bytes existed before the interruption");
-    ensure!(!partial_file.exists());
-    admin_on_cluster(&cluster, &create).await?.expect_error(3, "BackupThere")?;
-    check_interrupted_restore(&cluster, &dir).await?;
+    let current = content(&cluster).await?;
+    let mut cancelled = spawn(&cluster, &format!("{restore} {SLOW}"))?;
+    wait_until_restoring(&cluster).await?;
+    ensure!(run_on(&cluster, "backup restore --cancel").await?["undone"] == true);
+    ensure!(
+        cancelled.wait().await?.code() == Some(11) && content(&cluster).await? == current,
+        "the restore was not undone"
+    );
+
+    // The cluster needs no command to finish a restore from a URL.
+    let id = uuid::Uuid::now_v7();
+    let line = format!("backup restore file://{} {YES} --op-id {id} --rate 512KiB/s", dir.display());
+    let mut killed = spawn(&cluster, &line)?;
+    wait_until_restoring(&cluster).await?;
+    killed.kill().await?;
+    restart_leader(&cluster).await?;
+    let restored = run_on(&cluster, &line).await?;
+    ensure!(content(&cluster).await? == backed_up, "the restored data differs");
+    ensure!(run_on(&cluster, &line).await? == restored, "the same operation ran twice");
+    cluster.check_group_digests().await?;
     cluster.finish().await
 }

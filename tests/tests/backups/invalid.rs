@@ -1,198 +1,151 @@
-//! Tests incomplete or modified backups, and invalid target directories for a restore.
-//!
-//! Every case is rejected with its own error name and exit code, in text and in JSON. The backup is not
-//! changed, and nothing except a lock file is created in the target directory.
+//! Damaged, forged and foreign backups, and what a backup reveals.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
-use elastickv_proto::DekPurpose;
+use elastickv_kek::{Kek, KekUri};
+use elastickv_repository::{Backup, Location, Repository};
+use elastickv_sys::random::SystemRandom;
+use elastickv_tests::canaries::{Canary, CanarySearch};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
-use elastickv_tests::operator::{admin, command};
-use elastickv_tests::ports;
-use elastickv_tests::restored::restore_line;
-use elastickv_tests::transcripts::Operator;
+use elastickv_tests::dynamodb::simple_table;
+use elastickv_tests::file_modes::ensure_private;
+use elastickv_tests::operator::{admin, admin_on_cluster};
+use elastickv_types::{ClusterId, Timestamp};
+use serde_json::{Value, json};
 
-use crate::backups::lifecycle::{copy, create, manifest};
+use super::{YES, content, objects, put, run_on, schedule, start_with_data_group, wait_until_covered};
 
-fn flip_bit(file: &Path, at: usize) -> Result<()> {
-    let mut bytes = fs::read(file)?;
-    bytes[at] ^= 1;
-    Ok(fs::write(file, bytes)?)
-}
+const REFUSALS: [&str; 3] = ["BackupIncomplete", "BackupCutShort", "BackupAltered"];
 
-/// Remove the last two bytes. Removing one byte would only remove the final newline of a JSON file.
-fn truncate(file: &Path) -> Result<()> {
-    let len = fs::metadata(file)?.len();
-    Ok(fs::File::options().write(true).open(file)?.set_len(len - 2)?)
-}
-
-/// Replace a file of a backup with the same file of another backup, and update the checksums.
-fn replace(file: &str, from: &Path, into: &Path) -> Result<()> {
-    fs::copy(from.join(file), into.join(file))?;
-    let mut ours = manifest(into)?;
-    ours.files.insert(file.to_owned(), manifest(from)?.files[file].clone());
-    Ok(fs::write(into.join("MANIFEST.json"), ours.text()?)?)
-}
-
-fn files(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
-    let mut found = BTreeMap::new();
-    if dir.exists() {
-        for entry in fs::read_dir(dir)? {
-            let path = entry?.path();
-            found.insert(path.clone(), if path.is_dir() { Vec::new() } else { fs::read(path)? });
-        }
+/// Each way to damage an object. `None` deletes it.
+fn damaged_forms(
+    object: &Path,
+    all: &[PathBuf],
+    of_other_backup: &[PathBuf],
+) -> Result<Vec<Option<Vec<u8>>>> {
+    let intact = fs::read(object)?;
+    let mut flipped = intact.clone();
+    flipped[intact.len() / 2] ^= 1;
+    let kind = |path: &Path| {
+        if path.extension().is_some() { path.file_name() } else { path.parent()?.file_name() }
+            .map(ToOwned::to_owned)
+    };
+    let mut forms = vec![None, Some(intact[..intact.len() - 1].to_vec()), Some(flipped)];
+    for others in [all, of_other_backup] {
+        let other = others.iter().find(|other| *other != object && kind(other) == kind(object));
+        forms.extend(other.map(fs::read).transpose()?.map(Some));
     }
-    Ok(found)
+    Ok(forms)
 }
 
-/// Run a command with text output, and check that it prints a four-line error with this code.
-async fn check_text_error(line: &str, status: i32, code: &str) -> Result<()> {
-    let output = command(line)?.output().await?;
-    ensure!(output.status.code() == Some(status) && output.stdout.is_empty(), "{line}: {output:?}");
-    let err = String::from_utf8_lossy(&output.stderr);
-    // Progress messages may precede the error.
-    let lines: Vec<_> = err.lines().skip_while(|line| !line.starts_with("error ")).collect();
-    ensure!(lines.len() == 4 && lines[0].starts_with(&format!("error {code}: ")), "{err}");
-    ensure!(lines[1].contains("state") && lines[2].contains("try") && lines[3].contains("read"), "{err}");
+fn check_refusal(document: &Value, object: &Path) -> Result<()> {
+    let (name, message) = (&document["error"]["name"], document["error"]["message"].to_string());
+    ensure!(
+        REFUSALS.iter().any(|refusal| name == refusal) && message.contains(&*object.to_string_lossy()),
+        "{document}"
+    );
     Ok(())
 }
 
-/// Check that every command that reads backups rejects this backup.
-async fn check_rejected(dir: &Path, kek: &Path, (name, code): (&str, &str)) -> Result<()> {
-    let (before, target) = (files(dir)?, dir.with_extension("target"));
-    let verify = format!("backup verify {}", dir.display());
-    let restore = restore_line(dir, &target, ports::free()?, Some(kek));
-    let report = admin(&verify).await?.expect_error(9, name)?;
-    ensure!(report["error"]["code"] == code && report["changed"] == false, "{report}");
-    admin(&restore).await?.expect_error(9, name)?;
-    admin(&format!("backup needs-keys {}", dir.display())).await?.expect_error(9, name)?;
-    check_text_error(&verify, 9, code).await?;
-    check_text_error(&restore, 9, code).await?;
-    ensure!(files(dir)? == before, "{name} changed the backup");
-    let leftovers: Vec<_> = files(&target)?.into_keys().collect();
-    ensure!(leftovers.iter().all(|path| path.ends_with("LOCK")), "{name} left {leftovers:?}");
-    Ok(())
-}
-
-struct Backups {
-    cluster: Cluster,
-    good: PathBuf,
-    older: PathBuf,
-    foreign: PathBuf,
-}
-
-/// Create one backup before a rotation, one after the rotation, and one of another cluster.
-async fn create_backups() -> Result<(Backups, Cluster)> {
-    let cluster = ClusterConfig::new("spoiled").nodes(1).encrypted().start().await?;
-    let client = cluster.nodes()[0].client();
-    client.enable_storage().await?;
-    client.put("one".into(), "first".into(), Bytes::new()).await?;
-    let older = create(&cluster, "older").await?;
-    client.rotate(DekPurpose::Storage).await?;
-    client.put("two".into(), "second".into(), Bytes::new()).await?;
-    let good = create(&cluster, "good").await?;
-    let other = ClusterConfig::new("foreign").nodes(1).encrypted().start().await?;
-    other.nodes()[0].client().enable_storage().await?;
-    let foreign = create(&other, "foreign").await?;
-    Ok((Backups { cluster, good, older, foreign }, other))
+/// Writes a secret into every place that a client can choose: keys, values, names and range boundaries.
+async fn write_secrets(cluster: &Cluster) -> Result<Canary> {
+    let secret = hex::encode(rand::random::<[u8; 16]>());
+    let node = &cluster.nodes()[0];
+    for prefix in ["a", "z"] {
+        put(cluster, &format!("{prefix}{secret}"), secret.clone()).await?;
+    }
+    cluster.ranges().split(&[format!("z{secret}")]).await?;
+    node.redis().await?.run(&format!("HSET {secret} {secret} {secret}")).await?;
+    node.dynamodb().create_table(simple_table(&secret)).await?;
+    node.dynamodb().run("PutItem", json!({"TableName": secret, "Item": {"pk": {"S": secret}}})).await?;
+    Ok(secret.as_bytes().try_into()?)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn incomplete_and_modified_backups_are_rejected() -> Result<()> {
-    type DamageBackup = fn(&Backups, &Path) -> Result<()>;
-    let (backups, other) = create_backups().await?;
-    const INCOMPLETE: (&str, &str) = ("BackupIncomplete", "EK-1710");
-    const TRUNCATED: (&str, &str) = ("BackupCutShort", "EK-1712");
-    const ALTERED: (&str, &str) = ("BackupAltered", "EK-1713");
-    let cases: [((&str, &str), DamageBackup); 13] = [
-        (INCOMPLETE, |_, dir| Ok(fs::remove_file(dir.join("MANIFEST.json"))?)),
-        (INCOMPLETE, |_, dir| Ok(fs::remove_file(dir.join("group-1.snap"))?)),
-        (("BackupMissingSidecar", "EK-1711"), |_, dir| Ok(fs::remove_file(dir.join("keys.json"))?)),
-        (TRUNCATED, |_, dir| truncate(&dir.join("group-1.snap"))),
-        (TRUNCATED, |_, dir| Ok(fs::write(dir.join("group-1.snap"), "")?)),
-        (ALTERED, |_, dir| flip_bit(&dir.join("group-1.snap"), 300)),
-        (ALTERED, |_, dir| flip_bit(&dir.join("keys.json"), 300)),
-        (ALTERED, |_, dir| truncate(&dir.join("keys.json"))),
-        (ALTERED, |_, dir| {
-            let file = dir.join("MANIFEST.json");
-            let text = fs::read_to_string(&file)?.replace("\"clear_rows\": 0", "\"clear_rows\": 1");
-            Ok(fs::write(file, text)?)
-        }),
-        (ALTERED, |_, dir| truncate(&dir.join("MANIFEST.json"))),
-        (("BackupForeign", "EK-1714"), |backups, dir| replace("keys.json", &backups.foreign, dir)),
-        (("BackupForeign", "EK-1714"), |backups, dir| replace("group-1.snap", &backups.older, dir)),
-        (("BackupKeyMissing", "EK-1715"), |backups, dir| replace("keys.json", &backups.older, dir)),
-    ];
-    let (scratch, kek) = (backups.cluster.scratch(), backups.cluster.kek_file());
-    let mut operator = Operator::of(&backups.cluster)?;
-    operator.add_placeholder(other.scratch().display(), "/var/lib/another");
-    for (number, (expected_error, damage)) in cases.iter().enumerate() {
-        let dir = scratch.join(format!("spoilt-{number}"));
-        copy(&backups.good, &dir)?;
-        damage(&backups, &dir)?;
-        check_rejected(&dir, &kek, *expected_error).await.with_context(|| format!("case {number}"))?;
-        operator.expect_error(expected_error.1, &format!("backup verify {}", dir.display()), 9)?;
+async fn every_damaged_object_is_refused_by_name_and_no_object_reveals_data() -> Result<()> {
+    let config = ClusterConfig::on_tmpfs("damaged-backups").nodes(1).with_redis().with_dynamodb();
+    let cluster = start_with_data_group(config).await?;
+    let (dir, other) = (cluster.scratch().join("backups"), cluster.scratch().join("other"));
+    let mut canaries = vec![write_secrets(&cluster).await?];
+    run_on(&cluster, &format!("backup create {}", other.display())).await?;
+    schedule(&cluster, &dir, "").await?;
+    wait_until_covered(&cluster).await?;
+    canaries.push(write_secrets(&cluster).await?);
+    wait_until_covered(&cluster).await?;
+    run_on(&cluster, "backup schedule --off").await?;
+    let backed_up = content(&cluster).await?;
+    for backups in [&dir, &other] {
+        let found = CanarySearch::of(&canaries)?.below(backups)?;
+        ensure!(found.canaries() == 0 && found.files > 4, "{found}");
+        ensure_private(backups)?;
     }
-    admin(&format!("backup verify {}", backups.good.display())).await?.expect_status(0)?;
-    check_restore_target(&mut operator, &backups, &other).await?;
-    check_keys_in_backups(&mut operator, &backups)?;
-    operator.compare_with_golden()?;
-    backups.cluster.finish().await?;
-    other.finish().await
+
+    // A refused restore must not undo these writes, although it can apply the objects before the damaged one.
+    put(&cluster, "a later write", "stays").await?;
+    put(&cluster, "z later write", "stays").await?;
+    let before = content(&cluster).await?;
+    let verify = format!("backup verify {} --kek {}", dir.display(), kek::uri(&cluster.kek_file()));
+    let restore = format!("backup restore file://{} {YES}", dir.display());
+    let (all, mut cases) = (objects(&dir)?, 0);
+    for object in &all {
+        let intact = fs::read(object)?;
+        for form in damaged_forms(object, &all, &objects(&other)?)? {
+            form.map_or_else(|| fs::remove_file(object), |bytes| fs::write(object, bytes))?;
+            check_refusal(&admin(&verify).await?.expect_status(9)?, object)?;
+            check_refusal(&admin_on_cluster(&cluster, &restore).await?.expect_status(9)?, object)?;
+            ensure!(
+                content(&cluster).await? == before,
+                "a restore with a damaged {} had an effect",
+                object.display()
+            );
+            cases += 1;
+        }
+        fs::write(object, intact)?;
+    }
+    println!("{cases} kinds of damage of {} objects were refused by name", all.len());
+    admin(&verify).await?.expect_status(0)?;
+    run_on(&cluster, &restore).await?;
+    ensure!(content(&cluster).await? == backed_up, "the intact backup restores other data");
+    cluster.finish().await
 }
 
-/// Check that a replaced key cannot be retired while a backup needs it.
-fn check_keys_in_backups(operator: &mut Operator, backups: &Backups) -> Result<()> {
-    let report = operator.run_json("encryption keys list")?;
-    let keys = report["data"]["keys"].as_array().context("no keys")?;
-    let found = keys.iter().find(|key| key["state"] == "retiring");
-    let key = &found.with_context(|| format!("no key is retiring: {report}"))?["key_id"];
-    let line = format!("encryption retire-dek --key-id {key} --simulate --backup");
-    operator.expect_error("EK-1730", &format!("{line} {}", backups.good.display()), 3)?;
-    operator.expect_error("EK-1731", &format!("{line} {}", backups.foreign.display()), 2)?;
-    Ok(())
+#[tokio::test(flavor = "multi_thread")]
+async fn control_a_backup_without_encryption_reveals_data_and_is_not_trusted() -> Result<()> {
+    let config = ClusterConfig::on_tmpfs("plain-backups").nodes(1).with_redis().with_dynamodb().encrypted();
+    let cluster = config.start().await?;
+    let dir = cluster.scratch().join("backups");
+    cluster.ranges().pause().await?;
+    let canary = write_secrets(&cluster).await?;
+    schedule(&cluster, &dir, "").await?;
+    let plain = wait_until_covered(&cluster).await?;
+    ensure!(CanarySearch::of(&[canary])?.below(&dir)?.canaries() == 1, "the search finds nothing");
+
+    // The schedule must not add anything to that backup once the cluster is encrypted.
+    cluster.encrypt().await?;
+    let canary = write_secrets(&cluster).await?;
+    wait_until_covered(&cluster).await?;
+    ensure!(CanarySearch::of(&[canary])?.below(&dir)?.canaries() == 0, "a new write is in the plain backup");
+    let restore = format!("backup restore --at {plain} {YES}");
+    admin_on_cluster(&cluster, &restore).await?.expect_error(3, "BackupNotEncrypted")?;
+    run_on(&cluster, &format!("{restore} --allow-unencrypted")).await.context("with the flag")?;
+    ensure!(content(&cluster).await?.len() == 2);
+    cluster.finish().await
 }
 
-/// Check that a restore requires an empty directory and the KEK.
-async fn check_restore_target(operator: &mut Operator, backups: &Backups, other: &Cluster) -> Result<()> {
-    let Backups { cluster, good, .. } = backups;
-    let (address, kek_file) = (ports::free()?, cluster.kek_file());
-    let target = cluster.scratch().join("target");
-    let restore = |dir: &Path| restore_line(good, dir, address, Some(&kek_file));
-    let resync = |dir: &Path| format!("encryption resync-sidecar --data-dir {}", dir.display());
-    operator.add_placeholder(address, "r1.example:50051");
-    admin(&restore_line(good, &target, address, None)).await?.expect_status(2)?;
-    let with_other_kek = restore_line(good, &target, address, Some(&other.kek_file()));
-    admin(&with_other_kek).await?.expect_error(12, "KekMismatch")?;
-    let uri = kek::uri(&other.kek_file());
-    operator.expect_error("EK-1507", &format!("backup verify {} --kek {uri}", good.display()), 12)?;
-    let (verify, previous) = (format!("backup verify {}", good.display()), kek::uri(&kek_file));
-    admin(&format!("{verify} --kekFile {}", kek_file.display())).await?.expect_status(0)?;
-    for (current, other, is_needed) in [(&uri, &previous, true), (&previous, &uri, false)] {
-        let report =
-            admin(&format!("{verify} --kekUri {current} --kek-previous {other}")).await?.expect_status(0)?;
-        ensure!(report["data"]["proof"]["needs_previous_kek"] == is_needed, "{report}");
-    }
-    admin(&format!("{verify} --kek {uri} --kek-previous {uri}")).await?.expect_error(12, "KekMismatch")?;
-    let moved = restore_line(good, &cluster.scratch().join("moved"), address, Some(&other.kek_file()));
-    admin(&format!("{moved} --kek-previous {previous}")).await?.expect_status(0)?;
-    let report = admin(&format!("backup needs-keys {}", good.display())).await?.expect_status(0)?;
-    let keys = report["data"]["keys"].as_array().map_or(0, Vec::len);
-    ensure!(keys == 3, "expected two storage keys and one raft key: {}", report["data"]);
-    let in_use = &cluster.nodes()[0].data_dir;
-    admin(&restore(in_use)).await?.expect_error(11, "DataDirInUse")?;
-    operator.expect_error("EK-1701", &restore(in_use), 11)?;
-    check_text_error(&resync(in_use), 11, "EK-1701").await?;
-    fs::write(target.join("something"), "existing data")?;
-    operator.expect_error("EK-1719", &restore(&target), 3)?;
-    ensure!(fs::read(target.join("something"))? == b"existing data");
-    admin(&resync(&target)).await?.expect_error(2, "NoDataDir")?;
-    check_text_error(&resync(&target), 2, "EK-1702").await?;
-    fs::remove_file(target.join("something"))?;
-    admin(&restore(&target)).await?.expect_status(0)?;
-    admin(&restore(&target)).await?.expect_error(3, "DirectoryNotEmpty").map(drop)
+/// Its timestamp would move the clocks of the cluster, and its key might be known to an attacker.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_planted_unfinished_backup_is_not_continued() -> Result<()> {
+    let cluster = start_with_data_group(ClusterConfig::on_tmpfs("planted-backup").nodes(1)).await?;
+    let location = Location::Directory(cluster.scratch().join("backups"));
+    location.create()?;
+    let id =
+        ClusterId::from_slice(&cluster.nodes()[0].client().describe().await?.cluster_id).context("no id")?;
+    let kek = Kek::open(&KekUri::File(cluster.kek_file()), SystemRandom::shared())?;
+    let future = Timestamp::from_unix_ms(32_500_000_000_000);
+    Backup::create(Repository::open(&location)?, (id, future, false), Some(&kek)).await?;
+    let created = run_on(&cluster, &format!("backup create {location}")).await?;
+    ensure!(put(&cluster, "z", "now").await? < future.get(), "the planted backup was continued: {created}");
+    cluster.finish().await
 }

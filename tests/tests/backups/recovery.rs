@@ -1,194 +1,367 @@
-//! A cluster loses two of its three disks, and a new cluster is created from the third disk.
+//! `recover` after the loss of voters, of replicas, of a whole group, and of the target of a move.
 //!
-//! The surviving member has acknowledged some writes but has not applied them. All of these writes must be recovered.
-//! The test creates several new clusters, some from the survivor and some from a lagging member. These clusters must
-//! reject each other's members. The test makes the random salt of all nonces identical, so that a reused epoch causes
-//! repeated nonces.
+//! All nonces have the same salt here, so that a reused epoch causes repeated nonces. `Cluster::finish` checks them.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_kek::{Kek, KekUri};
-use elastickv_offline::backup::{EmptyDir, RestoredNode};
-use elastickv_offline::{DataDir, ProgressCounter, Survivor};
-use elastickv_sys::files::SystemFiles;
-use elastickv_sys::random::SystemRandom;
-use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_test_support::nonce_recorder;
-use elastickv_tests::client::Consistency::Linearizable;
-use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
+use elastickv_proto::v1;
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
-use elastickv_tests::nonces;
-use elastickv_tests::operator::admin;
-use elastickv_tests::restored::RestoredCluster;
-use elastickv_tests::wait::TIMEOUT;
+use elastickv_tests::operator::admin_on_cluster;
+use elastickv_tests::test_slots::{self, TestSlot};
+use elastickv_tests::wait::{self, TIMEOUT};
+use futures_util::future::join_all;
 use serde_json::Value;
 
-use crate::backups::lifecycle::{copy, key_ids};
+use super::{ALL_THREE, YES, content, items, number, put, run_on, schedule, wait_until_covered};
 
-/// Two members of a stopped cluster: one has all acknowledged writes, and the other lacks some.
-struct SurvivingMembers {
-    survivor: NodeIndex,
-    lagging: NodeIndex,
-    content: Vec<(Bytes, Bytes)>,
-    /// A copy of the survivor's data directory from before its last start. The copy exists only if the cluster has
-    /// keys.
-    earlier_copy: PathBuf,
-}
+const LEARNERS: [&str; 3] = ["n4", "n5", "n6"];
 
-/// Write data that only the leader and one follower receive, and kill these two nodes. If `with_keys` is set, the
-/// follower is unable to unwrap its keys. So the follower acknowledges entries but does not apply them.
-async fn lose_a_majority(cluster: &Cluster, prefix: &str, with_keys: bool) -> Result<SurvivingMembers> {
-    let leader = cluster.settle(TIMEOUT).await?;
-    let [survivor, lagging] = cluster.others(leader)[..] else { anyhow::bail!("expected three nodes") };
-    let earlier_copy = cluster.scratch().join("earlier");
-    if with_keys {
-        ensure!(cluster.terminate(survivor).await?.success());
-        copy(&cluster.node(survivor).data_dir, &earlier_copy)?;
-        cluster.set_kek_fault(survivor, Some("fail"))?;
-        cluster.start(survivor)?;
-        cluster.wait_for_answer(survivor, TIMEOUT).await?;
+/// The keys before `m` are in the control group. The ranges from `m` and from `t` on are on the given nodes.
+async fn start(config: ClusterConfig, nodes: usize, groups: &[[&str; 3]]) -> Result<(Cluster, TestSlot)> {
+    let slot = test_slots::acquire().await?;
+    let cluster =
+        config.encrypted().setting("testing-without", "fresh-salts").start_with_learners(nodes).await?;
+    cluster.encrypt().await?;
+    cluster.ranges().pause().await?;
+    cluster.ranges().spread(&["m".into(), "t".into()], groups).await?;
+    for key in ["a", "m", "z"] {
+        put(&cluster, key, "early").await?;
     }
-    ensure!(cluster.kill(&[lagging])? == 1);
-    let client = cluster.node(leader).client().with_deadline(TIMEOUT);
-    for number in 0..50 {
-        let value = format!("{prefix} {number}");
-        client.put(format!("{prefix}/{number:03}").into(), value.into(), Bytes::new()).await?;
+    Ok((cluster, slot))
+}
+
+fn indexes(cluster: &Cluster, names: &[&str]) -> Result<Vec<NodeIndex>> {
+    names.iter().map(|name| Ok(cluster.named(name)?.index)).collect()
+}
+
+/// Waits until `doctor` names the recovery, and returns that command without `--dry-run`.
+async fn advice_of_doctor(cluster: &Cluster, lost: &[&str]) -> Result<String> {
+    let command = format!("recover --lost {}", lost.join(","));
+    let advice = wait::until("doctor to name the recovery", TIMEOUT, || async {
+        let report = admin_on_cluster(cluster, "doctor").await?.expect_status(9)?;
+        ensure!(report["data"]["findings"].to_string().contains(&format!("{command} --dry-run")), "{report}");
+        ensure!(!report["data"]["findings"].to_string().contains("cluster remove"), "{report}");
+        Ok(())
+    });
+    advice.await.map(|()| format!("{command} {YES}"))
+}
+
+async fn value(cluster: &Cluster, key: &str) -> Result<Option<Bytes>> {
+    Ok(content(cluster).await?.into_iter().find(|(found, _)| found == key).map(|(_, value)| value))
+}
+
+/// The recovered cluster accepts writes in all ranges, can replace its keys, and has equal replicas.
+async fn finish(cluster: Cluster) -> Result<()> {
+    for key in ["a", "m", "z"] {
+        put(&cluster, key, "after the recovery").await?;
     }
-    let content = client.scan_all(Linearizable).await?;
-    ensure!(cluster.kill(&[leader, survivor])? == 2);
-    cluster.set_kek_fault(survivor, None)?;
-    Ok(SurvivingMembers { survivor, lagging, content, earlier_copy })
-}
-
-/// Run `elastickv-admin recover` and start the new node.
-async fn recover(
-    cluster: &Cluster,
-    survivors: &[NodeIndex],
-    name: &str,
-    label: &str,
-) -> Result<(RestoredCluster, Value)> {
-    let recovered = RestoredCluster::prepare(cluster, name, label)?;
-    let mut line = format!("recover --data-dir {} --node-name {name}", recovered.data_dir.display());
-    line += &format!(" --address {} --cluster-name restored", recovered.address);
-    line += &format!(" --kek {} --yes --expect-cluster test", kek::uri(&cluster.kek_file()));
-    for &survivor in survivors {
-        line += &format!(" {}", cluster.node(survivor).data_dir.display());
-    }
-    let report = admin(&line).await?.expect_status(0)?;
-    recovered.start().await?;
-    Ok((recovered, report))
-}
-
-fn number(value: &Value) -> Result<u64> {
-    Ok(value.as_str().context("no number")?.parse()?)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_majority_is_recovered_from_one_member() -> Result<()> {
-    let config = ClusterConfig::new("lost-majority").encrypted().setting("testing-without", "fresh-salts");
-    let cluster = config.start().await?;
-    let members = lose_a_majority(&cluster, "clear", false).await?;
-    let (recovered, _) = recover(&cluster, &[members.survivor], "r1", "of-clear").await?;
-    recovered.check_content(&members.content).await.context("plaintext data")?;
-    recovered.stop().await?;
-
-    // The recovery has not changed the old members, so they can continue as the old cluster.
-    cluster.start_all()?;
-    let leader = cluster.node(cluster.settle(TIMEOUT).await?).client();
-    ensure!(leader.scan_all(Linearizable).await? == members.content);
-    leader.enable_storage().await?;
-    leader.enable_raft().await?;
-    let old_keys = key_ids(&leader, |_| true).await?;
-    let members = lose_a_majority(&cluster, "encrypted", true).await?;
-    // The command must choose the member with the most recent data by itself.
-    let (recovered, report) =
-        recover(&cluster, &[members.lagging, members.survivor], "r1", "of-encrypted").await?;
-    let best = &report["data"]["survivors"][0];
-    ensure!(best["node"] == cluster.node(members.survivor).name.as_str(), "{report}");
-    let unapplied = number(&best["last_index"])? - number(&best["applied_index"])?;
-    ensure!(unapplied >= 50, "only {unapplied} entries were not applied");
-    recovered.check_content(&members.content).await.context("encrypted data")?;
-    let new_keys = key_ids(&recovered.client, |state| state == elastickv_proto::v1::KeyState::Active).await?;
-    ensure!(new_keys.len() == 2 && new_keys.is_disjoint(&old_keys), "{new_keys:?} after {old_keys:?}");
-
-    check_foreign_nodes(&cluster, &members, &recovered).await?;
-    check_reused_epochs(&cluster, &members).await?;
-    check_repeated_recoveries(&cluster, members.survivor).await?;
-    recovered.stop().await?;
+    run_on(&cluster, &format!("encryption replace-deks {YES}")).await?;
+    run_on(&cluster, "cluster digest").await?;
     cluster.finish().await
 }
 
-/// Check that two recovered clusters with the same name reject each other's nodes. They must also reject the nodes of
-/// the lost cluster.
-async fn check_foreign_nodes(
-    cluster: &Cluster,
-    members: &SurvivingMembers,
-    recovered: &RestoredCluster,
-) -> Result<()> {
-    let (second, _) = recover(cluster, &[members.lagging], "r2", "second").await?;
-    cluster.start(members.lagging)?;
-    cluster.wait_for_answer(members.lagging, TIMEOUT).await?;
-    let old = cluster.node(members.lagging);
-    for (endpoint, name, address) in [
-        (recovered.address, "r2", second.address),
-        (second.address, "r1", recovered.address),
-        (recovered.address, &old.name, old.address),
-        (second.address, &old.name, old.address),
-    ] {
-        let invite = format!("cluster add-learner {name} {address} --endpoint {endpoint}");
-        let report = admin(&invite).await?.expect_error(3, "InvitationRefused")?;
-        ensure!(report["error"]["message"].to_string().contains("ForeignCluster"), "{report}");
+/// Resumes the lost members, or starts them with their old disks. Returns whether they accept a write for the key.
+async fn old_members_accept_a_write(cluster: &Cluster, lost: &[&str], key: &'static str) -> Result<bool> {
+    let lost = indexes(cluster, lost)?;
+    for &index in &lost {
+        let process = &cluster.node(index).process;
+        process.resume().or_else(|_| process.start())?;
+        wait::until("the old member to learn of its removal", TIMEOUT, || async {
+            let reasons = cluster.node(index).client().describe().await?.reasons;
+            ensure!(reasons.iter().any(|reason| reason.name == "Removed"));
+            Ok(())
+        })
+        .await?;
     }
-    second.stop().await
+    // Together, they are a majority of the old voters. A write waits for several elections before it fails.
+    let mut has_accepted = false;
+    for _ in 0..3 {
+        let client = cluster.node(lost[0]).client().with_deadline(3 * cluster.election_timeout());
+        let write = client.put(key.into(), "from an old member".into(), Bytes::new());
+        let elected = cluster.leader_among(&lost, 2 * cluster.election_timeout());
+        has_accepted = has_accepted || (elected.await.is_ok() && write.await.is_ok());
+    }
+    cluster.kill(&lost)?;
+    Ok(has_accepted)
 }
 
-/// Run two more recoveries from the same member. The recoveries run in this process, which records the nonces. Nonces
-/// would repeat if both recoveries used the same epoch.
-async fn check_repeated_recoveries(cluster: &Cluster, survivor: NodeIndex) -> Result<()> {
-    let nonce_file = cluster.scratch().join("recoveries").with_extension(nonces::SUFFIX);
-    nonce_recorder::record_nonces(&SystemFiles::shared(), &nonce_file)?;
-    SafetyRule::FreshSalts.disable();
-    let uri = KekUri::File(cluster.kek_file());
-    for label in ["third", "fourth"] {
-        let before = fs::metadata(&nonce_file)?.len();
-        let (from, to) = (cluster.node(survivor).data_dir.clone(), cluster.scratch().join(label));
-        let kek = Kek::open(&uri, SystemRandom::shared())?;
-        tokio::task::spawn_blocking(move || recover_in_process(&from, to, &kek)).await??;
-        let encrypted_rows = (fs::metadata(&nonce_file)?.len() - before) / 16;
-        ensure!(encrypted_rows >= 50, "only {encrypted_rows} rows were encrypted by a recovery");
+/// The other members lag behind, and restart before the recovery. Returns whether the lost voters accept a write afterwards.
+async fn lose_two_voters(config: ClusterConfig) -> Result<(Cluster, bool)> {
+    let (cluster, _slot) = start(config, 5, &[["n3", "n4", "n5"], ["n1", "n4", "n5"]]).await?;
+    let (lost, survivors) = (["n1", "n2"], indexes(&cluster, &["n3", "n4", "n5"])?);
+    put(&cluster, "n", "in a data group").await?;
+    let kept = put(&cluster, "b", "on all voters").await?;
+    cluster.settle(TIMEOUT).await?;
+    cluster.kill(&survivors)?;
+    let missing = put(&cluster, "c", "only on the lost voters").await?;
+    cluster.kill(&indexes(&cluster, &lost)?)?;
+    survivors.iter().try_for_each(|&index| cluster.start(index))?;
+    let recover = advice_of_doctor(&cluster, &lost).await?;
+    for wrong in ["n1", "n1,n2,n4"] {
+        admin_on_cluster(&cluster, &format!("recover --lost {wrong} {YES}"))
+            .await?
+            .expect_error(3, "RecoveryRefused")?;
     }
-    let tally = cluster.nonces()?;
-    ensure!(tally.repeats == 0, "{tally}");
+    let report = run_on(&cluster, &recover).await?;
+    let [range] = items(&report["ranges"]) else { anyhow::bail!("{report}") };
+    ensure!(
+        range["end"]["text"] == "m" && (kept..missing).contains(&number(&range["complete_up_to_ts"])?),
+        "{report}"
+    );
+    let keys = Vec::from_iter(content(&cluster).await?.into_iter().map(|(key, _)| key));
+    ensure!(keys == ["a", "b", "m", "n", "z"], "{keys:?}");
+    ensure!(
+        items(&run_on(&cluster, &recover).await?["groups"]).is_empty(),
+        "a second recovery finds more damage"
+    );
+    let has_accepted = old_members_accept_a_write(&cluster, &lost, "b").await?;
+    ensure!(
+        value(&cluster, "b").await? == Some("on all voters".into()),
+        "an old member has changed the cluster"
+    );
+    Ok((cluster, has_accepted))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
+async fn two_of_three_voters_are_lost() -> Result<()> {
+    let (mut cluster, has_accepted) = lose_two_voters(ClusterConfig::for_ranges("lost-voters")).await?;
+    ensure!(!has_accepted, "the old members have accepted a write");
+    let add = format!("cluster add-learner n1 {}", cluster.named("n1")?.address);
+    admin_on_cluster(&cluster, &add).await?.expect_error(3, "NodeNameUsed")?;
+    cluster.join_node(&[]).await?;
+    run_on(&cluster, "cluster promote n6").await?;
+    finish(cluster).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
+async fn control_removed_members_that_keep_replicating_accept_writes() -> Result<()> {
+    let config = ClusterConfig::for_ranges("old-voters").setting("testing-without", "removed-node-stops");
+    let (cluster, has_accepted) = lose_two_voters(config).await?;
+    cluster.abandon();
+    ensure!(has_accepted, "the test cannot notice a second cluster");
     Ok(())
 }
 
-/// Check that recovery rejects a member with inconsistent files. The member's log is current, but its other files are
-/// old copies. These copies do not record the epochs of the member's last run, so a recovery would reuse those epochs.
-async fn check_reused_epochs(cluster: &Cluster, members: &SurvivingMembers) -> Result<()> {
-    let log = Path::new("groups/1/log");
-    fs::remove_dir_all(members.earlier_copy.join(log))?;
-    copy(&cluster.node(members.survivor).data_dir.join(log), &members.earlier_copy.join(log))?;
-    let (from, to) = (members.earlier_copy.clone(), cluster.scratch().join("put-back"));
-    let kek = Kek::open(&KekUri::File(cluster.kek_file()), SystemRandom::shared())?;
-    let recovered = tokio::task::spawn_blocking(move || recover_in_process(&from, to, &kek)).await?;
-    let error = recovered.err().context("a member was recovered in epochs that it had used")?;
-    ensure!(error.to_string().contains("a later start"), "{error}");
-    Ok(())
+/// Transactions that write one key in the healthy group, and one in the group that will be damaged.
+#[derive(Default)]
+struct Pairs {
+    begun: Cell<u64>,
+    /// The commit timestamp of each acknowledged transaction.
+    acknowledged: RefCell<BTreeMap<u64, u64>>,
+    is_stopped: Cell<bool>,
 }
 
-fn recover_in_process(from: &Path, to: PathBuf, kek: &Kek) -> Result<()> {
-    let survivor = Survivor::read(DataDir::open(SystemFiles::shared(), from)?)?;
-    let node = RestoredNode {
-        name: "r1".parse()?,
-        address: "127.0.0.1:1".parse()?,
-        cluster: "restored".parse()?,
-        unix_ms: 1,
+impl Pairs {
+    async fn write(&self, cluster: &Cluster) {
+        let client = cluster.nodes()[0].client().with_deadline(2 * cluster.election_timeout());
+        while !self.is_stopped.get() {
+            let id = self.begun.replace(self.begun.get() + 1);
+            let put = |prefix: &str| v1::Mutation {
+                key: format!("{prefix}/{id}").into(),
+                change: Some(v1::mutation::Change::Put("value".into())),
+                ..Default::default()
+            };
+            let request = v1::CommitRequest { mutations: vec![put("m"), put("z")], ..Default::default() };
+            if let Ok(committed) = client.commit(request).await {
+                self.acknowledged.borrow_mut().insert(id, committed.commit_ts);
+            }
+        }
+    }
+
+    async fn wait_for_more(&self) -> Result<()> {
+        let wanted = self.acknowledged.borrow().len() + 30;
+        wait::until_true("more transactions", TIMEOUT, || async {
+            self.acknowledged.borrow().len() >= wanted
+        })
+        .await
+    }
+
+    /// Runs transactions until `faults` has ended.
+    async fn during(cluster: &Cluster, faults: impl AsyncFnOnce(&Self) -> Result<()>) -> Result<Self> {
+        let pairs = Self::default();
+        let faults = async {
+            let result = faults(&pairs).await;
+            pairs.is_stopped.set(true);
+            result
+        };
+        tokio::join!(faults, join_all((0..4).map(|_| pairs.write(cluster)))).0?;
+        Ok(pairs)
+    }
+
+    /// Every transaction up to `complete_up_to` is whole. The report covers each one that is half applied.
+    async fn check(&self, cluster: &Cluster, report: &Value, complete_up_to: u64) -> Result<()> {
+        let keys = BTreeSet::from_iter(content(cluster).await?.into_iter().map(|(key, _)| key));
+        let doubtful =
+            items(&report["transactions"]).iter().flat_map(|transaction| items(&transaction["keys"]));
+        let doubtful = BTreeSet::from_iter(doubtful.filter_map(|key| key["text"].as_str()));
+        let mut halves = 0;
+        for id in 0..self.begun.get() {
+            let names = [format!("m/{id}"), format!("z/{id}")];
+            let present = Vec::from_iter(names.iter().filter(|key| keys.contains(key.as_bytes())));
+            let is_doubtful = names.iter().any(|key| doubtful.contains(key.as_str()));
+            let is_safe =
+                self.acknowledged.borrow().get(&id).is_some_and(|commit_ts| *commit_ts <= complete_up_to);
+            ensure!(!is_safe || is_doubtful || present.len() == 2, "transaction {id} is lost: {report}");
+            if let [half] = present[..] {
+                let history = cluster.nodes()[0].client().history(half.clone().into()).await?;
+                let commit_ts = history.versions.first().context("no version")?.commit_ts;
+                ensure!(
+                    commit_ts > complete_up_to || is_doubtful,
+                    "{half} of {commit_ts} is not reported: {report}"
+                );
+                halves += 1;
+            }
+        }
+        println!(
+            "{halves} of {} transactions are half applied, and all of them are reported",
+            self.begun.get()
+        );
+        ensure!(halves > 0, "the test has lost nothing");
+        Ok(())
+    }
+}
+
+/// The other ranges must serve all the time. Returns the report.
+async fn recover_while_serving(cluster: &Cluster, line: &str) -> Result<Value> {
+    let (client, is_done) = (cluster.nodes()[0].client(), Cell::new(false));
+    let writes = async {
+        while !is_done.get() {
+            for key in ["a", "m"] {
+                client
+                    .put(key.into(), "meanwhile".into(), Bytes::new())
+                    .await
+                    .context("a healthy range fails")?;
+            }
+        }
+        anyhow::Ok(())
     };
-    let target = EmptyDir::open(SystemFiles::shared(), &to)?;
-    let (random, progress) = (SystemRandom::shared(), ProgressCounter::default());
-    survivor.recover(target, &node, Some(kek), "now".to_owned(), &random, &progress)?;
-    Ok(())
+    let recovery = async { run_on(cluster, line).await.inspect(|_| is_done.set(true)) };
+    Ok(tokio::try_join!(recovery, writes)?.0)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
+async fn two_of_three_replicas_are_lost() -> Result<()> {
+    let (cluster, _slot) =
+        start(ClusterConfig::for_ranges("lost-replicas"), 6, &[ALL_THREE, LEARNERS]).await?;
+    let (lost, survivor) = (["n4", "n5"], cluster.named("n6")?.index);
+    let pairs = Pairs::during(&cluster, async |pairs| {
+        pairs.wait_for_more().await?;
+        cluster.kill(&[survivor])?;
+        pairs.wait_for_more().await?;
+        cluster.kill(&indexes(&cluster, &lost)?).map(drop)
+    });
+    let pairs = pairs.await?;
+    cluster.start(survivor)?;
+    cluster.settle(TIMEOUT).await?;
+    let report = recover_while_serving(&cluster, &advice_of_doctor(&cluster, &lost).await?).await?;
+    let [range] = items(&report["ranges"]) else { anyhow::bail!("{report}") };
+    ensure!(range["start"]["text"] == "t" && report["groups"][0]["source"] == "n6", "{report}");
+    pairs.check(&cluster, &report, number(&range["complete_up_to_ts"])?).await?;
+    ensure!(
+        !old_members_accept_a_write(&cluster, &lost, "z").await?,
+        "the old members have accepted a write"
+    );
+    ensure!(value(&cluster, "z").await? == Some("early".into()));
+    cluster
+        .ranges()
+        .wait_for("new replicas", TIMEOUT, |status| status.groups.iter().all(|it| it.replicas.len() >= 3))
+        .await?;
+    cluster.ranges().wait_until_idle(TIMEOUT).await?;
+    finish(cluster).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
+async fn all_replicas_are_lost_and_their_ranges_come_from_the_backup() -> Result<()> {
+    let config = ClusterConfig::for_ranges("lost-group").with_redis();
+    let (cluster, _slot) = start(config, 6, &[ALL_THREE, LEARNERS]).await?;
+    let dir = cluster.scratch().join("backups");
+    cluster.nodes()[0].redis().await?.run("SET name backed-up").await?;
+    schedule(&cluster, &dir, "").await?;
+    let pairs = Pairs::during(&cluster, async |pairs| {
+        pairs.wait_for_more().await?;
+        wait_until_covered(&cluster).await?;
+        run_on(&cluster, "backup schedule --every 1h").await?;
+        pairs.wait_for_more().await?;
+        LEARNERS.iter().try_for_each(|name| cluster.named(name)?.process.suspend())
+    });
+    let pairs = pairs.await?;
+    let recover = advice_of_doctor(&cluster, &LEARNERS).await?;
+    admin_on_cluster(&cluster, &recover).await?.expect_error(2, "Usage")?;
+    // The other ranges are recovered even if the restore fails. `doctor` must then still report the lost range.
+    admin_on_cluster(&cluster, &format!("{recover} --backup file:///nowhere"))
+        .await?
+        .expect_error(2, "TargetMissing")?;
+    let doctor = admin_on_cluster(&cluster, "doctor").await?.expect_status(9)?;
+    ensure!(doctor["error"]["try"].to_string().contains("recover --dry-run"), "{doctor}");
+    let report =
+        recover_while_serving(&cluster, &format!("{recover} --backup file://{}", dir.display())).await?;
+    ensure!(report["groups"][0]["source"].is_null() && items(&report["ranges"]).len() == 1, "{report}");
+    pairs.check(&cluster, &report, number(&report["restored"]["at_ts"])?).await?;
+    ensure!(cluster.nodes()[1].redis().await?.run("GET name").await?.text()? == "backed-up");
+    ensure!(
+        !old_members_accept_a_write(&cluster, &LEARNERS, "z").await?,
+        "the old members have accepted a write"
+    );
+    ensure!(value(&cluster, "z").await? == Some("early".into()));
+    run_on(&cluster, "backup schedule --every 1s").await?;
+    wait_until_covered(&cluster).await.context("the schedule continues")?;
+    finish(cluster).await
+}
+
+/// The catalog names a group whose only survivor has never received the range.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
+async fn a_range_that_the_survivor_lacks_is_reported_as_lost_entirely() -> Result<()> {
+    let (cluster, _slot) =
+        start(ClusterConfig::for_ranges("lagging-target"), 6, &[ALL_THREE, LEARNERS]).await?;
+    let (ranges, survivor) = (cluster.ranges(), cluster.named("n6")?.index);
+    cluster.check_group_digests().await?;
+    cluster.kill(&[survivor])?;
+    ranges.move_to_group(ranges.range_of("m").await?.range_id, ranges.range_of("t").await?.group_id).await?;
+    cluster.kill(&indexes(&cluster, &["n4", "n5"])?)?;
+    cluster.start(survivor)?;
+    cluster.settle(TIMEOUT).await?;
+    let recover = advice_of_doctor(&cluster, &["n4", "n5"]).await?;
+    let report = run_on(&cluster, &format!("{recover} --empty")).await?;
+    let [moved, kept] = items(&report["ranges"]) else { anyhow::bail!("{report}") };
+    ensure!(moved["complete_up_to"].is_null() && kept["complete_up_to"].is_string(), "{report}");
+    ensure!(content(&cluster).await? == [("a".into(), "early".into()), ("z".into(), "early".into())]);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
+async fn the_target_of_a_frozen_move_is_lost_and_its_other_range_is_declared_empty() -> Result<()> {
+    let config = ClusterConfig::for_ranges("lost-target").with_fault_points().setting("worker-threads", 4);
+    let (cluster, _slot) = start(config, 6, &[ALL_THREE, LEARNERS]).await?;
+    let ranges = cluster.ranges();
+    let (moved, target) = (ranges.range_of("m").await?, ranges.range_of("t").await?.group_id);
+    let points = &cluster.node(cluster.group_leader(moved.group_id).await?).fault_points;
+    points.pause_at("range-frozen", 1)?;
+    tokio::select! {
+        ended = ranges.move_to_group(moved.range_id, target) => anyhow::bail!("the move has ended: {:?}", ended.err()),
+        frozen = points.wait_for_pause("range-frozen", 1, TIMEOUT) => frozen?,
+    }
+    cluster.kill(&indexes(&cluster, &LEARNERS)?)?;
+    points.release("range-frozen")?;
+    let recover = advice_of_doctor(&cluster, &LEARNERS).await?;
+    let report = run_on(&cluster, &format!("{recover} --empty")).await?;
+    let [frozen, empty] = items(&report["ranges"]) else { anyhow::bail!("{report}") };
+    ensure!(frozen["start"]["text"] == "m" && frozen["complete_up_to"].is_string(), "{report}");
+    ensure!(empty["start"]["text"] == "t" && empty["complete_up_to"].is_null(), "{report}");
+    ensure!(content(&cluster).await? == [("a".into(), "early".into()), ("m".into(), "early".into())]);
+    ensure!(
+        !old_members_accept_a_write(&cluster, &LEARNERS, "m").await?,
+        "the old members have accepted a write"
+    );
+    ensure!(value(&cluster, "z").await?.is_none());
+    finish(cluster).await
 }

@@ -94,13 +94,12 @@ async fn value_files_are_encrypted_erased_and_backed_up() -> Result<()> {
     admin(&cluster, "encryption replace-deks --yes --expect-cluster test").await?;
     let backup = cluster.scratch().join("backup");
     admin(&cluster, &format!("backup create {}", backup.display())).await?;
+    write(node, 1).await?;
+    admin(&cluster, &format!("backup restore {} --yes --expect-cluster test", backup.display())).await?;
     cluster.kill(&cluster.node_indexes())?;
     for node in cluster.nodes() {
         ensure!(!node.disk_contains(CANARY)?, "{} has the plaintext", node.name);
     }
-    let backup_bytes: u64 =
-        fs::read_dir(backup)?.map(|entry| entry?.metadata().map(|it| it.len())).sum::<Result<_, _>>()?;
-    ensure!(backup_bytes > 4 * value("a", 0).len() as u64, "the backup has only {backup_bytes} bytes");
     cluster.start_all()?;
     check_values(&cluster, 0).await?;
     cluster.finish().await

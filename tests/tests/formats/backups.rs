@@ -10,7 +10,9 @@ use bytes::Bytes;
 use elastickv_proto::DekPurpose;
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{ClusterConfig, kek};
-use elastickv_tests::{process, python, workspace};
+use elastickv_tests::{python, workspace};
+
+use crate::backups::{run_on, schedule, wait_until_covered};
 
 fn check_error(output: &Output, expected: &str) -> Result<()> {
     let message = String::from_utf8_lossy(&output.stderr);
@@ -41,10 +43,13 @@ async fn a_script_can_read_a_backup_with_only_the_kek() -> Result<()> {
         }
     }
     let dir = cluster.scratch().join("backup");
-    let endpoint = cluster.nodes()[0].address.to_string();
-    let mut create = Command::new(workspace::admin()?);
-    create.args(["backup", "create", "--endpoint", &endpoint]).arg(&dir);
-    tokio::task::spawn_blocking(move || process::run(&mut create)).await??;
+    schedule(&cluster, &dir, "").await?;
+    wait_until_covered(&cluster).await?;
+    client.put("key-1".into(), "from an increment".into(), Bytes::new()).await?;
+    client.delete("key-2".into(), Bytes::new()).await?;
+    wait_until_covered(&cluster).await?;
+    run_on(&cluster, "backup schedule --off").await?;
+
     let script = workspace::root().join("tests/python/backup.py");
     let run = |kek: &Path| Command::new(&interpreter).arg(&script).arg(&dir).arg(kek).output();
     let read = run(&cluster.kek_file())?;
@@ -54,14 +59,17 @@ async fn a_script_can_read_a_backup_with_only_the_kek() -> Result<()> {
     check_error(&run(&other)?, "it was wrapped by another KEK")?;
     let values: BTreeMap<String, String> = serde_json::from_slice(&read.stdout).context("invalid output")?;
     let content = client.scan_all(Linearizable).await?;
+    // The other rows belong to the adapters.
+    let values = BTreeMap::from_iter(values.into_iter().filter(|(key, _)| !key.starts_with("ff")));
     let expected: BTreeMap<String, String> =
         content.iter().map(|(key, value)| (hex::encode(key), hex::encode(value))).collect();
     ensure!(values == expected, "{} values read, {} stored", values.len(), expected.len());
     println!("{} values read by the script", values.len());
-    let snapshot = dir.join("group-1.snap");
-    let mut bytes = fs::read(&snapshot)?;
-    bytes[300] ^= 1;
-    fs::write(&snapshot, bytes)?;
-    check_error(&run(&cluster.kek_file())?, "group-1.snap was modified")?;
+    let backup = fs::read_dir(&dir)?.next().context("no backup")??.path();
+    let object = fs::read_dir(backup.join("data"))?.next().context("no object")??.path();
+    let mut bytes = fs::read(&object)?;
+    bytes[40] ^= 1;
+    fs::write(&object, bytes)?;
+    check_error(&run(&cluster.kek_file())?, "was modified")?;
     cluster.finish().await
 }

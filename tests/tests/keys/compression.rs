@@ -29,8 +29,14 @@ async fn without_compression_old_and_new_values_keep_their_length() -> Result<()
     cluster.finish().await
 }
 
-/// Derives the number from the size of a backup, which contains the rows as they are stored.
+/// Derives the number from the size of a snapshot, which contains the rows as they are stored. A backup must agree.
 async fn uncompressed_values(cluster: &Cluster, name: &str) -> Result<usize> {
+    let snapshot = cluster.nodes()[0].client().snapshot(false).await?;
     let backup = admin(cluster, &format!("backup create {}/{name}", cluster.scratch().display()), 0).await?;
-    Ok(backup["data"]["bytes"].as_str().context("no size")?.parse::<usize>()? / VALUE_BYTES)
+    let in_backup = backup["data"]["full_bytes"].as_str().context("no size")?.parse::<usize>()? / VALUE_BYTES;
+    ensure!(
+        in_backup == snapshot.bytes as usize / VALUE_BYTES,
+        "{in_backup} values of the backup are not compressed"
+    );
+    Ok(in_backup)
 }

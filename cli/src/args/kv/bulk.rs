@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueHint};
 
 use super::RangeArgs;
-use crate::args::ExpectArgs;
+use crate::args::{ExpectArgs, PointInTime};
 use crate::notation::Notation;
 
 pub const EXPORT_HELP: &str = "\
@@ -60,9 +60,9 @@ pub struct ExportArgs {
     /// Continue an interrupted export to this file
     #[arg(long, requires = "file", conflicts_with_all = ["at", "prefix", "start", "end"])]
     pub resume: bool,
-    /// Export the data as of this timestamp, instead of now
-    #[arg(long, value_name = "TIMESTAMP")]
-    pub at: Option<u64>,
+    /// Export the data of an earlier time: '5m ago', an RFC 3339 time or a commit timestamp
+    #[arg(long, value_name = "WHEN")]
+    pub at: Option<PointInTime>,
 }
 
 #[derive(Args, Debug, Clone)]

@@ -17,7 +17,7 @@ pub use lock::LockArgs;
 pub use txn::TxnArgs;
 pub use watch::KeyWatchArgs;
 
-use super::{ChangeArgs, SafetyOptions, duration};
+use super::{ChangeArgs, PointInTime, SafetyOptions, duration};
 use crate::notation::Notation;
 
 const LEGEND: &str = "\
@@ -45,7 +45,7 @@ pub enum KvCommand {
 Examples:
   elastickv-admin kv get greeting
   elastickv-admin kv get photo/1 --raw > photo.jpg     only the bytes, without a newline
-  elastickv-admin kv get greeting --at 117540181968000000
+  elastickv-admin kv get greeting --at '5m ago'
   elastickv-admin kv get greeting --stale --endpoint n3:50051
   elastickv-admin kv get greeting -o json | jq -r .data.value.text")]
     Get(GetArgs),
@@ -145,9 +145,9 @@ pub struct ReadArgs {
     /// Read from the given endpoints instead of the leader; the data may be outdated
     #[arg(long)]
     pub stale: bool,
-    /// Read the data as of this timestamp
-    #[arg(long, value_name = "TIMESTAMP")]
-    pub at: Option<u64>,
+    /// Read the data of an earlier time: '5m ago', an RFC 3339 time or a commit timestamp
+    #[arg(long, value_name = "WHEN")]
+    pub at: Option<PointInTime>,
 }
 
 /// The value of `--if-version`.
@@ -273,9 +273,9 @@ impl RangeArgs {
 pub struct KeyHistoryArgs {
     #[command(flatten)]
     pub key: KeyArgs,
-    /// Only versions that were committed at this timestamp or earlier
-    #[arg(long, value_name = "TIMESTAMP")]
-    pub from: Option<u64>,
+    /// Only versions that were committed at this time or earlier: '5m ago', an RFC 3339 time or a commit timestamp
+    #[arg(long, value_name = "WHEN")]
+    pub from: Option<PointInTime>,
     /// Maximum number of versions; 0 means all
     #[arg(long, value_name = "VERSIONS", default_value_t = 100)]
     pub limit: u64,

@@ -3,6 +3,7 @@
 use clap::Args;
 
 use super::{NotationArgs, RangeArgs, RedactedBytes};
+use crate::args::PointInTime;
 
 pub const HELP: &str = "\
 The command prints one line for each change, in commit order, until you press
@@ -27,9 +28,9 @@ pub struct KeyWatchArgs {
     pub key_prefix: Option<RedactedBytes>,
     #[command(flatten)]
     pub range: RangeArgs,
-    /// Start with the changes after this timestamp (default: now)
-    #[arg(long, value_name = "TIMESTAMP", value_parser = clap::value_parser!(u64).range(1..))]
-    pub after: Option<u64>,
+    /// Start with the changes after this time: '5m ago', an RFC 3339 time or a commit timestamp (default: now)
+    #[arg(long, value_name = "WHEN")]
+    pub after: Option<PointInTime>,
     /// Stop after this many changes. The last transaction is always printed completely
     #[arg(long, value_name = "CHANGES", value_parser = clap::value_parser!(u64).range(1..))]
     pub limit: Option<u64>,

@@ -1,104 +1,185 @@
-//! Commands that read a backup: `backup restore`, `verify` and `needs-keys`.
+//! `backup restore`
 
 use std::num::NonZeroU64;
-use std::path::Path;
 
-use elastickv_kek::KekError;
-use elastickv_offline::backup::{Backup, EmptyDir, RekeyError, RestoredNode, VerifiedBackup};
-use elastickv_sys::files::SystemFiles;
-use elastickv_sys::random::SystemRandom;
-use elastickv_types::ClusterId;
+use elastickv_proto::v1;
+use elastickv_proto::v1::follow_job_response::Outcome;
+use elastickv_proto::v1::restore_request::{Moment, RedisDatabases, Scope};
 
-use crate::args::KekArgs;
-use crate::args::backup::{NeedsKeysArgs, RestoreArgs, VerifyArgs};
-use crate::client::Session;
+use super::job::other_outcome;
+use super::{Job, Target, known};
+use crate::args::PointInTime;
+use crate::args::backup::{RestoreArgs, SourceArgs};
+use crate::client::{CallPlan, Session, Survey, backup_rpc};
 use crate::commands::CommandResult;
-use crate::commands::offline::{open_kek, rate_limiter, with_progress};
-use crate::error::{CliError, Code};
-use crate::model::{BackupKeysReport, BackupProof, BackupReport, CommandOutput, RestoreReport};
+use crate::commands::confirm::{IrreversibleStep, confirm};
+use crate::commands::kv::typed_bytes;
+use crate::commands::leader::{begin_change, find_leader, leader_target};
+use crate::commands::placement::POLL_INTERVAL;
+use crate::error::{CliError, Code, ExitStatus};
+use crate::model::{CommandOutput, RestoreCancelReport, RestoreReport, counted};
+use crate::notation::Notation;
+use crate::ui::Ui;
 
-pub async fn run(session: &Session, args: &RestoreArgs) -> CommandResult<RestoreReport> {
-    let kek = open_kek(&args.keks)?;
-    // Check the target before reading the backup, which may take an hour.
-    let empty = EmptyDir::open(SystemFiles::shared(), &args.data_dir)?;
-    let verified = read_and_verify(session, &args.dir, args.rate).await?;
-    if verified.has_keys() && kek.is_none() {
-        let text = "the backup contains DEKs, but no KEK was given";
-        return Err(CliError::new(Code::Usage, text).hint("add the KEK: --kek file:/path, or a KMS URI"));
-    }
-    let random = SystemRandom::shared();
-    let cluster = ClusterId::from_random(random.bytes16());
-    session.progress().say("wrapping the DEKs for the new cluster");
-    let rekeyed = verified.rekey(kek.as_ref(), cluster, &*random).await;
-    let rekeyed = rekeyed.map_err(|error| rekey_error(error, &args.dir, &args.keks))?;
-    let node = RestoredNode {
-        name: args.node_name.clone(),
-        address: args.address.clone(),
-        cluster: args.cluster_name.clone(),
-        unix_ms: session.unix_ms(),
+pub async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
+    let given = args.source.target.as_deref().map(Target::parse).transpose()?;
+    let scope = scope(args)?;
+    let expected = args.change.expect.expect_cluster.as_deref();
+    let survey = find_leader(session, expected).await?;
+    let target = match given {
+        Some(target) => target,
+        None => scheduled_target(session, &survey).await?,
     };
-    let (new, source, limit) = (node.clone(), verified.backup.manifest.cluster_id, rate_limiter(args.rate));
-    let restored = with_progress(session, "copying", move |progress| {
-        empty.restore(&verified, rekeyed, &new, &random, limit, progress)
-    })
-    .await??;
-    session.learn_cluster(restored.cluster.to_string());
-    let report = RestoreReport::of(&args.data_dir, &node, source, &restored, args.keks.uri().as_ref());
-    Ok(CommandOutput::changed(report, true))
-}
-
-pub async fn verify(session: &Session, args: &VerifyArgs) -> CommandResult<BackupReport> {
-    let kek = open_kek(&args.keks)?;
-    let verified = read_and_verify(session, &args.dir, args.rate).await?;
-    let proof = match &kek {
-        Some(kek) => {
-            session.progress().say("unwrapping the DEKs");
-            let proof = verified.prove_kek(kek).await;
-            let proof = proof.map_err(|error| rekey_error(error, &args.dir, &args.keks))?;
-            let mut current = args.keks.clone();
-            let has_previous = current.kek_previous.take().is_some();
-            let needs_previous_kek = match open_kek(&current)?.filter(|_| has_previous) {
-                Some(current) => verified.prove_kek(&current).await.is_err(),
-                None => false,
-            };
-            Some(BackupProof {
-                keys_unwrapped: proof.keys,
-                values_decrypted: proof.values,
-                needs_previous_kek,
-            })
+    let what = describe(scope.as_ref());
+    let report = |restored: &v1::Restored| RestoreReport::of(&target.to_string(), &what, restored);
+    let job = Job::reading(session, &survey, Some(&target))?;
+    if let Some(id) = args.change.op_id.filter(|_| !args.dry_run) {
+        let earlier = Job::reading(session, &survey, Some(&target))?.with_id(id);
+        if let Some(outcome) = while_restoring(session, &target, earlier.follow("restoring")).await? {
+            return Ok(CommandOutput::changed(report(&restored(outcome)?), true));
         }
-        None => None,
+    }
+    let request = v1::RestoreRequest {
+        rate: args.rate.map_or(0, NonZeroU64::get),
+        scope,
+        allow_unencrypted: args.allow_unencrypted,
+        ..request(session, &target, &args.source)
     };
-    Ok(CommandOutput::read(BackupReport::of(&args.dir, &verified.backup.manifest, proof)))
+    let planned = perform(&job, v1::RestoreRequest { dry_run: true, ..request.clone() }).await?;
+    if args.dry_run {
+        return Ok(CommandOutput::read(report(&planned)));
+    }
+    let consequences = report(&planned).consequences();
+    let cluster_name = &survey.cluster_name;
+    confirm(
+        session,
+        ui,
+        &IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None },
+    )
+    .await?;
+    // The operator has confirmed this time, even if a newer increment exists by now.
+    let request = v1::RestoreRequest {
+        backup_id: planned.backup_id,
+        moment: Some(Moment::Timestamp(planned.at)),
+        ..request
+    };
+    let job = job.with_id(session.change_id());
+    let restored = while_restoring(session, &target, perform(&job, request)).await?;
+    Ok(CommandOutput::changed(report(&restored), true))
 }
 
-pub async fn needs_keys(session: &Session, args: &NeedsKeysArgs) -> CommandResult<BackupKeysReport> {
-    let verified = read_and_verify(session, &args.dir, None).await?;
-    Ok(CommandOutput::read(BackupKeysReport::of(&args.dir, &verified)))
+pub async fn scheduled_target(session: &Session, survey: &Survey) -> Result<Target, CliError> {
+    let Some(schedule) = known(session, survey).await?.schedule else {
+        return Err(CliError::new(Code::Usage, "the cluster has no schedule, so a target is required")
+            .hint("{cli} backup list   # shows the targets that the cluster has used"));
+    };
+    Target::parse(&schedule.url)
 }
 
-async fn read_and_verify(
+fn request(session: &Session, target: &Target, source: &SourceArgs) -> v1::RestoreRequest {
+    v1::RestoreRequest {
+        target: Some(target.to_wire()),
+        backup_id: source.id.clone().unwrap_or_default(),
+        moment: source.at.map(|at| match at {
+            PointInTime::Timestamp(at) => Moment::Timestamp(at.get()),
+            time => Moment::UnixMs(time.unix_ms(session.cluster_unix_ms())),
+        }),
+        ..v1::RestoreRequest::default()
+    }
+}
+
+pub async fn perform(job: &Job<'_>, request: v1::RestoreRequest) -> Result<v1::Restored, CliError> {
+    let activity = if request.dry_run { "reading the manifests" } else { "restoring" };
+    let request = v1::RestoreRequest { job_id: job.id(), ..request };
+    restored(job.run(activity, &request, backup_rpc::restore).await.map_err(with_kek_hint)?)
+}
+
+fn with_kek_hint(error: CliError) -> CliError {
+    match error.code() {
+        Code::KekMismatch => {
+            error.hint("restart the nodes with that KEK as --kek-previous, and run this again")
+        }
+        _ => error,
+    }
+}
+
+fn restored(outcome: Outcome) -> Result<v1::Restored, CliError> {
+    match outcome {
+        Outcome::Restored(restored) => Ok(restored),
+        Outcome::Created(_) => Err(other_outcome()),
+    }
+}
+
+/// An error of this machine or of the connection does not end the restore, so it must not say that nothing has changed.
+async fn while_restoring<T>(
     session: &Session,
-    dir: &Path,
-    rate: Option<NonZeroU64>,
-) -> Result<VerifiedBackup, CliError> {
-    let backup = Backup::open(SystemFiles::shared(), dir)?;
-    session.learn_cluster(backup.manifest.cluster_id.to_string());
-    let limit = rate_limiter(rate);
-    Ok(with_progress(session, "verifying", move |progress| backup.verify(limit, progress)).await??)
+    target: &Target,
+    work: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
+    let id = session.change_id();
+    let unfinished = |cause: &str| {
+        let error = CliError::new(Code::RestoreGoesOn, cause)
+            .hint(format!("run the same command again with --op-id {id}"));
+        if target.is_local() {
+            return error.state("the cluster undoes the restore, unless you continue it within 30 seconds");
+        }
+        error
+    };
+    session.set_interruption_error(unfinished("interrupted during the restore"));
+    let result = work.await;
+    session.clear_interruption_error();
+    result.map_err(|error| {
+        let is_from_job = matches!(error.code(), Code::TargetUnavailable | Code::RangesUnavailable);
+        if error.exit() == ExitStatus::NotConnected && !is_from_job {
+            unfinished(error.message())
+        } else {
+            error
+        }
+    })
 }
 
-fn rekey_error(error: RekeyError, dir: &Path, keks: &KekArgs) -> CliError {
-    match error {
-        RekeyError::Kek(KekError::Mismatch { key, purpose }) => {
-            let (dir, kek) = (dir.display(), keks.uri().unwrap_or_default());
-            let failure = match &keks.kek_previous {
-                Some(previous) => format!("neither {kek} nor {previous} unwraps"),
-                None => format!("{kek} does not unwrap"),
-            };
-            CliError::new(Code::KekMismatch, format!("{failure} {purpose} DEK {key} of {dir}"))
-                .hint(format!("{{cli}} backup needs-keys {dir}   # shows the KEK that wrapped it"))
+fn scope(args: &RestoreArgs) -> Result<Option<Scope>, CliError> {
+    let prefix = args.prefix.as_ref().map(|prefix| typed_bytes(prefix, args.keys, "prefix")).transpose()?;
+    let databases = args.redis_db.clone().map(|all| Scope::RedisDatabases(RedisDatabases { numbers: all.0 }));
+    Ok(prefix
+        .map(|prefix| Scope::Prefix(prefix.into()))
+        .or(databases)
+        .or(args.table.clone().map(Scope::Table)))
+}
+
+pub fn describe(scope: Option<&Scope>) -> String {
+    match scope {
+        None => "all data".to_owned(),
+        Some(Scope::Prefix(prefix)) => {
+            format!("the keys with the prefix \"{}\"", Notation::Escaped.show(prefix))
         }
-        other => other.into(),
+        Some(Scope::RedisDatabases(RedisDatabases { numbers })) => match numbers.as_slice() {
+            [number] => format!("Redis database {number}"),
+            all => counted(all.len() as u64, "Redis database"),
+        },
+        Some(Scope::Table(name)) => format!("table {name}"),
+        Some(Scope::LostRanges(_)) => "the ranges without a replica".to_owned(),
     }
+}
+
+pub async fn cancel(session: &Session, args: &RestoreArgs) -> CommandResult<RestoreCancelReport> {
+    let survey = begin_change(session, &args.change).await?;
+    session.set_unknown_outcome_hint("run the same command again");
+    let was_restoring = known(session, &survey).await?.restoring;
+    let plan = CallPlan::idempotent_write(leader_target(&survey));
+    let response =
+        session.call(plan, &v1::CancelRestoreRequest {}, backup_rpc::cancel_restore).await?.message;
+    let undone = !response.job_id.is_empty();
+    if was_restoring && !undone {
+        return Err(CliError::new(Code::RestoreRefused, "it is too late to cancel the restore")
+            .state("the restore has already written all data, or has ended")
+            .hint("to get the previous data back, restore a time just before the restore"));
+    }
+    session.continue_in_background(Code::RestoreGoesOn, "{cli} backup restore --cancel   # waits again");
+    session.progress().say("waiting for the end of the restore");
+    while known(session, &survey).await?.restoring {
+        session.begin_step();
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(CommandOutput::changed(RestoreCancelReport { undone }, undone))
 }

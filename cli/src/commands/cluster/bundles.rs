@@ -80,7 +80,7 @@ impl PlannedNode {
         (first > 0).then(|| first.saturating_add(self.port_offset))
     }
 
-    fn bundle(&self, dir: &Path) -> PathBuf {
+    pub fn bundle(&self, dir: &Path) -> PathBuf {
         dir.join("nodes").join(self.name.as_str())
     }
 }

@@ -81,9 +81,7 @@ fn check_unused(dir: &Path) -> Result<bool, CliError> {
         Ok([name, ..]) => Err(CliError::new(
             Code::DirectoryNotEmpty,
             format!("{} is not empty: it contains {name}", dir.display()),
-        )
-        .state("nothing was written")
-        .hint("choose another directory with --dir")),
+        )),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         Err(error) => Err(CliError::new(Code::LocalFile, format!("{}: {error}", dir.display()))),
     }
@@ -111,7 +109,7 @@ async fn check_kek(session: &Session, args: &InitArgs) -> Result<(), CliError> {
     })
 }
 
-fn write_files(plan: &ClusterPlan, dir: &Path, now_ms: u64) -> Result<(), CliError> {
+pub fn write_files(plan: &ClusterPlan, dir: &Path, now_ms: u64) -> Result<(), CliError> {
     local_files::create_private_directory(dir).map_err(file_error(dir.display()))?;
     let authority =
         CaArgs { dir: dir.to_owned(), name: format!("elastickv {}", plan.name), days: AUTHORITY_DAYS };
@@ -127,7 +125,7 @@ fn write_files(plan: &ClusterPlan, dir: &Path, now_ms: u64) -> Result<(), CliErr
     plan.save(dir)
 }
 
-fn context_entry(plan: &ClusterPlan, dir: &Path) -> Result<ContextEntry, CliError> {
+pub fn context_entry(plan: &ClusterPlan, dir: &Path) -> Result<ContextEntry, CliError> {
     let dir = std::path::absolute(dir).map_err(file_error(dir.display()))?;
     Ok(ContextEntry {
         endpoints: plan.nodes.iter().map(|node| node.address.clone()).collect(),

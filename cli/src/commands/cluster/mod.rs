@@ -1,11 +1,11 @@
 //! `cluster …`
 
 mod add;
-mod bundles;
+pub(super) mod bundles;
 mod digest;
 mod drain;
 mod finalize_upgrade;
-mod init;
+pub(super) mod init;
 mod log_level;
 mod membership;
 mod rebalance;

@@ -25,9 +25,8 @@ impl DemoRun<'_> {
     pub async fn back_up(&mut self) -> Result<String, CliError> {
         self.writes_before_backup = self.traffic.acknowledged();
         let output = self.done(&["backup", "create", &self.backup().to_string_lossy()]).await?;
-        let (rows, clear) = (number(&output, "/rows"), number(&output, "/clear_rows"));
-        ensure(rows > 0 && clear == 0, || format!("{clear} of {rows} values in the backup are plaintext"))?;
-        Ok(format!("{}, {rows} values, all encrypted", bytes_text(number(&output, "/bytes"))))
+        ensure(text(&output, "/kek") != "-", || "the backup is not encrypted".to_owned())?;
+        Ok(format!("{}, encrypted as a whole", bytes_text(number(&output, "/full_bytes"))))
     }
 
     pub async fn verify_backup(&self) -> Result<String, CliError> {
@@ -35,21 +34,19 @@ impl DemoRun<'_> {
         let backup = backup.to_string_lossy();
         let line = ["backup", "verify", &backup, "--kek", &kek];
         let output = self.sandbox.admin(&[], &line).await?.data()?;
-        Ok(format!("intact; the KEK unwraps all {} DEKs", text(&output, "/proof/keys_unwrapped")))
+        Ok(format!("all {} values are intact and authentic", text(&output, "/backups/0/rows")))
     }
 
     pub async fn restore(&mut self) -> Result<String, CliError> {
         let mut node = DemoNode::new(&self.sandbox, RESTORED_NODE)?;
-        let (backup, kek, address) = (self.backup(), self.sandbox.kek_uri(), node.address.to_string());
-        let (backup, data_dir) = (backup.to_string_lossy(), node.data_dir.to_string_lossy().into_owned());
-        let from = ["backup", "restore", &backup, "--kek", &kek];
-        let to = ["--data-dir", &data_dir, "--node-name", RESTORED_NODE, "--address", &address];
-        let line = [&from[..], &to, &["--cluster-name", RESTORED_CLUSTER]].concat();
-        self.sandbox.admin(&[], &line).await?.data()?;
-        node.start(&self.sandbox, RESTORED_CLUSTER, &[])?;
+        node.start(&self.sandbox, RESTORED_CLUSTER, &["--bootstrap".into(), "--require-encryption".into()])?;
         let endpoints = [node.address];
         self.restored_node = Some(node);
         self.sandbox.admin(&endpoints, &["cluster", "wait", "--for", "ready"]).await?.data()?;
+        let backup = self.backup();
+        let line =
+            ["backup", "restore", &backup.to_string_lossy(), "--yes", "--expect-cluster", RESTORED_CLUSTER];
+        self.sandbox.admin(&endpoints, &line).await?.data()?;
         let (theirs, ours) =
             (self.active_keys(&endpoints).await?, self.active_keys(&self.endpoints()).await?);
         let shared = theirs.iter().filter(|key| ours.contains(key)).count();

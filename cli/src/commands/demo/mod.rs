@@ -9,9 +9,9 @@ mod child;
 mod demonstration;
 mod encryption_stages;
 mod key_stages;
-mod node;
+pub(super) mod node;
 mod redis_stage;
-mod sandbox;
+pub(super) mod sandbox;
 mod stages;
 mod traffic;
 
@@ -58,7 +58,6 @@ async fn demonstrate(
     }
     let traffic = DemoTraffic::new();
     let sandbox = Sandbox::new(args)?;
-    local_files::create_directory(&sandbox.path("logs")).map_err(file_error("logs"))?;
     let canaries = sandbox.path("canaries");
     local_files::replace(&canaries, traffic.canary_file().as_bytes()).map_err(file_error("canaries"))?;
     sandbox.admin(&[], &["kms", "generate", &sandbox.path("kek").to_string_lossy()]).await?.data()?;

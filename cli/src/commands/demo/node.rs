@@ -44,14 +44,27 @@ impl DemoNode {
 
     /// Starts the node. `flags` are additional arguments for the server.
     pub fn start(&mut self, sandbox: &Sandbox, cluster: &str, flags: &[OsString]) -> Result<(), CliError> {
+        let (address, redis_address, kek) =
+            (self.address.to_string(), self.redis_address.to_string(), sandbox.kek_uri());
+        let usual = [
+            ["--node-name", &self.name],
+            ["--cluster-name", cluster],
+            ["--listen", &address],
+            ["--redis-listen", &redis_address],
+            ["--kek", &kek],
+            ["--storage-reserve", "64MiB"],
+        ];
+        let mut all = Vec::from_iter(usual.into_iter().flatten().map(OsString::from));
+        all.extend(["--encryption-enabled".into(), "--data-dir".into(), self.data_dir.clone().into()]);
+        self.spawn(sandbox, &[&all, flags].concat())
+    }
+
+    /// Starts the server with only these arguments.
+    pub fn spawn(&mut self, sandbox: &Sandbox, flags: &[OsString]) -> Result<(), CliError> {
         let failed = file_error(&self.name);
         let mut command = attached(&sandbox.server).map_err(&failed)?;
         let log = local_files::replace_log(&self.log).map_err(&failed)?;
         command.stdout(log.try_clone().map_err(&failed)?).stderr(log);
-        command.args(["--node-name", &self.name, "--cluster-name", cluster]);
-        command.arg("--data-dir").arg(&self.data_dir).args(["--listen", &self.address.to_string()]);
-        command.args(["--redis-listen", &self.redis_address.to_string()]);
-        command.args(["--encryption-enabled", "--kek", &sandbox.kek_uri(), "--storage-reserve", "64MiB"]);
         self.child = Some(command.args(flags).spawn().map_err(&failed)?);
         Ok(())
     }

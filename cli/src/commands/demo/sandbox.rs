@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use elastickv_sys::random::SystemRandom;
@@ -41,21 +41,30 @@ pub struct AdminOutput {
 
 impl Sandbox {
     pub fn new(args: &DemoArgs) -> Result<Self, CliError> {
-        let server = find_server(args)?;
+        let mut sandbox = Self::create(&std::env::temp_dir(), "demo", args.server.as_deref())?;
+        sandbox.redis_port.set(Some(args.redis_port).filter(|port| *port != 0));
+        sandbox.keep = args.keep;
+        Ok(sandbox)
+    }
+
+    /// Creates a private directory below `parent`, which is deleted when the sandbox is dropped.
+    pub fn create(parent: &Path, purpose: &str, server: Option<&Path>) -> Result<Self, CliError> {
+        let server = find_server(server)?;
         let mut random = [0; 6];
         SystemRandom::shared().fill(&mut random);
-        let dir = std::env::temp_dir().join(format!("elastickv-demo-{}", hex::encode(random)));
+        let dir = parent.join(format!("elastickv-{purpose}-{}", hex::encode(random)));
         local_files::create_private_directory(&dir).map_err(file_error(dir.display()))?;
         let [low, high, ..] = random;
-        let begin = u16::from_le_bytes([low, high]) % PORTS;
-        Ok(Self {
+        let sandbox = Self {
             dir,
             server,
-            next_port: Cell::new(begin),
-            redis_port: Cell::new(Some(args.redis_port).filter(|port| *port != 0)),
+            next_port: Cell::new(u16::from_le_bytes([low, high]) % PORTS),
+            redis_port: Cell::new(None),
             reservations: RefCell::default(),
-            keep: args.keep,
-        })
+            keep: false,
+        };
+        local_files::create_directory(&sandbox.path("logs")).map_err(file_error(sandbox.dir.display()))?;
+        Ok(sandbox)
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -111,14 +120,14 @@ impl Sandbox {
     }
 }
 
-fn find_server(args: &DemoArgs) -> Result<PathBuf, CliError> {
+fn find_server(given: Option<&Path>) -> Result<PathBuf, CliError> {
     let beside = || Some(std::env::current_exe().ok()?.with_file_name("elastickv"));
-    let path = args.server.clone().or_else(beside).unwrap_or_else(|| "elastickv".into());
+    let path = given.map(Path::to_owned).or_else(beside).unwrap_or_else(|| "elastickv".into());
     if path.is_file() {
         return std::path::absolute(&path).map_err(file_error(path.display()));
     }
-    let text = format!("{} does not exist, but the demo needs the server program", path.display());
-    Err(CliError::new(Code::Usage, text).hint("{cli} demo walk --server FILE"))
+    let text = format!("{} does not exist, but this command needs the server program", path.display());
+    Err(CliError::new(Code::Usage, text).hint("add --server FILE"))
 }
 
 impl AdminOutput {

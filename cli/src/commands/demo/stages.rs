@@ -59,7 +59,7 @@ stages! {
     Resync resync "resync": "the sidecar is recreated, and the node starts again";
     BackUp back_up "backup": "a backup of the running cluster is created";
     VerifyBackup verify_backup "verify backup": "the backup is verified with the KEK";
-    Restore restore "restore": "a new cluster is created from the backup";
+    Restore restore "restore": "the backup is restored into a new cluster";
     ReadBack read_back "read back":
         "the client stops, and all acknowledged writes are read back from both clusters";
     Compare compare "compare": "the members compare their data";

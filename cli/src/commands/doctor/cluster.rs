@@ -1,35 +1,30 @@
 //! Examines a running cluster.
 
-use std::path::PathBuf;
-
-use elastickv_offline::backup::Manifest;
-use elastickv_sys::files::SystemFiles;
 use futures_util::TryFutureExt;
 use futures_util::future::{OptionFuture, join};
 
-use crate::args::DoctorArgs;
 use crate::args::encryption::KeyPurpose;
 use crate::client::{Session, Survey};
 use crate::commands::encryption::operation::{EncryptionStep, run_preflight_checks};
 use crate::commands::encryption::{rewrite, status};
 use crate::commands::leader::query_members;
-use crate::commands::{CommandResult, placement, warn_all};
-use crate::error::CliError;
-use crate::model::CommandOutput;
-use crate::model::doctor::{self, DoctorReport, Examination, Finding};
+use crate::commands::{CommandResult, backup, placement, warn_all};
+use crate::model::doctor::{self, DoctorReport, Examination};
 use crate::model::encryption::{EncryptionStatusReport, MemberKek};
+use crate::model::{BackupsReport, CommandOutput};
 
 const KEK_CHECK: &str = "KEKs, with a test on each member";
+const BACKUP_CHECK: &str = "backups";
 const JOB_CHECK: &str = "jobs";
 const RANGE_CHECK: &str = "ranges, replicas, moves";
 
-pub async fn run(session: &Session, args: &DoctorArgs, cli: &str) -> CommandResult<DoctorReport> {
+pub async fn run(session: &Session, cli: &str) -> CommandResult<DoctorReport> {
     let survey = query_members(session).await?;
     let mut examination = Examination::default();
     let members = "members, leader, majority, lag, disks, clocks, certificates, builds";
     examination.examined(members, doctor::of_survey(&survey, session.unix_ms()));
     match placement::query(session, &survey).await {
-        Some(Ok(status)) => examination.examined(RANGE_CHECK, doctor::of_placement(&status)),
+        Some(Ok(status)) => examination.examined(RANGE_CHECK, doctor::of_placement(&survey, &status)),
         Some(Err(error)) => examination.not_examined(RANGE_CHECK, error),
         None => {}
     }
@@ -37,11 +32,12 @@ pub async fn run(session: &Session, args: &DoctorArgs, cli: &str) -> CommandResu
     examine_keys(session, &report, &mut examination);
     if survey.working_leader().is_some() {
         examine_leader(session, &survey, &report, &mut examination).await;
+        examine_backups(session, &survey, &mut examination).await;
     } else {
+        examination.not_named(BACKUP_CHECK, survey.missing_leader_text());
         examination.not_examined(KEK_CHECK, survey.missing_leader_text());
         examination.not_examined(JOB_CHECK, survey.missing_leader_text());
     }
-    examine_backups(session, &survey, &args.backup, &mut examination);
     let examined = examination.report(&survey.cluster_name, session.unix_ms(), cli);
     Ok(finished(session, DoctorReport { keks: MemberKek::of(&report), ..examined }))
 }
@@ -94,16 +90,15 @@ async fn examine_leader(
     }
 }
 
-fn examine_backups(session: &Session, survey: &Survey, dirs: &[PathBuf], examination: &mut Examination) {
-    if dirs.is_empty() {
-        examination.not_named("backups", "the cluster does not know its backups; use --backup DIR");
-    }
-    for dir in dirs {
-        let what = format!("backup {}", dir.display());
-        let found = match Manifest::read(&*SystemFiles::shared(), dir).map_err(CliError::from) {
-            Ok(manifest) => doctor::of_backup(dir, &manifest, &survey.cluster_id, session.unix_ms()),
-            Err(error) => vec![Finding::new(error.code(), dir.display().to_string(), error.message())],
-        };
-        examination.examined(&what, found);
+async fn examine_backups(session: &Session, survey: &Survey, examination: &mut Examination) {
+    match session.with_call_time_limit(backup::known(session, survey)).await {
+        Ok(known) if known.schedule.is_none() && known.backups.is_empty() && !known.restoring => {
+            examination.not_named(BACKUP_CHECK, "there are none; see `backup schedule`")
+        }
+        Ok(known) => {
+            let report = BackupsReport::of_cluster(&known, session.unix_ms());
+            examination.examined(BACKUP_CHECK, doctor::of_backups(&report));
+        }
+        Err(error) => examination.not_examined(BACKUP_CHECK, error.message()),
     }
 }

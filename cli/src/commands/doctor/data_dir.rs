@@ -6,11 +6,8 @@ use std::time::Duration;
 use elastickv_crypto::WrapContext;
 use elastickv_kek::{Kek, KekError};
 use elastickv_keyring::{KeyringError, Remedy, Sidecar};
-use elastickv_offline::{
-    DataDirError, DataDirReport, KeyTableSource, LocalKeyState, LocalKeyStateError, StoreProblem,
-    is_restore_unfinished,
-};
-use elastickv_sys::files::{DiskSpace, SystemFiles};
+use elastickv_offline::{DataDirReport, KeyTableSource, LocalKeyState, LocalKeyStateError, StoreProblem};
+use elastickv_sys::files::DiskSpace;
 use tokio::time::Instant;
 
 use super::cluster::finished;
@@ -30,11 +27,6 @@ pub async fn run(session: &Session, dir: &Path, keks: &KekArgs, cli: &str) -> Co
     let kek = open_kek(keks)?;
     let mut examination = Examination::default();
     let shown = dir.display().to_string();
-    if is_restore_unfinished(&SystemFiles::shared(), dir).map_err(DataDirError::from)? {
-        let text = format!("the restore of a backup to {shown} was not finished");
-        examination.examined("restore", [Finding::new(Code::RestoreUnfinished, &shown, text)]);
-        return Ok(finished(session, examination.report(&shown, session.unix_ms(), cli)));
-    }
     let locked = lock_data_dir(session, dir)?;
     let node = locked.identity().node.to_string();
     let reading = "reading the state of the node";

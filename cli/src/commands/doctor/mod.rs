@@ -13,6 +13,6 @@ pub async fn run(runner: CommandRunner<'_>, args: &DoctorArgs) -> ExitStatus {
     let CommandRunner { session, ui, .. } = runner;
     match &args.data_dir {
         Some(dir) => runner.show(data_dir::run(session, dir, &args.keks, ui.cli())).await,
-        None => runner.show(cluster::run(session, args, ui.cli())).await,
+        None => runner.show(cluster::run(session, ui.cli())).await,
     }
 }

@@ -15,6 +15,7 @@ use super::follow::follow_operation;
 use super::keys;
 use crate::args::encryption::{KeyPurpose, OperationArgs};
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, encryption_rpc};
+use crate::commands::backup::kek_needs;
 use crate::commands::confirm::{IrreversibleStep, confirm};
 use crate::commands::leader::{expected_cluster_id, leader_target};
 use crate::commands::{CommandResult, warn_all};
@@ -169,8 +170,17 @@ pub async fn run(
         let keys = keys::table_since(session, &survey, last.ended_index).await.unwrap_or_default();
         view.rewrap = RewrapView::of(keys_before.as_deref(), &keys);
         view.changed = Some(!view.rewrap.as_ref().is_some_and(RewrapView::is_without_effect));
+        view = with_backups(session, &survey, view).await;
     }
     Ok(run.report(&survey, view))
+}
+
+/// Adds the KEKs that backups need to an operation that has succeeded.
+pub async fn with_backups(session: &Session, survey: &Survey, mut view: OperationView) -> OperationView {
+    if view.is_fulfilled() {
+        view.backup_keks = kek_needs(session, survey).await;
+    }
+    view
 }
 
 impl<'a> OperationRun<'a> {

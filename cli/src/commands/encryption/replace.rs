@@ -5,7 +5,7 @@ use std::time::Duration;
 use elastickv_proto::v1;
 
 use super::keys;
-use super::operation::{EncryptionStep, OperationRun};
+use super::operation::{EncryptionStep, OperationRun, with_backups};
 use super::retire::{is_resolved_by_prepare, prepare};
 use crate::args::ChangeArgs;
 use crate::args::encryption::{KeyPurpose, OperationArgs, ReplaceArgs, RetireArgs};
@@ -43,7 +43,7 @@ pub async fn run(
     let command = if args.resume { RESUME } else { REPLACE };
     let mut operations = KeyOperations::begin(session, ui, &options, command).await?;
     let result = operations.replace(args.resume, rate).await;
-    Ok(operations.report(result.err()))
+    Ok(operations.report(result.err()).await)
 }
 
 pub async fn retire_all(
@@ -58,7 +58,7 @@ pub async fn retire_all(
     };
     let mut operations = KeyOperations::begin(session, ui, &args.step, command).await?;
     let result = operations.retire(args.prepare.then_some(rate)).await;
-    Ok(operations.report(result.err()))
+    Ok(operations.report(result.err()).await)
 }
 
 impl<'a> KeyOperations<'a> {
@@ -72,7 +72,7 @@ impl<'a> KeyOperations<'a> {
         let survey = find_leader(session, args.change.expect.expect_cluster.as_deref()).await?;
         let consequences = [
             "all replaced DEKs are closed, and removed from all members when nothing needs them any more",
-            "backups that need these DEKs can only be read with their own copy of the DEKs",
+            "backups have their own keys, and do not need these DEKs",
             "this cannot be undone",
         ];
         let consequences = consequences.map(str::to_owned).to_vec();
@@ -133,11 +133,14 @@ impl<'a> KeyOperations<'a> {
     }
 
     /// `error` is the error that stopped the sequence of operations, if any.
-    fn report(self, error: Option<CliError>) -> CommandOutput<OperationsReport> {
+    async fn report(self, error: Option<CliError>) -> CommandOutput<OperationsReport> {
         let has = |changed| self.done.iter().any(|output| output.changed == changed);
         let changed = if has(None) { None } else { Some(has(Some(true))) };
         let problem = self.done.iter().find_map(|output| output.problem.clone()).or(error);
-        let operations = self.done.into_iter().map(|output| output.report.operation).collect();
+        let mut operations = Vec::from_iter(self.done.into_iter().map(|output| output.report.operation));
+        if let Some(last) = operations.pop() {
+            operations.push(with_backups(self.session, &self.survey, last).await);
+        }
         let report = OperationsReport { cluster_name: self.survey.cluster_name, operations };
         CommandOutput::changed(report, changed).with_problem(problem)
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::{history, keys, status};
 use crate::args::encryption::ReportArgs;
 use crate::client::Session;
+use crate::commands::backup::kek_needs;
 use crate::commands::leader::query_members;
 use crate::commands::{CommandResult, file_error, warn_all};
 use crate::error::{CliError, Code};
@@ -30,6 +31,7 @@ pub async fn run(session: &Session, args: &ReportArgs) -> CommandResult<Evidence
         operations: history.operations,
         operations_cut: history.more,
         leak_scans,
+        backup_keks: kek_needs(session, &survey).await,
     });
     let problem = status.problem().filter(|error| error.code() != Code::Partial).or_else(|| report.leak());
     Ok(CommandOutput::read(report).with_problem(problem.or_else(|| status.problem())))

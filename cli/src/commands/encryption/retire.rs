@@ -4,28 +4,24 @@
 //! needs the key. With `--prepare`, this command re-encrypts that data and erases the old ciphertext from disk. It then
 //! makes the members count their values by key, and tries again to retire the key.
 
-use std::path::PathBuf;
-
-use elastickv_offline::backup::Backup;
 use elastickv_proto::v1;
-use elastickv_sys::files::SystemFiles;
-use elastickv_types::{ClusterId, KeyId};
 
 use super::follow::follow_rewrite;
-use super::operation::{EncryptionStep, OperationRun, run_preflight_checks};
+use super::operation::{EncryptionStep, OperationRun, run_preflight_checks, with_backups};
 use super::{check, keys, rewrite, verify};
 use crate::args::ExpectArgs;
 use crate::args::cluster::{GroupArgs, SnapshotArgs};
 use crate::args::encryption::RetireArgs;
 use crate::args::rewrite::RateLimit;
 use crate::client::{Session, Survey};
+use crate::commands::backup::kek_needs;
 use crate::commands::confirm::{IrreversibleStep, confirm};
 use crate::commands::leader::find_leader;
 use crate::commands::{CommandResult, cluster, warn_all};
 use crate::error::{CliError, Code};
 use crate::model::CommandOutput;
 use crate::model::encryption::{
-    BackupNeed, CheckReport, JobView, JudgementView, OperationReport, OperationView, SimulationReport,
+    CheckReport, JobView, JudgementView, OperationReport, OperationView, SimulationReport,
 };
 use crate::ui::Ui;
 
@@ -62,7 +58,7 @@ pub async fn run(
     if !first.is_known(&survey).await? {
         let consequences = vec![
             format!("DEK {key} is closed, and removed from all members when nothing needs it any more"),
-            "backups that need this DEK can only be read with their own copy of the DEK".to_owned(),
+            "backups have their own keys, and do not need this DEK".to_owned(),
             "this cannot be undone".to_owned(),
         ];
         let step = IrreversibleStep::of_operation(&survey, &args.step, consequences, command.clone());
@@ -70,12 +66,12 @@ pub async fn run(
     }
     let ended = first.perform(&survey).await?;
     if !args.prepare || !is_resolved_by_prepare(&ended) {
-        return Ok(first.report(&survey, OperationView::from(&ended)));
+        return Ok(first.report(&survey, with_backups(session, &survey, OperationView::from(&ended)).await));
     }
     prepare(session, &survey, &command, default_rate).await?;
     let second = attempt(session.new_request_id());
     let ended = second.perform(&survey).await?;
-    Ok(second.report(&survey, OperationView::from(&ended)))
+    Ok(second.report(&survey, with_backups(session, &survey, OperationView::from(&ended)).await))
 }
 
 /// Whether the operation failed only for reasons that `--prepare` resolves.
@@ -152,51 +148,10 @@ pub async fn start_or_find_rewrite(
 pub async fn simulate(session: &Session, args: &RetireArgs) -> CommandResult<SimulationReport> {
     let expected = args.step.change.expect.expect_cluster.as_deref();
     let (survey, key) = find_key(session, args.key(), expected).await?;
-    let backups = backup_needs(&survey, args, key)?;
+    let backups = kek_needs(session, &survey).await;
     let judgement = run_preflight_checks(session, &survey, EncryptionStep::Retire(key)).await?;
     let problem = judgement.refusal();
     let report = SimulationReport::new(survey.cluster_name, key, judgement, backups);
     warn_all(session, report.judgement.warnings());
-    warn_all(session, report.warnings());
     Ok(CommandOutput::read(report).with_problem(problem))
-}
-
-/// Checks which backups need the key. Reads only the manifest of each backup, and does not verify the data.
-fn backup_needs(survey: &Survey, args: &RetireArgs, key: u32) -> Result<Vec<BackupNeed>, CliError> {
-    let key = KeyId::from_u32(key).ok_or_else(|| CliError::new(Code::UnknownKeyId, "no DEK has the id 0"))?;
-    let cluster: Option<ClusterId> = survey.cluster_id.parse().ok();
-    let need = |dir: &PathBuf| {
-        let read = Backup::open(SystemFiles::shared(), dir)?;
-        if cluster.is_some_and(|cluster| cluster != read.manifest.cluster_id) {
-            let text = format!("{} is a backup of cluster {}", dir.display(), read.manifest.cluster_id);
-            return Err(CliError::new(Code::BackupOfAnother, text));
-        }
-        Ok(BackupNeed::of(dir, &read, key))
-    };
-    args.backup.iter().map(need).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn prepares_a_retirement_only_if_preparing_resolves_all_failed_checks() {
-        let refused = |checks: &[&str]| {
-            let finding = |check: &&str| v1::Finding {
-                check: (*check).to_owned(),
-                verdict: v1::Verdict::Blocks.into(),
-                ..v1::Finding::default()
-            };
-            let judgement =
-                v1::Judgement { findings: checks.iter().map(finding).collect(), ..v1::Judgement::default() };
-            let state = v1::OperationState::Refused.into();
-            v1::Operation { state, judgement: Some(judgement), ..v1::Operation::default() }
-        };
-        let resolvable = ["no-row-under-it", "snapshot-from-since", "state-in-sync"];
-        assert!(is_resolved_by_prepare(&refused(&resolvable)));
-        assert!(!is_resolved_by_prepare(&refused(&["no-row-under-it", "reachable"])));
-        let done = v1::Operation { state: v1::OperationState::Done.into(), ..refused(&[]) };
-        assert!(!is_resolved_by_prepare(&done));
-    }
 }

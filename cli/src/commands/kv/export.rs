@@ -41,7 +41,7 @@ async fn begin<'a>(
     let session = runner.session;
     let range = KeyBounds::of(&args.range, args.keys)?;
     let cluster_id = find_leader(session, None).await?.cluster_id;
-    let mut pages = Pages::new(session, range.clone(), args.at.unwrap_or_default());
+    let mut pages = Pages::new(session, range.clone(), session.timestamp_of(args.at));
     let first = pages.next(0).await?;
     let begin = ExportHeader {
         schema: SCHEMA.to_owned(),

@@ -19,7 +19,7 @@ pub async fn run(runner: CommandRunner<'_>, args: &GetArgs) -> CommandResult<Get
     runner.session.progress().say("waiting for the value");
     let request = RawGetRequest {
         key: key.clone().into(),
-        ts: args.read.at.unwrap_or_default(),
+        ts: runner.session.timestamp_of(args.read.at),
         group_id: 0,
         consistency: consistency(&args.read),
     };

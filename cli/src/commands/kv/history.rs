@@ -16,7 +16,7 @@ const PAGE: u32 = 1000;
 pub async fn run(session: &Session, args: &KeyHistoryArgs) -> CommandResult<KeyHistoryReport> {
     let key = key(&args.key, args.notation.keys)?;
     let mut versions: Vec<VersionRow> = Vec::new();
-    let mut from = args.from.unwrap_or_default();
+    let mut from = session.timestamp_of(args.from);
     let limit = if args.limit == 0 { u64::MAX } else { args.limit };
     let more = loop {
         session.progress().say(format!("{} versions so far", versions.len()));

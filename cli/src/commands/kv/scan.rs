@@ -20,7 +20,7 @@ pub async fn run(runner: CommandRunner<'_>, args: &ScanArgs) -> CommandResult<Sc
         pairs: Vec::new(),
         count: Decimal(0),
         more: false,
-        read_ts: args.read.at.map(Decimal),
+        read_ts: args.read.at.map(|at| Decimal(runner.session.timestamp_of(Some(at)))),
         stale: args.read.stale,
         keys_only: args.keys_only,
     };

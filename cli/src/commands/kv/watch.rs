@@ -47,7 +47,7 @@ async fn follow(
     let range = KeyBounds::of(&args.range.or_prefix(args.key_prefix.as_ref()), args.notation.keys)?;
     // Discover the other members now, so that the stream can fail over to them.
     find_leader(runner.session, None).await?;
-    let mut stream = ChangeStream::new(runner.session, range, args.after.unwrap_or_default());
+    let mut stream = ChangeStream::new(runner.session, range, runner.session.timestamp_of(args.after));
     loop {
         let response = stream.next().await.map_err(with_watch_hint)?;
         runner.session.progress().say("");

@@ -15,9 +15,9 @@ use self::bundle::Bundle;
 use super::encryption::operation::EncryptionStep;
 use super::leader::{ask_member, query_members};
 use super::{cluster, doctor, encryption, file_error, tools};
+use crate::args::SupportArgs;
 use crate::args::encryption::{EncryptionStatusArgs, KeyPurpose, KeysListArgs};
 use crate::args::rewrite::JobStatusArgs;
-use crate::args::{DoctorArgs, SupportArgs};
 use crate::client::{Session, Survey, TimeLimit, rpc};
 use crate::commands::CommandResult;
 use crate::error::{Blocker, CliError, Code};
@@ -92,7 +92,7 @@ async fn collect_reports(session: &Session, survey: &Survey, cli: &str, bundle: 
             .into_iter()
             .for_each(|name| reports.bundle.leave_out(name, "there is no leader")),
     }
-    reports.add("doctor.json", "doctor", doctor::of_cluster(session, &DoctorArgs::default(), cli).await);
+    reports.add("doctor.json", "doctor", doctor::of_cluster(session, cli).await);
     session.forget();
     session.learn(survey);
     session.progress().say("collecting settings and metrics from all members");

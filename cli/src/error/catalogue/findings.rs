@@ -73,13 +73,6 @@ super::entries! {
                 cause is a member that is down. If the operation misses its deadline, the leader ends the operation. \
                 No step is left half done.",
     }
-    BackupOld 2015 Warnings {
-        title: "a backup is older than a week",
-        state: "the backup lacks all writes since its creation",
-        hint: "{cli} backup create DIR",
-        story: "The age of a backup is computed from the time in its manifest. The cluster keeps no list of backups, \
-                so only the backups that you pass with --backup are checked.",
-    }
     NoSpareVoter 2016 Warnings {
         title: "the cluster cannot tolerate the loss of another voter",
         state: "if one more voter fails, all writes fail until a voter returns",

@@ -9,12 +9,10 @@ super::entries! {
                 still false.",
     }
     SnapshotFailed 1602 Unexpected {
-        title: "the snapshot could not be written or read",
+        title: "the snapshot could not be written",
         state: "data and log are not affected, and the last complete snapshot remains",
         hint: "read the server log of that node, then run this command again",
-        story: "Either the node could not write a snapshot, or the command could not download one. A download fails if \
-                the node keeps replacing the snapshot with a newer one. The node keeps its last snapshot and its Raft \
-                log, so no data is lost.",
+        story: "The node could not write a snapshot. It keeps its last snapshot and its Raft log, so no data is lost.",
     }
     OperationGoesOn 1603 StillGoing {
         title: "the operation has not finished on all members yet",

@@ -95,7 +95,7 @@ super::entries! {
         state: "nothing was changed",
         hint: "{cli} cluster status",
         story: "The command expected a different cluster. The expected cluster comes from --expect-cluster, from an \
-                unfinished backup or export, or from a data directory. Check the endpoints and the paths.",
+                unfinished export, or from a data directory. Check the endpoints and the paths.",
     }
     StorageFull 1214 Refused {
         title: "the disk is full",

@@ -45,12 +45,6 @@ impl Severity {
             | Code::KekUnavailable
             | Code::KekMismatch
             | Code::LogUnfit
-            | Code::RestoreUnfinished
-            | Code::BackupIncomplete
-            | Code::BackupMissingSidecar
-            | Code::BackupCutShort
-            | Code::BackupAltered
-            | Code::BackupForeign
             | Code::FilesRejected => Severity::Fault,
             Code::MembershipPending | Code::LogStillClear | Code::NotAllEncrypted | Code::SetAside => {
                 Severity::Note

@@ -1,20 +1,17 @@
 //! Findings about operations, jobs and backups.
 
-use std::path::Path;
 use std::time::Duration;
 
-use elastickv_offline::backup::Manifest;
 use elastickv_proto::v1;
 
 use super::{Finding, Severity};
 use crate::error::Code;
 use crate::model::encryption::OperationView;
-use crate::model::{duration_text, unix_ms};
+use crate::model::{BackupsReport, duration_text, unix_ms};
 
 /// Operations and jobs that take longer than this are reported. Most operations take seconds, or minutes if a member
 /// has to catch up.
 const SLOW_AFTER: Duration = Duration::from_secs(300);
-const MAX_BACKUP_AGE: Duration = Duration::from_secs(7 * 86_400);
 
 fn age(now_ms: u64, since_ms: u64) -> Duration {
     Duration::from_millis(now_ms.saturating_sub(since_ms))
@@ -67,20 +64,13 @@ fn undecryptable_rows(member: &v1::JobMember) -> Option<Finding> {
     (rows > 0).then(|| Finding::new(Code::RowsUndecryptable, &member.name, text))
 }
 
-/// Checks the cluster id and the age of a backup. The data of the backup is not verified.
-pub fn of_backup(dir: &Path, manifest: &Manifest, cluster_id: &str, now_ms: u64) -> Vec<Finding> {
-    let path = dir.display().to_string();
-    let mut found = Vec::new();
-    if manifest.cluster_id.to_string() != cluster_id {
-        let text = format!("{path} is a backup of cluster {}", manifest.cluster_name);
-        found.push(Finding::new(Code::BackupOfAnother, &path, text));
-    }
-    let taken = unix_ms(&manifest.taken_at).map(|taken| age(now_ms, taken));
-    if let Some(age) = taken.filter(|age| *age > MAX_BACKUP_AGE) {
-        let text = format!("{path} is {} old", duration_text(age));
-        found.push(Finding::new(Code::BackupOld, &path, text));
-    }
-    found
+pub fn of_backups(report: &BackupsReport) -> Vec<Finding> {
+    let Some(cluster) = &report.cluster else { return Vec::new() };
+    let severity = if cluster.hold_expired { Severity::Fault } else { Severity::Warning };
+    let found = report.warnings().into_iter().map(|warning| Finding::of(&warning).with_severity(severity));
+    let restoring =
+        cluster.restoring.then(|| Finding::new(Code::RestoreGoesOn, "backups", "a restore is running"));
+    found.chain(restoring).collect()
 }
 
 #[cfg(test)]

@@ -52,14 +52,26 @@ fn downgrade_if_drained(survey: &Survey, finding: &mut Finding) {
     }
 }
 
-/// Missing answers do not show that data is lost, so the advice never names `recover`.
 fn suggest_restart(survey: &Survey, finding: &mut Finding) {
     let no_leader = matches!(finding.code, Code::NoLeader | Code::NoQuorum);
     if finding.code == Code::LeaderMoved {
         finding.r#try =
             "{cli} doctor --timeout 10s --deadline 60s   # or run it on another machine".to_owned();
     } else if no_leader && survey.voters_answering() <= survey.voters() / 2 {
-        finding.r#try = "start the members that are down, or repair the network to them".to_owned();
+        finding.r#try = restart_or_recover(survey);
+    }
+}
+
+/// Missing answers do not show that data is lost, so a restart comes first.
+pub(super) fn restart_or_recover(survey: &Survey) -> String {
+    let silent = survey.members.iter().filter(|member| member.facts().is_none());
+    match Vec::from_iter(silent.map(|member| member.entry.name.as_str())).join(",") {
+        names if names.is_empty() => {
+            "if this lasts for more than a minute: {cli} recover --dry-run".to_owned()
+        }
+        names => format!(
+            "start {names}, or repair the network; if the disks are lost: {{cli}} recover --lost {names} --dry-run"
+        ),
     }
 }
 
@@ -163,7 +175,8 @@ mod tests {
             let replies =
                 vec![silent("10.0.0.11:50051"), silent("10.0.0.12:50051"), reply("10.0.0.13:50051", n3)];
             let findings = of_survey(&Survey::of(replies), NOW);
-            assert!(findings.iter().all(|finding| !finding.r#try.contains("recover")), "{findings:?}");
+            let names_recovery = findings.iter().any(|finding| finding.r#try.contains("recover"));
+            assert_eq!(names_recovery, findings[0].code == Code::NoLeader, "{findings:?}");
             findings[0].code
         };
         assert_eq!(verdict(true, timed_out), Code::LeaderMoved);

@@ -1,7 +1,7 @@
 //! `doctor`: what is wrong, what it means, and what to do.
 //!
 //! Pure functions convert the answers of members to findings. If a check cannot run, `doctor` reports a warning. So the
-//! cluster never looks healthy only because a check is missing. Optional checks, such as the backup check, are
+//! cluster never looks healthy only because a check is missing. Optional checks, such as the KEK of a stopped node, are
 //! different: skipping them causes no warning.
 
 mod finding;
@@ -20,7 +20,7 @@ use super::{Report, time_of_day, utc};
 use crate::error::{Blocker, CliError, Code, Warning};
 use crate::output::{Cell, Table, Tone};
 
-pub use jobs::{of_backup, of_job, of_operation};
+pub use jobs::{of_backups, of_job, of_operation};
 pub use keys::{of_encryption, of_gate};
 pub use members::{clocks, of_survey};
 pub use ranges::of_placement;
@@ -81,8 +81,18 @@ impl Examination {
         self.not_examined.push(NotExamined { what: what.to_owned(), because: because.into() });
     }
 
+    /// `cluster remove` is refused while a group lacks its majority.
+    fn prefer_recovery(&mut self) {
+        let mut advice = self.findings.iter().map(|finding| &finding.r#try);
+        let Some(recovery) = advice.find(|advice| advice.contains("recover --lost")).cloned() else { return };
+        for finding in self.findings.iter_mut().filter(|finding| finding.r#try.contains("cluster remove")) {
+            finding.r#try.clone_from(&recovery);
+        }
+    }
+
     /// `cli` is the program name with its connection options. Suggested commands start with this text.
     pub fn report(mut self, patient: &str, unix_ms: u64, cli: &str) -> DoctorReport {
+        self.prefer_recovery();
         self.findings.sort_by(|one, other| {
             (one.severity, &one.subject, one.code).cmp(&(other.severity, &other.subject, other.code))
         });

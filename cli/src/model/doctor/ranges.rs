@@ -2,13 +2,16 @@
 
 use elastickv_proto::v1::{self, NodeState};
 
+use super::members::restart_or_recover;
 use super::{Finding, Severity};
+use crate::client::Survey;
 use crate::error::Code;
 use crate::model::placement::{has_data_replica, placement_warnings};
 
-pub fn of_placement(status: &v1::PlacementStatus) -> Vec<Finding> {
+pub fn of_placement(survey: &Survey, status: &v1::PlacementStatus) -> Vec<Finding> {
     let findings = placement_warnings(status).into_iter().map(|warning| match warning.code {
         Code::RangesUnderReplicated => Finding::of(&warning).with_try(repair_advice(status)),
+        Code::RangesUnavailable => Finding::of(&warning).with_try(restart_or_recover(survey)),
         _ => Finding::of(&warning),
     });
     let paused = status.settings.filter(|settings| settings.paused).map(|_| {

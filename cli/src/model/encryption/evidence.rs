@@ -13,7 +13,7 @@ use super::{KeyView, OperationView};
 use crate::args::OutputFormat;
 use crate::client::Survey;
 use crate::error::{CliError, Code};
-use crate::model::{Decimal, Report};
+use crate::model::{Decimal, KekNeed, Report};
 use crate::output::Table;
 
 const VISIBLE: &[&str] = &[
@@ -24,6 +24,7 @@ const VISIBLE: &[&str] = &[
     "DynamoDB: the sort keys of tables and indexes, and which items share a table or a partition key. Table names and \
      partition keys are not visible.",
     "The cluster: its name, the names and addresses of its members, and the wrapped DEKs.",
+    "Backups reveal none of the above: only the id of the cluster, the name of the KEK, and the sizes and times of objects.",
 ];
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -52,6 +53,8 @@ pub struct EvidenceReport {
     /// True if older operations were omitted from `operations`.
     pub operations_cut: bool,
     pub leak_scans: Vec<LeakEvidence>,
+    /// The KEKs that the backups of the cluster need; null if that is unknown.
+    pub backup_keks: Option<Vec<KekNeed>>,
     /// What a stolen disk or backup reveals even if all data is encrypted.
     pub visible: &'static [&'static str],
 }
@@ -129,11 +132,13 @@ pub struct Gathered<'a> {
     pub operations: Vec<OperationView>,
     pub operations_cut: bool,
     pub leak_scans: Vec<LeakEvidence>,
+    pub backup_keks: Option<Vec<KekNeed>>,
 }
 
 impl EvidenceReport {
     pub fn of(gathered: Gathered<'_>) -> Self {
-        let Gathered { survey, status, keys, mut operations, operations_cut, leak_scans } = gathered;
+        let Gathered { survey, status, keys, mut operations, operations_cut, leak_scans, backup_keks } =
+            gathered;
         operations.reverse();
         let mut keys: Vec<KeyView> = keys.iter().map(KeyView::from).collect();
         keys.sort_by_key(|key| (key.created_index, key.key_id));
@@ -154,6 +159,7 @@ impl EvidenceReport {
             operations,
             operations_cut,
             leak_scans,
+            backup_keks,
             visible: VISIBLE,
         }
     }

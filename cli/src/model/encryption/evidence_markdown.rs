@@ -3,6 +3,7 @@
 use super::evidence::{Attestation, EvidenceReport, LeakEvidence};
 use super::history::result_cell;
 use super::{KeyView, OperationView, stage_text};
+use crate::model::KekNeed;
 use crate::output::ColumnVisibility::Always;
 use crate::output::layout::rows;
 use crate::output::{Cell, Column, Grid};
@@ -38,12 +39,15 @@ impl EvidenceReport {
             true => "Older operations are not listed.\n\n",
             false => "",
         };
+        let backups =
+            self.backup_keks.as_ref().map_or("Unknown.".to_owned(), |needs| KekNeed::lines(needs).join("\n"));
         format!(
             "# Encryption of {}\n\n{}\n\
              ## Members\n\n{attested} of {} members reported their state. {agreement}\n\n{}\n\
              ## Data encryption keys (DEKs)\n\n{}\n\
              ## Operations\n\n{cut}{}\n\
              ## Leak scans\n\n{}\n\
+             ## Backups\n\n{backups}\n\n\
              ## What stays visible on disks and in backups\n\n{}",
             escaped(&self.cluster_name),
             self.facts(),

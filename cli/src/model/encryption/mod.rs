@@ -22,7 +22,7 @@ mod verification;
 
 pub use disable::DisableReport;
 pub use enable::EnableReport;
-pub use enum_names::{key_hex, kind_word, operation_text, purpose_word, stage_text};
+pub use enum_names::{KekView, key_hex, kind_word, operation_text, purpose_word, stage_text};
 pub use evidence::{EvidenceReport, Gathered, LeakEvidence};
 pub use forecast::{ForecastReport, GivenRates};
 pub use history::OperationHistoryReport;
@@ -33,6 +33,6 @@ pub use operation::{OperationReport, OperationView, OperationsReport, WaitingVie
 pub use preflight::{CheckReport, FindingView, JudgementView};
 pub use resync::{ResyncKey, ResyncReport};
 pub use rewrap::RewrapView;
-pub use simulation::{BackupNeed, SimulationReport, Unreadable};
+pub use simulation::{SimulationReport, Unreadable};
 pub use status::{EncryptionStatusReport, MemberReply};
 pub use verification::{MemberCounts, Verification};

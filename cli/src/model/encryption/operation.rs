@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{JudgementView, RewrapView, key_hex, kind_word, operation_text};
 use crate::error::{Blocker, CliError, Code, RejectionReason, Warning};
-use crate::model::{Decimal, Report, non_empty, utc};
+use crate::model::{Decimal, KekNeed, Report, non_empty, utc};
 use crate::output::{Cell, Table, Tone};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -41,6 +41,9 @@ pub struct OperationView {
     /// Present only in the result of `rewrap-deks`, if the command could read the KEKs of the DEKs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewrap: Option<RewrapView>,
+    /// The KEKs that the backups of the cluster need. Present only after a rewrap or a retirement by this command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_keks: Option<Vec<KekNeed>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -106,6 +109,7 @@ impl From<&v1::Operation> for OperationView {
             }),
             judgement: operation.judgement.as_ref().map(JudgementView::from),
             rewrap: None,
+            backup_keks: None,
         }
     }
 }
@@ -310,6 +314,7 @@ impl Report for OperationReport {
         let id = || Cell::new(Tone::Dim, format!("operation {}", operation.operation_id));
         table
             .lines(cutovers)
+            .lines(operation.backup_keks.iter().flat_map(|needs| KekNeed::lines(needs)))
             .lines(waiting.map(|entry| Cell::new(Tone::Warn, format!("  waiting for {}", entry.text()))))
             .lines(operation.has_begun().then(id))
             .lines(self.next.as_ref().map(|next| format!("Next: {next}")))

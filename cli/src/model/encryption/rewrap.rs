@@ -18,7 +18,7 @@ impl RewrapView {
     /// Returns `None` unless all DEKs have the same KEK afterwards.
     pub fn of(before: Option<&[v1::EncryptionKey]>, after: &[v1::EncryptionKey]) -> Option<Self> {
         let [kek] = <[KekView; 1]>::try_from(distinct_keks(after)).ok()?;
-        let others = |keys| distinct_keks(keys).into_iter().filter(|old| !is_same(old, &kek)).collect();
+        let others = |keys| distinct_keks(keys).into_iter().filter(|old| !old.is_same(&kek)).collect();
         Some(Self { replaced_keks: before.map(others), kek })
     }
 
@@ -28,7 +28,7 @@ impl RewrapView {
 
     /// A KMS may have used a newer version of the same key, which its label does not show.
     pub fn is_without_effect(&self) -> bool {
-        self.keeps_kek() && is_local(&self.kek)
+        self.keeps_kek() && self.kek.is_local()
     }
 
     pub fn lines(&self) -> Vec<String> {
@@ -41,26 +41,30 @@ impl RewrapView {
             format!("all DEKs are wrapped with KEK {kek}")
         };
         let replaced = self.replaced_keks.iter().flatten().map(|old| {
-            format!("keep the previous KEK {old} until `encryption status` says that it can be removed")
+            format!(
+                "the nodes need the previous KEK {old} until `encryption status` says that it can be removed"
+            )
         });
         let advice = "to replace the KEK, first restart all nodes with --kek NEW --kek-previous OLD";
         [result].into_iter().chain(replaced).chain(self.keeps_kek().then(|| advice.to_owned())).collect()
     }
 }
 
-fn is_local(kek: &KekView) -> bool {
-    matches!(kek.provider.as_str(), "file" | "env")
-}
+impl KekView {
+    fn is_local(&self) -> bool {
+        matches!(self.provider.as_str(), "file" | "env")
+    }
 
-/// The version of a local KEK is its fingerprint. Members may keep the same KEK in different places.
-fn is_same(one: &KekView, other: &KekView) -> bool {
-    one == other || (is_local(one) && is_local(other) && one.version == other.version)
+    /// The version of a local KEK is its fingerprint. Members may keep the same KEK in different places.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self == other || (self.is_local() && other.is_local() && self.version == other.version)
+    }
 }
 
 fn distinct_keks(keys: &[v1::EncryptionKey]) -> Vec<KekView> {
     let mut keks: Vec<KekView> = Vec::new();
     for kek in keys.iter().filter_map(|key| key.kek.as_ref()).map(KekView::from) {
-        if !keks.iter().any(|known| is_same(known, &kek)) {
+        if !keks.iter().any(|known| known.is_same(&kek)) {
             keks.push(kek);
         }
     }

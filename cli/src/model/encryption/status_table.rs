@@ -111,7 +111,10 @@ impl EncryptionStatusReport {
         match (previous.may_go, is_configured) {
             // No node uses a previous KEK any more.
             (true, false) => None,
-            (true, true) => Some("The previous KEK can be removed: nothing needs it any more.".into()),
+            (true, true) => Some(
+                "The previous KEK can be removed from the nodes. `backup list` shows if backups need it."
+                    .into(),
+            ),
             (false, _) => {
                 let texts: Vec<String> = previous.waiting.iter().map(WaitingView::text).collect();
                 let text = format!("The previous KEK is still needed: {}", texts.join("; "));

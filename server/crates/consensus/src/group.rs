@@ -1,14 +1,14 @@
 //! The handle to a running group: its state, reads and status.
 
-mod backup;
+mod copy;
 mod erase;
+mod force;
 mod inbound;
 mod lost_store;
 mod membership;
 mod new_member;
 mod open;
 mod propose;
-mod replay;
 mod snapshot;
 mod step_down;
 
@@ -47,14 +47,13 @@ use crate::snapshots::Snapshots;
 use crate::state_machine::StateMachine;
 use crate::status::{GroupRole, GroupStatus, MemberProgress};
 
-pub use backup::SnapshotForBackup;
+pub use copy::SnapshotCopy;
 pub use erase::EraseError;
 pub use inbound::{InboundError, SnapshotOfferAnswer};
 pub use lost_store::LostStore;
 pub use membership::{LeaderTransferError, MemberAdmission, MembershipChangeError};
 pub use open::{GroupParts, OpenGroupError, PreparedGroup, StartProgress, open_log};
 pub use propose::{ProposalAnswer, ProposalCallback, ProposeError};
-pub use replay::{GroupReplay, ReplayError, ReplayParts};
 pub use snapshot::{SnapshotTaken, TakeSnapshotError};
 
 /// How often a waiting read checks whether the apply loop is blocked.

@@ -12,7 +12,6 @@
 //! - A leader without a quorum reports this state, and rejects proposals.
 
 mod append_batching;
-mod backup_coverage;
 mod config;
 mod convert;
 mod entry;
@@ -26,7 +25,6 @@ mod peer_transport;
 mod quorum;
 mod replica;
 mod runtime;
-mod seed;
 mod snapshots;
 mod state_machine;
 mod status;
@@ -36,14 +34,13 @@ mod term_limit;
 mod tests;
 mod watchdog;
 
-pub use backup_coverage::BackupCoverage;
 pub use config::GroupConfig;
 pub use convert::ApplyResult;
 pub use group::{
-    EraseError, GroupError, GroupHandle, GroupParts, GroupReplay, GroupTimestamps, InboundError,
-    LeaderTransferError, LostStore, MemberAdmission, MembershipChangeError, OpenGroupError, PreparedGroup,
-    ProposalAnswer, ProposalCallback, ProposeError, ReplayError, ReplayParts, SnapshotForBackup,
-    SnapshotOfferAnswer, SnapshotTaken, StartProgress, TakeSnapshotError, open_log,
+    EraseError, GroupError, GroupHandle, GroupParts, GroupTimestamps, InboundError, LeaderTransferError,
+    LostStore, MemberAdmission, MembershipChangeError, OpenGroupError, PreparedGroup, ProposalAnswer,
+    ProposalCallback, ProposeError, SnapshotCopy, SnapshotOfferAnswer, SnapshotTaken, StartProgress,
+    TakeSnapshotError, open_log,
 };
 pub use member::{Member, MemberId, Membership};
 pub use node_keys::{NodeKeys, NodeKeysError, key_table};
@@ -55,7 +52,6 @@ pub use replica::{
     CompactionPacer, CompactionRewrite, GcStepResult, GroupWaitReason, KeyScan, ReadView, Replica,
     RewriteError, RewritePhase, RewriteProgress, RewriteStepResult,
 };
-pub use seed::{seed_log, seed_snapshot_path, single_member_record};
 pub use snapshots::{SnapshotBytes, SnapshotId, SnapshotsError};
 pub use status::{GroupRole, GroupStatus, MemberProgress};
 pub use stored_group::{ReplayedState, StoredGroup, differing_cutovers, log_shows_keys};

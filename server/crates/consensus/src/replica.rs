@@ -300,15 +300,18 @@ impl Replica {
         let rows = self.keyspaces.rows(applied.generation);
         let (mut added, written_rows) = (AddedRows::of(&batch, &rows), gc::count_rows(&batch, &rows));
         let ownership = &applied.state.ownership;
-        // Imported rows are old versions, not new changes.
-        if let Some(import) = &ownership.import {
-            added.remove(&import.span.start, &import.span.end);
+        // Imported and restored rows are old versions, not new changes.
+        let restored = ownership.restore.iter().flat_map(|restore| restore.spans.iter());
+        for span in restored.chain(ownership.import.iter().map(|import| &import.span)) {
+            added.remove(&span.start, &span.end);
         }
         {
             let mut state = self.state.try_write().unwrap_or_else(|| task::in_place(|| self.state.write()));
             self.engine.write(batch)?;
             self.written_rows.fetch_add(written_rows, Ordering::Relaxed);
-            let has_adopted = state.state.ownership.import.is_some() && ownership.import.is_none();
+            let before = &state.state.ownership;
+            let has_adopted = (before.import.is_some() && ownership.import.is_none())
+                || (before.restore.is_some() && before.last_restore != ownership.last_restore);
             match applied.generation == state.generation && !has_adopted {
                 true => self.recent_changes.record(added),
                 false => self.recent_changes.skip_to(applied.state.last_commit_ts),

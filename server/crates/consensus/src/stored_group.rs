@@ -175,7 +175,7 @@ mod tests {
     use elastickv_test_support::test_keys;
 
     use super::*;
-    use crate::seed::single_member_record;
+    use crate::tests::single_member_record;
     use crate::tests::{log_id, member, node_keys};
 
     /// A log with a blank entry and an entry with this payload.

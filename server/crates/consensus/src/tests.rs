@@ -47,3 +47,12 @@ pub fn put_version(replica: &Replica, cipher: &dyn RowCipher, key: &[u8], at: u6
     put_raw(replica, key, row);
     len
 }
+
+/// A membership record with `member` as the only voter.
+pub fn single_member_record(member: &crate::Member, id: LogId) -> elastickv_fsm::MembershipRecord {
+    let node = member.id();
+    let membership =
+        crate::Membership { voters: vec![[node].into()], members: [(node, member.clone())].into() };
+    let body = crate::entry::encode_membership(&membership);
+    elastickv_fsm::MembershipRecord { id: Some(id), body, admitted: [node].into() }
+}

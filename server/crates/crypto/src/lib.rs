@@ -29,6 +29,7 @@ pub mod nonce_hooks;
 #[cfg(not(any(test, feature = "testing")))]
 #[path = "no_nonce_hooks.rs"]
 mod nonce_hooks;
+mod object;
 mod raft;
 mod storage;
 #[cfg(test)]
@@ -42,5 +43,6 @@ pub use envelope::{ENVELOPE_OVERHEAD_BYTES, EnvelopeHeader};
 pub use error::{CryptoError, Result};
 pub use key::{Dek, KeyMaterial, Raft, Storage, Usage};
 pub use nonce::{FreshNonce, NonceSalt, NonceSource};
+pub use object::{OBJECT_SALT_BYTES, OBJECT_TAG_BYTES};
 pub use storage::{Compression, MAX_VALUE_BYTES};
 pub use wrapping::{WrapContext, WrappingKey};

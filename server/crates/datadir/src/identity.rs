@@ -21,10 +21,8 @@ use elastickv_sys::files::Files;
 use elastickv_types::{ClusterId, ClusterName, NodeName, StoreId};
 
 const FILE: &str = "identity.json";
-/// The name of the file during a restore.
-const RESTORING: &str = "identity.json.restoring";
 /// The format of the whole data directory. Within one format, the cluster version decides what a build may write.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 const MAX_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -104,40 +102,10 @@ pub fn read_identity(files: &dyn Files, dir: &Path) -> Result<Option<Identity>, 
 
 /// Writes the identity durably.
 pub fn write_identity(files: &dyn Files, dir: &Path, identity: &Identity) -> Result<(), IdentityError> {
-    write(files, identity_path(dir), identity)
-}
-
-fn write(files: &dyn Files, path: PathBuf, identity: &Identity) -> Result<(), IdentityError> {
+    let path = identity_path(dir);
     let written =
         text(identity).map_err(io::Error::from).and_then(|text| atomic_file::replace(files, &path, &text));
     written.map_err(|error| IdentityError::Io { path, error })
-}
-
-/// The name of the identity file during a restore, and the name of the temporary file that is used to write it.
-pub fn restoring_file_names() -> [String; 2] {
-    [RESTORING.to_owned(), format!("{RESTORING}.tmp")]
-}
-
-/// Whether a restore into this directory was started and not completed.
-pub fn is_restoring(files: &dyn Files, dir: &Path) -> Result<bool, IdentityError> {
-    let path = dir.join(RESTORING);
-    files.exists(&path).map_err(|error| IdentityError::Io { path, error })
-}
-
-/// Writes the future identity durably at the beginning of a restore. The directory is not a valid node yet.
-pub fn write_restoring_identity(
-    files: &dyn Files,
-    dir: &Path,
-    identity: &Identity,
-) -> Result<(), IdentityError> {
-    write(files, dir.join(RESTORING), identity)
-}
-
-/// Completes a restore by renaming the identity file to its final name. The new name is durable when this returns.
-pub fn activate_restored_identity(files: &dyn Files, dir: &Path) -> Result<(), IdentityError> {
-    let path = identity_path(dir);
-    let renamed = files.rename(&dir.join(RESTORING), &path).and_then(|()| files.sync_dir(dir));
-    renamed.map_err(|error| IdentityError::Io { path, error })
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Identity, IdentityError> {
@@ -190,18 +158,6 @@ impl IdentityFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_restored_identity_is_invisible_until_it_is_activated() {
-        let dir = tempfile::tempdir().unwrap();
-        let (files, dir) = (elastickv_sys::files::SystemFiles, dir.path());
-        let identity = Identity::new("r1".parse().unwrap(), StoreId::from_bytes([1; 16]));
-        write_restoring_identity(&files, dir, &identity).unwrap();
-        assert_eq!((read_identity(&files, dir).unwrap(), is_restoring(&files, dir).unwrap()), (None, true));
-        activate_restored_identity(&files, dir).unwrap();
-        assert_eq!(read_identity(&files, dir).unwrap(), Some(identity));
-        assert!(!is_restoring(&files, dir).unwrap());
-    }
 
     #[test]
     fn the_documented_examples_round_trip() {

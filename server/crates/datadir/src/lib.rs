@@ -8,10 +8,7 @@ mod layout;
 mod lock;
 mod store_mark;
 
-pub use identity::{
-    ClusterSecret, Identity, IdentityError, activate_restored_identity, identity_path, is_restoring,
-    read_identity, restoring_file_names, write_identity, write_restoring_identity,
-};
+pub use identity::{ClusterSecret, Identity, IdentityError, identity_path, read_identity, write_identity};
 pub use layout::{
     GROUPS_DIR, group_dir, has_groups, log_dir, log_load_mark_path, replica_load_mark_path, state_dir,
 };

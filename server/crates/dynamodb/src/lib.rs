@@ -31,6 +31,6 @@ mod value;
 
 pub use listing::{AttributeDescription, IndexDescription, ListingError, TableDescription, TablePage};
 pub use service::{DynamodbService, DynamodbSettings, FinishedRequest, Statistics};
-pub use storage::is_bookkeeping;
+pub use storage::{is_bookkeeping, table_key, table_spans};
 
 type Json = serde_json::Value;

@@ -63,12 +63,11 @@ pub use snapshot::{
 };
 pub use state::{
     Catalog, CatalogChange, ChangeResult, ClusterVersion, CommitPosition, ControlState,
-    CrossGroupTransactions, DataGroup, EncryptionMilestone, EncryptionStage, Fingerprint, FreshKey,
-    GroupState, GroupTables, JobPhase, KeyLock, KeyRow, KeyRows, KeyState, LockStatistics, LockTable,
-    LogEncryption, MilestoneReached, OperationHistory, OperationRecord, OperationResult, Ownership,
-    PlacementSettings, PlannedAction, PreparedTransaction, RangeDescriptor, RangeMove, RangeRecordKey,
-    Rejection, Replica, ReplicaState, RequestTable, RequiredKeyState, RestoreError, RestoreParameters,
-    RewriteJob, RunningOperation, Segment, StagedTransaction, StateRecordError, StateRecordKey,
-    SupportedVersions, TransactionOutcome, TransactionRecord, Transfer, UnsupportedVersion, WriteRejection,
-    WriterRegistry,
+    CrossGroupTransactions, DataGroup, EncryptionMilestone, EncryptionStage, Fingerprint, GroupState,
+    GroupTables, JobPhase, KeyLock, KeyRow, KeyRows, KeyState, LockStatistics, LockTable, LogEncryption,
+    MilestoneReached, OperationHistory, OperationRecord, OperationResult, Ownership, PlacementSettings,
+    PlannedAction, PreparedTransaction, RangeDescriptor, RangeMove, RangeRecordKey, Rejection, Replica,
+    ReplicaState, RequestTable, RequiredKeyState, Restoring, RewriteJob, RunningOperation, Segment,
+    StagedTransaction, StateRecordError, StateRecordKey, SupportedVersions, TransactionOutcome,
+    TransactionRecord, Transfer, UnsupportedVersion, WriteRejection, WriterRegistry,
 };

@@ -41,6 +41,9 @@ fn before(timestamp: Timestamp) -> Timestamp {
     Timestamp::from_u64(timestamp.get().saturating_sub(1))
 }
 
+/// An increment that the index does not cover must scan all rows. So the index may be this many times larger for it.
+const BACKUP_INDEX_FACTOR: usize = 8;
+
 /// The keys of the most recently committed rows of a group.
 #[derive(derive_more::Debug)]
 #[debug("RecentChanges")]
@@ -56,6 +59,8 @@ struct ChangeIndex {
     bytes: usize,
     /// Created by the first conflict check, so that plain writes do not have to update it.
     last_commits: Option<LastCommits>,
+    /// The next increment of a backup needs the changes after this timestamp.
+    wanted_after: Option<Timestamp>,
 }
 
 /// Upper bounds for the timestamps of the last commits of all keys. Keys with the same hash share a bound.
@@ -101,7 +106,8 @@ impl AddedRows {
 impl RecentChanges {
     pub fn new(last_commit_ts: Timestamp, max_bytes: usize) -> Self {
         let (rows, bytes, last_commits) = Default::default();
-        let index = ChangeIndex { complete_after: last_commit_ts, rows, bytes, last_commits };
+        let index =
+            ChangeIndex { complete_after: last_commit_ts, rows, bytes, last_commits, wanted_after: None };
         Self { max_bytes, index: Mutex::new(index) }
     }
 
@@ -123,12 +129,24 @@ impl RecentChanges {
                 }
             }
         }
+        let is_wanted = |index: &ChangeIndex| {
+            index.wanted_after.zip(index.rows.front()).is_some_and(|(after, (oldest, _))| *oldest > after)
+        };
+        if index.bytes > self.max_bytes * BACKUP_INDEX_FACTOR {
+            index.wanted_after = None;
+        }
         while index.bytes > self.max_bytes
+            && !is_wanted(&index)
             && let Some(oldest) = index.rows.pop_front()
         {
             index.bytes -= memory_of(&oldest);
             index.complete_after = index.complete_after.max(oldest.0);
         }
+    }
+
+    /// Lets the index grow beyond its usual size, up to a limit, so that it keeps the changes after a timestamp.
+    pub fn keep_after(&self, after: Timestamp) {
+        self.index.lock().wanted_after = Some(after);
     }
 
     /// Call this after a snapshot was installed, or after keys were adopted. Records that the index lacks the
@@ -158,7 +176,7 @@ impl RecentChanges {
     }
 
     /// The changes in `range` after a timestamp. Returns `None` if the index no longer contains all of them.
-    fn after(&self, after: Timestamp, range: &KeyRange) -> Option<Vec<ChangedRow>> {
+    pub(crate) fn after(&self, after: Timestamp, range: &KeyRange) -> Option<Vec<ChangedRow>> {
         let index = self.index.lock();
         let bounds = (range.start.as_ref(), range.end.as_ref());
         (index.complete_after <= after).then(|| {

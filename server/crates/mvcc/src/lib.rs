@@ -7,7 +7,7 @@
 //! - **Visibility.** [`RowReader`] reads single keys, ranges and the history of a key. It decrypts and
 //!   authenticates a version before it decides whether the version is visible.
 //! - **Changes.** A [`ChangeFeed`] returns the new versions of a range in commit order. A [`VersionExport`] returns
-//!   all readable versions of a range in key order.
+//!   all readable versions of a range in key order. A [`Selection`] describes the versions of a backup.
 //! - **Encryption.** A [`RowCipher`] encrypts and decrypts rows. [`rewrite`] re-encrypts old rows that are in
 //!   plaintext or encrypted with a replaced key.
 //! - **Garbage collection.** [`gc`] removes versions that are visible only below a watermark. Long-running
@@ -39,6 +39,7 @@ mod row_reader;
 mod rowkey;
 mod scan;
 mod scan_token;
+mod selection;
 mod sizes;
 
 #[cfg(test)]
@@ -66,6 +67,7 @@ pub use row_reader::RowReader;
 pub use rowkey::{RowKey, escaped_len};
 pub use scan::{Gaps, PageLimit, ScannedPage, ScannedPair};
 pub use scan_token::{ScanRequest, ScanToken};
+pub use selection::{SelectedPage, Selection};
 
 /// Why rows could not be read or written.
 #[derive(Debug, thiserror::Error)]

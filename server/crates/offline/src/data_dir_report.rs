@@ -6,13 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
 
-use elastickv_datadir::{IdentityError, StoreLoadMark};
+use elastickv_datadir::StoreLoadMark;
 use elastickv_keyring::{
     DataDirPart, DurableSidecar, ExhaustedEpochPolicy, KeyringError, NodeStart, StoreAndLog,
 };
-use elastickv_sys::files::{DiskSpace, SharedFiles};
+use elastickv_sys::files::DiskSpace;
 use elastickv_sys::random::SystemRandom;
 
 use crate::data_dir::DataDir;
@@ -29,11 +28,6 @@ pub struct DataDirReport {
     /// The result of the startup checks on the sidecar, the store and the log. `None` if one of them is unreadable.
     pub start: Option<Result<(), KeyringError>>,
     pub space: io::Result<DiskSpace>,
-}
-
-/// Whether a restore into this directory was interrupted.
-pub fn is_restore_unfinished(files: &SharedFiles, dir: &Path) -> Result<bool, IdentityError> {
-    elastickv_datadir::is_restoring(&**files, dir)
 }
 
 impl DataDir {

@@ -3,20 +3,17 @@
 //! Each tool first locks the data directory, so that no server can use it at the same time. This crate uses neither the
 //! terminal nor the network. Callers pass in the paths and any data from the cluster. The tools return reports.
 
-pub mod backup;
 mod data_dir;
 mod data_dir_report;
 pub mod leak;
 mod local_key_state;
 mod rate_limiter;
-mod recover;
 mod resync;
 
 pub use data_dir::{DataDir, DataDirError};
-pub use data_dir_report::{DataDirReport, is_restore_unfinished};
+pub use data_dir_report::DataDirReport;
 pub use local_key_state::{
     KeyTableSource, LocalKeyState, LocalKeyStateError, ReplicatedKeyTable, StoreProblem,
 };
 pub use rate_limiter::{ProgressCounter, RateLimiter};
-pub use recover::{RecoverError, Survivor};
 pub use resync::ResyncError;

@@ -4,7 +4,6 @@ use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use elastickv_fsm::{SnapshotError, SnapshotReader, SnapshotSection};
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 
 /// The progress of an operation, readable from other threads.
@@ -69,17 +68,6 @@ impl ReadMeter<'_> {
     pub fn record(&mut self, bytes: u64) {
         self.progress.add_done(bytes);
         std::thread::sleep(self.limiter.delay_for(bytes));
-    }
-
-    /// Reads a section of a snapshot and records its size.
-    pub fn next_section(
-        &mut self,
-        reader: &mut SnapshotReader,
-    ) -> Result<Option<SnapshotSection>, SnapshotError> {
-        let before = reader.offset();
-        let section = reader.next_section()?;
-        self.record(reader.offset() - before);
-        Ok(section)
     }
 }
 

@@ -13,7 +13,7 @@ const MAX_RANGES_PER_MOVE: u64 = 16;
 impl<'a> Projection<'a> {
     /// With six replicas, one replica more changes a node by 17 %. A large cluster gets more replicas per node,
     /// because the extremes of many nodes are further apart.
-    fn wanted_groups(&self) -> usize {
+    pub fn wanted_groups(&self) -> usize {
         let replicas_per_node = (self.nodes.len() / 2).clamp(6, 10);
         (self.nodes.len() * replicas_per_node).div_ceil(self.settings.replicas.max(1)).max(1)
     }

@@ -21,6 +21,22 @@ use projection::Projection;
 /// The maximum length of a plan.
 pub const MAX_ACTIONS: usize = 64;
 
+/// The nodes of up to `count` further groups, for data that does not come from another group. The cluster gets no
+/// more groups than it would get by itself, but at least one. The result is empty if too few nodes have room.
+pub fn new_groups(cluster: &Cluster, count: usize) -> Vec<Vec<elastickv_types::FullNodeId>> {
+    let (mut projection, mut id, mut groups) = (Projection::new(cluster), cluster.next_group(), Vec::new());
+    let missing = projection.wanted_groups().saturating_sub(projection.data_groups().count());
+    while groups.len() < count.min(missing.max(1))
+        && let Some(nodes) = projection.nodes_for_new_group()
+    {
+        projection.group_mut(id).weight = cluster.settings.range_bytes;
+        nodes.iter().for_each(|node| projection.add_replica(id, *node));
+        groups.push(nodes);
+        id = id.next();
+    }
+    groups
+}
+
 /// Returns the actions that can start now, the most urgent one first. They do not depend on each other.
 pub fn plan(cluster: &Cluster) -> Vec<Action> {
     let mut projection = Projection::new(cluster);

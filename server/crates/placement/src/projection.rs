@@ -221,7 +221,7 @@ impl<'a> Projection<'a> {
         Some(nodes)
     }
 
-    fn add_replica(&mut self, id: GroupId, node: FullNodeId) {
+    pub fn add_replica(&mut self, id: GroupId, node: FullNodeId) {
         let group = self.groups.entry(id).or_default();
         group.nodes.push(node);
         let usage = self.nodes.entry(node).or_default();

@@ -4,11 +4,14 @@
 //! planner. All work is recorded in the catalog before it starts. So a new leader continues where the old one stopped.
 
 mod activities;
+mod assessment;
+mod assignment;
 mod lost_groups;
 mod manual;
 mod moves;
 mod observer;
 mod planning;
+mod recovery;
 mod replicas;
 mod status;
 mod survey;
@@ -35,6 +38,7 @@ use planning::Holds;
 use tasks::Tasks;
 
 pub use activities::{Activity, ActivityKind};
+pub use assessment::{Assessment, DamagedGroup, DoubtfulTransaction, LostWrites};
 pub use manual::{DEFAULT_SETTINGS, MoveTarget};
 pub use status::{GroupHealth, GroupPlacement, NodePlacement, PlacementStatus, ReplicaPlacement, Usage};
 pub use survey::{NodeState, Survey};
@@ -70,6 +74,8 @@ pub struct ControlLeader {
     progress: Mutex<ProgressTable>,
     /// The health of each group in the last round.
     health: Mutex<Vec<GroupHealth>>,
+    /// Locked during a recovery. No move begins meanwhile.
+    recovery: tokio::sync::RwLock<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -89,6 +95,9 @@ impl Balancer {
         let reporter = Arc::new(Reporter { node, mover, statistics, catch_up_goals: Default::default() });
         store.register(reporter.clone());
         store.register(Arc::new(replicas::MembershipSteps));
+        store.register(Arc::new(assessment::Inspect(reporter.node.clone())));
+        store.register(Arc::new(recovery::ForceMembership));
+        store.register(Arc::new(assignment::ReadOwnership));
         let (wake, finished_tasks, failed_tasks) = Default::default();
         let parts = BalancerParts { store: store.clone(), reporter, wake, finished_tasks, failed_tasks };
         let balancer = Arc::new(Self { parts: Arc::new(parts), leader: Mutex::default() });
@@ -164,8 +173,17 @@ impl BalancerParts {
 
 impl ControlLeader {
     fn new(parts: Arc<BalancerParts>, term: Term) -> Arc<Self> {
-        let (tasks, holds, progress, health) = Default::default();
-        Arc::new(Self { observer: Observer::new(parts.clone()), parts, term, tasks, holds, progress, health })
+        let (tasks, holds, progress, health, recovery) = Default::default();
+        Arc::new(Self {
+            observer: Observer::new(parts.clone()),
+            parts,
+            term,
+            tasks,
+            holds,
+            progress,
+            health,
+            recovery,
+        })
     }
 
     /// The catalog as this node has applied it.

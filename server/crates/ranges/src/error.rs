@@ -22,9 +22,12 @@ pub enum RangesError {
     Failed(String),
     #[error(
         "without {node}, data group {group} has no quorum. Start the other nodes of the group, or move the replicas \
-         away first: `elastickv-admin cluster drain {node}`"
+         away first: `elastickv-admin cluster drain {node}`. If the nodes are lost for good, use \
+         `elastickv-admin recover`"
     )]
     QuorumLoss { node: NodeName, group: GroupId },
+    #[error("{0}")]
+    RecoveryRefused(String),
 }
 
 impl RangesError {

@@ -12,8 +12,10 @@ pub mod statistics;
 mod stored_rows;
 
 pub use balancer::{
-    Activity, ActivityKind, Balancer, BalancerMetrics, ControlLeader, DEFAULT_SETTINGS, GroupHealth,
-    GroupPlacement, MoveTarget, NodePlacement, NodeState, PlacementStatus, ReplicaPlacement, Survey, Usage,
+    Activity, ActivityKind, Assessment, Balancer, BalancerMetrics, ControlLeader, DEFAULT_SETTINGS,
+    DamagedGroup, DoubtfulTransaction, GroupHealth, GroupPlacement, LostWrites, MoveTarget, NodePlacement,
+    NodeState, PlacementStatus, ReplicaPlacement, Survey, Usage,
 };
 pub use error::RangesError;
 pub use report::{LocalNode, NodeFacts};
+pub use stored_rows::{StoredRows, StoredRowsError};

@@ -10,7 +10,7 @@ use elastickv_sys::task;
 use elastickv_types::{RequestId, Span, Timestamp};
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StoredRowsError {
+pub enum StoredRowsError {
     #[error(transparent)]
     Group(#[from] GroupError),
     #[error(transparent)]
@@ -19,7 +19,9 @@ pub(crate) enum StoredRowsError {
     Records(#[from] PerformError),
 }
 
-pub(crate) struct StoredRows {
+#[derive(derive_more::Debug)]
+#[debug("StoredRows")]
+pub struct StoredRows {
     view: ReadView,
     keyspaces: GroupKeyspaces,
 }

@@ -31,3 +31,4 @@ mod storage;
 pub use connection::fuzz_requests;
 pub use service::{ClientOrigin, RedisService, RedisSettings};
 pub use statistics::{CommandTotals, Statistics};
+pub use storage::referenced_row;

@@ -239,6 +239,7 @@ impl Store {
         let (store, group) = (self.clone(), group.clone());
         task::spawn(async move {
             if !is_staged || store.settle(group.id(), transaction.id, commit_ts).await {
+                pause_point!(TransactionDecided);
                 store.settle_all(&group, transaction.id, &participants, commit_ts).await;
             }
             drop(transaction);

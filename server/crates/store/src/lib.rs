@@ -60,7 +60,7 @@ pub use grants::{Action, Grant, Permissions, Resource, ResourceKind, UNRESTRICTE
 pub use groups::{Group, Groups, SAMPLE_EVERY, Sample, replica_store_id};
 pub use locking::StepRejection;
 pub use meter::Meter;
-pub use names::NameHash;
+pub use names::{NameHash, NameHasher};
 pub use procedure::{Call, EncodedCall, Procedure, Transport, TransportError};
 pub use routing::{CallKind, CallOrigin, REPEAT_WINDOW};
 pub use transaction::{Freshness, Row, RowPage, Transaction, WriteSize};

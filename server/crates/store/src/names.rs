@@ -1,12 +1,14 @@
 //! Row keys are never encrypted. So an adapter puts a keyed hash of a name into the key, and the name into the value.
 //!
-//! The secret of that hash is a row that never changes. The first request that needs it creates it.
+//! The secret of that hash is a row. The first request that needs it creates it, and only a restore replaces it.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use elastickv_types::key_spaces::NAME_SECRET;
+use futures_util::future::join_all;
 use zeroize::Zeroizing;
 
 use crate::{
@@ -19,24 +21,46 @@ pub type NameHash = [u8; 16];
 #[derive(Default, derive_more::Debug)]
 #[debug("NameSecret")]
 pub(crate) struct NameSecret {
-    known: OnceLock<(Zeroizing<Vec<u8>>, hmac::Key)>,
+    known: ArcSwapOption<NameHasher>,
     loading: tokio::sync::Mutex<()>,
+}
+
+#[derive(derive_more::Debug)]
+#[debug("NameHasher")]
+pub struct NameHasher {
+    secret: Zeroizing<Vec<u8>>,
+    key: hmac::Key,
+}
+
+impl NameHasher {
+    pub fn new(secret: &[u8]) -> Self {
+        Self { secret: secret.to_vec().into(), key: hmac::Key::new(hmac::HMAC_SHA256, secret) }
+    }
+
+    pub fn hash(&self, name: &[u8]) -> NameHash {
+        hmac::sign(&self.key, name).as_ref().first_chunk().copied().unwrap_or_default()
+    }
 }
 
 impl NameSecret {
     /// Returns `None` until the secret is loaded.
     pub fn hash(&self, name: &[u8]) -> Option<NameHash> {
-        hmac::sign(&self.known.get()?.1, name).as_ref().first_chunk().copied()
+        self.known.load().as_ref().map(|hasher| hasher.hash(name))
     }
 }
 
+/// Returns the secret that a member has loaded. If the request has a secret, the member first adopts it.
 impl Procedure for NameSecret {
     const NAME: &'static str = "names.secret";
-    type Request = ();
+    type Request = Option<Bytes>;
     type Response = Option<Bytes>;
 
-    async fn execute(&self, _: Call<'_>, (): &()) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.known.get().map(|(secret, _)| Bytes::copy_from_slice(secret)))
+    async fn execute(&self, _: Call<'_>, new: &Option<Bytes>) -> Result<Option<Bytes>, StoreError> {
+        if let Some(secret) = new {
+            let _loading = self.loading.lock().await;
+            self.known.store(Some(Arc::new(NameHasher::new(secret))));
+        }
+        Ok(self.known.load().as_ref().map(|hasher| Bytes::copy_from_slice(&hasher.secret)))
     }
 }
 
@@ -49,9 +73,9 @@ impl Store {
         let NameSecret { known, loading } = &*self.name_secret;
         let load = async {
             let _loading = loading.lock().await;
-            if known.get().is_none() {
+            if known.load().is_none() {
                 let secret = self.find_name_secret().await?;
-                known.get_or_init(|| (secret.to_vec().into(), hmac::Key::new(hmac::HMAC_SHA256, &secret)));
+                known.store(Some(Arc::new(NameHasher::new(&secret))));
             }
             Ok(())
         };
@@ -62,10 +86,38 @@ impl Store {
         // The group that stores the row may be down, and that must not stop the keys of other groups.
         if self.is_distributed()
             && let Some(secret) =
-                self.call_members::<NameSecret>(&()).await.into_iter().find_map(|(_, it)| it)
+                self.call_members::<NameSecret>(&None).await.into_iter().find_map(|(_, it)| it)
         {
             return Ok(secret);
         }
+        let mut value = vec![0; 32];
+        self.parts.random.fill(&mut value);
+        self.stored_name_secret(value.into()).await
+    }
+
+    /// Makes all members use the secret of a restored cluster. No client may use the adapters meanwhile.
+    pub async fn replace_name_secret(&self, secret: Bytes) -> Result<(), StoreError> {
+        let (request, members) = (Some(secret), self.members());
+        // A member that restarts during the first round may get the old secret from a member that still has it.
+        for _ in 0..2 {
+            let calls = members
+                .iter()
+                .map(|it| self.call_member(&*self.name_secret, it.id, &request, self.request_timeout()));
+            join_all(calls).await.into_iter().try_for_each(|answer| answer.map(drop))?;
+        }
+        Ok(())
+    }
+
+    /// Writes the row again if a recovery has lost it. The keys of other groups still depend on the secret.
+    pub async fn rescue_name_secret(&self) -> Result<(), StoreError> {
+        let own = self.name_secret.execute(self.local_call(self.groups().control()), &None).await?;
+        let others = self.call_members::<NameSecret>(&None).await.into_iter().find_map(|(_, it)| it);
+        let Some(secret) = own.or(others) else { return Ok(()) };
+        self.stored_name_secret(secret).await.map(drop)
+    }
+
+    /// Reads the row. If it is absent, creates it with `value`.
+    async fn stored_name_secret(&self, value: Bytes) -> Result<Bytes, StoreError> {
         let key = Bytes::from_static(NAME_SECRET);
         loop {
             let stored =
@@ -73,10 +125,8 @@ impl Store {
             if let Some(stored) = stored.found {
                 return Ok(stored.value);
             }
-            let mut value = vec![0; 32];
-            self.parts.random.fill(&mut value);
             let conditions = &[KeyCondition { key: key.clone(), expected: ExpectedKeyState::Absent }];
-            let changes = &[Change::Put { key: key.clone(), value: value.into(), expiry: Expiry::Never }];
+            let changes = &[Change::Put { key: key.clone(), value: value.clone(), expiry: Expiry::Never }];
             match self.write(Requester::INTERNAL, &Write { conditions, changes, ..Write::default() }).await {
                 Err(error) if !matches!(error.kind(), ErrorKind::Conflict | ErrorKind::OutcomeUnknown) => {
                     return Err(error);

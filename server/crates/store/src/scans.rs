@@ -1,19 +1,23 @@
 //! Scans. A scan of several groups reads one group after the other, all at the same timestamp.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use elastickv_engine::Direction;
 use elastickv_fsm::{Catalog, Segment};
 use elastickv_mvcc::{ScanRequest, ScanToken};
-use elastickv_txn::{Consistency, HoldId, RangeScan, ReadAt, ReadFailure, ReadOutput, ScanPage};
+use elastickv_txn::{Consistency, HoldId, MAX_LEASE, RangeScan, ReadAt, ReadFailure, ReadOutput, ScanPage};
 use elastickv_types::{LogIndex, Span, Timestamp};
 use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until};
 
 use crate::{Action, Call, CallKind, Procedure, Requester, Role, Store, StoreError};
 
 /// A page ends after this many calls to groups, if the client supports tokens.
 const MAX_SEGMENTS_PER_PAGE: usize = 32;
+
+const RENEWALS_PER_LEASE: u32 = 4;
 
 /// Renews a hold, or releases it if the request has no timestamp.
 struct Hold;
@@ -150,6 +154,20 @@ impl Store {
             at,
             found: ScanPage { pairs, truncated, next, at, held_until },
         })
+    }
+
+    /// Keeps a timestamp readable in all groups, including those to which ranges may move. Never returns.
+    pub async fn keep_readable(&self, hold: HoldId, needed: impl Fn() -> Option<Timestamp>) -> Infallible {
+        let interval = self.parts.retention.min(MAX_LEASE) / RENEWALS_PER_LEASE;
+        loop {
+            let next = Instant::now() + interval;
+            let (catalog, request) = (self.groups().catalog(), (hold, needed()));
+            if request.1.is_some() {
+                join_all(catalog.hosted_groups().map(|id| self.call_group(&Hold, id, &request, interval)))
+                    .await;
+            }
+            sleep_until(next).await;
+        }
     }
 
     /// Holds a timestamp in the groups of the unread segments, and releases it in the others. Returns the first expiry,

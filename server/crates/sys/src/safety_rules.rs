@@ -90,6 +90,12 @@ pub enum SafetyRule {
     WriterWatchdog,
     /// Requests, running reads and unsent responses share one memory budget.
     MemoryBudget,
+    /// The tag of an object in a backup covers its name.
+    BackupObjectNames,
+    /// A backup waits for the prepared transactions that may commit at or below its timestamp.
+    BackupAfterPrepared,
+    /// A node that was told of its removal sends no more log entries.
+    RemovedNodeStops,
     // The server turns the remaining rules into parameters of its groups, its clock and its store.
     ReadValidation,
     Sessions,

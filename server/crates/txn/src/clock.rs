@@ -14,6 +14,7 @@
 //! wall  ─────┴──────────────────────────────────────┘
 //! ```
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_types::{Timestamp, millis};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+
+const REMEMBERED_RAISES: usize = 64;
 
 /// The clock of a node. Clones share their state.
 #[derive(Clone, Debug)]
@@ -41,6 +44,8 @@ struct ClockState {
     /// The highest timestamp that was assigned or used for a read. The clock assigns only higher timestamps.
     last: Timestamp,
     lead: Lead,
+    /// The wall times of the last raises, and their sizes, in milliseconds.
+    raises: VecDeque<(u64, u64)>,
     /// The wall time at `started`.
     unix_at_start: Duration,
     /// How far the correct time may be ahead of wall time.
@@ -102,6 +107,7 @@ impl HybridClock {
             state: Mutex::new(ClockState {
                 last: Timestamp::ZERO,
                 lead,
+                raises: VecDeque::new(),
                 unix_at_start,
                 possible_lag: Duration::ZERO,
             }),
@@ -195,9 +201,21 @@ impl HybridClock {
         let mut state = self.0.state.lock();
         state.last = state.last.max(to);
         let lead = self.lead_of(&state, to);
-        if lead.by > state.lead.at(lead.since) {
+        let before = state.lead.at(lead.since);
+        if lead.by > before {
             state.lead = lead;
         }
+        if lead.by > before + Duration::from_millis(1) {
+            let raise = (millis(self.wall(&state, lead.since)), millis(lead.by));
+            state.raises.truncate(REMEMBERED_RAISES - 1);
+            state.raises.push_front(raise);
+        }
+    }
+
+    /// When the clock was last raised above wall time, and how far, in milliseconds. A backup needs this to find the
+    /// timestamp of a wall time.
+    pub fn raises(&self) -> Vec<(u64, u64)> {
+        self.0.state.lock().raises.iter().copied().collect()
     }
 
     /// Assigns `count` new timestamps. Returns `None` and assigns nothing if the last timestamp would be

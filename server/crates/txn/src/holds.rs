@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use crate::clock::HybridClock;
 
-const MAX_LEASE: Duration = Duration::from_secs(60);
+pub const MAX_LEASE: Duration = Duration::from_secs(60);
 const MAX_HOLDS: usize = 64;
 /// A hold can extend the retention period by at most this duration.
 const MAX_EXTRA_AGE: Duration = Duration::from_secs(24 * 3600);
@@ -27,6 +27,10 @@ const MAX_EXTRA_AGE: Duration = Duration::from_secs(24 * 3600);
 pub struct HoldId([u8; 16]);
 
 impl HoldId {
+    pub fn from_bytes(raw: [u8; 16]) -> Self {
+        Self(raw)
+    }
+
     pub fn from_slice(raw: &[u8]) -> Option<Self> {
         raw.try_into().ok().map(Self)
     }

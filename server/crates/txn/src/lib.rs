@@ -32,7 +32,7 @@ pub use coordinator::{
 };
 pub use digest::{DigestPosition, ReplicaDigest};
 pub use gc_scheduler::GcStats;
-pub use holds::{HoldId, HoldStats};
+pub use holds::{HoldId, HoldStats, MAX_LEASE};
 pub use large_keys::LargeKeys;
 pub use limits::{LimitError, Limits};
 pub use lock_waits::LockWaits;

@@ -111,7 +111,7 @@ pub enum WriteError {
     ReadInFuture { asked: Timestamp, now: Timestamp },
     #[error("cannot read a row that the write depends on: {0}")]
     Damaged(String),
-    #[error("a range of the request is moving to another group; try again")]
+    #[error("a range of the request is moving or is being restored; try again")]
     NotOwner,
     /// The coordinator waits for the transaction and tries again. Callers get this error only to prevent a deadlock.
     #[error("the unfinished transaction {0} uses a key of the request; try again")]

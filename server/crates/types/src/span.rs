@@ -60,6 +60,18 @@ impl<'a> KeySpan<'a> {
 impl Span {
     pub const ALL: Self = Self { start: Bytes::new(), end: Bytes::new() };
 
+    /// All keys that start with a prefix.
+    pub fn with_prefix(prefix: &[u8]) -> Self {
+        let mut end = prefix.to_vec();
+        while end.pop_if(|last| *last == 0xff).is_some() {}
+        end.last_mut().into_iter().for_each(|last| *last += 1);
+        Self { start: Bytes::copy_from_slice(prefix), end: end.into() }
+    }
+
+    pub fn of_key(key: &[u8]) -> Self {
+        Self { start: Bytes::copy_from_slice(key), end: [key, &[0]].concat().into() }
+    }
+
     pub fn keys(&self) -> KeySpan<'_> {
         KeySpan { start: &self.start, end: &self.end }
     }
@@ -69,7 +81,42 @@ impl Span {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct SpanSet(Vec<Span>);
 
+impl FromIterator<Span> for SpanSet {
+    fn from_iter<I: IntoIterator<Item = Span>>(spans: I) -> Self {
+        let mut spans = Vec::from_iter(spans.into_iter().filter(|span| !span.keys().is_empty()));
+        spans.sort_by(|one, other| one.start.cmp(&other.start));
+        spans.dedup_by(|next, merged| {
+            let touches = merged.end.is_empty() || next.start <= merged.end;
+            if touches && reaches(&next.end, &merged.end) {
+                merged.end = next.end.clone();
+            }
+            touches
+        });
+        Self(spans)
+    }
+}
+
 impl SpanSet {
+    /// The keys that are in both sets.
+    pub fn intersection(&self, other: &Self) -> Self {
+        let common = other.iter().flat_map(|wanted| {
+            let later =
+                self.0.iter().skip(self.0.partition_point(|span| !is_above(&span.end, &wanted.start)));
+            later.map_while(|span| Some(span.keys().intersection(wanted.keys())?.to_span()))
+        });
+        Self(common.collect())
+    }
+
+    /// The keys that are not in `other`.
+    pub fn without(&self, other: &Self) -> Self {
+        let starts = [Some(Bytes::new())].into_iter();
+        let starts =
+            starts.chain(other.iter().map(|span| Some(span.end.clone()).filter(|end| !end.is_empty())));
+        let ends = other.iter().map(|span| Some(span.start.clone()).filter(|start| !start.is_empty()));
+        let gaps = starts.zip(ends.chain([Some(Bytes::new())]));
+        self.intersection(&gaps.filter_map(|(start, end)| Some(Span { start: start?, end: end? })).collect())
+    }
+
     pub fn all() -> Self {
         Self(vec![Span::ALL])
     }

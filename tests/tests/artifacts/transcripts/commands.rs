@@ -26,7 +26,6 @@ pub async fn run_all(operator: &mut Operator, cluster: &mut Cluster) -> Result<(
     encryption_commands(operator).await?;
     rewrite_commands(operator).await?;
     diagnostic_commands(operator)?;
-    backup_commands(operator, cluster)?;
     offline_commands(operator, cluster).await
 }
 
@@ -226,30 +225,12 @@ fn diagnostic_commands(operator: &mut Operator) -> Result<()> {
     Ok(())
 }
 
-fn backup_commands(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
-    let kek = kek::uri(&cluster.kek_file());
-    operator.record_text("backup create people.backup", 0)?;
-    operator.record_json("backup create programs.backup", 0)?;
-    operator.record(&format!("backup verify people.backup --kek {kek}"), 0)?;
-    operator.record("backup needs-keys people.backup", 0)?;
-    let restore = |directory: &str| {
-        format!(
-            "backup restore people.backup --data-dir {directory} --node-name r1 \
-             --address r1.example:50051 --cluster-name restored --kek {kek}"
-        )
-    };
-    operator.record_text(&restore("restored1"), 0)?;
-    operator.record_json(&restore("restored2"), 0)?;
-    Ok(())
-}
-
 async fn offline_commands(operator: &mut Operator, cluster: &mut Cluster) -> Result<()> {
     let third = cluster.node_indexes()[2];
     ensure!(cluster.terminate(third).await?.success());
     let directory = cluster.node(third).data_dir.display().to_string();
     fs::write(operator.home().join("canaries"), "text:a-canary-that-is-in-no-file\n")?;
     operator.record(&format!("scan leak --data-dir {directory} --canary-file canaries"), 0)?;
-    recovery(operator, cluster, &directory)?;
     let sidecar = cluster.node(third).data_dir.join("encryption/keys.json");
     let content = fs::read(&sidecar)?;
     fs::remove_file(&sidecar)?;
@@ -269,17 +250,6 @@ async fn offline_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     cluster.node(third).process.change(|config| config.binary = own);
     cluster.start(third)?;
     cluster.settle(TIMEOUT).await.map(drop)
-}
-
-/// Recover the cluster from this member, as if the other two members were lost.
-fn recovery(operator: &mut Operator, cluster: &Cluster, survivor: &str) -> Result<()> {
-    operator.record(&format!("recover {survivor} --dry-run"), 0)?;
-    let kek = kek::uri(&cluster.kek_file());
-    let recover = |directory: &str| {
-        format!("recover {survivor} --data-dir {directory} --kek {kek} --yes --expect-cluster test")
-    };
-    operator.record_text(&recover("recovered1"), 0)?;
-    operator.record_json(&recover("recovered2"), 0).map(drop)
 }
 
 /// Record the errors for copies of a data directory in which a file is damaged, missing or from another node.

@@ -85,9 +85,8 @@ fn files(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1501", &format!("kms check {}", kek::uri(&missing_file)), 12)?;
     operator.expect_error("EK-1104", "certs ca --dir people", 3)?;
     operator.expect_error("EK-0011", "man nowhere", 1)?;
-    operator.expect_error("EK-1716", "backup create people.backup", 3)?;
     fs::write(operator.home().join("bad-canaries"), "x\n")?;
-    operator.expect_error("EK-2003", "scan leak --data-dir restored1 --canary-file bad-canaries", 2)?;
+    operator.expect_error("EK-2003", "scan leak --data-dir people --canary-file bad-canaries", 2)?;
     fs::create_dir_all(operator.home().join("leaking"))?;
     fs::write(operator.home().join("leaking/file"), "a-canary-that-is-in-a-file\n")?;
     fs::write(operator.home().join("found"), "text:a-canary-that-is-in-a-file\n")?;
@@ -185,7 +184,7 @@ fn ambiguous_key_id(operator: &mut Operator) -> Result<()> {
 
 /// Start a slow rewrite. The rewrite has a low rate limit and must encrypt a large value.
 async fn slow_rewrite(operator: &mut Operator) -> Result<()> {
-    fs::write(operator.home().join("mebibyte"), vec![b'v'; 1 << 20])?;
+    fs::write(operator.home().join("mebibyte"), Vec::from_iter((0..1 << 20).map(|_| rand::random::<u8>())))?;
     operator.run_successfully("kv put large --value-file mebibyte")?;
     operator.run_successfully("encryption rotate-dek --purpose storage")?;
     terminals::start_and_interrupt(operator, "encryption rewrite --rate 1KiB/s").await?;

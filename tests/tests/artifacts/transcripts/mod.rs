@@ -4,6 +4,7 @@
 //! encryption and TLS. The tests create the real cause of each error. The text output is compared with
 //! docs/transcripts, and the JSON output is validated ([`elastickv_tests::transcripts`]).
 
+mod backups;
 mod commands;
 mod errors;
 mod modified_store;

@@ -63,19 +63,15 @@ async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
     finish(&operator, cluster).await
 }
 
-/// A leader with a damaged value refuses to create a backup, and transfers the leadership to another member.
+/// A leader with a damaged value hands the backup over to another member.
 async fn check_backup_by_another_member(
     operator: &Operator,
     cluster: &Cluster,
     damaged: NodeIndex,
 ) -> Result<()> {
     cluster.transfer_leadership(damaged, TIMEOUT).await?;
-    let refused = operator.run("backup create sound.backup", "", &[])?;
-    let errors = String::from_utf8_lossy(&refused.stderr);
-    ensure!(refused.status.code() == Some(1) && errors.contains("is damaged on this member"), "{refused:?}");
-    let undamaged = cluster.others(damaged);
-    cluster.leader_among(&undamaged, TIMEOUT).await?;
-    operator.run_successfully("backup create sound.backup")
+    operator.run_successfully("backup create sound.backup")?;
+    cluster.leader_among(&cluster.others(damaged), TIMEOUT).await.map(drop)
 }
 
 async fn different_cutover(operator: &mut Operator, cluster: &Cluster, victim: NodeIndex) -> Result<()> {

@@ -92,7 +92,7 @@ async fn slow_operation(operator: &mut Operator, cluster: &Cluster, index: NodeI
 fn old_keys_and_backups(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1311", "encryption status", 0)?;
     operator.expect_error("EK-1316", "encryption forecast", 0)?;
-    operator.expect_error("EK-2015", "doctor --backup old.backup", 0)?;
+    operator.expect_error("EK-2215", "backup list", 0)?;
     operator.expect_error("EK-2017", "doctor", 0)?;
     operator.expect_error("EK-1609", "encryption rewrite", 0)?;
     Ok(())
@@ -156,7 +156,8 @@ fn snapshot_failure(operator: &mut Operator, cluster: &Cluster, index: NodeIndex
     let aside = directory.with_extension("aside");
     fs::rename(&directory, &aside)?;
     fs::write(&directory, "")?;
-    operator.expect_error_of_each("EK-1602", "backup create no1.backup", "backup create no2.backup", 1)?;
+    operator.run_successfully("kv put other red")?;
+    operator.expect_error("EK-1602", "cluster snapshot", 1)?;
     fs::remove_file(&directory)?;
     Ok(fs::rename(&aside, &directory)?)
 }

@@ -114,7 +114,6 @@ async fn frozen_range(operator: &mut Operator, cluster: &Cluster) -> Result<()> 
 async fn lost_replica(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     ensure!(cluster.terminate(THIRD).await?.success());
     let directory = &cluster.node(THIRD).data_dir;
-    operator.expect_error("EK-1744", &format!("recover {} --dry-run", directory.display()), 3)?;
     let replica = directory.join("groups/2");
     let aside = cluster.scratch().join("replica");
     fs::rename(&replica, &aside)?;

@@ -89,11 +89,10 @@ async fn plain_terminal(operator: &Operator) -> Result<()> {
 /// A backup that is interrupted keeps its data and can be resumed.
 async fn interrupted_backup(operator: &Operator) -> Result<()> {
     let terminal = operator.terminal("backup create slow.backup --rate 1KiB/s")?;
-    terminal.wait_for_screen("the progress of the backup", |screen| screen.contains("fetching  ")).await?;
+    terminal.wait_for_screen("the progress of the backup", |screen| screen.contains("backing up")).await?;
     terminal.type_text(INTERRUPT)?;
-    let resume = "backup create slow.backup --resume";
-    check_final_message(&terminal.wait_for_exit(130).await?.screen, "EK-0008", resume)?;
-    operator.run_successfully(resume)
+    check_final_message(&terminal.wait_for_exit(130).await?.screen, "EK-0008", "the same command again")?;
+    operator.run_successfully("backup create slow.backup")
 }
 
 /// After Ctrl-C, `--watch` leaves the last status on the screen.

@@ -3,13 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use elastickv_tests::conformance::SourceArchive;
-use elastickv_tests::process::{Process, ProcessConfig};
-use elastickv_tests::scratch::Scratch;
-use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::{ports, workspace};
-use tokio::net::TcpStream;
+use elastickv_tests::object_stores::ObjectStore;
+use elastickv_tests::workspace;
 use tokio::process::Command;
 
 /// The same version as in `tests/python/requirements.txt`.
@@ -25,21 +22,13 @@ pub struct Moto {
     source: PathBuf,
 }
 
-/// Dropping this value stops the server.
-#[derive(Debug)]
-pub struct MotoServer {
-    pub address: SocketAddr,
-    _process: Process,
-    _scratch: Scratch,
-}
-
 impl Moto {
     pub fn install(python: PathBuf) -> Result<Self> {
         Ok(Self { source: SOURCE.install_from_pypi(&python, "moto", VERSION)?, python })
     }
 
     /// The command that runs the tests against `server`. Further arguments select tests.
-    pub fn tests(&self, server: SocketAddr, other_services: &MotoServer) -> Command {
+    pub fn tests(&self, server: SocketAddr, other_services: &ObjectStore) -> Command {
         let mut command = Command::new(&self.python);
         command.current_dir(&self.source).arg(workspace::root().join("tests/python/moto_suite.py"));
         command.args([server, other_services.address].map(|address| format!("http://{address}")));
@@ -48,21 +37,7 @@ impl Moto {
         command
     }
 
-    pub async fn start_server(&self) -> Result<MotoServer> {
-        let (scratch, address) = (Scratch::new("moto-server")?, ports::free()?);
-        // The guardian of the scratch directory finds the process by this path in its command line.
-        let script = scratch.path().join("serve.py");
-        std::fs::write(&script, "from moto.server import main\nmain()\n")?;
-        let process = Process::new(ProcessConfig {
-            name: "moto".to_owned(),
-            binary: self.python.clone(),
-            arguments: vec![script.into(), format!("--port={}", address.port()).into()],
-            environment: Vec::new(),
-            log: scratch.path().join("moto.log"),
-        });
-        process.start()?;
-        let connect = || async { Ok(TcpStream::connect(address).await?) };
-        wait::until("moto to listen", TIMEOUT * 3, connect).await.with_context(|| process.log_tail())?;
-        Ok(MotoServer { address, _process: process, _scratch: scratch })
+    pub async fn start_server(&self) -> Result<ObjectStore> {
+        ObjectStore::moto(self.python.clone()).await
     }
 }

@@ -120,14 +120,14 @@ async fn check_writes(client: &Client, history: &WriteHistory) -> Result<()> {
     Ok(())
 }
 
-/// Restore the backup to a new node, and start that node.
+/// Start a new cluster of one node, and restore the backup into it.
 async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(Process, Client)> {
     let (dir, address) = (cluster.scratch().display(), ports::free()?);
     expect_status(servers.admin(&format!("backup verify {dir}/backup --kek {kek}"))?, 0).await?;
-    let flags = format!("--data-dir {dir}/r1 --node-name r1 --cluster-name restored --kek {kek}");
-    expect_status(servers.admin(&format!("backup restore {dir}/backup --address {address} {flags}"))?, 0)
-        .await?;
-    let flags = format!("{flags} --listen {address} --encryption-enabled --storage-reserve 16MiB");
+    let flags = format!(
+        "--data-dir {dir}/r1 --node-name r1 --cluster-name restored --kek {kek} --listen {address} \
+         --encryption-enabled --require-encryption --bootstrap --storage-reserve 16MiB"
+    );
     let restored = Process::new(ProcessConfig {
         name: "r1".to_owned(),
         arguments: flags.split(' ').map(OsString::from).collect(),
@@ -135,7 +135,14 @@ async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(
         ..cluster.nodes()[0].process.config()
     });
     restored.start()?;
-    Ok((restored, Client::new(&address.to_string())?))
+    let client = Client::new(&address.to_string())?;
+    wait::until_true("the new node", TIMEOUT, || async {
+        client.describe().await.is_ok_and(|node| node.ready)
+    })
+    .await?;
+    let restore = format!("backup restore {dir}/backup --endpoint {address} --yes --expect-cluster restored");
+    expect_status(servers.admin(&restore)?, 0).await?;
+    Ok((restored, client))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,7 +39,7 @@ pub async fn storage(test: &mut RetirementTest) -> Result<()> {
     let backup = test.cluster.scratch().join("backup");
     admin(&test.cluster, &format!("backup create {}", backup.display()), 0).await?;
     let snapshot_task = check_all_problems(test, old).await?;
-    check_backup(test, old, &backup).await?;
+    check_simulation(test, old).await?;
     solve_problems(test, snapshot_task, old).await?;
 
     let secret = test.secret(old)?;
@@ -148,23 +148,16 @@ fn shown_name(file: &str) -> Option<&str> {
     file.split('/').find(|part| part.contains("aside") || part.contains("0123456789abcdef"))
 }
 
-/// Check that the command finds a backup that needs the key. Also check that the command fails if there is no backup.
-async fn check_backup(test: &RetirementTest, old: u32, backup: &std::path::Path) -> Result<()> {
-    let line = format!("retire-dek --key-id {old} --simulate --backup {}", backup.display());
-    let document = encryption(&test.cluster, &line, 3).await?;
-    let [need] = document["data"]["backups"].as_array().context("no backups")?.as_slice() else {
-        anyhow::bail!("expected one backup: {document}")
-    };
-    let rows: u64 = need["rows"].as_str().context("no rows")?.parse()?;
-    ensure!(rows >= super::VALUES as u64 && need["wrapped_by"]["provider"] == "file", "{document}");
-    ensure!(document["warnings"].as_array().is_some_and(|warnings| warnings.len() == 1), "{document}");
+/// The command names the data that needs the DEK, and the KEK that the backup needs instead.
+async fn check_simulation(test: &RetirementTest, old: u32) -> Result<()> {
+    let document = encryption(&test.cluster, &format!("retire-dek --key-id {old} --simulate"), 3).await?;
+    let need = &document["data"]["backup_keks"][0];
+    ensure!(need["unmanaged"][0].is_string() && need["kek"]["provider"] == "file", "{document}");
     let unreadable = document["data"]["unreadable"].as_array().context("no list of unreadable data")?;
     for (member, what) in [("n1", "values"), ("n2", "set-aside"), ("n3", "reads"), ("n3", "snapshot")] {
         let is_listed = unreadable.iter().any(|entry| entry["member"] == member && entry["what"] == what);
         ensure!(is_listed, "the {what} of {member} are missing: {document}");
     }
-    let missing = format!("retire-dek --key-id {old} --simulate --backup {}", backup.join("none").display());
-    encryption(&test.cluster, &missing, 9).await?;
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 //! middle, and the runbook is then run again.
 //!
 //! The cluster starts with plaintext. The runbooks encrypt the cluster and recover a lost sidecar. They replace the
-//! keys, the KEK and a node. They also restart all nodes and restore a backup. At the end, the cluster must still have
+//! keys, the KEK and a node. They also restart all nodes. At the end, the cluster must still have
 //! the data from the beginning.
 
 pub mod node_control;
@@ -11,7 +11,7 @@ mod upgrade;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::client::Client;
@@ -20,12 +20,11 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::{ports, test_slots, workspace};
+use elastickv_tests::{operator, ports, test_slots, workspace};
 
 use crate::keys::admin::{admin, check_stage, listed_keys, only_key};
 use crate::keys::common::{
     ENCRYPTION_FLAGS, EXIT_START_REFUSED, any_follower, leader_client, put, refused_start, replace_flags,
-    stop,
 };
 use crate::keys::rewrite::setup::RowCounts;
 use node_control::{LONG_TIMEOUT, NodeControl, SHORT_TIMEOUT, text, wait_until_ready};
@@ -50,8 +49,7 @@ async fn runbooks_succeed_and_can_be_repeated_after_a_failure() -> Result<()> {
     replace_leaked_kek(&cluster, &control).await?;
     replace_node(&cluster, &control, new_node).await?;
     upgrade_with_hanging_member(&cluster, &control).await?;
-    restore_backup(&cluster, &mut control).await?;
-    recover_lost_majority(&cluster, &mut control).await?;
+    use_restored_node(&cluster, &mut control).await?;
     control.check_all_succeeded()?;
     check_all_pairs(&leader_client(&cluster).await?).await?;
     drop(control);
@@ -227,68 +225,31 @@ async fn upgrade_with_hanging_member(cluster: &Cluster, control: &NodeControl<'_
     Ok(())
 }
 
-/// Prepare a node of another cluster, and make later runbooks connect to this node. Returns the node's data directory.
-fn use_other_node(
-    cluster: &Cluster,
-    control: &mut NodeControl<'_>,
-    name: &str,
-    cluster_name: &str,
-) -> Result<PathBuf> {
-    let (data_dir, address) = (cluster.scratch().join(name), ports::free()?);
-    control.endpoints = address.to_string();
-    control.other = Some(Process::new(ProcessConfig {
-        name: name.to_owned(),
-        binary: workspace::testing_server()?,
-        arguments: vec![
-            format!("--node-name={name}").into(),
-            format!("--data-dir={}", text(&data_dir)).into(),
-            format!("--listen={address}").into(),
-            format!("--cluster-name={cluster_name}").into(),
-            "--encryption-enabled".into(),
-            "--storage-reserve=16MiB".into(),
-        ],
-        environment: Vec::new(),
-        log: cluster.scratch().join(format!("{name}.log")),
-    }));
-    Ok(data_dir)
-}
-
-/// The runbook gets only one surviving member.
-async fn recover_lost_majority(cluster: &Cluster, control: &mut NodeControl<'_>) -> Result<()> {
-    let survivor = any_follower(cluster).await?;
-    stop(cluster, survivor).await?;
-    let data_dir = use_other_node(cluster, control, "r2", CLUSTER)?;
-    let (kek, endpoint) = (kek::uri(&cluster.scratch().join("kek-2")), control.endpoints.clone());
-    let survivor_dir = &cluster.node(survivor).data_dir;
-    for (target, status) in [(survivor_dir, 3), (&data_dir, 0), (&data_dir, 0)] {
-        let line = [CLUSTER, &kek, "r2", &endpoint, text(target), text(survivor_dir)];
-        control.run("lost-majority.sh", &line, status).await?;
-    }
-    check_all_pairs(&Client::new(&endpoint)?).await?;
-    let process = control.other.take().context("there is no other node")?;
-    ensure!(process.terminate(TIMEOUT).await?.success(), "{}", process.log_tail());
-    cluster.start(survivor)?;
-    wait_until_ready(cluster.node(survivor)).await
-}
-
-async fn restore_backup(cluster: &Cluster, control: &mut NodeControl<'_>) -> Result<()> {
+/// Restore a backup into a cluster of one node, and make the runbooks connect to this node.
+async fn use_restored_node(cluster: &Cluster, control: &mut NodeControl<'_>) -> Result<()> {
     let backup = cluster.scratch().join("backup");
     admin(cluster, &format!("backup create {}", text(&backup)), 0).await?;
-    let data_dir = use_other_node(cluster, control, "r1", "copy")?;
-    let (kek, endpoint) = (kek::uri(&cluster.scratch().join("kek-2")), control.endpoints.clone());
-    let wrong = kek::uri(&cluster.kek_file());
-    for (kek, status) in [(&wrong, 12), (&kek, 0), (&kek, 0)] {
-        let line = ["copy", text(&backup), kek, "r1", &endpoint, text(&data_dir)];
-        control.run("restore.sh", &line, status).await?;
+    let (data_dir, address) = (cluster.scratch().join("r1"), ports::free()?);
+    let flags = format!(
+        "--node-name=r1 --data-dir={} --listen={address} --cluster-name=copy --bootstrap --encryption-enabled \
+         --require-encryption --storage-reserve=16MiB --kek={}",
+        text(&data_dir),
+        kek::uri(&cluster.scratch().join("kek-2"))
+    );
+    let process = Process::new(ProcessConfig {
+        name: "r1".to_owned(),
+        binary: workspace::testing_server()?,
+        arguments: flags.split(' ').map(Into::into).collect(),
+        environment: Vec::new(),
+        log: cluster.scratch().join("r1.log"),
+    });
+    process.start()?;
+    control.endpoints = address.to_string();
+    control.other = Some(process);
+    let restore = format!("backup restore {} --yes --expect-cluster copy", text(&backup));
+    for line in ["cluster wait --for ready", &restore] {
+        operator::admin(&format!("{line} --endpoint {address}")).await?.expect_status(0)?;
     }
-    let requests = control.requests.borrow().clone();
-    let source = &cluster.nodes()[0];
-    for (name, message) in [("r1", "belongs to the node"), (source.name.as_str(), "original cluster")] {
-        let line = [CLUSTER, text(&backup), &kek, name, &endpoint, text(&source.data_dir)];
-        control.check_refused("restore.sh", &line, message).await?;
-    }
-    ensure!(*control.requests.borrow() == requests, "the runbook has changed a node");
-    check_all_pairs(&Client::new(&endpoint)?).await?;
     recover_sidecar_offline(control, &data_dir).await?;
     let process = control.other.take().context("there is no other node")?;
     ensure!(process.terminate(TIMEOUT).await?.success(), "{}", process.log_tail());

@@ -2,13 +2,13 @@
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::client::Consistency::Linearizable;
-use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use super::node_control::{NodeControl, text};
-use super::{CLUSTER, use_other_node};
+use super::CLUSTER;
+use super::node_control::NodeControl;
 use crate::keys::admin::admin;
 use crate::keys::common::{
     EXIT_START_REFUSED, leader_client, put, refused_start, replace_flags, start_and_settle, stop,
@@ -50,7 +50,7 @@ async fn check_blocked_by(cluster: &Cluster, reason: &str) -> Result<()> {
 }
 
 async fn upgrade_and_finalize(cluster: &Cluster) -> Result<()> {
-    let (mut control, third) = (NodeControl::on(cluster)?, cluster.node(THIRD));
+    let (control, third) = (NodeControl::on(cluster)?, cluster.node(THIRD));
     cluster.nodes().iter().for_each(|node| install(node, "1-2"));
     let output = control.run("rolling-upgrade.sh", &[CLUSTER], 0).await?;
     ensure!(output.contains("finalize-upgrade"), "{output}");
@@ -77,8 +77,7 @@ async fn upgrade_and_finalize(cluster: &Cluster) -> Result<()> {
     install(third, "1-1");
     refused_start(&third.process, EXIT_START_REFUSED, REFUSED).await.context("a late rollback")?;
     install(third, "2-3");
-    start_and_settle(cluster, THIRD).await?;
-    check_restored_version(cluster, &mut control).await
+    start_and_settle(cluster, THIRD).await.map(drop)
 }
 
 async fn wait_for_version_2(node: &Node) -> Result<()> {
@@ -87,20 +86,6 @@ async fn wait_for_version_2(node: &Node) -> Result<()> {
         Ok(())
     })
     .await
-}
-
-async fn check_restored_version(cluster: &Cluster, control: &mut NodeControl<'_>) -> Result<()> {
-    let backup = cluster.scratch().join("backup");
-    admin(cluster, &format!("backup create {}", text(&backup)), 0).await?;
-    let data_dir = use_other_node(cluster, control, "r1", "copy")?;
-    let restored = control.other.as_ref().context("there is no other node")?;
-    replace_flags(restored, &[], vec![format!("{FLAG}=1-2").into()]);
-    let kek = kek::uri(&cluster.kek_file());
-    let line = ["copy", text(&backup), &kek, "r1", &control.endpoints, text(&data_dir)];
-    control.run("restore.sh", &line, 0).await?;
-    ensure!(restored.terminate(TIMEOUT).await?.success(), "{}", restored.log_tail());
-    replace_flags(restored, &[FLAG], Vec::new());
-    refused_start(restored, EXIT_START_REFUSED, REFUSED).await.map(drop)
 }
 
 /// A new member learns the version from a snapshot.

@@ -57,7 +57,7 @@ impl GroupHandle {
             loop {
                 handle.inner.snapshot_failed.notified().await;
                 if handle.is_leader() {
-                    let reason = "the store of this node is damaged and another member needs a snapshot";
+                    let reason = "the store of this node is damaged, and a member or a backup needs its rows";
                     handle.step_down(&mut successors, reason).await;
                     tokio::time::sleep(DAMAGE_RETRY_INTERVAL).await;
                 }

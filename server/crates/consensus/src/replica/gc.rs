@@ -159,9 +159,9 @@ pub(super) fn count_rows(batch: &Batch, rows: &KeyspaceName) -> u64 {
 }
 
 /// The versions of a key may arrive in several entries. If a tombstone were collected between them, the older versions
-/// would become visible again.
+/// would become visible again. A restore needs the older versions if it fails.
 fn is_importing(state: &elastickv_fsm::GroupState) -> bool {
-    state.ownership.import.is_some()
+    state.ownership.import.is_some() || state.ownership.restore.is_some()
 }
 
 #[cfg(test)]

@@ -85,13 +85,28 @@ pub(super) async fn run(worker: &Worker<'_>, target: DatasetId) -> Result<()> {
     let found =
         worker.read(Freshness::Acknowledged, move |db| Ok((find(db, target)?, db.shared.gc_retention)));
     let (Some(job), gc_retention) = found.await? else { return Ok(()) };
+    if job.is_from_another_cluster(&worker.operations.store).await? {
+        return abandon(worker, target, "it has begun in the cluster that this one was restored from").await;
+    }
     tokio::select! {
         result = job.copy_pages(worker) => result,
         () = job.hold(&worker.operations.store, gc_retention.min(MAX_LEASE) / RENEWALS_PER_LEASE) => Ok(()),
     }
 }
 
+async fn abandon(worker: &Worker<'_>, target: DatasetId, error: impl std::fmt::Display) -> Result<()> {
+    tracing::warn!(%error, %target, "deleting a DynamoDB backup or restore that cannot be completed");
+    worker.write(move |db| find(db, target)?.map_or(Ok(()), |job| job.abandon(db))).await
+}
+
 impl Job {
+    /// Such a job would find no items at its timestamp. Only a restore makes the secret newer than a table.
+    async fn is_from_another_cluster(&self, store: &Store) -> Result<bool, StoreError> {
+        let key = Bytes::from_static(elastickv_types::key_spaces::NAME_SECRET);
+        let secret = store.get(Requester::INTERNAL, &key, ReadAt::Newest, Consistency::Linearizable).await?;
+        Ok(secret.found.is_some_and(|secret| secret.commit_ts > self.at))
+    }
+
     async fn copy_pages(&self, worker: &Worker<'_>) -> Result<()> {
         let (target, mut next) = (self.target, Some(Bytes::from(self.next.clone())));
         while let Some(start) = next {
@@ -100,10 +115,7 @@ impl Job {
                 Ok(page) => Arc::new(page),
                 // A read has this kind of error only if garbage collection has passed its timestamp.
                 Err(error) if error.kind() == ErrorKind::Conflict => {
-                    tracing::warn!(%error, target = %target, "deleting a DynamoDB backup or restore that cannot be completed");
-                    return worker
-                        .write(move |db| find(db, target)?.map_or(Ok(()), |job| job.abandon(db)))
-                        .await;
+                    return abandon(worker, target, error).await;
                 }
                 Err(error) => return Err(error.into()),
             };

@@ -12,7 +12,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{Freshness, Group, Home, ReadPace, Requester, Transaction, Work};
+use elastickv_store::{Freshness, Group, Home, ReadPace, Transaction, Work};
 use elastickv_types::key_spaces::DYNAMODB_DEFINITIONS;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -161,14 +161,11 @@ impl Worker<'_> {
     }
 
     async fn clean_up(&self, dataset: DatasetId) -> Result<()> {
-        let (store, rows) = (&self.operations.store, dataset.rows());
-        let mut next = Some(rows.start);
+        let mut next = Some(dataset.rows().start);
         while let Some(start) = next {
-            let delete =
-                async { Ok(store.delete_range(Requester::INTERNAL, None, &start, &rows.end).await?) };
-            next = self.step(delete).await?.next;
+            next = self.write(move |db| db.delete_dropped_rows(dataset, &start)).await?;
         }
-        self.write(move |db| db.delete_record(RecordKind::DroppedDataset, &dataset.to_string())).await
+        Ok(())
     }
 
     async fn write<T: Send + 'static>(

@@ -11,7 +11,8 @@ use std::ops::{Bound, Range};
 
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use elastickv_store::Transaction;
+use elastickv_store::{NameHash, Transaction};
+use elastickv_types::Span;
 use elastickv_types::key_spaces::{
     DYNAMODB_DATASETS, DYNAMODB_DEFINITIONS, DYNAMODB_TOKENS, partition_of, tag_of,
 };
@@ -93,9 +94,13 @@ impl RecordKind {
     }
 
     pub fn key(self, rows: &Transaction, name: &str) -> Bytes {
+        self.key_with(&|name| rows.hash_name(name), name)
+    }
+
+    pub fn key_with(self, hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> Bytes {
         // With the prefix, a table does not get the hash of the Redis key with the same name.
         let prefix = self.prefix();
-        [&prefix[..], &rows.hash_name(&[&prefix[..], name.as_bytes()].concat())].concat().into()
+        [&prefix[..], &hash(&[&prefix[..], name.as_bytes()].concat())].concat().into()
     }
 }
 
@@ -258,10 +263,8 @@ pub fn successor(key: &[u8]) -> Bytes {
 
 /// All keys that start with `prefix`, which must contain a byte other than 0xff.
 pub fn with_prefix(prefix: &Bytes) -> Range<Bytes> {
-    let mut end = prefix.to_vec();
-    while end.pop_if(|last| *last == 0xff).is_some() {}
-    end.last_mut().into_iter().for_each(|last| *last += 1);
-    prefix.clone()..end.into()
+    let Span { start, end } = Span::with_prefix(prefix);
+    start..end
 }
 
 /// Removes all zero bytes, but keeps the order and the prefixes of values.

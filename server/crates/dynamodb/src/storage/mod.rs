@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 pub use backups::Backup;
+pub use definitions::{table_key, table_spans};
 pub use items::{ItemRange, WrittenBytes, parse_item};
 pub use layout::{DatasetId, KeyRange, RecordKind, SortRange, TableSecret, is_bookkeeping, row_key};
 pub use streams::{Stream, StreamChange, StreamDescription, StreamViewType};
@@ -35,6 +36,7 @@ use layout::RowSet;
 pub const ACCOUNT: &str = "123456789012";
 /// The most rows that a scan gets from the store at once.
 const MAX_PAGE_ROWS: usize = 1024;
+const DELETED_ROWS_PER_STEP: NonZeroUsize = NonZeroUsize::new(512).unwrap();
 
 /// What all transactions of a node share.
 #[derive(derive_more::Debug)]
@@ -143,6 +145,21 @@ impl<'a> Database<'a> {
     pub fn drop_dataset(&self, dataset: DatasetId) -> Result<()> {
         self.delete_record(RecordKind::Copy, &dataset.to_string())?;
         self.save_record(RecordKind::DroppedDataset, &dataset.to_string(), &dataset, None)
+    }
+
+    /// Deletes some rows of a dropped dataset, and its record with the last of them. Returns where to continue. The
+    /// transaction reads the record, because a restore can bring the dataset back.
+    pub fn delete_dropped_rows(&self, dataset: DatasetId, start: &Bytes) -> Result<Option<Bytes>> {
+        let name = dataset.to_string();
+        if self.record::<DatasetId>(RecordKind::DroppedDataset, &name)?.is_none() {
+            return Ok(None);
+        }
+        let page = self.rows.scan_unvalidated(start, &dataset.rows().end, DELETED_ROWS_PER_STEP)?;
+        page.rows.into_iter().try_for_each(|(key, _)| self.rows.delete(key))?;
+        if page.next.is_none() {
+            self.delete_record(RecordKind::DroppedDataset, &name)?;
+        }
+        Ok(page.next)
     }
 
     pub fn record<T: DeserializeOwned>(&self, kind: RecordKind, name: &str) -> Result<Option<T>> {

@@ -1,10 +1,10 @@
 //! Commands that change the catalog of ranges, and commands that change which keys a group owns (ADR 47).
 
 use bytes::Bytes;
-use elastickv_types::{FullNodeId, GroupId, LogIndex, MoveId, RangeId, ReplicaId, Span, Timestamp};
+use elastickv_types::{FullNodeId, GroupId, LogIndex, MoveId, RangeId, ReplicaId, Span, SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{UnixMillis, Writes};
+use super::{Mutations, UnixMillis, Writes};
 use crate::state::{PlacementSettings, ReplicaState};
 
 /// Only for the control group.
@@ -52,6 +52,17 @@ pub enum CatalogCommand {
         id: MoveId,
         moved: bool,
     },
+    /// During a recovery: records that a group owns the whole ranges in `span`.
+    Assign {
+        span: Span,
+        group: GroupId,
+    },
+    /// Replaces the state of backups, if the entry `expected` has written its current value.
+    #[debug("SaveBackups({} bytes)", state.len())]
+    SaveBackups {
+        expected: Option<LogIndex>,
+        state: Bytes,
+    },
 }
 
 /// The source group of a move *exports* keys, and the target group *imports* them.
@@ -98,5 +109,28 @@ pub enum OwnershipCommand {
     CancelExport {
         id: MoveId,
         span: Span,
+    },
+    /// During a recovery: the group takes keys without a move, or gives them up. `last_move` must be unchanged.
+    Reassign {
+        span: Span,
+        is_owned: bool,
+        last_move: Option<MoveId>,
+    },
+    /// The group stops serving the keys. Transactions that already hold locks can still end.
+    BeginRestore {
+        id: Timestamp,
+        spans: SpanSet,
+    },
+    /// All rows of a restore have the same commit timestamp, so a later step replaces the rows of an earlier one.
+    Restore {
+        id: Timestamp,
+        step: u64,
+        commit_ts: Timestamp,
+        mutations: Mutations,
+    },
+    /// The group serves the keys again.
+    EndRestore {
+        id: Timestamp,
+        commit_ts: Timestamp,
     },
 }

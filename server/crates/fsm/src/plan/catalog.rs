@@ -16,6 +16,12 @@ pub fn plan(
     command: CatalogCommand,
 ) -> Result<Vec<PlannedAction>, RangeRejection> {
     state.control.as_ref().ok_or(RangeRejection::NotControlGroup)?;
+    if let CatalogCommand::SaveBackups { expected, state: saved } = command {
+        let is_current = state.backups.as_ref().map(|(index, _)| *index) == expected;
+        // A slice would keep the whole entry in memory.
+        let action = PlannedAction::SetBackups(at, bytes::Bytes::copy_from_slice(&saved));
+        return if is_current { Ok(vec![action]) } else { Err(RangeRejection::BackupsChanged) };
+    }
     let catalog = &*state.catalog;
     let mut changes = changes(catalog, at, command)?;
     if changes.is_empty() {
@@ -62,6 +68,8 @@ fn changes(catalog: &Catalog, at: LogIndex, command: CatalogCommand) -> Changes 
         }
         CatalogCommand::BeginMove { span, to } => begin_move(catalog, MoveId::new(at.get()), span, to),
         CatalogCommand::EndMove { id, moved } => Ok(end_move(catalog, id, moved)),
+        CatalogCommand::Assign { span, group } => assign(catalog, &span, group),
+        CatalogCommand::SaveBackups { .. } => Ok(Vec::new()),
     }
 }
 
@@ -122,15 +130,24 @@ fn begin_move(catalog: &Catalog, id: MoveId, span: Span, to: GroupId) -> Changes
     }
 }
 
+fn assigned(range: &RangeDescriptor, group: GroupId) -> CatalogChange {
+    CatalogChange::PutRange(RangeDescriptor { group, generation: range.generation + 1, ..range.clone() })
+}
+
+fn assign(catalog: &Catalog, span: &Span, group: GroupId) -> Changes {
+    if group != GroupId::CONTROL && !catalog.groups.contains_key(&group) {
+        return Err(RangeRejection::UnknownGroup(group));
+    }
+    let change = |range: &RangeDescriptor| {
+        check_not_moving(catalog, range)?;
+        let is_whole = span.keys().covers(range.span.keys());
+        is_whole.then(|| assigned(range, group)).ok_or(RangeRejection::InvalidMove)
+    };
+    catalog.ranges_in(span.keys()).filter(|range| range.group != group).map(change).collect()
+}
+
 fn end_move(catalog: &Catalog, id: MoveId, moved: bool) -> Vec<CatalogChange> {
     let Some(RangeMove { span, to, .. }) = catalog.moves.get(&id) else { return Vec::new() };
-    let assign = |range: &RangeDescriptor| {
-        CatalogChange::PutRange(RangeDescriptor {
-            group: *to,
-            generation: range.generation + 1,
-            ..range.clone()
-        })
-    };
     let ranges = catalog.ranges_in(span.keys()).filter(|_| moved);
-    ranges.map(assign).chain([CatalogChange::Move(id, None)]).collect()
+    ranges.map(|range| assigned(range, *to)).chain([CatalogChange::Move(id, None)]).collect()
 }

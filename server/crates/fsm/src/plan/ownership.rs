@@ -1,4 +1,4 @@
-//! The steps of a move, in the source group and in the target group.
+//! The steps of a move, in the source group and in the target group. Also the steps of a restore.
 //!
 //! ```text
 //! target   BeginImport ── Import … ─────────── Import ── Adopt
@@ -9,11 +9,11 @@
 //! commands may `EndExport` be proposed. Before `Freeze`, `CancelExport` also prevents it, without the target.
 //! So two groups never serve the same key.
 
-use elastickv_types::{LogIndex, MoveId, Span};
+use elastickv_types::{LogIndex, MoveId, Span, SpanSet, Timestamp};
 
 use super::range_answer::RangeRejection;
 use crate::command::{KeySet, OwnershipCommand, Writes};
-use crate::state::{CommitPosition, GroupState, Ownership, PlannedAction, Transfer};
+use crate::state::{CommitPosition, GroupState, Ownership, PlannedAction, Restoring, Transfer};
 
 pub fn plan(
     state: &GroupState,
@@ -32,7 +32,7 @@ pub fn plan(
         OwnershipCommand::Adopt { id, up_to, oldest, horizon } => {
             let span = imported(&next, id)?;
             next.owned.insert(&span);
-            (next.import, next.changed) = (None, at);
+            (next.import, next.changed, next.last_adopted) = (None, at, Some(id));
             actions.push(PlannedAction::AdvanceTimestamp { to: state.last_commit_ts.max(up_to) });
             actions.push(PlannedAction::RaiseOldest { to: state.oldest.max(oldest) });
             actions.extend(horizon.max(state.horizon).map(|to| PlannedAction::RaiseHorizon { to }));
@@ -47,6 +47,7 @@ pub fn plan(
         OwnershipCommand::Freeze { id, span } => {
             require(next.owned.covers(span.keys()), RangeRejection::WrongKeys)?;
             next.export = Some(begin(&mut next, id, span)?);
+            next.frozen_after = state.applied_up_to();
         }
         OwnershipCommand::EndExport { id, span, moved } => {
             require(moved || next.owned.covers(span.keys()), RangeRejection::Adopted)?;
@@ -67,6 +68,24 @@ pub fn plan(
             next.garbage.remove(&span);
             actions.push(PlannedAction::DeleteRows(span));
         }
+        OwnershipCommand::Reassign { span, is_owned, last_move } => {
+            reassign(&mut next, at, span, is_owned, last_move)?
+        }
+        OwnershipCommand::BeginRestore { id, spans } => begin_restore(&mut next, at, id, spans)?,
+        OwnershipCommand::Restore { id, step, commit_ts, mutations } => {
+            let running = next.restore.as_mut().filter(|restore| restore.id == id && restore.step <= step);
+            let restore = running.ok_or(RangeRejection::RestoreNotRunning)?;
+            let is_outside = KeySet::Writes(&mutations).any(|key| !restore.spans.contains(key), |_| true);
+            require(!is_outside, RangeRejection::WrongKeys)?;
+            (restore.step, next.changed) = (step, at);
+            actions.push(PlannedAction::PutRows { commit_ts, mutations });
+        }
+        OwnershipCommand::EndRestore { id, commit_ts } => {
+            (next.last_restore, next.changed) = (next.last_restore.max(id), at);
+            if next.restore.take_if(|restore| restore.id <= id).is_some() {
+                actions.push(PlannedAction::AdvanceTimestamp { to: state.last_commit_ts.max(commit_ts) });
+            }
+        }
     }
     actions.extend((next != *state.ownership).then(|| PlannedAction::SetOwnership(next.into())));
     Ok(actions)
@@ -79,8 +98,47 @@ fn require(condition: bool, rejection: RangeRejection) -> Result<(), RangeReject
 fn begin(ownership: &mut Ownership, id: MoveId, span: Span) -> Result<Transfer, RangeRejection> {
     let is_idle = ownership.import.is_none() && ownership.export.is_none();
     require(is_idle && Some(id) > ownership.last_move, RangeRejection::MoveNotRunning(id))?;
+    require(!ownership.is_restoring(span.keys()), RangeRejection::Restoring)?;
     ownership.last_move = Some(id);
     Ok(Transfer { id, span })
+}
+
+fn reassign(
+    ownership: &mut Ownership,
+    at: LogIndex,
+    span: Span,
+    is_owned: bool,
+    last_move: Option<MoveId>,
+) -> Result<(), RangeRejection> {
+    let is_moving =
+        ownership.import.iter().chain(&ownership.export).any(|it| it.span.keys().overlaps(span.keys()));
+    require(ownership.last_move == last_move && !is_moving, RangeRejection::Moving)?;
+    if is_owned {
+        require(!ownership.garbage.overlaps(span.keys()), RangeRejection::NotCleared)?;
+        ownership.owned.insert(&span);
+    } else {
+        require(ownership.owned.covers(span.keys()), RangeRejection::WrongKeys)?;
+        ownership.owned.remove(&span);
+        ownership.garbage.insert(&span);
+    }
+    ownership.changed = at;
+    Ok(())
+}
+
+fn begin_restore(
+    ownership: &mut Ownership,
+    at: LogIndex,
+    id: Timestamp,
+    spans: SpanSet,
+) -> Result<(), RangeRejection> {
+    let running = ownership.restore.as_ref().map(|restore| restore.id);
+    require(id > ownership.last_restore && Some(id) >= running, RangeRejection::RestoreNotRunning)?;
+    let is_moving = ownership.import.iter().chain(&ownership.export).any(|it| spans.overlaps(it.span.keys()));
+    require(!is_moving, RangeRejection::Moving)?;
+    if running != Some(id) {
+        (ownership.restore, ownership.changed) = (Some(Restoring { id, spans, step: 0 }), at);
+    }
+    Ok(())
 }
 
 fn imported(ownership: &Ownership, id: MoveId) -> Result<Span, RangeRejection> {

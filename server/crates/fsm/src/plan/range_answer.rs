@@ -50,6 +50,14 @@ pub enum RangeRejection {
     Adopted,
     #[error("the keys are frozen, so only the target group can decide the move")]
     Frozen,
+    #[error("the keys are being moved")]
+    Moving,
+    #[error("the keys are being restored from a backup")]
+    Restoring,
+    #[error("this step of the restore has already ended")]
+    RestoreNotRunning,
+    #[error("the state of backups has changed in the meantime")]
+    BackupsChanged,
 }
 
 pub(super) fn decision(index: LogIndex, planned: Result<Vec<PlannedAction>, RangeRejection>) -> Decision {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use elastickv_types::{KeyId, LogIndex, RequestId, Span, Timestamp, TransactionId};
 
 use super::{
@@ -134,6 +135,8 @@ pub enum PlannedAction {
         to: UnixMillis,
     },
     ChangeCatalog(CatalogChange),
+    #[debug("SetBackups({} bytes)", _1.len())]
+    SetBackups(LogIndex, Bytes),
     /// Switches the node to the new encryption keys.
     PublishKeyring,
 }
@@ -173,6 +176,10 @@ impl GroupState {
                     CatalogChange::RemoveRange(id) => RangeRecordKey::Range(*id),
                     _ => RangeRecordKey::Catalog,
                 }));
+            }
+            PlannedAction::SetBackups(at, state) => {
+                self.backups = Some((*at, state.clone()));
+                touched.insert(StateRecordKey::Ranges(RangeRecordKey::Backups));
             }
             PlannedAction::WriteSidecar | PlannedAction::PublishKeyring => {}
             PlannedAction::AdvanceTimestamp { to } => self.last_commit_ts = *to,

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use elastickv_types::{FullNodeId, GroupId, KeySpan, LogIndex, MoveId, RangeId, ReplicaId, Span, Timestamp};
+use elastickv_types::{
+    FullNodeId, GroupId, KeySpan, LogIndex, MoveId, RangeId, ReplicaId, Span, SpanSet, Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -191,6 +193,21 @@ impl Catalog {
         self.groups.iter().filter(move |(id, group)| is_in_use(**id, group)).map(|(id, _)| *id)
     }
 
+    /// The control group, and all data groups that have replicas.
+    pub fn hosted_groups(&self) -> impl Iterator<Item = GroupId> {
+        let hosted = self.groups.iter().filter(|(_, group)| !group.replicas.is_empty());
+        [GroupId::CONTROL].into_iter().chain(hosted.map(|(id, _)| *id))
+    }
+
+    /// Divides keys among their groups.
+    pub fn keys_by_group(&self, keys: &SpanSet) -> BTreeMap<GroupId, SpanSet> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for Segment { span, group } in keys.iter().flat_map(|span| self.segments(span.keys())) {
+            groups.entry(group).or_default().push(span);
+        }
+        groups.into_iter().map(|(group, spans)| (group, SpanSet::from_iter(spans))).collect()
+    }
+
     /// Whether a group is the source or the target of a move.
     pub fn is_moving(&self, group: GroupId) -> bool {
         self.moves.values().any(|running| running.from == group || running.to == group)
@@ -213,14 +230,6 @@ impl Catalog {
             && self.ranges.start_bytes + boundary.len() <= Self::MAX_BOUNDARY_BYTES
     }
 
-    /// The catalog of a restored cluster. It has the same ranges, but all of them are in the control group.
-    pub fn restored(&self) -> Self {
-        let (groups, moves) = Default::default();
-        let mut restored = Self { groups, moves, is_distributed: false, ..self.clone() };
-        restored.ranges.by_start.values_mut().for_each(|range| range.group = GroupId::CONTROL);
-        restored
-    }
-
     pub(super) fn apply(&mut self, change: &CatalogChange) {
         match change.clone() {
             CatalogChange::Version(version) => self.version = version,
@@ -228,6 +237,7 @@ impl Catalog {
             CatalogChange::PutRange(range) => {
                 self.remove_range(range.id);
                 self.last_range = self.last_range.max(range.id);
+                self.is_distributed |= range.group != GroupId::CONTROL;
                 self.groups.entry(range.group).and_modify(|group| group.ranges += 1);
                 self.ranges.put(range);
             }

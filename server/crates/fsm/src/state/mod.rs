@@ -21,13 +21,13 @@ mod records;
 mod registry;
 mod rejection;
 mod request_table;
-mod restored;
 mod stage;
 mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use elastickv_types::{GroupId, LogId, LogIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -47,12 +47,11 @@ pub use keys::{KeyRow, KeyRows, KeyState};
 pub use locks::{KeyLock, LockStatistics, LockTable, TransactionOutcome};
 pub use log_encryption::LogEncryption;
 pub use operation::{ChangeResult, CompletedSteps, RunningOperation};
-pub use ownership::{Ownership, Transfer};
+pub use ownership::{Ownership, Restoring, Transfer};
 pub use records::{RangeRecordKey, StateRecordError, StateRecordKey};
 pub use registry::WriterRegistry;
 pub use rejection::{Rejection, RequiredKeyState, WriteRejection};
 pub use request_table::{CommitPosition, RequestTable};
-pub use restored::{FreshKey, RestoreError, RestoreParameters};
 pub use stage::{EncryptionMilestone, EncryptionStage, MilestoneReached};
 pub use transactions::{CrossGroupTransactions, PreparedTransaction, StagedTransaction, TransactionRecord};
 
@@ -96,6 +95,10 @@ pub struct GroupState {
     pub ownership: Arc<Ownership>,
     #[serde(skip)]
     pub transactions: Arc<CrossGroupTransactions>,
+    /// Only in the control group: the schedule, the known backups and the running restore, with the index of their
+    /// last change. The crate `backup` defines the content.
+    #[serde(skip)]
+    pub backups: Option<(LogIndex, Bytes)>,
 }
 
 impl GroupState {

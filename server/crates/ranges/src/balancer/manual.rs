@@ -137,7 +137,7 @@ impl ControlLeader {
         Ok(self.catalog().range(id).cloned().ok_or(RangeRejection::UnknownRange(id))?)
     }
 
-    async fn try_move(self: &Arc<Self>, span: &Span, to: GroupId) -> Result<(), RangesError> {
+    pub(super) async fn try_move(self: &Arc<Self>, span: &Span, to: GroupId) -> Result<(), RangesError> {
         // The balancer may have split the range, and moved a part of it, while this request was waiting.
         while let Some(part) = self.catalog().segments(span.keys()).into_iter().find(|part| part.group != to)
         {
@@ -150,7 +150,7 @@ impl ControlLeader {
         Ok(())
     }
 
-    async fn while_busy<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, RangesError>
+    pub(super) async fn while_busy<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, RangesError>
     where
         F: Future<Output = Result<T, RangesError>>,
     {

@@ -12,7 +12,7 @@ use crate::RangesError;
 
 /// A joining replica starts empty if its directory is lost. So a group gets no data until its founders, which have the
 /// lowest replica id, are active.
-fn check_target(catalog: &Catalog, to: GroupId) -> Result<(), RangeRejection> {
+pub(super) fn check_target(catalog: &Catalog, to: GroupId) -> Result<(), RangeRejection> {
     let replicas = || catalog.groups.get(&to).into_iter().flat_map(|group| group.replicas.values());
     let oldest = replicas().map(|replica| replica.id).min().ok_or(RangeRejection::UnknownGroup(to))?;
     let is_new = replicas().any(|replica| replica.id == oldest && replica.state == ReplicaState::Joining);
@@ -27,6 +27,7 @@ impl ControlLeader {
         planned: RangeMove,
     ) -> Result<JoinHandle<TaskResult>, RangesError> {
         let _target = self.claim(Task::Move(planned.to)).ok_or(RangeRejection::GroupBusy(planned.to))?;
+        let _no_recovery = self.recovery.try_read().map_err(|_| RangeRejection::GroupBusy(planned.to))?;
         check_target(&self.catalog(), planned.to)?;
         let begun = self.propose(CatalogCommand::BeginMove { span: planned.span, to: planned.to }).await?;
         let (leader, id) = (self.clone(), MoveId::new(begun.index.get()));

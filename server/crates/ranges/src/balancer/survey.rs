@@ -88,10 +88,11 @@ impl Survey {
         self.catalog.ranges().filter(|range| self.usage(range).is_none()).count()
     }
 
-    /// The control group and all data groups that have replicas.
+    /// The control group and all data groups that have replicas or ranges. After a recovery, a group can lack replicas.
     pub(super) fn group_ids(&self) -> impl Iterator<Item = GroupId> {
-        let hosted = self.catalog.groups.iter().filter(|(_, group)| !group.replicas.is_empty());
-        [GroupId::CONTROL].into_iter().chain(hosted.map(|(id, _)| *id))
+        let groups =
+            self.catalog.groups.iter().filter(|(_, group)| !group.replicas.is_empty() || group.ranges > 0);
+        [GroupId::CONTROL].into_iter().chain(groups.map(|(id, _)| *id))
     }
 
     /// A removed member has no name any more, so its id is used.

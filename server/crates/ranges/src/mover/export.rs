@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 use std::time::Duration;
 
-use elastickv_fsm::{EmptyKey, Mutation, Mutations, OwnershipCommand, RangeMove, UnixMillis, Write, Writes};
+use elastickv_fsm::{
+    EmptyKey, Mutation, Mutations, OwnershipCommand, RangeMove, RangeRejection, UnixMillis, Write, Writes,
+};
 use elastickv_mvcc::{ChangeFeed, ChangedVersion, FeedLimits, RowError, RowReader, VersionExport};
 use elastickv_store::{Call, CallKind, Group, Procedure, ReadAt, Store, StoreError};
 use elastickv_sys::pause_point;
@@ -96,6 +98,10 @@ fn page_limits() -> FeedLimits {
 impl Export<'_> {
     async fn run(&self) -> Result<(), MoveError> {
         let (id, span) = (self.id, self.span);
+        let before = self.group.group().with_state(|state| state.ownership.clone());
+        if before.is_restoring(span.keys()) {
+            return Err(RangeRejection::Restoring.into());
+        }
         // The target accepts this command only once. So two copies cannot mix, which could bring a deleted key back.
         self.on_target(OwnershipCommand::BeginImport { id, span: span.clone() }).await?;
         let _pin = self.group.pin_oldest()?;
@@ -108,6 +114,12 @@ impl Export<'_> {
         self.catch_up(&mut feed).await?;
         let frozen = Instant::now();
         let up_to = self.freeze().await?;
+        // A restore writes below the timestamps that the rounds have already copied.
+        let has_restored =
+            self.group.group().with_state(|state| state.ownership.last_restore != before.last_restore);
+        if has_restored {
+            return Err(RangeRejection::Restoring.into());
+        }
         self.copy_changes(&mut feed, up_to).await?;
 
         // The source may have dropped results during the copy, so its horizon is read last.

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use crate::stored_rows::StoredRowsError;
 use export::ExportRanges;
 use proposal::ProposeOwnership;
+pub use proposal::{propose, propose_here};
 
 /// Each step of a move has a short time limit of its own. The number of steps depends on the size of the ranges.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);

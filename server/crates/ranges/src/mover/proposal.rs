@@ -33,6 +33,10 @@ impl Procedure for ProposeOwnership {
                 // The source may have served reads up to this timestamp, so new writes need higher timestamps.
                 group.clock().advance_to(*up_to);
             }
+            OwnershipCommand::Reassign { .. } if group.id() != GroupId::CONTROL => {
+                store.encrypt_new_group(group).await?
+            }
+            OwnershipCommand::EndRestore { commit_ts, .. } => group.clock().advance_to(*commit_ts),
             _ => {}
         }
         propose_here(group, command.clone()).await
@@ -40,7 +44,7 @@ impl Procedure for ProposeOwnership {
 }
 
 /// Proposes a command to a group that this node leads.
-pub(super) async fn propose_here(
+pub async fn propose_here(
     group: &Group,
     command: OwnershipCommand,
 ) -> Result<Result<(), RangeRejection>, StoreError> {
@@ -51,10 +55,6 @@ pub(super) async fn propose_here(
 }
 
 /// Proposes a command to any group.
-pub(super) async fn propose(
-    store: &Store,
-    group: GroupId,
-    command: &OwnershipCommand,
-) -> Result<(), MoveError> {
+pub async fn propose(store: &Store, group: GroupId, command: &OwnershipCommand) -> Result<(), MoveError> {
     Ok(store.call_group(&ProposeOwnership, group, command, store.request_timeout()).await??)
 }

@@ -209,6 +209,18 @@ pub struct CollectionRoot {
     pub trees: [Page; TREES],
 }
 
+/// The key of the row that this row depends on. After `MOVE` or `SWAPDB`, that row can be in another database.
+pub fn referenced_row(key: &[u8], value: &Bytes) -> Option<Bytes> {
+    match tag_of(key).filter(|_| key.starts_with(REDIS_KEYS))? {
+        OWNER_TAG => Some(value.clone()),
+        ROOT_TAG => match RootValue::parse(value.clone()).ok()? {
+            RootValue::Collection(root) => root.id.map(CollectionId::owner_key),
+            RootValue::String(_) => None,
+        },
+        _ => None,
+    }
+}
+
 /// The type of a root row, without parsing the rest. An unknown type counts as a string.
 pub fn key_type(row: &[u8]) -> KeyType {
     KeyType::ALL

@@ -118,6 +118,9 @@ impl Coordinator {
                 self.check_admission(DiskUse::Grows)?;
                 writes.encoded_len()
             }
+            Command::Ownership(elastickv_fsm::OwnershipCommand::Restore { mutations, .. }) => {
+                mutations.encoded_len()
+            }
             _ => 0,
         };
         for _ in 0..MAX_ATTEMPTS {

@@ -73,6 +73,7 @@ fn requests(path: &str, ts: u64) -> Result<Vec<Call>> {
         "/TransactionalKV/Commit" => vec![request!(pb::CommitRequest { start_ts: ts, keys: vec![KEY] })],
         "/TransactionalKV/Rollback" => vec![request!(pb::RollbackRequest { start_ts: ts })],
         "/Distribution/WatchCatalog" => vec![request!(pb::CatalogWatchRequest { protocol_version: 1 })],
+        "/elastickv.v1.Backup/DigestValues" => vec![request!(v1::DigestValuesRequest { timestamp: 1 })],
         "/elastickv.v1.Cluster/Digest" => vec![request!(v1::DigestRequest { at_index: 0 })],
         "/elastickv.v1.Txn/Read" => vec![request!(v1::ReadRequest { keys: vec!["red/key".into(), KEY] })],
         "/elastickv.v1.Txn/History" => vec![request!(v1::HistoryRequest { key: KEY })],

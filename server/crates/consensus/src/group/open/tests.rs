@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_engine::model::ModelEngine;
-use elastickv_fsm::{AppliedState, GroupTables, read_snapshot_head};
+use elastickv_fsm::{AppliedState, GroupTables};
 use elastickv_log::{LogEntry, Vote};
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::random::SystemRandom;
@@ -14,13 +14,12 @@ use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_types::Term;
 
 use super::*;
-use crate::group::{GroupReplay, ReplayParts};
 use crate::member::Member;
 use crate::peer_transport::{
     AppendAnswer, AppendCall, ChunkSource, PeerTransport, SnapshotOffer, TakeLeadershipCall, TransportFuture,
     VoteAnswer, VoteCall,
 };
-use crate::seed::single_member_record;
+use crate::tests::single_member_record;
 use crate::tests::{log_id, member, open_replica};
 
 const GROUP: GroupId = GroupId::CONTROL;
@@ -136,20 +135,4 @@ async fn entries_that_follow_a_received_snapshot_stay_in_the_log() {
     let next = LogId::new(SNAPSHOT.term, SNAPSHOT.index.next());
     assert_eq!(group.inner.log.id_at(next.index), Some(next));
     group.shutdown().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_recovery_applies_no_entries_that_contradict_a_received_snapshot() {
-    let files = files_with_log(&[1, 1, 1, 1, 1, 1, 1]);
-    let replay = GroupReplay::open(ReplayParts {
-        group: GROUP,
-        dir: DIR.into(),
-        engine: Arc::new(ModelEngine::default()),
-        keys: NodeKeys::none(),
-        files: files.clone(),
-        clock: SystemClock::shared(),
-        random: SystemRandom::shared(),
-    });
-    let result = replay.unwrap().run().await.unwrap();
-    assert_eq!(read_snapshot_head(&*files, &result, GROUP).unwrap().applied.last, Some(SNAPSHOT));
 }

@@ -109,6 +109,7 @@ impl StateLoader {
             RangeRecordKey::Catalog => {
                 self.catalog = Some(decode_if(raw, Catalog::is_changed, "has no version")?)
             }
+            RangeRecordKey::Backups => self.state.backups = Some(decode(raw)?),
             RangeRecordKey::Ownership => {
                 self.state.ownership = Arc::new(decode_if(raw, Ownership::is_shared, "names no move")?);
             }

@@ -36,6 +36,7 @@ pub enum RangeRecordKey {
     Range(RangeId),
     Staged(TransactionId),
     Transaction(TransactionId),
+    Backups,
 }
 
 impl StateRecordKey {
@@ -78,7 +79,7 @@ impl GroupState {
                 .chain(control.writers.iter().map(|(key, row)| Writer(key, row.node.short())))
                 .chain(control.history.iter().map(|(index, _)| History(index)))
         });
-        let ranges = [RangeRecordKey::Catalog, RangeRecordKey::Ownership]
+        let ranges = [RangeRecordKey::Catalog, RangeRecordKey::Ownership, RangeRecordKey::Backups]
             .into_iter()
             .chain(self.catalog.ranges().map(|range| RangeRecordKey::Range(range.id)))
             .chain(self.transactions.prepared.keys().copied().map(RangeRecordKey::Prepared))
@@ -113,6 +114,7 @@ impl GroupState {
     fn range_record(&self, key: RangeRecordKey) -> Option<Bytes> {
         let catalog = Some(&*self.catalog).filter(|catalog| catalog.is_changed());
         match key {
+            RangeRecordKey::Backups => self.backups.as_ref().map(encode),
             RangeRecordKey::Catalog => catalog.map(encode),
             RangeRecordKey::Range(id) => catalog?.range(id).map(encode),
             RangeRecordKey::Ownership => self.ownership.is_shared().then(|| encode(&*self.ownership)),

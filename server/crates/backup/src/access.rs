@@ -1,0 +1,154 @@
+//! How a node reaches the objects of a backup.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_repository::{
+    Backup, Description, ErrorKind, Location, Reply, Repository, Request, Result, Storage,
+};
+use elastickv_store::{Call, Procedure, Store, StoreError};
+use elastickv_types::GroupId;
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::jobs::{CLIENT_TIMEOUT, Jobs};
+use crate::{Backups, unavailable};
+
+const MAX_OPEN_BACKUPS: usize = 4;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub type JobId = [u8; 16];
+
+#[derive(Clone, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
+pub enum Target {
+    /// Each node uses this URL, with its own credentials.
+    #[display("{_0}")]
+    Shared(String),
+    /// A directory on the machine of the client that follows the job.
+    #[display("{directory}")]
+    Client { job: JobId, directory: String },
+}
+
+/// Names a backup. The checksum covers its key, so nobody can make the nodes write with another key, or with none.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct BackupRef {
+    pub target: Target,
+    pub id: String,
+    pub header_checksum: [u8; 32],
+}
+
+/// The backups that this node has used last. Opening a backup may need a KMS.
+pub(crate) type OpenBackups = Mutex<VecDeque<(BackupRef, Arc<Backup>)>>;
+
+impl Target {
+    pub(crate) fn location(url: &str) -> Result<Location> {
+        match url.parse()? {
+            Location::Directory(_) => Err(ErrorKind::BadTarget
+                .with("the nodes need a URL; for a directory that all nodes have mounted, use file:///PATH")),
+            shared => Ok(shared),
+        }
+    }
+}
+
+impl BackupRef {
+    pub fn new(target: &Target, description: &Description) -> Self {
+        Self {
+            target: target.clone(),
+            id: description.header.id.clone(),
+            header_checksum: description.header_checksum,
+        }
+    }
+}
+
+/// Passes each request to the client of a job, through the leader of the control group.
+struct ClientStorage {
+    store: Store,
+    jobs: Arc<Jobs>,
+    job: JobId,
+}
+
+impl Storage for ClientStorage {
+    fn execute(&self, request: Request) -> BoxFuture<'_, Result<Reply>> {
+        Box::pin(async move {
+            let request = (self.job, request);
+            self.store
+                .call_group(&*self.jobs, GroupId::CONTROL, &request, 4 * CLIENT_TIMEOUT)
+                .await
+                .map_err(unavailable)?
+        })
+    }
+}
+
+/// Checks that a member can reach a backup, and can unwrap its key.
+pub(crate) struct Probe(pub Arc<Backups>);
+
+impl Procedure for Probe {
+    const NAME: &'static str = "backup.probe";
+    type Request = BackupRef;
+    type Response = Result<()>;
+
+    async fn execute(&self, _: Call<'_>, reference: &BackupRef) -> Result<Result<()>, StoreError> {
+        Ok(self.0.open(reference).await.map(drop).map_err(|error| self.0.here(error)))
+    }
+}
+
+impl Backups {
+    pub(crate) fn repository(&self, target: &Target) -> Result<Repository> {
+        match target {
+            Target::Shared(url) => {
+                elastickv_sys::task::in_place(|| Repository::open(&Target::location(url)?))
+            }
+            Target::Client { job, directory } => {
+                let storage =
+                    ClientStorage { store: self.store().clone(), jobs: self.jobs.clone(), job: *job };
+                Ok(Repository::new(Arc::new(storage), directory.clone()))
+            }
+        }
+    }
+
+    pub(crate) async fn open(&self, reference: &BackupRef) -> Result<Arc<Backup>> {
+        if let Some((_, backup)) = self.opened.lock().iter().find(|(known, _)| known == reference) {
+            return Ok(backup.clone());
+        }
+        let repository = self.repository(&reference.target)?;
+        let description = repository.header(&reference.id).await?;
+        let backup = Arc::new(self.unlock(repository, description, reference).await?);
+        let mut opened = self.opened.lock();
+        opened.truncate(MAX_OPEN_BACKUPS - 1);
+        opened.push_front((reference.clone(), backup.clone()));
+        Ok(backup)
+    }
+
+    /// Like [`Self::open`], but also reads the current summary.
+    pub(crate) async fn open_complete(&self, reference: &BackupRef) -> Result<Backup> {
+        let repository = self.repository(&reference.target)?;
+        let description = repository.describe(&reference.id).await?;
+        self.unlock(repository, description, reference).await
+    }
+
+    async fn unlock(
+        &self,
+        repository: Repository,
+        description: Description,
+        reference: &BackupRef,
+    ) -> Result<Backup> {
+        if description.header_checksum != reference.header_checksum {
+            return Err(ErrorKind::BackupAltered
+                .with(format!("the header of {} in {repository} was replaced", reference.id)));
+        }
+        Ok(Backup::open(repository, description, self.parts.kek.as_ref())
+            .await?
+            .with_compression(self.parts.compresses))
+    }
+
+    /// Fails if a member that answers cannot use a backup.
+    pub(crate) async fn probe_members(self: &Arc<Self>, reference: &BackupRef) -> Result<()> {
+        let (probe, members) = (Probe(self.clone()), self.store().members());
+        let calls = members
+            .iter()
+            .map(|member| self.store().call_member(&probe, member.id, reference, PROBE_TIMEOUT));
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+}

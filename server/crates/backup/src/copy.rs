@@ -1,0 +1,328 @@
+//! Writes a full copy or an increment. All groups work in parallel, and each writes one object at a time.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_fsm::{KeyState, PlacementSettings};
+use elastickv_mvcc::Selection;
+use elastickv_repository::{
+    Backup, ClockLead, Description, Digest, ErrorKind, Listed, Manifest, Placement, Repository, Result,
+    Summary,
+};
+use elastickv_store::{HoldId, ReadAt, Requester};
+use elastickv_types::{GroupId, KekLabel, SpanSet, Timestamp};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use crate::access::{BackupRef, JobId, Target};
+use crate::export::{Export, ExportRequest, ReadClockLeads, clock_leads};
+use crate::jobs::{JobOutcome, Progress};
+use crate::state::Chain;
+use crate::{Backups, KnownBackup, Retries, retry, unavailable};
+
+const OBJECT_BYTES: u64 = 4 << 20;
+const MIN_OBJECT_BYTES: u64 = 64 << 10;
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(180);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// The data since the last checkpoint must be this many times larger than that checkpoint.
+const CHECKPOINT_FACTOR: u64 = 20;
+/// How long a backup by hand may fail without progress.
+const MANUAL_PATIENCE: Duration = Duration::from_secs(20);
+
+/// How one copy runs.
+#[derive(Clone, Copy)]
+pub(crate) struct CopyOptions<'a> {
+    pub progress: &'a Progress,
+    pub rate: Option<NonZeroU64>,
+    /// How long the copy may fail without progress.
+    pub patience: Duration,
+}
+
+/// A manifest that is not complete.
+struct Draft {
+    manifest: Manifest,
+    remaining: SpanSet,
+}
+
+impl Backups {
+    /// The KEK that wraps the DEKs. `None` until the cluster has DEKs.
+    pub(crate) fn cluster_kek(&self) -> Option<KekLabel> {
+        let control = self.store().groups().control().group().applied().state.control?;
+        let (_, active) = control.keys.iter().find(|(_, key)| key.state == KeyState::Active)?;
+        Some(active.wrapping.as_ref()?.kek().clone())
+    }
+
+    /// A timestamp at or above all acknowledged writes.
+    pub(crate) async fn cluster_timestamp(&self) -> Result<Timestamp> {
+        self.store().begin(Requester::INTERNAL, ReadAt::Newest).await.map_err(unavailable)
+    }
+
+    /// Starts a backup by hand. It continues an unfinished one in the same target.
+    pub fn create(self: &Arc<Self>, id: JobId, target: Target, rate: Option<NonZeroU64>) -> Result<()> {
+        let (backups, its_target) = (self.clone(), target.clone());
+        self.start_job(id, Some(&target), |job| async move {
+            let options = CopyOptions { progress: &job.progress, rate, patience: MANUAL_PATIENCE };
+            let created = backups.create_now(id, &its_target, options).await?;
+            // The backup is complete even if the cluster cannot remember it.
+            if let Err(error) = backups.save(|state| state.remember(created.clone())).await {
+                tracing::warn!(%error, "cannot record a backup; `backup list` will not show it");
+            }
+            Ok(Some(JobOutcome::Created(created)))
+        })
+    }
+
+    async fn create_now(
+        self: &Arc<Self>,
+        job: JobId,
+        target: &Target,
+        options: CopyOptions<'_>,
+    ) -> Result<KnownBackup> {
+        let (repository, unfinished) = self.prepare_target(target, false).await?;
+        let now = retry(options.patience, || self.cluster_timestamp()).await?;
+        let is_own = |found: &&Description| {
+            self.state().begun_by_hand.contains(&found.header_checksum)
+                && found.header.key.is_some() == self.cluster_kek().is_some()
+        };
+        if let Some(found) = unfinished.last().filter(is_own) {
+            match self.complete_by_hand(job, self.chain(target, found), now, options).await {
+                Err(error) if matches!(error.kind, ErrorKind::VersionsCollected | ErrorKind::KekMismatch) => {
+                }
+                resumed => return resumed,
+            }
+        }
+        let chain = self.begin_backup(target, &repository, &unfinished, false).await?;
+        // On a full disk, a backup must work even if it could not be resumed.
+        drop(self.save(|state| state.remember_header(chain.reference.header_checksum)).await);
+        self.complete_by_hand(job, chain, now, options).await
+    }
+
+    /// A backup that was resumed gets an increment, so that it has all writes up to `now`.
+    async fn complete_by_hand(
+        self: &Arc<Self>,
+        job: JobId,
+        mut chain: Chain,
+        now: Timestamp,
+        options: CopyOptions<'_>,
+    ) -> Result<KnownBackup> {
+        let (hold, from) = (HoldId::from_bytes(job), chain.known.from);
+        let copy = async {
+            chain.known.summary = self.extend(&chain, from, options).await?;
+            if from < now {
+                chain.known.summary = self.extend(&chain, now, options).await?;
+            }
+            Ok(chain.known)
+        };
+        tokio::select! {
+            known = copy => known,
+            never = self.store().keep_readable(hold, || Some(from)) => match never {},
+        }
+    }
+
+    /// Fails if the target has backups of another cluster. Returns the unfinished backups of one kind.
+    pub(crate) async fn prepare_target(
+        &self,
+        target: &Target,
+        is_scheduled: bool,
+    ) -> Result<(Repository, Vec<Description>)> {
+        if let Target::Shared(url) = target {
+            Target::location(url)?.create()?;
+        }
+        let repository = self.repository(target)?;
+        let listed = repository.list().await?;
+        repository.check_cluster(&listed, self.cluster_id()?)?;
+        let intact = listed.into_iter().filter_map(|Listed { description, .. }| description.ok());
+        let unfinished =
+            intact.filter(|found| found.summary().is_none() && found.header.scheduled == is_scheduled);
+        Ok((repository, unfinished.collect()))
+    }
+
+    /// Deletes the `unfinished` backups, and writes the header of a new one that all members can use.
+    pub(crate) async fn begin_backup(
+        self: &Arc<Self>,
+        target: &Target,
+        repository: &Repository,
+        unfinished: &[Description],
+        is_scheduled: bool,
+    ) -> Result<Chain> {
+        for old in unfinished {
+            repository.delete(&old.header.id).await?;
+        }
+        let kek = match (self.cluster_kek(), &self.parts.kek) {
+            (Some(_), None) => return Err(self.here(ErrorKind::KekRefused.with("the node has no KEK"))),
+            (needed, kek) => needed.and(kek.as_ref()),
+        };
+        let (cluster, from) =
+            (self.cluster_id()?, retry(MANUAL_PATIENCE, || self.cluster_timestamp()).await?);
+        let backup = Backup::create(repository.clone(), (cluster, from, is_scheduled), kek).await?;
+        let chain = self.chain(target, backup.description());
+        // Another cluster may have begun at the same time.
+        let checked = async {
+            repository.list().await?;
+            self.probe_members(&chain.reference).await
+        };
+        if let Err(error) = checked.await {
+            drop(repository.delete(&chain.known.id).await);
+            return Err(error);
+        }
+        Ok(chain)
+    }
+
+    fn chain(&self, target: &Target, description: &Description) -> Chain {
+        let header = &description.header;
+        let known = KnownBackup {
+            target: target.to_string(),
+            id: header.id.clone(),
+            from: header.from,
+            summary: Summary::default(),
+            kek: header.key.as_ref().map(|key| key.kek.clone()),
+            is_scheduled: header.scheduled,
+        };
+        Chain {
+            known,
+            reference: BackupRef::new(target, description),
+            next: None,
+            cluster_kek: self.cluster_kek(),
+        }
+    }
+
+    /// Writes the next manifest of a backup, with the data up to a timestamp.
+    pub(crate) async fn extend(
+        self: &Arc<Self>,
+        chain: &Chain,
+        up_to: Timestamp,
+        options: CopyOptions<'_>,
+    ) -> Result<Summary> {
+        let (before, patience) = (chain.known.summary, options.patience);
+        let backup = retry(patience, || self.open(&chain.reference)).await?;
+        // If the target was emptied, further increments would only look like a backup.
+        retry(patience, || backup.repository().header(&chain.known.id)).await?;
+        let (mut manifest, mut selection) = (None, Selection::Changes { after: before.until, up_to });
+        if before.manifests == 0 {
+            manifest = retry(patience, || backup.read_checkpoint()).await?;
+            selection = Selection::Values { at: up_to, unexpired_at: up_to };
+        }
+        let manifest = manifest.unwrap_or(Manifest { after: before.until, up_to, ..Manifest::default() });
+        let finished = manifest.objects.iter().flat_map(|object| object.spans.iter().cloned()).collect();
+        let draft = Mutex::new(Draft { manifest, remaining: SpanSet::all().without(&finished) });
+        let copied = tokio::select! {
+            copied = self.copy(Some(&chain.reference), selection, &draft, options) => copied,
+            never = write_checkpoints(&backup, &draft, options.progress), if before.manifests == 0 => match never {},
+        };
+        let mut manifest = draft.into_inner().manifest;
+        if let Err(error) = copied {
+            if before.manifests == 0 && !manifest.objects.is_empty() {
+                drop(backup.write_checkpoint(&manifest).await);
+            }
+            return Err(error);
+        }
+        manifest.objects.retain(|object| !object.spans.is_empty());
+        manifest.placement = self.store().groups().catalog().placement.map(placement);
+        manifest.clock_leads =
+            self.clock_leads(if before.manifests == 0 { up_to } else { before.until }).await;
+        retry(patience, || backup.commit(before, &manifest)).await
+    }
+
+    /// The leads of all clocks that have lasted beyond a timestamp.
+    async fn clock_leads(&self, after: Timestamp) -> Vec<ClockLead> {
+        let others =
+            self.store().call_members::<ReadClockLeads>(&()).await.into_iter().flat_map(|(_, leads)| leads);
+        let all = BTreeSet::from_iter(others.chain(clock_leads(self.store().groups().control())));
+        all.into_iter().filter(|lead| lead.at_ms + 2 * lead.by_ms >= after.unix_ms()).collect()
+    }
+
+    /// The digest of the values at a timestamp, without those that have expired at `unexpired_at`.
+    pub async fn digest(
+        self: &Arc<Self>,
+        id: JobId,
+        at: Timestamp,
+        unexpired_at: Timestamp,
+    ) -> Result<Digest> {
+        if at > self.cluster_timestamp().await? {
+            return Err(ErrorKind::OutsideWindow.with(format!("the timestamp {at} is in the future")));
+        }
+        let draft = Mutex::new(Draft { manifest: Manifest::default(), remaining: SpanSet::all() });
+        let options = CopyOptions { progress: &Progress::default(), rate: None, patience: MANUAL_PATIENCE };
+        tokio::select! {
+            read = self.copy(None, Selection::Values { at, unexpired_at }, &draft, options) => read?,
+            never = self.store().keep_readable(HoldId::from_bytes(id), || Some(at)) => match never {},
+        }
+        Ok(draft.into_inner().manifest.digest)
+    }
+
+    /// Each round asks the groups that the catalog names. Keys that have moved meanwhile remain for the next round.
+    async fn copy(
+        self: &Arc<Self>,
+        backup: Option<&BackupRef>,
+        selection: Selection,
+        draft: &Mutex<Draft>,
+        options: CopyOptions<'_>,
+    ) -> Result<()> {
+        let mut retries = Retries::new(options.patience);
+        let object_bytes =
+            options.rate.map_or(OBJECT_BYTES, |rate| rate.get().clamp(MIN_OBJECT_BYTES, OBJECT_BYTES));
+        loop {
+            let remaining = draft.lock().remaining.clone();
+            let groups = self.store().groups().catalog().keys_by_group(&remaining).into_iter().map(
+                |(group, spans)| {
+                    let (backup, from, object_bytes) = (backup.cloned(), Bytes::new(), object_bytes as usize);
+                    self.copy_group(
+                        group,
+                        ExportRequest { backup, selection, spans, from, object_bytes },
+                        draft,
+                        options,
+                    )
+                },
+            );
+            let errors = join_all(groups).await.into_iter().filter_map(Result::err);
+            let Some(error) = errors.min_by_key(|error| error.is_transient()) else { return Ok(()) };
+            if draft.lock().remaining != remaining {
+                retries = Retries::new(options.patience);
+            }
+            retries.after(error).await?;
+        }
+    }
+
+    async fn copy_group(
+        self: &Arc<Self>,
+        group: GroupId,
+        mut request: ExportRequest,
+        draft: &Mutex<Draft>,
+        options: CopyOptions<'_>,
+    ) -> Result<()> {
+        loop {
+            let exported = self.call(&Export(self.clone()), group, &request, EXPORT_TIMEOUT).await?;
+            let bytes = exported.object.bytes;
+            {
+                let Draft { manifest, remaining } = &mut *draft.lock();
+                *remaining = remaining.without(&exported.finished);
+                manifest.digest = manifest.digest.plus(exported.digest);
+                manifest.objects.extend(request.backup.is_some().then_some(exported.object));
+            }
+            options.progress.add(bytes, options.rate).await;
+            let Some(next) = exported.next else { return Ok(()) };
+            (request.spans, request.from) = (request.spans.without(&exported.finished), next);
+        }
+    }
+}
+
+async fn write_checkpoints(backup: &Backup, draft: &Mutex<Draft>, progress: &Progress) -> Infallible {
+    let mut due_bytes = 1;
+    loop {
+        sleep(CHECKPOINT_INTERVAL).await;
+        let done = progress.done.load(Ordering::Relaxed);
+        if done >= due_bytes {
+            let manifest = draft.lock().manifest.clone();
+            due_bytes = done + CHECKPOINT_FACTOR * backup.write_checkpoint(&manifest).await.unwrap_or(1);
+        }
+    }
+}
+
+fn placement(PlacementSettings { replicas, range_bytes, dead_after_ms, .. }: PlacementSettings) -> Placement {
+    Placement { replicas, range_bytes, dead_after_ms }
+}

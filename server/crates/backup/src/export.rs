@@ -1,0 +1,195 @@
+//! The part of a backup that runs on the leader of each group.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_fsm::KeySet;
+use elastickv_mvcc::{ChangedVersion, FeedLimits, RowError, RowKey, SelectedPage, Selection};
+use elastickv_ranges::{StoredRows, StoredRowsError};
+use elastickv_repository::{BackupError, ClockLead, DataObject, Digest, ErrorKind, Result, Row};
+use elastickv_store::{Call, Group, Procedure, StoreError};
+use elastickv_sys::random;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::task::in_place;
+use elastickv_txn::{ReadAt, ReadFailure, below_prepared};
+use elastickv_types::{Span, SpanSet, Timestamp};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::access::BackupRef;
+use crate::{Backups, group_unavailable};
+
+/// A view of the store is open for one page.
+pub(crate) const PAGE_BYTES: usize = 1 << 20;
+const PAGE_ROWS: usize = 50_000;
+/// A call ends after this time, even if it has found few rows.
+const MAX_READ_TIME: Duration = Duration::from_secs(5);
+
+pub(crate) fn register(backups: &Arc<Backups>) {
+    backups.store().register(Arc::new(Export(backups.clone())));
+    backups.store().register(Arc::new(ReadClockLeads));
+}
+
+/// Reads the next rows of some keys, and writes them as one object.
+pub(crate) struct Export(pub Arc<Backups>);
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ExportRequest {
+    /// `None` if only the digest is wanted.
+    pub backup: Option<BackupRef>,
+    pub selection: Selection,
+    pub spans: SpanSet,
+    /// The `next` of the previous response, or empty.
+    pub from: Bytes,
+    pub object_bytes: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Exported {
+    pub object: DataObject,
+    pub digest: Digest,
+    /// The keys that are done.
+    pub finished: SpanSet,
+    pub next: Option<Bytes>,
+}
+
+impl Procedure for Export {
+    const NAME: &'static str = "backup.export";
+    type Request = ExportRequest;
+    type Response = Result<Exported>;
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        request: &ExportRequest,
+    ) -> Result<Self::Response, StoreError> {
+        let (Selection::Values { at: end, .. } | Selection::Changes { up_to: end, .. }) = request.selection;
+        match close_timestamp(group, &request.spans, end).await {
+            Err(error @ ReadFailure::Compacted { .. }) => {
+                return Ok(Err(ErrorKind::VersionsCollected.with(error)));
+            }
+            closed => closed?,
+        }
+        Ok(self.export(group, request).await.map_err(|error| self.0.here(error)))
+    }
+}
+
+impl Export {
+    async fn export(&self, group: &Group, request: &ExportRequest) -> Result<Exported> {
+        let (rows, next) = read_rows(group, request).await?;
+        let end = next.as_ref().map(|row_key| RowKey::decode(row_key).map(|it| it.user_key)).transpose();
+        let end = end.map_err(|reason| group_unavailable(group.id(), reason))?.unwrap_or_default();
+        let finished = request.spans.intersection(&SpanSet::from_iter([Span { start: Bytes::new(), end }]));
+        let (spans, digest) = match request.selection {
+            Selection::Values { .. } => (finished.clone(), in_place(|| Digest::of(&rows))),
+            Selection::Changes { up_to, .. } => {
+                if next.is_none() {
+                    group.group().recent_changes().keep_after(up_to);
+                }
+                let bounds = rows.first().zip(rows.last());
+                let span =
+                    bounds.map(|(first, last)| Span { start: first.key.clone(), ..Span::of_key(&last.key) });
+                (SpanSet::from_iter(span), Digest::default())
+            }
+        };
+        let mut object =
+            DataObject { name: None, bytes: 0, rows: rows.len() as u64, spans, samples: samples(&rows) };
+        if let Some(reference) = request.backup.as_ref().filter(|_| !rows.is_empty()) {
+            let (name, bytes) = self.0.open(reference).await?.write_rows(&rows).await?;
+            (object.name, object.bytes) = (Some(name), bytes);
+        }
+        Ok(Exported { object, digest, finished, next })
+    }
+}
+
+/// Waits until this node has all commits of the keys up to `at`. Later commits get higher timestamps.
+async fn close_timestamp(group: &Group, spans: &SpanSet, at: Timestamp) -> Result<(), ReadFailure> {
+    group.advance_time(at).await?;
+    group.begin(ReadAt::Timestamp(at)).await?;
+    group.group().wait_for_acknowledged_writes().await?;
+    let spans = Vec::from_iter(spans.iter().cloned());
+    let is_disabled = SafetyRule::BackupAfterPrepared.is_disabled();
+    Ok(group.group().wait_for_state(|state| is_disabled || below_prepared(state, &spans, at) == at).await?)
+}
+
+/// Pauses for a third of the time, which leaves capacity for clients.
+async fn read_rows(group: &Group, request: &ExportRequest) -> Result<(Vec<Row>, Option<Bytes>)> {
+    let ExportRequest { selection, spans, object_bytes, .. } = request;
+    let (mut rows, mut bytes, mut from, began) = (Vec::new(), 0, request.from.clone(), Instant::now());
+    loop {
+        let page_began = Instant::now();
+        let page = read(group, |stored| {
+            // The keys must not have moved since the timestamp was closed.
+            let is_served =
+                spans.iter().all(|span| stored.state().ownership.serves(KeySet::Span(span.keys())));
+            let (recent, limits) = (group.group().recent_changes(), page_limits(object_bytes - bytes));
+            Ok(is_served
+                .then(|| stored.rows().select_recent(recent, spans, *selection, &from, limits))
+                .transpose()?)
+        })?;
+        let SelectedPage { versions, bytes: page_bytes, next } =
+            page.ok_or_else(|| group_unavailable(group.id(), "a range is moving or is being restored"))?;
+        rows.extend(versions.into_iter().map(row));
+        bytes += page_bytes;
+        if next.is_some() {
+            sleep(page_began.elapsed() / 2).await;
+        }
+        match next {
+            Some(next) if bytes < *object_bytes && began.elapsed() < MAX_READ_TIME => from = next,
+            next => return Ok((rows, next)),
+        }
+    }
+}
+
+pub(crate) fn page_limits(page_bytes: usize) -> FeedLimits {
+    FeedLimits { page_bytes, scanned_rows: PAGE_ROWS, ..FeedLimits::default() }
+}
+
+pub(crate) fn row(ChangedVersion { key, version }: ChangedVersion) -> Row {
+    let value = (!version.tombstone).then_some(version.value);
+    Row { key, commit_ts: version.commit_ts, expire_at: version.expire_at, value }
+}
+
+/// Reads the store of a replica. If a row is damaged, another member becomes the leader and continues the work.
+pub(crate) fn read<T>(
+    group: &Group,
+    read: impl FnOnce(&StoredRows) -> Result<T, StoredRowsError>,
+) -> Result<T> {
+    StoredRows::read(group, read).map_err(|error| -> BackupError {
+        match &error {
+            StoredRowsError::Rows(RowError::ReadTimestampCompacted { .. }) => {
+                return ErrorKind::VersionsCollected.with(format!("group {}: {error}", group.id()));
+            }
+            StoredRowsError::Rows(damage) if damage.is_damage() => group.group().report_damaged_store(),
+            _ => {}
+        }
+        group_unavailable(group.id(), error)
+    })
+}
+
+/// The first sample is at a random position, so that small objects count too.
+fn samples(rows: &[Row]) -> Vec<Bytes> {
+    let (mut bytes, mut samples) = (random::fast_u64() % DataObject::SAMPLE_BYTES, Vec::new());
+    for row in rows {
+        bytes += row.bytes() as u64;
+        samples.resize((bytes / DataObject::SAMPLE_BYTES) as usize, row.key.clone());
+    }
+    samples
+}
+
+pub(crate) struct ReadClockLeads;
+
+pub(crate) fn clock_leads(group: &Group) -> Vec<ClockLead> {
+    group.clock().raises().into_iter().map(|(at_ms, by_ms)| ClockLead { at_ms, by_ms }).collect()
+}
+
+impl Procedure for ReadClockLeads {
+    const NAME: &'static str = "backup.clock-leads";
+    type Request = ();
+    type Response = Vec<ClockLead>;
+
+    async fn execute(&self, Call { group, .. }: Call<'_>, (): &()) -> Result<Vec<ClockLead>, StoreError> {
+        Ok(clock_leads(group))
+    }
+}

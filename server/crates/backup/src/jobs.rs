@@ -1,0 +1,272 @@
+//! The backups and restores that clients follow. They exist only in the memory of the leader of the control group.
+//!
+//! If the target is a directory of the client, the client also executes the requests for its objects.
+
+use std::collections::{BTreeMap, HashMap};
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use elastickv_repository::{BackupError, ErrorKind, Reply, Request, Result};
+use elastickv_store::{Call, Procedure, StoreError};
+use elastickv_sys::task;
+use elastickv_types::GroupId;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::access::{JobId, Target};
+use crate::restore::RestoreOutcome;
+use crate::{Backups, KnownBackup, unavailable};
+
+/// A client that has not called for this long is gone.
+pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_TIME: Duration = Duration::from_millis(200);
+const MAX_JOBS: usize = 16;
+/// Limits the size of a response, and of the next request.
+const REQUESTS_PER_POLL: usize = 4;
+
+#[derive(Clone, Debug)]
+pub enum JobOutcome {
+    Created(KnownBackup),
+    Restored(RestoreOutcome),
+}
+
+#[derive(Debug, Default)]
+pub struct JobStatus {
+    pub done_bytes: u64,
+    /// Zero if the size is unknown.
+    pub total_bytes: u64,
+    /// Why a restore cannot end.
+    pub obstacle: Option<String>,
+    pub requests: Vec<(u64, Request)>,
+    pub outcome: Option<Result<JobOutcome>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Jobs(Mutex<HashMap<JobId, Arc<Job>>>);
+
+pub(crate) struct Job {
+    pub progress: Progress,
+    state: Mutex<JobState>,
+    wake: Notify,
+    /// The target of a backup. `None` for a restore.
+    creates: Option<String>,
+}
+
+struct JobState {
+    last_call: Instant,
+    outcome: Option<Result<JobOutcome>>,
+    obstacle: Option<String>,
+    last_request: u64,
+    requests: BTreeMap<u64, (Request, oneshot::Sender<Reply>)>,
+}
+
+/// Counts the bytes of some work, and limits its rate.
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub done: AtomicU64,
+    pub total: AtomicU64,
+    busy_until: Mutex<Option<Instant>>,
+}
+
+impl Progress {
+    /// Waits as long as `bytes` take at this rate.
+    pub async fn add(&self, bytes: u64, rate: Option<NonZeroU64>) {
+        self.done.fetch_add(bytes, Ordering::Relaxed);
+        let Some(rate) = rate else { return };
+        let cost = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
+        let until = {
+            let mut busy_until = self.busy_until.lock();
+            let start = busy_until.map_or(Instant::now(), |until| until.max(Instant::now()));
+            *busy_until.insert(start + cost)
+        };
+        sleep_until(until).await;
+    }
+}
+
+impl Job {
+    fn new(creates: Option<String>) -> Arc<Self> {
+        let state = JobState {
+            last_call: Instant::now(),
+            outcome: None,
+            obstacle: None,
+            last_request: 0,
+            requests: BTreeMap::new(),
+        };
+        Arc::new(Self {
+            progress: Progress::default(),
+            state: Mutex::new(state),
+            wake: Notify::new(),
+            creates,
+        })
+    }
+
+    pub fn finish(&self, outcome: Result<JobOutcome>) {
+        self.state.lock().outcome.get_or_insert(outcome);
+        self.wake.notify_waiters();
+    }
+
+    pub fn set_obstacle(&self, error: Option<&BackupError>) {
+        self.state.lock().obstacle = error.map(ToString::to_string);
+    }
+
+    fn is_finished(&self) -> bool {
+        self.state.lock().outcome.is_some()
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.state.lock().last_call.elapsed() > CLIENT_TIMEOUT
+    }
+
+    /// A request is sent again until it has its reply, because a response can get lost.
+    fn status(&self) -> JobStatus {
+        let mut state = self.state.lock();
+        state.last_call = Instant::now();
+        state.requests.retain(|_, (_, sender)| !sender.is_closed());
+        let requests = state.requests.iter().take(REQUESTS_PER_POLL);
+        JobStatus {
+            done_bytes: self.progress.done.load(Ordering::Relaxed),
+            total_bytes: self.progress.total.load(Ordering::Relaxed),
+            requests: requests.map(|(number, (request, _))| (*number, request.clone())).collect(),
+            obstacle: state.obstacle.clone(),
+            outcome: state.outcome.clone(),
+        }
+    }
+}
+
+impl Jobs {
+    fn get(&self, id: JobId) -> Option<Arc<Job>> {
+        self.0.lock().get(&id).cloned()
+    }
+
+    /// The job of a restore that this leader continues.
+    pub fn of_restore(&self, id: JobId) -> Arc<Job> {
+        self.0.lock().entry(id).or_insert_with(|| Job::new(None)).clone()
+    }
+
+    pub fn remove(&self, id: JobId) {
+        self.0.lock().remove(&id);
+    }
+
+    /// Returns `None` if the job already exists. A backup replaces an earlier one with the same target.
+    fn insert(&self, id: JobId, creates: Option<String>) -> Result<Option<Arc<Job>>> {
+        let mut jobs = self.0.lock();
+        if jobs.contains_key(&id) {
+            return Ok(None);
+        }
+        jobs.retain(|_, job| !(job.is_finished() && job.is_abandoned()));
+        for earlier in jobs.values().filter(|job| creates.is_some() && job.creates == creates) {
+            earlier.finish(Err(ErrorKind::BackupCancelled.with("another command continues this backup")));
+        }
+        if jobs.values().filter(|job| !job.is_finished()).count() >= MAX_JOBS {
+            return Err(unavailable("too many backups and restores are running"));
+        }
+        Ok(Some(jobs.entry(id).or_insert(Job::new(creates)).clone()))
+    }
+}
+
+impl Procedure for Jobs {
+    const NAME: &'static str = "backup.ask-client";
+    type Request = (JobId, Request);
+    type Response = Result<Reply>;
+
+    async fn execute(&self, _: Call<'_>, (id, request): &Self::Request) -> Result<Result<Reply>, StoreError> {
+        let Some(job) = self.get(*id) else {
+            return Ok(Err(unavailable("the leader does not know the job")));
+        };
+        let (sender, mut reply) = oneshot::channel();
+        {
+            let mut state = job.state.lock();
+            // A late reply to a request of the previous leader must not match.
+            state.last_request = (state.last_request + 1).max(elastickv_sys::random::fast_u64() >> 1);
+            let number = state.last_request;
+            state.requests.insert(number, (request.clone(), sender));
+        }
+        job.wake.notify_waiters();
+        while !job.is_abandoned() {
+            if let Ok(reply) = timeout(POLL_TIME, &mut reply).await {
+                return Ok(reply.map_err(|_| unavailable("the job has ended")));
+            }
+        }
+        Ok(Err(ErrorKind::BackupCancelled.with("the command that has this directory is no longer running")))
+    }
+}
+
+impl Backups {
+    /// Runs a job until it ends, or until this node stops leading. Its client then starts it on the next leader. If
+    /// `work` returns `None`, the job continues as the restore of the cluster.
+    pub(crate) fn start_job<F>(
+        self: &Arc<Self>,
+        id: JobId,
+        creates: Option<&Target>,
+        work: impl FnOnce(Arc<Job>) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<Option<JobOutcome>>> + Send + 'static,
+    {
+        let Some(job) = self.jobs.insert(id, creates.map(Target::to_string))? else { return Ok(()) };
+        let (backups, work, term) = (self.clone(), work(job.clone()), self.store().leading_term());
+        task::spawn(async move {
+            let is_wanted =
+                || backups.store().leading_term() == term && !job.is_finished() && !job.is_abandoned();
+            let unwanted = async {
+                while is_wanted() {
+                    sleep(POLL_TIME).await;
+                }
+            };
+            let outcome = tokio::select! {
+                outcome = work => outcome.transpose(),
+                () = unwanted => Some(Err(ErrorKind::BackupCancelled.with("the command has stopped following the job"))),
+            };
+            match outcome {
+                _ if backups.store().leading_term() != term => backups.jobs.remove(id),
+                // The restore was recorded although the outcome of its proposal was unknown.
+                _ if backups.state().restore.is_some_and(|restore| restore.job == id) => {}
+                Some(outcome) => job.finish(outcome),
+                None => {}
+            }
+        });
+        Ok(())
+    }
+
+    pub fn is_restore(&self, id: JobId) -> bool {
+        self.jobs.get(id).is_some_and(|job| job.creates.is_none())
+    }
+
+    /// Takes the replies of a client, and waits briefly for news. Returns `None` if this leader does not know the job.
+    pub async fn follow(&self, id: JobId, replies: Vec<(u64, Reply)>) -> Option<JobStatus> {
+        let ended = || self.state().last_restore.filter(|(last, _)| *last == id).map(|(_, outcome)| outcome);
+        let Some(job) = self.jobs.get(id) else {
+            return Some(JobStatus {
+                outcome: Some(ended()?.map(JobOutcome::Restored)),
+                ..JobStatus::default()
+            });
+        };
+        let news = job.wake.notified();
+        for (number, reply) in replies {
+            if let Some((_, sender)) = job.state.lock().requests.remove(&number) {
+                drop(sender.send(reply));
+            }
+        }
+        let status = job.status();
+        if status.outcome.is_some() || !status.requests.is_empty() {
+            return Some(status);
+        }
+        drop(timeout(POLL_TIME, news).await);
+        Some(job.status())
+    }
+
+    /// Calls the leader of a group. The errors of the store are transient, unless the procedure says otherwise.
+    pub(crate) async fn call<T, P: Procedure<Response = Result<T>>>(
+        &self,
+        procedure: &P,
+        group: GroupId,
+        request: &P::Request,
+        time_limit: Duration,
+    ) -> Result<T> {
+        let answer = self.store().call_group(procedure, group, request, time_limit).await;
+        answer.map_err(|error| crate::group_unavailable(group, error))?
+    }
+}

@@ -1,0 +1,361 @@
+//! Restores keys from a backup into the running cluster.
+//!
+//! ```text
+//! plan ──▶ record ──▶ stop serving the keys ──▶ write ──────────────▶ serve the keys again
+//!                                                 └──▶ undo ──▶ ──┘
+//! ```
+//!
+//! All rows get one commit timestamp, so no read, watch or backup sees a part of a restore. The record is replicated,
+//! and a new leader continues it.
+
+mod apply;
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use elastickv_fsm::OwnershipCommand;
+use elastickv_ranges::mover;
+use elastickv_repository::{BackupError, Contents, ErrorKind, Moment, Result};
+use elastickv_types::key_spaces::NAME_SECRET;
+use elastickv_types::{GroupId, SpanSet, Timestamp};
+use futures_util::future::{join_all, try_join_all};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::access::{BackupRef, JobId, Target};
+use crate::jobs::{JobOutcome, Progress};
+use crate::{BackupState, Backups, MAX_RETRY_PAUSE, group_unavailable, retry, unavailable};
+use apply::{Apply, Block, Blocked, Step, StepSource};
+
+/// The keys are unavailable while a restore fails. After these times, it is undone.
+const BLOCK_PATIENCE: Duration = Duration::from_secs(30);
+const WRITE_PATIENCE: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The debug output omits keys and names.
+#[derive(Clone, derive_more::Debug)]
+pub enum Scope {
+    /// The users are included only if the cluster has none.
+    All,
+    /// The gRPC keys with a prefix.
+    #[debug("Prefix")]
+    Prefix(bytes::Bytes),
+    RedisDatabases(Vec<u8>),
+    #[debug("Table")]
+    Table(String),
+    /// The keys that a recovery has left without a group.
+    LostRanges,
+}
+
+#[derive(Clone, Debug)]
+pub struct RestoreRequest {
+    pub target: Target,
+    /// The backup to use. By default, it is the newest one that covers `moment`.
+    pub backup_id: Option<String>,
+    pub moment: Moment,
+    pub scope: Scope,
+    pub rate: Option<NonZeroU64>,
+    pub allows_unencrypted: bool,
+    pub is_dry_run: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RestoreOutcome {
+    pub backup_id: String,
+    /// The timestamp of the data in the backup.
+    pub at: Timestamp,
+    /// The timestamp of the restored rows in this cluster. `None` until it is chosen.
+    pub commit_ts: Option<Timestamp>,
+    /// The size of the objects that have rows of the keys.
+    pub bytes: u64,
+    pub groups: u64,
+    pub restores_users: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct RunningRestore {
+    pub job: JobId,
+    id: Timestamp,
+    source: BackupRef,
+    spans: SpanSet,
+    rate: Option<NonZeroU64>,
+    /// Whether rows must not depend on rows outside of `spans`.
+    checks_references: bool,
+    /// Whether members may have loaded another secret for the hashes of names.
+    replaces_secret: bool,
+    /// The group that takes the keys, if no group owns them.
+    new_group: Option<GroupId>,
+    /// The groups that may have stopped serving the keys.
+    groups: BTreeSet<GroupId>,
+    outcome: RestoreOutcome,
+    phase: Phase,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+enum Phase {
+    Writing,
+    Undoing(BackupError),
+    Ending(Option<BackupError>),
+}
+
+pub(crate) fn register(backups: &Arc<Backups>) {
+    backups.store().register(Arc::new(Block));
+    backups.store().register(Arc::new(Apply(backups.clone())));
+}
+
+impl Backups {
+    /// Starts a restore. Does nothing if the cluster already knows the job.
+    pub fn restore(self: &Arc<Self>, id: JobId, request: RestoreRequest) -> Result<()> {
+        let state = self.state();
+        if state.restore.is_some_and(|it| it.job == id)
+            || state.last_restore.is_some_and(|(job, _)| job == id)
+        {
+            return Ok(());
+        }
+        let backups = self.clone();
+        self.start_job(id, None, |_| async move {
+            let planned = backups.plan_restore(id, &request).await?;
+            if request.is_dry_run {
+                return Ok(Some(JobOutcome::Restored(planned.outcome)));
+            }
+            backups.update(|state| plan::check_idle(state).map(|()| state.restore = Some(planned))).await?;
+            Ok(None)
+        })
+    }
+
+    /// Returns the job of the restore that is now undone. `None` if no restore is running, or if it is too late.
+    pub async fn cancel_restore(&self) -> Result<Option<JobId>> {
+        self.update(|state| {
+            let Some(restore) = state.restore.as_mut().filter(|it| it.phase != Phase::Ending(None)) else {
+                return Ok(None);
+            };
+            if restore.phase == Phase::Writing {
+                restore.phase = Phase::Undoing(ErrorKind::BackupCancelled.with("the restore was cancelled"));
+            }
+            Ok(Some(restore.job))
+        })
+        .await
+    }
+
+    /// Ends the restores that a recovered group still knows, because it has lost the entry that ended them.
+    pub async fn end_forgotten_restores(&self) -> Result<()> {
+        let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
+        let groups = leader.ownership_of_groups().await.map_err(unavailable)?;
+        let running = self.state().restore.map(|restore| restore.id);
+        for (group, restore) in groups.into_iter().filter_map(|(group, it)| Some((group, it.restore?))) {
+            if Some(restore.id) != running {
+                self.unblock(group, restore.id, self.now()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn run_restores(self: Arc<Self>) {
+        self.wait_until_ready().await;
+        let mut changes = self.changes.subscribe();
+        loop {
+            changes.mark_unchanged();
+            let Some(restore) = self.state().restore else {
+                drop(changes.changed().await);
+                continue;
+            };
+            let job = self.jobs.of_restore(restore.job);
+            let forget = scopeguard::guard((), |()| self.jobs.remove(restore.job));
+            let has_changed = |state: BackupState| state.restore.is_none_or(|now| now.phase != restore.phase);
+            let advanced = tokio::select! {
+                advanced = self.advance(restore.clone(), &job.progress) => advanced,
+                () = self.wait_for_state(has_changed) => Ok(()),
+            };
+            job.set_obstacle(advanced.as_ref().err());
+            if let Err(error) = advanced {
+                tracing::warn!(%error, "a restore cannot continue yet; its keys stay unavailable");
+                sleep(MAX_RETRY_PAUSE).await;
+            }
+            match self.state().last_restore.filter(|(id, _)| *id == restore.job) {
+                Some((_, outcome)) => job.finish(outcome.map(JobOutcome::Restored)),
+                // Only the end of the term removes a running job, so that a later term begins without its requests.
+                None => scopeguard::ScopeGuard::into_inner(forget),
+            }
+        }
+    }
+
+    /// Completes the current phase.
+    async fn advance(self: &Arc<Self>, mut restore: RunningRestore, progress: &Progress) -> Result<()> {
+        let next = match restore.phase.clone() {
+            Phase::Writing => {
+                self.write(&mut restore, progress).await.map_or_else(Phase::Undoing, |()| Phase::Ending(None))
+            }
+            Phase::Undoing(error) => self.undo(&restore).await.map(|()| Phase::Ending(Some(error)))?,
+            Phase::Ending(error) => {
+                self.end(&restore, error.is_none()).await?;
+                let outcome = error.map_or(Ok(restore.outcome), Err);
+                tracing::info!(?outcome, "a restore has ended");
+                return self
+                    .save(|state| (state.restore, state.last_restore) = (None, Some((restore.job, outcome))))
+                    .await;
+            }
+        };
+        self.change_restore(&restore, |saved| saved.phase = next).await.map(drop)
+    }
+
+    /// Fails if the restore has left its phase. Returns the changed record.
+    async fn change_restore(
+        &self,
+        restore: &RunningRestore,
+        change: impl FnOnce(&mut RunningRestore),
+    ) -> Result<RunningRestore> {
+        self.update(|state| {
+            let saved = state.restore.as_mut().filter(|it| it.id == restore.id && it.phase == restore.phase);
+            let saved = saved.ok_or_else(|| unavailable("the restore has been cancelled"))?;
+            change(saved);
+            Ok(saved.clone())
+        })
+        .await
+    }
+
+    async fn write(self: &Arc<Self>, restore: &mut RunningRestore, progress: &Progress) -> Result<()> {
+        let contents = retry(WRITE_PATIENCE, || async {
+            self.open_complete(&restore.source).await?.contents(Moment::Timestamp(restore.outcome.at)).await
+        });
+        let contents = contents.await?;
+        let patience = if restore.outcome.commit_ts.is_some() { WRITE_PATIENCE } else { BLOCK_PATIENCE };
+        let (blocked, saved) = retry(patience, || self.block(restore)).await?;
+        *restore = saved;
+        progress.done.store(0, Ordering::Relaxed);
+        progress.total.store(0, Ordering::Relaxed);
+        let groups =
+            blocked.iter().map(|(group, part)| self.write_group(restore, *group, part, &contents, progress));
+        try_join_all(groups).await.map(drop)
+    }
+
+    /// Makes the owners stop serving the keys, and chooses the commit timestamp. The keys then cannot move.
+    async fn block(&self, restore: &RunningRestore) -> Result<(BTreeMap<GroupId, Blocked>, RunningRestore)> {
+        let owners = match restore.new_group {
+            Some(group) => vec![group],
+            None => self.store().groups().catalog().keys_by_group(&restore.spans).into_keys().collect(),
+        };
+        let restore = self.change_restore(restore, |saved| saved.groups.extend(owners)).await?;
+        let mut blocked = self.call_block(&restore).await?;
+        if restore.new_group.is_some() {
+            blocked.values_mut().for_each(|part| part.spans = restore.spans.clone());
+        }
+        if !blocked.values().fold(restore.spans.clone(), |rest, part| rest.without(&part.spans)).is_empty() {
+            return Err(unavailable("a range is moving, or has no group"));
+        }
+        // No client has read the keys at this timestamp, and none will before the restore has ended.
+        let commit_ts = blocked.values().map(|part| part.now).max().unwrap_or_default().saturating_next();
+        let groups = blocked.values().filter(|part| !part.spans.is_empty()).count() as u64;
+        let saved = self.change_restore(&restore, |saved| {
+            saved.outcome.commit_ts.get_or_insert(commit_ts);
+            saved.outcome.groups = groups;
+        });
+        Ok((blocked, saved.await?))
+    }
+
+    /// The groups of a restore, except those that a recovery has given up.
+    fn hosted_groups(&self, restore: &RunningRestore) -> Vec<GroupId> {
+        self.store()
+            .groups()
+            .catalog()
+            .hosted_groups()
+            .filter(|group| restore.groups.contains(group))
+            .collect()
+    }
+
+    async fn call_block(&self, restore: &RunningRestore) -> Result<BTreeMap<GroupId, Blocked>> {
+        let (groups, request) = (self.hosted_groups(restore), (restore.id, restore.spans.clone()));
+        let calls = groups.iter().map(|group| self.call(&Block, *group, &request, BLOCK_PATIENCE));
+        let answers = try_join_all(calls).await?;
+        Ok(groups.into_iter().zip(answers).collect())
+    }
+
+    async fn write_group(
+        self: &Arc<Self>,
+        restore: &RunningRestore,
+        group: GroupId,
+        part: &Blocked,
+        contents: &Contents,
+        progress: &Progress,
+    ) -> Result<()> {
+        let mut steps = Vec::new();
+        for (number, (is_full, object)) in (0..).zip(contents.objects()) {
+            let spans = part.spans.intersection(&object.spans);
+            if number >= part.step && !spans.is_empty() {
+                progress.total.fetch_add(object.bytes, Ordering::Relaxed);
+                steps.push((number, is_full, object, spans));
+            }
+        }
+        let apply = Apply(self.clone());
+        for (number, is_full, object, spans) in steps {
+            let source = StepSource {
+                backup: restore.source.clone(),
+                object: object.clone(),
+                is_full,
+                at: contents.at,
+                allowed_references: restore.checks_references.then(|| restore.spans.clone()),
+            };
+            let step = restore.step(number, spans, Some(source));
+            retry(WRITE_PATIENCE, || self.call(&apply, group, &step, STEP_TIMEOUT)).await?;
+            progress.add(object.bytes, restore.rate).await;
+        }
+        Ok(())
+    }
+
+    async fn undo(self: &Arc<Self>, restore: &RunningRestore) -> Result<()> {
+        if restore.outcome.commit_ts.is_none() {
+            return Ok(());
+        }
+        let (apply, step) = (Apply(self.clone()), restore.step(u64::MAX, restore.spans.clone(), None));
+        let (apply, step) = (&apply, &step);
+        // A group that is down must not keep the keys of the others unavailable.
+        let calls = self.hosted_groups(restore).into_iter().map(|group| async move {
+            self.call(apply, group, step, STEP_TIMEOUT).await?;
+            self.unblock(group, restore.id, step.commit_ts).await
+        });
+        join_all(calls).await.into_iter().collect()
+    }
+
+    async fn end(&self, restore: &RunningRestore, has_succeeded: bool) -> Result<()> {
+        if has_succeeded && restore.spans.contains(NAME_SECRET) {
+            self.share_secret(restore).await?;
+        }
+        if let Some(group) = restore.new_group.filter(|_| has_succeeded) {
+            let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
+            leader.assign(&restore.spans, group).await.map_err(unavailable)?;
+        }
+        let commit_ts = restore.outcome.commit_ts.unwrap_or_default();
+        let calls =
+            self.hosted_groups(restore).into_iter().map(|group| self.unblock(group, restore.id, commit_ts));
+        join_all(calls).await.into_iter().collect()
+    }
+
+    async fn share_secret(&self, restore: &RunningRestore) -> Result<()> {
+        let secret = match self.call_block(restore).await {
+            // An earlier attempt has shared the secret, and has begun to serve the keys again.
+            Err(error) if error.kind == ErrorKind::BackupCancelled => None,
+            blocked => blocked?.into_values().find_map(|part| part.name_secret),
+        };
+        let Some(secret) = secret else { return Ok(()) };
+        match self.store().replace_name_secret(secret).await {
+            Err(error) if restore.replaces_secret => {
+                Err(unavailable(format!("all members must answer: {error}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn unblock(&self, group: GroupId, id: Timestamp, commit_ts: Timestamp) -> Result<()> {
+        let command = OwnershipCommand::EndRestore { id, commit_ts };
+        mover::propose(self.store(), group, &command).await.map_err(|error| group_unavailable(group, error))
+    }
+}
+
+impl RunningRestore {
+    fn step(&self, number: u64, spans: SpanSet, source: Option<StepSource>) -> Step {
+        Step { id: self.id, number, commit_ts: self.outcome.commit_ts.unwrap_or_default(), spans, source }
+    }
+}

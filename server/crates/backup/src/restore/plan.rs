@@ -1,0 +1,240 @@
+//! Finds the backup and the keys of a restore. Nothing here changes a value.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_fsm::PlacementSettings;
+use elastickv_ranges::ControlLeader;
+use elastickv_repository::{Backup, Contents, DataObject, ErrorKind, Placement, Result};
+use elastickv_store::{Consistency, Direction, NameHasher, RangeScan, ReadAt, Requester};
+use elastickv_types::key_spaces::{NAME_SECRET, REDIS_KEYS, RESERVED_PREFIX, USERS};
+use elastickv_types::{NodeName, Span, SpanSet};
+use futures_util::future::join_all;
+
+use super::{BLOCK_PATIENCE, Phase, RestoreOutcome, RestoreRequest, RunningRestore, Scope};
+use crate::access::{BackupRef, JobId, Target};
+use crate::export::ReadClockLeads;
+use crate::{BackupState, Backups, retry, unavailable};
+
+/// A cluster with fewer rows counts as new. Its keys are spread over the nodes before the data arrives.
+const MAX_ROWS_OF_NEW_CLUSTER: usize = 100;
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) fn check_idle(state: &BackupState) -> Result<()> {
+    if state.is_restoring() {
+        return Err(ErrorKind::RestoreRefused.with("another restore is running; wait for it, or cancel it"));
+    }
+    Ok(())
+}
+
+fn refused<T>(text: impl ToString) -> Result<T> {
+    Err(ErrorKind::RestoreRefused.with(text))
+}
+
+struct Source {
+    backup: Backup,
+    contents: Contents,
+}
+
+impl Backups {
+    pub(super) async fn plan_restore(
+        self: &Arc<Self>,
+        job: JobId,
+        request: &RestoreRequest,
+    ) -> Result<RunningRestore> {
+        check_idle(&self.state())?;
+        let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
+        let source = self.open_source(request).await?;
+        let reference = BackupRef::new(&request.target, source.backup.description());
+        if matches!(request.target, Target::Shared(_)) {
+            self.probe_members(&reference).await?;
+        }
+        let is_lost = matches!(request.scope, Scope::LostRanges);
+        let (spans, replaces_secret) = match is_lost {
+            true => (self.lost_keys(&leader, &source).await?, false),
+            false => self.keys_of(&request.scope, &source).await?,
+        };
+        if replaces_secret && let Some(silent) = self.silent_member().await {
+            return refused(format!(
+                "a restore from another cluster needs all members, but {silent} does not answer"
+            ));
+        }
+        let objects =
+            source.contents.objects().filter(|(_, object)| !spans.intersection(&object.spans).is_empty());
+        let outcome = RestoreOutcome {
+            backup_id: reference.id.clone(),
+            at: source.contents.at,
+            commit_ts: None,
+            bytes: objects.map(|(_, object)| object.bytes).sum(),
+            groups: 0,
+            restores_users: spans.contains(USERS)
+                && source.backup.value(&source.contents, USERS).await?.is_some(),
+        };
+        let mut new_group = None;
+        if is_lost && !request.is_dry_run {
+            new_group = Some(leader.create_group_for_lost_keys().await.map_err(unavailable)?);
+        } else if matches!(request.scope, Scope::All) && !request.is_dry_run {
+            retry(BLOCK_PATIENCE, || self.prepare_new_cluster(&leader, &source.contents)).await?;
+        }
+        Ok(RunningRestore {
+            job,
+            id: self.store().groups().control().clock().now(),
+            source: reference,
+            spans,
+            rate: request.rate,
+            checks_references: matches!(request.scope, Scope::RedisDatabases(_)),
+            replaces_secret,
+            new_group,
+            groups: BTreeSet::new(),
+            outcome,
+            phase: Phase::Writing,
+        })
+    }
+
+    async fn silent_member(&self) -> Option<NodeName> {
+        let members = self.store().members();
+        let calls =
+            members.iter().map(|it| self.store().call_member(&ReadClockLeads, it.id, &(), MEMBER_TIMEOUT));
+        let answers = join_all(calls).await;
+        members.into_iter().zip(answers).find(|(_, answer)| answer.is_err()).map(|(member, _)| member.name)
+    }
+
+    async fn open_source(&self, request: &RestoreRequest) -> Result<Source> {
+        let repository = self.repository(&request.target)?;
+        let description = repository.choose(request.backup_id.as_deref(), request.moment).await?;
+        if description.header.key.is_none() && self.cluster_kek().is_some() && !request.allows_unencrypted {
+            let text = format!(
+                "backup {} in {repository} is not encrypted, so it may be forged",
+                description.header.id
+            );
+            return Err(ErrorKind::BackupNotEncrypted.with(text));
+        }
+        let backup = Backup::open(repository, description, self.parts.kek.as_ref()).await?;
+        Ok(Source { contents: backup.contents(request.moment).await?, backup })
+    }
+
+    async fn lost_keys(&self, leader: &ControlLeader, source: &Source) -> Result<SpanSet> {
+        let (theirs, ours) = (source.backup.description().header.cluster_id, self.cluster_id()?);
+        if theirs != ours {
+            let text = format!(
+                "{} has backups of cluster {theirs}, not of cluster {ours}",
+                source.backup.repository()
+            );
+            return Err(ErrorKind::BackupOfAnother.with(text));
+        }
+        let spans = leader.unowned_keys().await.map_err(unavailable)?;
+        if spans.is_empty() { refused("every range has a group, so no range is lost") } else { Ok(spans) }
+    }
+
+    async fn current_value(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let key = Bytes::copy_from_slice(key);
+        let read = || async {
+            self.store()
+                .get(Requester::INTERNAL, &key, ReadAt::Newest, Consistency::Linearizable)
+                .await
+                .map_err(unavailable)
+        };
+        Ok(retry(BLOCK_PATIENCE, read).await?.found.map(|found| found.value))
+    }
+
+    /// Also returns whether the restore replaces the cluster's secret for the hashes of names.
+    async fn keys_of(&self, scope: &Scope, Source { backup, contents }: &Source) -> Result<(SpanSet, bool)> {
+        if let Scope::Prefix(prefix) = scope {
+            let client_keys =
+                SpanSet::from_iter([Span { start: Bytes::new(), end: Bytes::from_static(RESERVED_PREFIX) }]);
+            let spans = client_keys.intersection(&SpanSet::from_iter([Span::with_prefix(prefix)]));
+            return if spans.is_empty() {
+                refused("the prefix is reserved for Redis and DynamoDB")
+            } else {
+                Ok((spans, false))
+            };
+        }
+        let (theirs, ours) =
+            (backup.value(contents, NAME_SECRET).await?, self.current_value(NAME_SECRET).await?);
+        let needs_secret = theirs.is_some() && theirs != ours;
+        let replaces_secret = needs_secret && ours.is_some();
+        let mut spans = match scope {
+            Scope::RedisDatabases(_) | Scope::Table(_) if replaces_secret => {
+                let text = "the backup is from an unrelated cluster, so only all of its data or a prefix can be restored";
+                return Err(ErrorKind::BackupOfAnother.with(text));
+            }
+            Scope::RedisDatabases(all) => {
+                all.iter().map(|it| Span::with_prefix(&[REDIS_KEYS, &[*it]].concat())).collect()
+            }
+            Scope::Table(name) => self.keys_of_table(name, theirs, backup, contents).await?,
+            // A restore must neither lock the operator out, nor bring back a user that was removed.
+            _ if self.current_value(USERS).await?.is_some() => {
+                SpanSet::all().without(&SpanSet::from_iter([Span::with_prefix(USERS)]))
+            }
+            _ => SpanSet::all(),
+        };
+        spans.remove(&Span::of_key(NAME_SECRET));
+        if needs_secret {
+            spans.insert(&Span::of_key(NAME_SECRET));
+        }
+        Ok((spans, replaces_secret))
+    }
+
+    /// A table with the same name may exist now. Its rows are included, so that the restore deletes them.
+    async fn keys_of_table(
+        &self,
+        name: &str,
+        secret: Option<Bytes>,
+        backup: &Backup,
+        contents: &Contents,
+    ) -> Result<SpanSet> {
+        let (formats, hasher) = (self.parts.formats, NameHasher::new(&secret.unwrap_or_default()));
+        let key = (formats.table_key)(&|name| hasher.hash(name), name);
+        let Some(definition) = backup.value(contents, &key).await? else {
+            let at = elastickv_repository::time_text(contents.at.unix_ms());
+            return refused(format!("the backup has no such table at {at}; choose an earlier time"));
+        };
+        let mut spans = vec![Span::of_key(&key)];
+        for definition in self.current_value(&key).await?.into_iter().chain([definition]) {
+            let Some(rows) = (formats.table_spans)(&|name| hasher.hash(name), &definition) else {
+                return refused("the definition of the table cannot be read");
+            };
+            spans.extend(rows);
+        }
+        Ok(SpanSet::from_iter(spans))
+    }
+
+    /// Gives a new cluster the placement settings of the backup, and a group for each share of the data.
+    async fn prepare_new_cluster(&self, leader: &Arc<ControlLeader>, contents: &Contents) -> Result<()> {
+        let scan = RangeScan {
+            start: Bytes::new(),
+            end: Bytes::from_static(USERS),
+            at: ReadAt::Newest,
+            direction: Direction::Forward,
+            keys_only: true,
+            limit: Some(MAX_ROWS_OF_NEW_CLUSTER),
+            token: None,
+            resumes: true,
+            hold: None,
+        };
+        let page = self
+            .store()
+            .scan(Requester::INTERNAL, &scan, Consistency::Linearizable)
+            .await
+            .map_err(unavailable)?;
+        if page.found.pairs.len() == MAX_ROWS_OF_NEW_CLUSTER {
+            return Ok(());
+        }
+        let placement = contents.manifests.last().and_then(|manifest| manifest.placement);
+        if let Some(Placement { replicas, range_bytes, dead_after_ms }) = placement
+            && leader.catalog().placement.is_none()
+            && self.store().members().len() > replicas.into()
+        {
+            let election_timeout = self.store().groups().control().group().config().election_timeout;
+            let dead_after_ms = dead_after_ms.max(elastickv_types::millis(election_timeout));
+            let settings = PlacementSettings { replicas, range_bytes, dead_after_ms, paused: false };
+            leader.configure(settings, false).await.map_err(unavailable)?;
+        }
+        let mut samples =
+            Vec::from_iter(contents.objects().flat_map(|(_, object)| object.samples.iter().cloned()));
+        samples.sort();
+        leader.spread(&samples, samples.len() as u64 * DataObject::SAMPLE_BYTES).await.map_err(unavailable)
+    }
+}

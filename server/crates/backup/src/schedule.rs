@@ -1,0 +1,281 @@
+//! Scheduled backups. The increments of the current backup continue while the full copy of the next one is written.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use elastickv_repository::{BackupError, ErrorKind, Result};
+use elastickv_store::HoldId;
+use elastickv_types::{Timestamp, millis};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use crate::access::Target;
+use crate::copy::CopyOptions;
+use crate::jobs::Progress;
+use crate::state::Chain;
+use crate::{BackupState, Backups, KnownBackup, Schedule};
+
+const HOLD: [u8; 16] = *b"scheduled-backup";
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// The leaders of the groups hold a timestamp no longer than this.
+const MAX_HOLD: Duration = Duration::from_secs(24 * 3600);
+const MAX_PERIOD: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
+/// The replicated state lists all backups.
+const MAX_KEPT_BACKUPS: u32 = 200;
+/// A failure is reported after this time. The work continues.
+const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(15);
+const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug)]
+enum Work {
+    Increments = 0,
+    FullCopies = 1,
+}
+
+impl Schedule {
+    fn check(&self) -> Result<()> {
+        Target::location(&self.target)?;
+        let problem = if self.every < MIN_INTERVAL || self.full_every < self.every {
+            "increments need an interval of at least 1s, and full copies need a longer one"
+        } else if self.max_hold > MAX_HOLD {
+            "garbage collection can wait at most 24h"
+        } else if self.full_every > MAX_PERIOD || self.keep > self.full_every * MAX_KEPT_BACKUPS {
+            "at most 200 full copies can be kept; make them less often, or keep them for a shorter time"
+        } else {
+            return Ok(());
+        };
+        Err(ErrorKind::BadTarget.with(format!("invalid schedule: {problem}")))
+    }
+}
+
+/// Whether a backup can never be continued after this error.
+fn ends_backup(error: &BackupError) -> bool {
+    use ErrorKind::{BackupAltered, BackupIncomplete, KekMismatch, VersionsCollected};
+    matches!(error.kind, VersionsCollected | BackupIncomplete | BackupAltered | KekMismatch)
+}
+
+fn is(slot: &Option<Chain>, chain: &Chain) -> bool {
+    slot.as_ref().is_some_and(|other| other.reference == chain.reference)
+}
+
+impl Backups {
+    /// Sets or removes the schedule. Returns whether it has changed. All members that answer can use a new target.
+    pub async fn set_schedule(self: &Arc<Self>, schedule: Option<Schedule>) -> Result<bool> {
+        schedule.as_ref().map(Schedule::check).transpose()?;
+        let target = |schedule: &Option<Schedule>| schedule.as_ref().map(|schedule| schedule.target.clone());
+        let first = match &schedule {
+            Some(new) if target(&self.state().schedule) != target(&schedule) => {
+                Some(self.begin_scheduled(new).await?)
+            }
+            _ => None,
+        };
+        let now = self.now();
+        self.update(|state| {
+            if target(&state.schedule) != target(&schedule) {
+                (state.current, state.next, state.problems, state.scheduled_at) =
+                    (None, first, [None, None], now);
+            }
+            Ok(std::mem::replace(&mut state.schedule, schedule.clone()) != schedule)
+        })
+        .await
+    }
+
+    /// Makes the schedule begin a new backup. After a recovery, the current one may have writes that the cluster lacks.
+    pub async fn start_over(&self) -> Result<()> {
+        self.save(|state| (state.current, state.next) = (None, None)).await
+    }
+
+    async fn begin_scheduled(self: &Arc<Self>, schedule: &Schedule) -> Result<Chain> {
+        let target = Target::Shared(schedule.target.clone());
+        let (repository, unfinished) = self.prepare_target(&target, true).await?;
+        self.begin_backup(&target, &repository, &unfinished, true).await
+    }
+
+    pub(crate) async fn follow_schedule(self: Arc<Self>) {
+        self.wait_until_ready().await;
+        let mut changes = self.changes.subscribe();
+        loop {
+            let Some(schedule) = self.state().schedule else {
+                drop(changes.changed().await);
+                continue;
+            };
+            let (progress, last_upload) = (Progress::default(), Mutex::new((0, self.now())));
+            let needed = || {
+                let (bytes, at) = &mut *last_upload.lock();
+                if std::mem::replace(bytes, progress.done.load(Ordering::Relaxed)) != *bytes {
+                    *at = self.now();
+                }
+                self.needed_timestamp(&schedule, *at)
+            };
+            tokio::select! {
+                () = self.wait_for_state(|state| state.schedule.as_ref() != Some(&schedule)) => {}
+                never = self.repeat(Work::Increments, &schedule, &progress) => match never {},
+                never = self.repeat(Work::FullCopies, &schedule, &progress) => match never {},
+                never = self.store().keep_readable(HoldId::from_bytes(HOLD), needed) => match never {},
+            }
+        }
+    }
+
+    /// The timestamp for which garbage collection must wait. A backup that still uploads is not subject to the limit.
+    fn needed_timestamp(&self, schedule: &Schedule, last_upload: Timestamp) -> Option<Timestamp> {
+        let (state, now) = (self.state(), self.now());
+        let limit = now.saturating_sub_ms(millis(schedule.every + schedule.max_hold));
+        let is_failing = state.is_failing();
+        let increments = state.current.map(|chain| chain.known.summary.until);
+        let full_copy = state.next.map(|chain| chain.known.from);
+        let increments = increments.filter(|until| *until >= limit || !is_failing);
+        increments.into_iter().chain(full_copy.filter(|_| last_upload >= limit)).min()
+    }
+
+    async fn repeat(self: &Arc<Self>, work: Work, schedule: &Schedule, progress: &Progress) -> Infallible {
+        let (mut changes, mut has_warned) = (self.changes.subscribe(), false);
+        let options = CopyOptions { progress, rate: None, patience: PATIENCE };
+        loop {
+            changes.mark_unchanged();
+            let result = match work {
+                Work::Increments => self.increment(schedule, options).await,
+                Work::FullCopies => self.full_copy(schedule, options).await,
+            };
+            self.record_problem(work, result.as_ref().err()).await;
+            let has_expired = self.state().has_hold_expired(self.now());
+            if !std::mem::replace(&mut has_warned, has_expired) && has_expired {
+                tracing::error!(
+                    "garbage collection no longer waits for the scheduled backups; they will have a gap"
+                );
+            }
+            match result {
+                Ok(due) => {
+                    let pause = Duration::from_millis(due.unix_ms().saturating_sub(self.now().unix_ms()));
+                    drop(timeout(pause.min(MAX_IDLE_TIME), changes.changed()).await);
+                }
+                Err(_) => sleep(schedule.every.min(MAX_FAILURE_PAUSE)).await,
+            }
+        }
+    }
+
+    /// The text of a failure changes with each attempt, so only a new kind of failure is recorded.
+    async fn record_problem(&self, work: Work, problem: Option<&BackupError>) {
+        let known = self.state().problems.get(work as usize).cloned().flatten();
+        if known.map(|error| error.kind) == problem.map(|error| error.kind) {
+            return;
+        }
+        match problem {
+            Some(error) => tracing::warn!(?work, %error, "the scheduled backup fails"),
+            None => tracing::info!(?work, "the scheduled backup works again"),
+        }
+        let record = |state: &mut BackupState| {
+            state.problems.get_mut(work as usize).into_iter().for_each(|slot| *slot = problem.cloned());
+        };
+        // If this fails, the next attempt records its result.
+        drop(self.save(record).await);
+    }
+
+    /// Writes an increment if one is due. Returns when the next one is due.
+    async fn increment(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
+        let Some(chain) = self.state().current.filter(|chain| self.may_continue(chain)) else {
+            return Ok(Timestamp::MAX);
+        };
+        let due = chain.known.summary.until.saturating_add_ms(millis(schedule.every));
+        if due > self.now() && !self.state().has_gap_before_next() {
+            return Ok(due);
+        }
+        let up_to = match chain.next {
+            Some(up_to) => up_to,
+            None => crate::retry(PATIENCE, || self.cluster_timestamp()).await?,
+        };
+        let update = |change: fn(&mut BackupState, Chain), chain: Chain| {
+            self.save(move |state| {
+                if is(&state.current, &chain) {
+                    change(state, chain);
+                }
+            })
+        };
+        update(|state, chain| state.current = Some(chain), Chain { next: Some(up_to), ..chain.clone() })
+            .await?;
+        match self.extend(&chain, up_to, options).await {
+            Ok(summary) => {
+                let extended = Chain { known: KnownBackup { summary, ..chain.known }, next: None, ..chain };
+                update(make_current, extended).await.map(|()| Timestamp::ZERO)
+            }
+            Err(error) if ends_backup(&error) => {
+                update(|state, _| state.current = None, chain).await.and(Err(error))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Once the cluster has DEKs, no more data may go into a backup that is not encrypted.
+    fn may_continue(&self, chain: &Chain) -> bool {
+        chain.known.kek.is_some() || self.cluster_kek().is_none()
+    }
+
+    /// Writes a full copy if one is due, and otherwise deletes expired backups. Returns when to look again.
+    async fn full_copy(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
+        let state = self.state();
+        let Some(chain) = state.next.clone().filter(|chain| self.may_continue(chain)) else {
+            // A backup needs the KEK of its start. After a change of the KEK, the old one must become dispensable.
+            let current = state.current.as_ref().filter(|chain| chain.cluster_kek == self.cluster_kek());
+            let due = current.map(|chain| chain.known.from.saturating_add_ms(millis(schedule.full_every)));
+            if let Some((current, due)) = current.zip(due).filter(|(_, due)| *due > self.now()) {
+                return Ok(due.min(self.delete_expired(&state, current).await?));
+            }
+            let chain = self.begin_scheduled(schedule).await?;
+            let is_wanted = |state: &BackupState| state.schedule.as_ref() == Some(schedule);
+            self.save(|state| state.next = if is_wanted(state) { Some(chain) } else { state.next.take() })
+                .await?;
+            return Ok(Timestamp::ZERO);
+        };
+        // The increments close the gap first, unless they cannot.
+        let can_continue = state.current.as_ref().is_some_and(|current| self.may_continue(current));
+        if state.has_gap_before_next() && can_continue && matches!(state.problems, [None, _]) {
+            return Ok(Timestamp::MAX);
+        }
+        let copied = self.extend(&chain, chain.known.from, options).await;
+        if copied.as_ref().err().is_none_or(ends_backup) {
+            self.save(|state| {
+                if state.next.take_if(|next| next.reference == chain.reference).is_some()
+                    && let Ok(summary) = copied
+                {
+                    make_current(state, Chain { known: KnownBackup { summary, ..chain.known }, ..chain });
+                }
+            })
+            .await?;
+        }
+        copied.map(|_| Timestamp::ZERO)
+    }
+
+    /// Deletes nothing unless the current backup is intact. Returns when the next backup expires.
+    async fn delete_expired(&self, state: &BackupState, current: &Chain) -> Result<Timestamp> {
+        let expiring = state.backups.iter().filter_map(|backup| Some((state.expiry(backup)?, backup)));
+        let Some((expiry, backup)) = expiring.min_by_key(|(expiry, _)| *expiry) else {
+            return Ok(Timestamp::MAX);
+        };
+        // A running restore may read the backup.
+        if expiry > self.now() || state.is_restoring() {
+            return Ok(if state.is_restoring() { Timestamp::MAX } else { expiry });
+        }
+        let checked = async {
+            let intact = self.open_complete(&current.reference).await?;
+            intact.check_presence().await.map(|()| intact)
+        };
+        let intact = match checked.await {
+            Err(error) if !error.is_transient() && error.kind != ErrorKind::TargetDenied => {
+                self.save(|state| drop(state.current.take_if(|chain| chain.reference == current.reference)))
+                    .await?;
+                return Err(error);
+            }
+            intact => intact?,
+        };
+        intact.repository().delete(&backup.id).await?;
+        tracing::info!(id = backup.id, "deleted an expired backup");
+        self.save(|state| state.backups.retain(|other| other.id != backup.id)).await.map(|()| Timestamp::ZERO)
+    }
+}
+
+fn make_current(state: &mut BackupState, chain: Chain) {
+    state.remember(chain.known.clone());
+    state.current = Some(chain);
+}

@@ -1,0 +1,193 @@
+//! The replicated state of backups. It is one record of the control group, so every node can read it.
+
+use std::time::Duration;
+
+use elastickv_fsm::{CatalogCommand, Command, CommandAnswer, serialized};
+use elastickv_repository::{BackupError, Result, Summary};
+use elastickv_store::Store;
+use elastickv_types::{KekLabel, LogIndex, Timestamp, millis};
+use serde::{Deserialize, Serialize};
+
+use crate::access::{BackupRef, JobId};
+use crate::restore::{RestoreOutcome, RunningRestore};
+use crate::{Backups, unavailable};
+
+/// The cluster remembers this many backups that no schedule deletes, and at least one for each KEK.
+const MAX_UNMANAGED_BACKUPS: usize = 32;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Schedule {
+    /// A URL.
+    pub target: String,
+    pub every: Duration,
+    pub full_every: Duration,
+    /// Every time within this period stays restorable.
+    pub keep: Duration,
+    /// While backups fail, garbage collection waits for them this long.
+    pub max_hold: Duration,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KnownBackup {
+    pub target: String,
+    pub id: String,
+    pub from: Timestamp,
+    pub summary: Summary,
+    pub kek: Option<KekLabel>,
+    pub is_scheduled: bool,
+}
+
+/// A backup that is being written or extended.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Chain {
+    pub known: KnownBackup,
+    pub reference: BackupRef,
+    /// The end of the next manifest. It is recorded first, so that a former leader can only write an equal manifest.
+    pub next: Option<Timestamp>,
+    /// The KEK of the cluster's DEKs when the backup began.
+    pub cluster_kek: Option<KekLabel>,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct BackupState {
+    pub schedule: Option<Schedule>,
+    pub(crate) scheduled_at: Timestamp,
+    /// The scheduled backup that gets the increments.
+    pub(crate) current: Option<Chain>,
+    /// The scheduled backup whose full copy is not complete.
+    pub(crate) next: Option<Chain>,
+    /// The checksums of the headers of the latest backups by hand. Any other unfinished backup may be forged.
+    pub(crate) begun_by_hand: Vec<[u8; 32]>,
+    /// The complete backups, oldest first.
+    pub backups: Vec<KnownBackup>,
+    /// Why the last increment has failed, and why the last full copy or deletion has failed.
+    pub problems: [Option<BackupError>; 2],
+    pub(crate) restore: Option<RunningRestore>,
+    pub(crate) last_restore: Option<(JobId, Result<RestoreOutcome>)>,
+}
+
+impl BackupState {
+    /// The state as far as this node has applied it.
+    pub fn of(store: &Store) -> Self {
+        Self::with_index(store).1
+    }
+
+    fn with_index(store: &Store) -> (Option<LogIndex>, Self) {
+        let record = store.groups().control().group().with_state(|state| state.backups.clone());
+        let state = record.as_ref().and_then(|(_, state)| serialized::decode(state));
+        (record.map(|(index, _)| index), state.unwrap_or_default())
+    }
+
+    pub fn is_restoring(&self) -> bool {
+        self.restore.is_some()
+    }
+
+    pub fn is_copying(&self) -> bool {
+        self.next.is_some()
+    }
+
+    /// Whether the current backup ends before the next one begins.
+    pub(crate) fn has_gap_before_next(&self) -> bool {
+        let both = self.current.as_ref().zip(self.next.as_ref());
+        both.is_some_and(|(current, next)| current.known.summary.until < next.known.from)
+    }
+
+    /// Whether the current schedule will delete the backup.
+    pub fn is_managed(&self, backup: &KnownBackup) -> bool {
+        backup.is_scheduled && self.schedule.as_ref().is_some_and(|schedule| schedule.target == backup.target)
+    }
+
+    /// The age of the newest time that can be restored. With a schedule, only its backups count.
+    pub fn age(&self, now: Timestamp) -> Duration {
+        let counted = self.backups.iter().filter(|backup| self.schedule.is_none() || self.is_managed(backup));
+        let newest = counted.map(|backup| backup.summary.until).max();
+        let since = newest.or(self.schedule.as_ref().map(|_| self.scheduled_at)).unwrap_or(now);
+        Duration::from_millis(now.unix_ms().saturating_sub(since.unix_ms()))
+    }
+
+    /// The increments also fail during a restore, but they continue when it ends.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.problems.iter().any(Option::is_some) && !self.is_restoring()
+    }
+
+    /// Whether the increments have failed for so long that garbage collection no longer waits for them.
+    pub fn has_hold_expired(&self, now: Timestamp) -> bool {
+        self.schedule
+            .as_ref()
+            .is_some_and(|schedule| self.age(now) > schedule.every + schedule.max_hold && self.is_failing())
+    }
+
+    /// When the schedule will delete a backup. `None` for its newest backup, and for backups that it does not manage.
+    pub fn expiry(&self, backup: &KnownBackup) -> Option<Timestamp> {
+        let is_replaced = self.backups.iter().any(|other| self.is_managed(other) && other.from > backup.from);
+        let schedule = self.schedule.as_ref().filter(|_| self.is_managed(backup) && is_replaced)?;
+        Some(backup.summary.until.saturating_add_ms(millis(schedule.keep)))
+    }
+
+    pub(crate) fn remember_header(&mut self, checksum: [u8; 32]) {
+        self.begun_by_hand.truncate(MAX_UNMANAGED_BACKUPS - 1);
+        self.begun_by_hand.insert(0, checksum);
+    }
+
+    pub(crate) fn remember(&mut self, backup: KnownBackup) {
+        self.backups.retain(|other| other.id != backup.id);
+        self.backups.push(backup);
+        self.backups.sort_by_key(|backup| backup.from);
+        let unmanaged = Vec::from_iter(self.backups.iter().filter(|backup| !self.is_managed(backup)));
+        let has_successor =
+            |old: &KnownBackup| unmanaged.iter().any(|new| new.from > old.from && new.kek == old.kek);
+        let oldest = unmanaged.iter().find(|backup| has_successor(backup)).map(|backup| backup.id.clone());
+        if let Some(id) = oldest.filter(|_| unmanaged.len() > MAX_UNMANAGED_BACKUPS) {
+            self.backups.retain(|backup| backup.id != id);
+        }
+    }
+}
+
+impl Backups {
+    pub(crate) fn state(&self) -> BackupState {
+        BackupState::of(self.store())
+    }
+
+    /// Changes the state. This node must lead the control group.
+    pub(crate) async fn update<T>(&self, change: impl FnOnce(&mut BackupState) -> Result<T>) -> Result<T> {
+        let _saving = self.saving.lock().await;
+        let control = self.store().groups().control();
+        control.group().wait_for_acknowledged_writes().await.map_err(unavailable)?;
+        let (expected, before) = BackupState::with_index(self.store());
+        let mut state = before.clone();
+        let output = change(&mut state)?;
+        if state == before {
+            return Ok(output);
+        }
+        // The proposal may take effect even if it fails, or if the caller is cancelled.
+        let _announce = scopeguard::guard((), |()| self.changes.send_replace(()));
+        let command =
+            Command::Catalog(CatalogCommand::SaveBackups { expected, state: serialized::encode(&state) });
+        match control.propose(&command).await.map_err(unavailable)? {
+            CommandAnswer::Ranges(answer) => answer.map(|_| output).map_err(unavailable),
+            _ => Err(unavailable("the state of backups was not saved")),
+        }
+    }
+
+    /// Like [`Self::update`], for a change that cannot fail.
+    pub(crate) async fn save(&self, change: impl FnOnce(&mut BackupState)) -> Result<()> {
+        self.update(|state| {
+            change(state);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until this node has changed the state so that `condition` holds.
+    pub(crate) async fn wait_for_state(&self, condition: impl Fn(BackupState) -> bool) {
+        // The result locks the channel, and a cancelled `update` sends on it. So it must not reach a `select!`.
+        drop(self.changes.subscribe().wait_for(|()| condition(self.state())).await);
+    }
+
+    /// Waits until this node leads the control group and has its current state.
+    pub(crate) async fn wait_until_ready(&self) {
+        while self.store().groups().control().wait_for_leadership().await.is_err() {
+            tokio::time::sleep(crate::FIRST_RETRY_PAUSE).await;
+        }
+    }
+}

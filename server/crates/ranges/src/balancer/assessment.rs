@@ -1,0 +1,264 @@
+//! Finds out what the loss of some nodes has destroyed (ADR 85). This needs no leader, and changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use elastickv_fsm::{Catalog, Transfer};
+use elastickv_store::{Call, Group, Procedure, StoreError};
+use elastickv_types::{FullNodeId, GroupId, LogId, NodeName, Span, SpanSet, Term, Timestamp, TransactionId};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::Balancer;
+use crate::{LocalNode, RangesError};
+
+const MAX_REPORTED_KEYS: usize = 100;
+
+#[derive(Debug, Default)]
+pub struct Assessment {
+    /// The groups that have lost the majority of their voters.
+    pub groups: BTreeMap<GroupId, DamagedGroup>,
+    pub lost_writes: Vec<LostWrites>,
+    pub transactions: Vec<DoubtfulTransaction>,
+    /// A damaged group, and a node that is still opening its replica of it.
+    pub(super) opening: Option<(GroupId, NodeName)>,
+}
+
+#[derive(Debug, Default)]
+pub struct DamagedGroup {
+    /// The replica with the longest log. `None` if no replica is left.
+    pub source: Option<NodeName>,
+    pub(super) survivors: BTreeSet<FullNodeId>,
+    pub(super) highest_term: Term,
+}
+
+/// Keys that may lack acknowledged writes.
+#[derive(Debug)]
+pub struct LostWrites {
+    pub span: Span,
+    pub group: GroupId,
+    /// The survivors have all writes up to this timestamp. `None` if they have no data of these keys.
+    pub complete_up_to: Option<Timestamp>,
+}
+
+/// A prepared transaction whose outcome a damaged group may have known. It may commit in some groups only.
+#[derive(derive_more::Debug, Serialize, Deserialize)]
+#[debug("DoubtfulTransaction({id})")]
+pub struct DoubtfulTransaction {
+    pub id: TransactionId,
+    pub prepared_at: Timestamp,
+    /// The first keys that it writes in one group.
+    pub keys: Vec<Bytes>,
+    /// The groups that decide its outcome.
+    deciders: Vec<GroupId>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReplicaFacts {
+    last_log: Option<LogId>,
+    term: Term,
+    members: BTreeSet<FullNodeId>,
+    voters: Vec<BTreeSet<FullNodeId>>,
+    complete_up_to: Timestamp,
+    owned: SpanSet,
+    frozen: Option<(Transfer, Timestamp)>,
+    transactions: Vec<DoubtfulTransaction>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct MemberFacts {
+    running: BTreeMap<GroupId, ReplicaFacts>,
+    broken: BTreeSet<GroupId>,
+}
+
+pub(super) struct Inspect(pub Arc<dyn LocalNode>);
+
+impl Procedure for Inspect {
+    const NAME: &'static str = "recovery.inspect";
+    type Request = ();
+    type Response = MemberFacts;
+
+    async fn execute(&self, Call { store, .. }: Call<'_>, (): &()) -> Result<MemberFacts, StoreError> {
+        Ok(MemberFacts {
+            running: store.groups().all().iter().map(|group| (group.id(), ReplicaFacts::of(group))).collect(),
+            broken: self.0.facts().problems.into_keys().map(|(group, _)| group).collect(),
+        })
+    }
+}
+
+impl ReplicaFacts {
+    fn of(group: &Group) -> Self {
+        let (status, state) = (group.group().status(), group.group().applied().state);
+        let transactions = state.transactions.prepared.iter().map(|(id, prepared)| {
+            let participants =
+                state.transactions.staged.get(id).into_iter().flat_map(|staged| &staged.participants);
+            DoubtfulTransaction {
+                id: *id,
+                prepared_at: prepared.at,
+                keys: prepared.writes.iter().take(MAX_REPORTED_KEYS).cloned().collect(),
+                deciders: participants.copied().chain([prepared.coordinator]).collect(),
+            }
+        });
+        Self {
+            last_log: status.last_log.max(status.snapshot),
+            term: status.term,
+            members: status.membership.members.into_keys().collect(),
+            voters: status.membership.voters,
+            complete_up_to: state.applied_up_to(),
+            owned: state.ownership.owned.clone(),
+            frozen: state.ownership.export.clone().map(|export| (export, state.ownership.frozen_after)),
+            transactions: transactions.collect(),
+        }
+    }
+}
+
+type Members = BTreeMap<FullNodeId, (NodeName, MemberFacts)>;
+
+fn refused(text: String) -> RangesError {
+    RangesError::RecoveryRefused(text)
+}
+
+impl Balancer {
+    /// Like [`Self::assess`], but also fails until all replicas of the damaged groups are open.
+    pub async fn assess_completely(&self, lost: &BTreeSet<NodeName>) -> Result<Assessment, RangesError> {
+        let assessment = self.assess(lost).await?;
+        let Some((group, node)) = &assessment.opening else { return Ok(assessment) };
+        Err(refused(format!(
+            "{node} is still opening its replica of group {group}, which may have the newest data; \
+             if its log says that the store is lost, stop it, delete its directory groups/{group}, and start it"
+        )))
+    }
+
+    /// Fails unless exactly the members in `lost` do not answer.
+    pub async fn assess(&self, lost: &BTreeSet<NodeName>) -> Result<Assessment, RangesError> {
+        let mut members = self.inspect_members(lost).await?;
+        let (catalog, mut assessment) = (self.parts.store.groups().catalog(), Assessment::default());
+        let mut sources = BTreeMap::new();
+        for group in [GroupId::CONTROL].into_iter().chain(catalog.groups.keys().copied()) {
+            let (source, damage) = assess_group(&catalog, &members, group);
+            if damage.is_some() && assessment.opening.is_none() {
+                assessment.opening = opening_replica(&catalog, &members, group).map(|node| (group, node));
+            }
+            assessment.groups.extend(damage.map(|damage| (group, damage)));
+            sources.extend(source.and_then(|node| members.get_mut(&node)?.1.running.remove_entry(&group)));
+        }
+        let is_known =
+            |id: &FullNodeId| members.contains_key(id) || lost.iter().any(|name| name.full_id() == *id);
+        if sources.get(&GroupId::CONTROL).is_some_and(|newest| !newest.members.iter().all(is_known)) {
+            return Err(refused(
+                "this node does not know all members; use another member as the endpoint".to_owned(),
+            ));
+        }
+        assessment.find_losses(&catalog, sources);
+        Ok(assessment)
+    }
+
+    async fn inspect_members(&self, lost: &BTreeSet<NodeName>) -> Result<Members, RangesError> {
+        let (store, control) = (&self.parts.store, self.parts.control());
+        let is_unknown =
+            |name: &&NodeName| !control.is_member(name.full_id()) && !control.was_removed(name.full_id());
+        if let Some(name) = lost.iter().find(is_unknown) {
+            return Err(RangesError::UnknownMember(name.clone()));
+        }
+        let (inspect, all) = (Inspect(self.parts.reporter.node.clone()), store.members());
+        let timeout = control.config().longest_election_timeout().max(std::time::Duration::from_secs(2));
+        let answers =
+            join_all(all.iter().map(|member| store.call_member(&inspect, member.id, &(), timeout))).await;
+        let mut members = Members::new();
+        for (member, answer) in all.into_iter().zip(answers) {
+            let name = member.name;
+            match (answer, lost.contains(&name)) {
+                (Ok(facts), false) => drop(members.insert(member.id, (name, facts))),
+                (Err(_), true) => {}
+                (Ok(_), true) => return Err(refused(format!("{name} answers, so it is not lost"))),
+                (Err(_), false) => {
+                    return Err(refused(format!("{name} does not answer, but is not named as lost")));
+                }
+            }
+        }
+        Ok(members)
+    }
+}
+
+/// The survivor with the longest log, and the damage if the group can never have a quorum again.
+fn assess_group(
+    catalog: &Catalog,
+    members: &Members,
+    group: GroupId,
+) -> (Option<FullNodeId>, Option<DamagedGroup>) {
+    let replicas =
+        members.iter().filter_map(|(id, (name, facts))| Some((*id, name, facts.running.get(&group)?)));
+    let usable = replicas.clone().filter(|(id, _, replica)| replica.members.contains(id));
+    let source = usable.max_by_key(|(_, _, replica)| replica.last_log);
+    let is_lost = |node: &FullNodeId| {
+        let Some((_, facts)) = members.get(node) else { return true };
+        // A survivor that lags may still count a replica that has moved away since.
+        let has_left = group != GroupId::CONTROL
+            && !facts.running.contains_key(&group)
+            && catalog.replica(group, *node).is_none();
+        has_left || facts.broken.contains(&group)
+    };
+    let is_damaged = match (source, catalog.groups.get(&group)) {
+        (Some((_, _, newest)), _) => newest
+            .voters
+            .iter()
+            .any(|voters| 2 * voters.iter().filter(|node| is_lost(node)).count() >= voters.len()),
+        (None, Some(listed)) if listed.replicas.is_empty() => listed.ranges > 0,
+        (None, listed) => listed.is_some_and(|listed| listed.replicas.keys().any(is_lost)),
+    };
+    let damage = is_damaged.then(|| DamagedGroup {
+        source: source.map(|(_, name, _)| name.clone()),
+        survivors: replicas.clone().map(|(id, ..)| id).collect(),
+        highest_term: replicas.map(|(_, _, replica)| replica.term).max().unwrap_or_default(),
+    });
+    (source.map(|(id, ..)| id), damage)
+}
+
+fn opening_replica(catalog: &Catalog, members: &Members, group: GroupId) -> Option<NodeName> {
+    let hosts = members.iter().filter(|(id, _)| catalog.replica(group, **id).is_some());
+    let mut opening =
+        hosts.filter(|(_, (_, facts))| !facts.running.contains_key(&group) && !facts.broken.contains(&group));
+    opening.next().map(|(_, (name, _))| name.clone())
+}
+
+impl Assessment {
+    fn find_losses(&mut self, catalog: &Catalog, sources: BTreeMap<GroupId, ReplicaFacts>) {
+        // A survivor may lack the end of a move, although the source has already deleted the keys.
+        let present: SpanSet = sources.values().flat_map(|source| source.owned.iter().cloned()).collect();
+        for (group, spans) in catalog.keys_by_group(&SpanSet::all()) {
+            let is_damaged = self.groups.contains_key(&group);
+            let mut add = |spans: SpanSet, complete_up_to| {
+                self.lost_writes.extend(spans.iter().map(|span| LostWrites {
+                    span: span.clone(),
+                    group,
+                    complete_up_to,
+                }));
+            };
+            match sources.get(&group) {
+                Some(source) => {
+                    add(spans.without(&present), None);
+                    if is_damaged {
+                        add(spans.intersection(&present), Some(source.complete_up_to));
+                    }
+                }
+                None if is_damaged => add(spans, None),
+                None => {}
+            }
+        }
+        for (group, ReplicaFacts { frozen, transactions, .. }) in sources {
+            // The target of a frozen move may have adopted the keys and served writes.
+            if let Some((Transfer { id, span }, after)) = frozen
+                && catalog.moves.get(&id).is_none_or(|recorded| self.groups.contains_key(&recorded.to))
+                && !self.groups.is_empty()
+            {
+                self.lost_writes.push(LostWrites { span, group, complete_up_to: Some(after) });
+            }
+            let is_doubtful = |it: &DoubtfulTransaction| {
+                it.deciders.iter().chain([&group]).any(|it| self.groups.contains_key(it))
+            };
+            self.transactions.extend(transactions.into_iter().filter(is_doubtful));
+        }
+        self.lost_writes.sort_by(|one, other| one.span.start.cmp(&other.span.start));
+    }
+}

@@ -1,0 +1,69 @@
+//! The errors of backups and restores. Their texts contain no keys of users, no values and no credentials.
+
+use elastickv_kek::KekError;
+use serde::{Deserialize, Serialize};
+
+/// The name of each variant is the stable reason that clients see.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
+pub enum ErrorKind {
+    BadTarget,
+    TargetDenied,
+    /// The bucket or the directory does not exist, or contains no complete backup.
+    TargetMissing,
+    TargetUnavailable,
+    BackupIncomplete,
+    BackupCutShort,
+    BackupAltered,
+    BackupFormat,
+    BackupOfAnother,
+    BackupNotEncrypted,
+    OutsideWindow,
+    KekMismatch,
+    KekUnavailable,
+    KekRefused,
+    RestoreRefused,
+    /// A group cannot do its part now.
+    GroupUnavailable,
+    /// The cluster no longer has the old versions that the work needs.
+    VersionsCollected,
+    BackupCancelled,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
+#[error("{message}")]
+pub struct BackupError {
+    pub kind: ErrorKind,
+    pub message: String,
+}
+
+pub type Result<T, E = BackupError> = std::result::Result<T, E>;
+
+impl ErrorKind {
+    pub fn with(self, message: impl ToString) -> BackupError {
+        BackupError { kind: self, message: message.to_string() }
+    }
+}
+
+impl BackupError {
+    /// Whether a retry may succeed without any change by an operator.
+    pub fn is_transient(&self) -> bool {
+        matches!(
+            self.kind,
+            ErrorKind::TargetUnavailable | ErrorKind::KekUnavailable | ErrorKind::GroupUnavailable
+        )
+    }
+
+    pub fn context(self, context: impl std::fmt::Display) -> Self {
+        self.kind.with(format!("{context}: {}", self.message))
+    }
+}
+
+impl From<KekError> for BackupError {
+    fn from(error: KekError) -> Self {
+        match error {
+            KekError::Mismatch { .. } => ErrorKind::KekMismatch.with(error),
+            _ if error.is_transient() => ErrorKind::KekUnavailable.with(error),
+            _ => ErrorKind::KekRefused.with(error),
+        }
+    }
+}

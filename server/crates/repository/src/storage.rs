@@ -1,0 +1,128 @@
+//! The four operations that a repository needs from its storage.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+use serde::{Deserialize, Serialize};
+
+use crate::{ErrorKind, Result};
+
+/// No object is read or unpacked beyond this size. Only the manifest of many terabytes comes close.
+pub(crate) const MAX_OBJECT_BYTES: usize = 1 << 30;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Verb {
+    Get,
+    /// Replaces an object atomically and durably.
+    Put,
+    /// Returns the names directly below a directory.
+    List,
+    /// Deletes an object. If the name ends with a slash, deletes everything below it.
+    Delete,
+}
+
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+#[debug("{verb:?} {name}")]
+pub struct Request {
+    pub verb: Verb,
+    pub name: String,
+    pub data: Bytes,
+}
+
+#[derive(Clone, Default, derive_more::Debug, Serialize, Deserialize)]
+#[debug("Reply")]
+pub struct Reply {
+    /// `None` if there is no such object.
+    pub data: Option<Bytes>,
+    pub names: Vec<String>,
+}
+
+pub trait Storage: Send + Sync {
+    fn execute(&self, request: Request) -> BoxFuture<'_, Result<Reply>>;
+}
+
+pub(crate) struct ObjectStorage(pub Arc<dyn ObjectStore>);
+
+impl Storage for ObjectStorage {
+    fn execute(&self, request: Request) -> BoxFuture<'_, Result<Reply>> {
+        Box::pin(async move {
+            self.try_execute(request).await.map_err(|error| classify(&error).with(cause(&error)))
+        })
+    }
+}
+
+impl ObjectStorage {
+    async fn try_execute(&self, Request { verb, name, data }: Request) -> object_store::Result<Reply> {
+        let (store, path) = (&self.0, Path::parse(&name)?);
+        let mut reply = Reply::default();
+        match verb {
+            Verb::Get => reply.data = unless_missing(self.get(&path).await)?,
+            Verb::Put => drop(store.put(&path, data.into()).await?),
+            Verb::List => {
+                let listing = store.list_with_delimiter(Some(&path)).await?;
+                let objects = listing.objects.iter().map(|object| &object.location);
+                let paths = listing.common_prefixes.iter().chain(objects);
+                reply.names = paths.filter_map(Path::filename).map(str::to_owned).collect();
+            }
+            Verb::Delete if name.ends_with('/') => {
+                let paths: Vec<_> =
+                    store.list(Some(&path)).map_ok(|object| object.location).try_collect().await?;
+                let deleted = store.delete_stream(futures_util::stream::iter(paths).map(Ok).boxed());
+                deleted.map(unless_missing).try_for_each(async |_| Ok(())).await?;
+            }
+            Verb::Delete => drop(unless_missing(store.delete(&path).await)?),
+        }
+        Ok(reply)
+    }
+
+    async fn get(&self, path: &Path) -> object_store::Result<Bytes> {
+        let found = self.0.get(path).await?;
+        // No valid object is empty, so the reader reports this one as damaged.
+        if found.meta.size > MAX_OBJECT_BYTES as u64 { Ok(Bytes::new()) } else { found.bytes().await }
+    }
+}
+
+fn unless_missing<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
+    match result {
+        Err(object_store::Error::NotFound { .. }) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// The library reports a failed listing as a generic error, so the text decides too.
+fn classify(error: &object_store::Error) -> ErrorKind {
+    use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
+    let text = error.to_string();
+    let says = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    if matches!(error, PermissionDenied { .. } | Unauthenticated { .. })
+        || says(&["401 Unauthorized", "403 Forbidden", "Permission denied", "Read-only file system"])
+    {
+        ErrorKind::TargetDenied
+    } else if matches!(error, NotFound { .. }) || says(&["404 Not Found"]) {
+        ErrorKind::TargetMissing
+    } else {
+        ErrorKind::TargetUnavailable
+    }
+}
+
+/// The body of a refusal can repeat the signed request with its session token, so only its code is used.
+fn cause(error: &object_store::Error) -> String {
+    let text = error.to_string();
+    if let Some((code, _)) = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {
+        return format!("the service has answered {code}");
+    }
+    let causes = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
+    let deepest = causes.last().map(ToString::to_string).unwrap_or_default();
+    let first_line: String = deepest.lines().next().unwrap_or_default().chars().take(200).collect();
+    if text.contains("169.254.169.254") || text.contains("metadata.google.internal") {
+        return format!(
+            "the environment has no credentials, and the metadata service has failed: {first_line}"
+        );
+    }
+    first_line
+}

@@ -1,0 +1,200 @@
+//! The size of increments, retention, a target that is down, and a new KEK.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use elastickv_proto::v1;
+use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
+use elastickv_tests::operator::{admin, admin_on_cluster};
+use elastickv_tests::wait::{self, TIMEOUT};
+use rand::Rng;
+use serde_json::Value;
+
+use super::{
+    YES, content, items, number, objects, put, run_on, schedule, start_with_data_group, wait_for_list,
+    wait_until_covered,
+};
+
+const VALUES: usize = 10_000;
+
+fn one_node(label: &str) -> ClusterConfig {
+    ClusterConfig::on_tmpfs(label).nodes(1)
+}
+
+/// Writes values of 200 bytes that do not compress, in both groups.
+async fn write_values(cluster: &Cluster, numbers: impl Iterator<Item = usize>) -> Result<()> {
+    let put = |number: &usize| {
+        let mut value = vec![0; 200];
+        rand::rng().fill_bytes(&mut value);
+        let key = Bytes::from(format!("{}/{number:05}", if *number < VALUES / 2 { "a" } else { "z" }));
+        v1::Mutation { key, change: Some(v1::mutation::Change::Put(value.into())), ..Default::default() }
+    };
+    for batch in Vec::from_iter(numbers).chunks(500) {
+        let mutations = batch.iter().map(put).collect();
+        cluster.nodes()[0].client().commit(v1::CommitRequest { mutations, ..Default::default() }).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_increment_has_only_the_changes() -> Result<()> {
+    let cluster = start_with_data_group(one_node("increments")).await?;
+    let dir = cluster.scratch().join("backups");
+    let stored = || -> Result<u64> { objects(&dir)?.iter().map(|path| Ok(fs::metadata(path)?.len())).sum() };
+    write_values(&cluster, 0..VALUES).await?;
+    schedule(&cluster, &dir, "").await?;
+    wait_until_covered(&cluster).await?;
+    run_on(&cluster, "backup schedule --every 1h").await?;
+    let full = stored()?;
+    write_values(&cluster, (0..VALUES).step_by(100)).await?;
+    run_on(&cluster, "backup schedule --every 1s").await?;
+    wait_until_covered(&cluster).await?;
+    run_on(&cluster, "backup schedule --off").await?;
+    let increment = stored()? - full;
+    println!("a full copy has {full} bytes; after a change of 1 %, the increments have {increment} bytes");
+    ensure!(full / 100 <= increment * 11 / 10 && increment <= full * 3 / 100, "{increment} of {full} bytes");
+    cluster.finish().await
+}
+
+fn ids(list: &Value) -> Vec<String> {
+    items(&list["backups"]).iter().filter_map(|backup| Some(backup["id"].as_str()?.to_owned())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_deletes_old_backups_but_never_the_last_good_one() -> Result<()> {
+    let cluster = start_with_data_group(one_node("retention")).await?;
+    let dir = cluster.scratch().join("backups");
+    put(&cluster, "z", "kept").await?;
+    let by_hand = run_on(&cluster, &format!("backup create file://{}", dir.display())).await?["id"].take();
+    schedule(&cluster, &dir, "--full-every 2s --keep 100s").await?;
+    wait_for_list(&cluster, "two scheduled backups", |list| ids(list).len() >= 3).await?;
+    run_on(&cluster, "backup schedule --full-every 1h").await?;
+    let list = run_on(&cluster, "backup list").await?;
+    ensure!(items(&list["windows"]).len() == 2, "only the backup by hand may stand apart: {list}");
+    let before =
+        ids(&wait_for_list(&cluster, "the last full copy", |list| list["cluster"]["copying"] == false)
+            .await?);
+    let [.., good, damaged] = &before[..] else { anyhow::bail!("{before:?}") };
+
+    // The older backups have expired, but they may be deleted only after the damaged one has been replaced.
+    fs::remove_dir_all(dir.join(damaged).join("data"))?;
+    run_on(&cluster, "backup schedule --keep 1s").await?;
+    wait::until_true("the good backup to be deleted", TIMEOUT, || async {
+        !dir.join(good).join("summary.json").exists()
+    })
+    .await?;
+    let newest = ids(&run_on(&cluster, "backup list").await?).pop().context("no backup is left")?;
+    ensure!(newest > *damaged, "the last good backup was deleted while {newest} was damaged");
+
+    let left = ids(&wait_for_list(&cluster, "two backups to be left", |list| ids(list).len() == 2).await?);
+    ensure!(left[0] == by_hand && fs::read_dir(&dir)?.count() == 2, "{left:?}");
+    admin(&format!("backup verify {} --kek {}", dir.display(), kek::uri(&cluster.kek_file())))
+        .await?
+        .expect_status(0)?;
+    cluster.finish().await
+}
+
+async fn is_collected(cluster: &Cluster, at: u64) -> Result<bool> {
+    put(cluster, "z", "newer").await?;
+    Ok(admin_on_cluster(cluster, &format!("kv get z --at {at}")).await?.document["error"]["name"]
+        == "ReadTimestampCompacted")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn garbage_collection_waits_for_a_target_that_is_down_only_up_to_a_limit() -> Result<()> {
+    let cluster = start_with_data_group(one_node("target-down").setting("gc-retention", "1s")).await?;
+    let (mount, aside) = (cluster.scratch().join("mount"), cluster.scratch().join("aside"));
+    schedule(&cluster, &mount.join("backups"), "").await?;
+    let set_down = |is_down: bool| -> Result<()> {
+        if is_down {
+            fs::rename(&mount, &aside)?;
+            return Ok(fs::write(&mount, "")?);
+        }
+        fs::remove_file(&mount)?;
+        Ok(fs::rename(&aside, &mount)?)
+    };
+
+    wait_until_covered(&cluster).await?;
+    set_down(true)?;
+    let during = put(&cluster, "z", "during the outage").await?;
+    let is_old = |list: &Value| {
+        list["cluster"]["age_ms"].as_u64() > Some(8000) && list["cluster"]["problems"][0].is_string()
+    };
+    wait::until_true("a long outage", TIMEOUT, || async {
+        matches!(is_collected(&cluster, during).await, Ok(true))
+            || run_on(&cluster, "backup list").await.is_ok_and(|it| is_old(&it))
+    })
+    .await?;
+    ensure!(!is_collected(&cluster, during).await?, "garbage collection has not waited");
+    ensure!(cluster.sum_of_metric("elastickv_backup_age_seconds").await? >= 8);
+    set_down(false)?;
+    wait_until_covered(&cluster).await?;
+    run_on(&cluster, &format!("backup restore --at {during} {YES}")).await?;
+    ensure!(content(&cluster).await? == [("z".into(), "during the outage".into())]);
+
+    run_on(&cluster, "backup schedule --max-gc-hold 1s").await?;
+    set_down(true)?;
+    let lost = put(&cluster, "z", "lost").await?;
+    wait::until_true("garbage collection", TIMEOUT, || async {
+        matches!(is_collected(&cluster, lost).await, Ok(true))
+    })
+    .await?;
+    ensure!(cluster.sum_of_metric("elastickv_backup_hold_expired").await? == 1);
+    let doctor = admin_on_cluster(&cluster, "doctor").await?.expect_status(9)?;
+    ensure!(
+        doctor["error"]["message"].to_string().contains("garbage collection no longer waits"),
+        "{doctor}"
+    );
+    set_down(false)?;
+    wait_until_covered(&cluster).await?;
+    let list = run_on(&cluster, "backup list").await?;
+    ensure!(items(&list["windows"]).len() == 2, "the gap is not shown: {list}");
+    admin_on_cluster(&cluster, &format!("backup restore --at {lost} {YES}"))
+        .await?
+        .expect_error(3, "OutsideWindow")?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_kek_is_needed_until_its_last_backup_is_deleted() -> Result<()> {
+    let cluster = start_with_data_group(one_node("backup-keks")).await?;
+    put(&cluster, "z", "old").await?;
+    schedule(&cluster, &cluster.scratch().join("backups"), "").await?;
+    let old = wait_until_covered(&cluster).await?;
+    let old_kek = run_on(&cluster, "backup list").await?["keks"][0]["kek"].take();
+    let (node, new) = (&cluster.nodes()[0], cluster.scratch().join("new-kek"));
+    kek::create(&new)?;
+    let restart = async |previous: Option<String>| {
+        cluster.terminate(node.index).await?;
+        node.process.change(|config| {
+            config.arguments.retain(|flag| !flag.to_string_lossy().starts_with("--kek"));
+            config.arguments.push(format!("--kek={}", kek::uri(&new)).into());
+            config.arguments.extend(previous.map(|uri| format!("--kek-previous={uri}").into()));
+        });
+        cluster.start(node.index)?;
+        cluster.settle(TIMEOUT).await
+    };
+    restart(Some(kek::uri(&cluster.kek_file()))).await?;
+    let rewrapped = run_on(&cluster, "encryption rewrap-deks").await?;
+    ensure!(rewrapped["backup_keks"][0]["kek"] == old_kek, "{rewrapped}");
+    wait_for_list(&cluster, "a backup with the new KEK", |list| items(&list["keks"]).len() == 2).await?;
+    let need = run_on(&cluster, "encryption report").await?["backup_keks"][0].take();
+    ensure!(need["kek"] == old_kek && need["is_final"] == true && need["needed_until"].is_string(), "{need}");
+
+    // A backup needs none of the DEKs that the cluster had.
+    put(&cluster, "z", "new").await?;
+    run_on(&cluster, &format!("encryption replace-deks {YES}")).await?;
+    let restore = format!("backup restore --at {old} {YES}");
+    ensure!(number(&run_on(&cluster, &restore).await?["at_ts"])? == old);
+    ensure!(content(&cluster).await? == [("z".into(), "old".into())]);
+
+    restart(None).await?;
+    admin_on_cluster(&cluster, &restore).await?.expect_error(12, "KekMismatch")?;
+    run_on(&cluster, "backup schedule --keep 1s").await?;
+    wait_for_list(&cluster, "the old KEK to be free", |list| {
+        items(&list["keks"]).iter().all(|need| need["kek"] != old_kek)
+    })
+    .await?;
+    cluster.finish().await
+}
