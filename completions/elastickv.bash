@@ -62,7 +62,7 @@ _elastickv() {
 
     case "${cmd}" in
         elastickv)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help run dev config help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help run dev config help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -117,6 +117,10 @@ _elastickv() {
                     return 0
                     ;;
                 --dynamodb-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --sqs-listen)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -242,7 +246,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__config__subcmd__check)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -297,6 +301,10 @@ _elastickv() {
                     return 0
                     ;;
                 --dynamodb-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --sqs-listen)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -450,7 +458,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__dev)
-            opts="-h --dir --port --http-port --redis-port --dynamodb-port --encrypted --help"
+            opts="-h --dir --port --http-port --redis-port --dynamodb-port --sqs-port --encrypted --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -473,6 +481,10 @@ _elastickv() {
                     return 0
                     ;;
                 --dynamodb-port)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --sqs-port)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -568,7 +580,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__run)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -623,6 +635,10 @@ _elastickv() {
                     return 0
                     ;;
                 --dynamodb-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --sqs-listen)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

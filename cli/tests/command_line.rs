@@ -107,6 +107,7 @@ fn reports_that_nothing_was_sent_if_the_connection_fails() {
         "cluster drain n1",
         "cluster rebalance",
         "dynamodb tables",
+        "sqs queues",
         "range list",
         "range move 1 --to n1",
         "cluster remove n1 --yes --expect-cluster demo",

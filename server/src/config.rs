@@ -93,6 +93,7 @@ pub struct Config {
     pub redis_cluster_advertise: Option<PeerAddress>,
     pub redis_scripts: bool,
     pub dynamodb: Option<PortConfig>,
+    pub sqs: Option<PortConfig>,
     /// `None` if TLS and authentication are disabled.
     pub tls: Option<TlsSettings>,
     pub cluster_setup: ClusterSetup,
@@ -154,6 +155,7 @@ impl Config {
                 _ => Err("expected on or off"),
             })?,
             dynamodb: port(settings, SettingName::DynamodbListen)?,
+            sqs: port(settings, SettingName::SqsListen)?,
             tls: tls(settings)?,
             cluster_setup: cluster_setup(settings)?,
             log_format: settings.parse_as(SettingName::LogFormat, |text| {
@@ -223,8 +225,10 @@ impl Config {
         let redis = self.redis.as_ref().map(|redis| (SettingName::RedisListen, redis.listen));
         let cluster = self.redis_cluster.as_ref().map(|port| (SettingName::RedisClusterListen, port.listen));
         let dynamodb = self.dynamodb.as_ref().map(|port| (SettingName::DynamodbListen, port.listen));
-        let mut listeners =
-            [Some((SettingName::Listen, self.listen)), http, redis, cluster, dynamodb].into_iter().flatten();
+        let sqs = self.sqs.as_ref().map(|port| (SettingName::SqsListen, port.listen));
+        let mut listeners = [Some((SettingName::Listen, self.listen)), http, redis, cluster, dynamodb, sqs]
+            .into_iter()
+            .flatten();
         let exposed = listeners.find(|(_, address)| !address.ip().is_loopback());
         exposed.map_or(Ok(()), |(name, address)| Err(ConfigError::Exposed { name, address, cert, allow }))
     }

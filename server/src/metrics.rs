@@ -4,6 +4,7 @@
 mod encryption;
 mod process;
 mod redis;
+mod sqs;
 
 use std::collections::BTreeMap;
 
@@ -31,6 +32,8 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
     page.read_backups(node);
     page.read_encryption(node);
     page.read_redis(&node.metrics.redis);
+    let queues = node.metrics.queues.lock().clone();
+    page.read_queues(queues);
     let mut text = String::new();
     encode_registry(&mut text, &node.metrics.registry)?;
     encode_registry(&mut text, &page.registry)?;

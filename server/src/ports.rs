@@ -1,6 +1,6 @@
-//! The ports for Redis, DynamoDB and monitoring.
+//! The ports for Redis, DynamoDB, SQS and monitoring.
 
-mod dynamodb;
+mod aws;
 pub mod http;
 mod redis;
 
@@ -19,7 +19,7 @@ use crate::exit::StopReason;
 use crate::listener::{ConnectionInfo, ConnectionLimit, Listener, Transport};
 use crate::net;
 use crate::node::Node;
-pub use dynamodb::DynamodbServer;
+pub use aws::AwsServer;
 pub use redis::RedisServer;
 
 /// How long a shutdown waits for the running requests of clients.
@@ -39,7 +39,9 @@ pub async fn bind(port: &mut Option<PortConfig>) -> Result<Option<Arc<TcpListene
 /// Each port has its own connection limit, so its clients cannot lock out members. The ports share at most half of the
 /// open files. Returns the limit of one port, and the open files that remain for the rest of the node.
 pub fn share_files(config: &Config, open_files: Option<u64>) -> (usize, Option<u64>) {
-    let ports = config.redis.iter().chain(&config.redis_cluster).chain(&config.dynamodb).count() as u64;
+    let ports =
+        [&config.redis, &config.redis_cluster, &config.dynamodb, &config.sqs].into_iter().flatten().count()
+            as u64;
     let files = open_files.and_then(|files| usize::try_from((files / 2).checked_div(ports)?).ok());
     let max_clients = config.max_connections.min(files.unwrap_or(usize::MAX));
     (max_clients, open_files.map(|files| files.saturating_sub(ports.saturating_mul(max_clients as u64))))

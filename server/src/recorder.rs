@@ -1,6 +1,6 @@
 //! Records events in counters and histograms. Metrics that only show the current state are in [`crate::metrics`].
 
-mod dynamodb;
+mod aws;
 mod latency;
 mod stages;
 
@@ -15,7 +15,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-use dynamodb::DynamodbMetrics;
+use aws::AwsMetrics;
 use latency::ClientLatency;
 use stages::StageTimings;
 
@@ -31,7 +31,9 @@ pub struct MetricsRecorder {
     pub stages: Arc<StageTimings>,
     pub redis: Arc<elastickv_redis::Statistics>,
     redis_requests: Histogram,
-    dynamodb: DynamodbMetrics,
+    pub dynamodb: Arc<AwsMetrics>,
+    pub sqs: Arc<AwsMetrics>,
+    pub queues: Arc<Mutex<Vec<elastickv_sqs::QueueMeasurement>>>,
     clock: SharedClock,
     kek_unwraps: Histogram,
     kek_calls: Family<[(&'static str, String); 3], Histogram>,
@@ -43,7 +45,7 @@ pub struct MetricsRecorder {
     /// The last recorded progress of the rewrite job, in rows and bytes.
     rewritten: Mutex<(u64, u64)>,
     /// The latency of client calls. Background work slows down if the latency rises.
-    clients: ClientLatency,
+    clients: Arc<ClientLatency>,
 }
 
 impl EncryptionMetrics for MetricsRecorder {
@@ -73,6 +75,7 @@ impl MetricsRecorder {
         let call_histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_05, 2.0, 18));
         let stage_histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_01, 2.0, 20));
         let (stages, cutover_pause) = (Family::new_with_constructor(stage_histogram), stage_histogram());
+        let clients = Arc::new(ClientLatency::default());
         let mut recorder = Self {
             registry: Registry::with_prefix("elastickv"),
             calls: Family::new_with_constructor(call_histogram),
@@ -81,7 +84,9 @@ impl MetricsRecorder {
             stages: Arc::new(StageTimings::new(&stages, cutover_pause.clone())),
             redis: Arc::default(),
             redis_requests: call_histogram(),
-            dynamodb: DynamodbMetrics::new(call_histogram),
+            dynamodb: AwsMetrics::new(call_histogram, clients.clone()),
+            sqs: AwsMetrics::new(call_histogram, clients.clone()),
+            queues: Arc::default(),
             clock,
             kek_unwraps: kek_histogram(),
             kek_calls: Family::new_with_constructor(kek_histogram),
@@ -90,7 +95,7 @@ impl MetricsRecorder {
             rewrite_rows: Counter::default(),
             rewrite_bytes: Counter::default(),
             rewritten: Mutex::default(),
-            clients: ClientLatency::default(),
+            clients,
         };
         // If a counter appears with its first event, `increase` misses that event.
         for check in GateCheck::ALL.into_iter().chain(GateCheck::KEY_CHECKS) {
@@ -99,6 +104,7 @@ impl MetricsRecorder {
         for reason in ["Busy", "NotPermitted", "NotReady", "Unauthenticated"] {
             drop(recorder.refused.get_or_create(&[("reason", reason.to_owned())]));
         }
+        recorder.register_aws_metrics();
         let registry = &mut recorder.registry;
         registry.register("write_stage_seconds", "Duration of each stage of a write", stages);
         let help = "How long writes were paused to enable log encryption";
@@ -106,7 +112,6 @@ impl MetricsRecorder {
         registry.register("rpc_seconds", "Duration of RPCs", recorder.calls.clone());
         let help = "Duration of requests of Redis clients; a pipeline or a transaction is one request";
         registry.register("redis_request_seconds", help, recorder.redis_requests.clone());
-        recorder.dynamodb.register(registry);
         let help = "RPCs rejected before they reached their service";
         registry.register("rpc_refused", help, recorder.refused.clone());
         let help = "Client requests that took longer than slow-request";

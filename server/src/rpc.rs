@@ -22,6 +22,7 @@ mod revalidate;
 mod router;
 mod single_write;
 mod slow_requests;
+pub mod sqs;
 mod startup;
 mod transactional_kv;
 mod txn;

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_proto::v1::dynamodb_server;
+use elastickv_proto::v1::{dynamodb_server, sqs_server};
 use elastickv_store::MemoryBudget;
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -23,8 +23,9 @@ use crate::listener::{self, Authorizer, ConnectionLimit, Listener};
 use crate::logging::Logs;
 use crate::net;
 use crate::node::Node;
-use crate::ports::{self, DynamodbServer, RedisServer, http};
+use crate::ports::{self, AwsServer, RedisServer, http};
 use crate::rpc::dynamodb::TableService;
+use crate::rpc::sqs::QueueService;
 use crate::rpc::{self, Gateway};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
@@ -85,7 +86,7 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     };
     let redis_sockets =
         [ports::bind(&mut config.redis).await?, ports::bind(&mut config.redis_cluster).await?];
-    let dynamodb_socket = ports::bind(&mut config.dynamodb).await?;
+    let aws_sockets = [ports::bind(&mut config.dynamodb).await?, ports::bind(&mut config.sqs).await?];
     let authorizer = Arc::new(Authorizer::new(&config, SystemClock::shared())?);
     let environment = boot::lock_data_dir(&config)?;
     let (max_clients, open_files) = ports::share_files(&config, open_files::raise_limit());
@@ -112,9 +113,10 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         }
     };
     let redis = RedisServer::start(&node, redis_sockets, max_clients);
-    let dynamodb = DynamodbServer::start(&node, dynamodb_socket, max_clients);
-    let tables = dynamodb_server::DynamodbServer::new(TableService(dynamodb.service.clone()));
-    gateway.open(&node, rpc::start_services(&node, logs, started_ms, stopped)?.with(tables));
+    let aws = AwsServer::start(&node).listen(&node, aws_sockets, max_clients);
+    let tables = dynamodb_server::DynamodbServer::new(TableService(aws.dynamodb.clone()));
+    let queues = sqs_server::SqsServer::new(QueueService { store: node.store.clone(), sqs: aws.sqs.clone() });
+    gateway.open(&node, rpc::start_services(&node, logs, started_ms, stopped)?.with(tables).with(queues));
     systemd::started(&node);
     tokio::select! {
         stop = run_until_failure(&node) => return Err(stop.into()),
@@ -125,7 +127,7 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     if node.config.dev_dir.is_some() {
         crate::exit::print("\nStopping. The data is kept.\n");
     }
-    let shutdown = shut_down(&node, redis, dynamodb, stop_serving, server);
+    let shutdown = shut_down(&node, redis, aws, stop_serving, server);
     tokio::time::timeout(SHUTDOWN_TIMEOUT, shutdown).await.unwrap_or_else(|_| {
         tracing::warn!("the shutdown took too long and was aborted; no acknowledged write is lost");
         Ok(())
@@ -192,12 +194,12 @@ async fn grpc(
 async fn shut_down(
     node: &Node,
     redis: RedisServer,
-    dynamodb: DynamodbServer,
+    aws: AwsServer,
     stop_serving: watch::Sender<bool>,
     server: elastickv_sys::task::JoinHandle<anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
     // This comes first, so that these clients get the replies to their running requests instead of errors.
-    tokio::join!(redis.stop(), dynamodb.stop());
+    tokio::join!(redis.stop(), aws.stop());
     node.serving_state.set_stopping();
     // Without a quorum, writes in flight cannot finish.
     let is_writing =

@@ -14,7 +14,7 @@ pub use crate::environment::{Environment, Machine};
 use crate::listener::Authorizer;
 use crate::logging::Logs;
 pub use crate::net::Channel;
-use crate::ports::{DynamodbServer, RedisServer};
+use crate::ports::{AwsServer, RedisServer};
 pub use crate::rpc::Gateway;
 use crate::{rpc, serve};
 
@@ -25,6 +25,7 @@ const MAX_CLIENTS: usize = 1000;
 pub enum ClientConnection {
     Redis(DuplexStream),
     Dynamodb(DuplexStream),
+    Sqs(DuplexStream),
 }
 
 /// Starts a node with a command line. Returns the service for its RPCs, and a task that ends if the node fails.
@@ -45,7 +46,7 @@ pub fn start(
         let started_ms = environment.clock.unix_ms();
         let node = boot::assemble(environment, startup).await?;
         let redis = RedisServer::start(&node, [None, None], MAX_CLIENTS).service;
-        let dynamodb = DynamodbServer::start(&node, None, MAX_CLIENTS).service;
+        let aws = AwsServer::start(&node);
         task::spawn(async move {
             let address = SocketAddr::from(([127, 0, 0, 1], 0));
             while let Some(connection) = connections.recv().await {
@@ -58,7 +59,10 @@ pub fn start(
                 match connection {
                     ClientConnection::Redis(stream) => task::spawn(redis.clone().serve(stream, origin)),
                     ClientConnection::Dynamodb(stream) => {
-                        task::spawn(dynamodb.clone().serve(Box::new(stream), address))
+                        task::spawn(elastickv_aws::serve(aws.dynamodb.clone(), Box::new(stream), address))
+                    }
+                    ClientConnection::Sqs(stream) => {
+                        task::spawn(elastickv_aws::serve(aws.sqs.clone(), Box::new(stream), address))
                     }
                 };
             }

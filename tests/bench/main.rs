@@ -35,6 +35,7 @@ mod report;
 mod resource_usage;
 mod rewrite;
 mod scale_out;
+mod sqs;
 mod storage;
 mod store;
 mod targets;
@@ -69,6 +70,8 @@ enum Benchmark {
     Redis(redis::RedisOptions),
     /// Compare the DynamoDB protocol with dynalite and dynoxide, which takes about 4 minutes
     Dynamodb(dynamodb::DynamoOptions),
+    /// Compare the SQS protocol with Valkey streams, and check its targets, which takes about 5 minutes
+    Sqs(sqs::SqsOptions),
     /// Check the performance targets of many ranges, which takes about 6 minutes
     Ranges(ranges::RangesOptions),
     /// Check the targets for large stores and long runs, which takes about 45 minutes
@@ -91,6 +94,7 @@ impl Arguments {
             Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,
+            Benchmark::Sqs(options) => sqs::run(options, &file("sqs")).await,
             Benchmark::Ranges(options) => ranges::run(options, &file("ranges")).await,
             Benchmark::Storage(options) => storage::run(options, &file("storage")).await,
             Benchmark::ScaleOut(options) => scale_out::run(options, &file("scale-out")).await,

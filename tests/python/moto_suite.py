@@ -1,7 +1,8 @@
-"""Runs moto's DynamoDB tests against a server, and reports in the format of tests/src/conformance/runner.rs.
+"""Runs moto's DynamoDB or SQS tests against a server, and reports in the format of tests/src/conformance/runner.rs.
 
 Usage, in the source tree of moto: python moto_suite.py URL MOTO_URL [TEST...]
 MOTO_URL is moto's own server. To test that server, pass its URL twice.
+SERVICE=sqs selects the SQS tests.
 If REMOVE_PREFIX is set, the tests see error messages without their PREFIX.
 """
 
@@ -17,7 +18,8 @@ import pytest
 
 from pytest_reporter import Reporter, run
 
-DIRECTORIES = ["tests/test_dynamodb", "tests/test_dynamodbstreams"]
+SERVICE = os.environ.get("SERVICE", "dynamodb")
+DIRECTORIES = {"dynamodb": ["tests/test_dynamodb", "tests/test_dynamodbstreams"], "sqs": ["tests/test_sqs"]}[SERVICE]
 PREFIX = "1 validation error detected: "
 
 
@@ -39,20 +41,20 @@ class Target:
         self.url, self.moto_url = url, moto_url
         self.clients = {}
         self.requests_of_test = self.requests_since_cleanup = 0
-        self.cleaner = botocore.session.Session().create_client("dynamodb", endpoint_url=url)
+        self.cleaner = botocore.session.Session().create_client(SERVICE, endpoint_url=url)
 
     def pytest_configure(self):
         create_client = botocore.session.Session.create_client
 
         # Creating a client takes longer than most tests, so tests with the same options share one.
         def shared_client(session, service, *arguments, config=None, **options):
-            is_dynamodb = service.startswith("dynamodb")
+            is_tested = service.startswith(SERVICE)
             # moto serves the other services, such as STS for the account id.
-            options["endpoint_url"] = self.url if is_dynamodb else self.moto_url
+            options["endpoint_url"] = self.url if is_tested else self.moto_url
             key = repr((service, arguments, options, config and vars(config)))
             if key not in self.clients:
                 self.clients[key] = create_client(session, service, *arguments, config=config, **options)
-                if is_dynamodb:
+                if is_tested:
                     self.clients[key].meta.events.register("before-send", self.count_request)
                     self.clients[key].meta.events.register("after-call", remove_prefix)
             return self.clients[key]
@@ -84,6 +86,11 @@ class Target:
     def delete_everything(self):
         if self.url == self.moto_url:
             urlopen(f"{self.url}/moto-api/reset", data=b"").close()
+            return
+        if SERVICE == "sqs":
+            while urls := self.cleaner.list_queues().get("QueueUrls"):
+                for url in urls:
+                    self.cleaner.delete_queue(QueueUrl=url)
             return
         for name in self.cleaner.list_tables()["TableNames"]:
             try:

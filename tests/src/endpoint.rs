@@ -1,4 +1,4 @@
-//! Where a Redis or DynamoDB client connects: a socket, or a node of a simulated cluster.
+//! Where a client of an adapter connects: a socket, or a node of a simulated cluster.
 
 use std::fmt;
 use std::net::SocketAddr;

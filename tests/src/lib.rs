@@ -45,6 +45,7 @@ pub mod read_monitor;
 pub mod redis;
 pub mod scale;
 pub mod scratch;
+pub mod sqs;
 pub mod summary;
 pub mod test_slots;
 pub mod tmpfs;

@@ -1,18 +1,20 @@
-//! The keys at which the rows of Redis and DynamoDB can be split (`docs/formats`).
+//! The keys at which the rows of Redis, DynamoDB and SQS can be split (`docs/formats`).
 
 use std::collections::BTreeSet;
 
 use anyhow::Result;
 use bytes::Bytes;
 use elastickv_proto::RawScanAtRequest;
-use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS};
+use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, SQS_SHARDS};
 
 use crate::client::{CallResult, Client, RangeAdmin};
 use crate::redis::Connection;
 
 const SLOTS: usize = 16384;
 const BUCKETS: usize = 64;
-const DATASET_ID_BYTES: usize = 8;
+const SHARDS: usize = 8;
+/// The length of the id of a dataset or a queue.
+const ID_BYTES: usize = 8;
 
 /// The prefix of all rows of a slot in database 0.
 pub fn redis_slot(slot: u16) -> Bytes {
@@ -36,12 +38,27 @@ pub fn dataset_parts(dataset: &[u8], parts: usize) -> Vec<Bytes> {
 
 /// The prefixes of all tables and global indexes. `leader` must lead the only group.
 pub async fn datasets(leader: &Client) -> CallResult<BTreeSet<Bytes>> {
-    let (mut found, mut start_key) = (BTreeSet::new(), Bytes::from_static(DYNAMODB_DATASETS));
+    prefixes(leader, DYNAMODB_DATASETS).await
+}
+
+/// Like [`datasets`], for SQS queues.
+pub async fn queues(leader: &Client) -> CallResult<BTreeSet<Bytes>> {
+    prefixes(leader, SQS_SHARDS).await
+}
+
+/// The first keys of equal parts of each queue.
+pub fn queue_parts(queues: &BTreeSet<Bytes>, parts: usize) -> Vec<Bytes> {
+    let part = |queue: &Bytes, part| Bytes::from([&queue[..], &[(part * SHARDS / parts) as u8]].concat());
+    queues.iter().flat_map(|queue| (0..parts).map(move |number| part(queue, number))).collect()
+}
+
+async fn prefixes(leader: &Client, space: &'static [u8]) -> CallResult<BTreeSet<Bytes>> {
+    let (mut found, mut start_key) = (BTreeSet::new(), Bytes::from_static(space));
     loop {
         let scan = RawScanAtRequest { start_key, limit: 1, ..Default::default() };
         let first = leader.as_internal().raw_scan(scan).await?.pairs.pop();
-        let Some(row) = first.filter(|row| row.key.starts_with(DYNAMODB_DATASETS)) else { return Ok(found) };
-        let dataset = row.key.slice(..DYNAMODB_DATASETS.len() + DATASET_ID_BYTES);
+        let Some(row) = first.filter(|row| row.key.starts_with(space)) else { return Ok(found) };
+        let dataset = row.key.slice(..space.len() + ID_BYTES);
         start_key = [&dataset[..], &[u8::MAX]].concat().into();
         found.insert(dataset);
     }

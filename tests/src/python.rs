@@ -14,10 +14,15 @@ pub fn environment() -> Result<PathBuf> {
     install("python", "requirements.txt")
 }
 
-/// The Python interpreter with Redis clients and frameworks. Their requirements conflict with those of
+/// The Python interpreter with Redis clients and job frameworks. Their requirements conflict with those of
 /// [`environment`].
 pub fn redis_environment() -> Result<PathBuf> {
     install("redis-python", "redis-requirements.txt")
+}
+
+/// The Python interpreter with a botocore that speaks the Query format of SQS.
+pub fn query_environment() -> Result<PathBuf> {
+    install("query-python", "query-requirements.txt")
 }
 
 fn install(name: &str, requirements: &str) -> Result<PathBuf> {

@@ -20,3 +20,4 @@ mod histories;
 mod keys;
 mod ranges;
 mod redis;
+mod sqs;

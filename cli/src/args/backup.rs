@@ -204,6 +204,9 @@ pub struct RestoreArgs {
     /// Restore only this DynamoDB table, with its indexes
     #[arg(long, value_name = "NAME", group = "scope", help_heading = "Selection")]
     pub table: Option<String>,
+    /// Restore only this SQS queue, with the messages that it had at that time
+    #[arg(long, value_name = "NAME", group = "scope", help_heading = "Selection")]
+    pub queue: Option<String>,
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]
     pub rate: Option<NonZeroU64>,

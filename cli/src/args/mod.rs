@@ -24,6 +24,7 @@ pub mod redis;
 pub mod rewrite;
 pub mod scan;
 pub mod setup;
+pub mod sqs;
 pub mod support;
 pub mod tools;
 pub mod user;
@@ -57,6 +58,7 @@ pub use range::RangeCommand;
 pub use recover::RecoverArgs;
 pub use redis::RedisCommand;
 pub use scan::ScanCommand;
+pub use sqs::SqsCommand;
 pub use support::SupportArgs;
 pub use tools::{CompletionsArgs, ExplainArgs, ManArgs, SchemaArgs};
 pub use user::UserCommand;
@@ -154,6 +156,9 @@ pub enum AdminCommand {
     /// Inspect the tables of DynamoDB clients
     #[command(subcommand)]
     Dynamodb(DynamodbCommand),
+    /// Inspect, purge and redrive the queues of SQS clients
+    #[command(subcommand)]
+    Sqs(SqsCommand),
     /// Encrypt a cluster, and manage its data encryption keys
     #[command(subcommand)]
     Encryption(EncryptionCommand),
@@ -203,6 +208,7 @@ impl AdminCommand {
             AdminCommand::Range(command) => command.safety(),
             AdminCommand::Kv(command) => command.safety(),
             AdminCommand::Redis(RedisCommand::Import(args)) => Some(SafetyOptions::of_many(&args.expect)),
+            AdminCommand::Sqs(command) => command.safety(),
             AdminCommand::Encryption(command) => command.safety(),
             AdminCommand::Backup(command) => command.safety(),
             AdminCommand::Recover(args) => {
@@ -241,6 +247,7 @@ impl AdminCommand {
             | AdminCommand::Kv(_)
             | AdminCommand::Redis(_)
             | AdminCommand::Dynamodb(_)
+            | AdminCommand::Sqs(_)
             | AdminCommand::Recover(_)
             | AdminCommand::SupportBundle(_) => true,
             AdminCommand::Encryption(command) => !matches!(command, EncryptionCommand::Disable),

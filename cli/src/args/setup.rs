@@ -100,6 +100,9 @@ pub struct InitArgs {
     /// Port for DynamoDB clients; 0 turns it off
     #[arg(long, value_name = "PORT", default_value_t = 8000)]
     pub dynamodb_port: u16,
+    /// Port for SQS clients; 0 turns it off
+    #[arg(long, value_name = "PORT", default_value_t = 9324)]
+    pub sqs_port: u16,
     /// Port for /metrics, /healthz and /readyz; 0 turns it off
     #[arg(long, value_name = "PORT", default_value_t = 50080)]
     pub http_port: u16,

@@ -20,7 +20,8 @@ mod range;
 mod recover;
 mod redis;
 mod scan_leak;
-pub mod support_bundle;
+pub mod sqs;
+mod support_bundle;
 mod tools;
 mod user;
 mod watch;
@@ -118,6 +119,7 @@ pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &
         AdminCommand::Kv(command) => kv::run(runner, command).await,
         AdminCommand::Redis(RedisCommand::Import(args)) => redis::import(runner, args).await,
         AdminCommand::Dynamodb(DynamodbCommand::Tables) => runner.show(dynamodb::tables(session)).await,
+        AdminCommand::Sqs(command) => sqs::run(runner, command).await,
         AdminCommand::Encryption(command) => encryption::run(runner, command).await,
         AdminCommand::Kms(command) => kms::run(runner, command).await,
         AdminCommand::Certs(command) => certs::run(runner, command).await,

@@ -110,7 +110,7 @@ codes! {
         KeyTooLarge ValueTooLarge EmptyKey ReservedKey UnknownGroup KeyNotFound ScanLimited Conflict ConditionFailed
         ReadTimestampCompacted ReadInFuture RequestExpired WriteTooLarge BadExpiry BadScript BadExport
         ExportThere ExportCutShort ImportUnfinished RequestAhead KeyLocked WrittenInPart LockBusy LockLost
-        TargetNotEmpty
+        TargetNotEmpty UnknownQueue RedriveRefused RedriveUnfinished
     }
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed SeriousFinding ClocksApart CertificateEnds JobStands

@@ -90,6 +90,8 @@ reasons! {
     Unauthenticated: Unauthenticated;
     NotPermitted: NotPermitted;
     UnknownUser: UnknownUser;
+    UnknownQueue: UnknownQueue;
+    RedriveRefused: RedriveRefused;
     UserExists: UserExists;
     BadGrant: BadGrant;
     LastAdministrator: LastAdministrator;

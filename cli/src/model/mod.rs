@@ -26,6 +26,7 @@ mod redis;
 mod restore;
 mod setup;
 mod snapshot;
+mod sqs;
 mod status;
 mod support;
 mod tools;
@@ -63,6 +64,7 @@ pub use redis::{RedisImportReport, RejectedKey};
 pub use restore::{DigestSource, DrillReport, RestoreCancelReport, RestoreReport};
 pub use setup::{AddNodeReport, BundleView, InitReport, RenewReport};
 pub use snapshot::{SnapshotReport, SnapshotRow};
+pub use sqs::{MessagesReport, PurgeReport, QueuesReport, RedriveReport};
 pub use status::{GroupView, MemberView, StatusReport};
 pub use support::{BundledFile, LeftOut, SupportReport};
 pub use tools::{

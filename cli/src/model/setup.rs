@@ -14,6 +14,7 @@ pub struct BundleView {
     pub address: String,
     pub redis: Option<String>,
     pub dynamodb: Option<String>,
+    pub sqs: Option<String>,
     /// The directory to copy to the node.
     pub dir: String,
     /// True if the node runs on this machine, so that its files can stay where they are.
@@ -70,7 +71,8 @@ impl Report for InitReport {
             .left("NODE", Always, |node| &node.node)
             .left("ADDRESS", Always, |node| &node.address)
             .left("REDIS", IfRoom(1), |node| Cell::maybe(node.redis.as_ref()))
-            .left("DYNAMODB", IfRoom(2), |node| Cell::maybe(node.dynamodb.as_ref()));
+            .left("DYNAMODB", IfRoom(2), |node| Cell::maybe(node.dynamodb.as_ref()))
+            .left("SQS", IfRoom(3), |node| Cell::maybe(node.sqs.as_ref()));
         let context =
             if self.context_is_default { String::new() } else { format!(" --context {cluster_name}") };
         let kek = self.kek_file.as_ref().map(|file| {

@@ -13,6 +13,7 @@ use crate::testing::TestingSettings;
 
 const DEFAULT_REDIS_PORT: u16 = 6379;
 const DEFAULT_DYNAMODB_PORT: u16 = 8000;
+const DEFAULT_SQS_PORT: u16 = 9324;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -84,6 +85,9 @@ struct DevFlags {
     /// Port for DynamoDB clients [default: 8000, or any free port if 8000 is in use].
     #[arg(long, value_name = "PORT")]
     dynamodb_port: Option<u16>,
+    /// Port for SQS clients [default: 9324, or any free port if 9324 is in use].
+    #[arg(long, value_name = "PORT")]
+    sqs_port: Option<u16>,
     /// Encrypt all data from the first write on. An existing directory is encrypted too.
     #[arg(long)]
     encrypted: bool,
@@ -117,6 +121,7 @@ impl DevFlags {
         Ok(Config {
             redis: Some(port(self.redis_port, DEFAULT_REDIS_PORT)),
             dynamodb: Some(port(self.dynamodb_port, DEFAULT_DYNAMODB_PORT)),
+            sqs: Some(port(self.sqs_port, DEFAULT_SQS_PORT)),
             dev_dir: Some(self.dir.clone()),
             ..config
         })
@@ -169,6 +174,9 @@ pub struct Flags {
     /// Address for DynamoDB clients, or "off" [default: off].
     #[arg(long, env = "ELASTICKV_DYNAMODB_LISTEN", value_name = "HOST:PORT")]
     pub dynamodb_listen: Option<String>,
+    /// Address for SQS clients, or "off" [default: off].
+    #[arg(long, env = "ELASTICKV_SQS_LISTEN", value_name = "HOST:PORT")]
+    pub sqs_listen: Option<String>,
     /// Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file.
     #[arg(long, env = "ELASTICKV_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<String>,
@@ -241,8 +249,8 @@ pub struct Flags {
     /// Time limit for a request [default: 5s].
     #[arg(long, env = "ELASTICKV_REQUEST_TIMEOUT", value_name = "DURATION")]
     pub request_timeout: Option<String>,
-    /// Maximum number of connections; clients without a certificate can use at most half. The Redis port and the
-    /// DynamoDB port each have a separate limit of the same size [default: 10000].
+    /// Maximum number of connections; clients without a certificate can use at most half. The ports for Redis,
+    /// DynamoDB and SQS each have a separate limit of the same size [default: 10000].
     #[arg(long, env = "ELASTICKV_MAX_CONNECTIONS", value_name = "N")]
     pub max_connections: Option<String>,
     /// Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the

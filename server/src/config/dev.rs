@@ -54,7 +54,7 @@ impl DevDirectory {
 /// endpoint may be a real cluster.
 pub fn banner(config: &Config) -> Option<String> {
     let (listen, http_listen, redis) = (config.listen, config.http_listen?, config.redis.as_ref()?.listen);
-    let dynamodb = config.dynamodb.as_ref()?.listen;
+    let (dynamodb, sqs) = (config.dynamodb.as_ref()?.listen, config.sqs.as_ref()?.listen);
     let (dir, admin) = (config.dev_dir.as_ref()?.display(), format!("elastickv-admin --endpoint {listen}"));
     Some(format!(
         "\
@@ -64,6 +64,7 @@ authentication, and its KEK is stored beside its data.
   gRPC     {listen}
   Redis    {redis}
   DynamoDB http://{dynamodb}
+  SQS      http://{sqs}
   metrics  http://{http_listen}/metrics
   files    {dir} (kept after a restart; delete it to start again)
 

@@ -50,6 +50,7 @@ names! {
     RedisClusterAdvertise "redis-cluster-advertise" None,
     RedisScripts "redis-scripts" Some("on"),
     DynamodbListen "dynamodb-listen" Some("off"),
+    SqsListen "sqs-listen" Some("off"),
     TlsCert "tls-cert" None,
     TlsKey "tls-key" None,
     TlsCa "tls-ca" None,

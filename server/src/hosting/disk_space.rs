@@ -46,7 +46,9 @@ fn adds_no_data(mutation: Mutation<'_>) -> bool {
     match mutation {
         Mutation::Delete { .. } => true,
         Mutation::Put { key, .. } => {
-            key_spaces::is_bookkeeping(key) || elastickv_dynamodb::is_bookkeeping(key)
+            key_spaces::is_bookkeeping(key)
+                || elastickv_dynamodb::is_bookkeeping(key)
+                || elastickv_sqs::is_bookkeeping(key)
         }
     }
 }

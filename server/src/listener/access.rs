@@ -64,6 +64,8 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
         "ConfigurePlacement SplitRanges MergeRanges MoveRange DrainReplicas",
     ),
     ("elastickv.v1.Dynamodb", AccessClass::Read, "ListTables"),
+    ("elastickv.v1.Sqs", AccessClass::Read, "ListQueues PeekMessages ListRedrives"),
+    ("elastickv.v1.Sqs", AccessClass::Write, "PurgeQueue StartRedrive CancelRedrive"),
     ("elastickv.v1.Txn", AccessClass::Read, "Begin Read Scan History Watch"),
     ("elastickv.v1.Txn", AccessClass::Write, "Commit DeleteRange"),
     ("RaftAdmin", AccessClass::State, "Status Configuration"),

@@ -42,6 +42,7 @@ pub fn start(node: &Arc<Node>) -> Arc<Backups> {
         formats: RowFormats {
             table_key: elastickv_dynamodb::table_key,
             table_spans: elastickv_dynamodb::table_spans,
+            queue_spans: elastickv_sqs::queue_spans,
             referenced_row: elastickv_redis::referenced_row,
         },
     })
@@ -83,6 +84,7 @@ fn scope(scope: Option<restore_request::Scope>) -> Result<Scope, ErrorResponse> 
         None => Scope::All,
         Some(Wire::Prefix(prefix)) => Scope::Prefix(prefix),
         Some(Wire::Table(name)) => Scope::Table(name),
+        Some(Wire::Queue(name)) => Scope::Queue(name),
         Some(Wire::LostRanges(_)) => Scope::LostRanges,
         Some(Wire::RedisDatabases(it))
             if it.numbers.is_empty() || it.numbers.iter().any(|it| *it >= REDIS_DATABASES) =>

@@ -37,33 +37,20 @@ pub async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng) -> 
     let (of_redis, of_dynamodb) = (redis.recorder.clone(), Arc::new(Recorder::default()));
     let client = |id| HistoryClient::new(id, seed, &tables, Arc::clone(&of_dynamodb));
     let running: JoinSet<_> = (0..DYNAMODB_CLIENTS).map(|id| client(id).run()).collect();
-    let (stop, stopped) = watch::channel(false);
-    let replacing_keys = tokio::spawn(keys::replace_until_stopped(cluster.clone(), stopped));
-    let churn = ChurnConfig { seed, split_keys, destinations: plan.groups.clone() };
-    let churn = plan.changes_ranges.then(|| Churn::start(cluster.ranges(), churn));
-
-    cluster.network.set_quality(plan.quality.clone());
-    // A slow clock allows stale reads, and these checkers cannot excuse them.
-    let kinds = plan.faults.iter().map(|kind| if *kind == Fault::SlowClock { Fault::CutLink } else { *kind });
-    let kinds = Vec::from_iter(kinds);
-    let inject = faults::inject(&cluster, &kinds, FAULT_PERIOD, random);
-    let (injected, indexed) = tokio::join!(inject, table::add_second_index(first));
-    cluster.network.set_quality(Quality::reliable(plan.quality.delay_ms));
-    tracing::info!("the faults have ended");
-    stop.send_replace(true);
-
-    let mut report = Report { faults: Counts(injected?.counts), ..Report::default() };
-    let recovered = tokio::try_join!(
-        of_redis.progress.wait_for_acknowledged(20, TIMEOUT),
-        of_dynamodb.progress.wait_for_acknowledged(20, TIMEOUT)
+    let recovery = async {
+        let recovered = tokio::try_join!(
+            of_redis.progress.wait_for_acknowledged(20, TIMEOUT),
+            of_dynamodb.progress.wait_for_acknowledged(20, TIMEOUT)
+        );
+        of_redis.progress.stop();
+        of_dynamodb.progress.stop();
+        recovered.map(drop)
+    };
+    let (report, indexed) = tokio::join!(
+        disturb(&cluster, &plan, (random, seed), split_keys, recovery),
+        table::add_second_index(first)
     );
-    of_redis.progress.stop();
-    of_dynamodb.progress.stop();
-    if let Some(churn) = churn {
-        let counts = churn.finish().await;
-        report.work.add("splits, merges and moves", (counts.splits + counts.merges + counts.moves) as u64);
-    }
-    let retired = replacing_keys.await?.map(|retired| report.work.add("retired DEKs", retired));
+    let mut report = report?;
     running.join_all().await;
     let check_table = async {
         client(DYNAMODB_CLIENTS).read_all_lists(first).await?;
@@ -72,7 +59,7 @@ pub async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng) -> 
         table::check_indexes(first).await
     };
     let (checked, table) = tokio::join!(redis.finish(), check_table);
-    let results = [indexed, recovered.map(drop), retired, checked, table, check_replicas(&cluster).await];
+    let results = [indexed, checked, table, check_replicas(&cluster).await];
     report.problems.extend(results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
     for (name, calls) in [("Redis", &of_redis.history().calls), ("DynamoDB", &of_dynamodb.history().calls)] {
         let acknowledged = calls.iter().filter(|call| call.outcome == RequestOutcome::Acknowledged).count();
@@ -82,13 +69,56 @@ pub async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng) -> 
     Ok(report)
 }
 
-/// Returns further keys at which ranges can be split.
-async fn prepare(cluster: &Cluster, plan: &Plan, tables: &Endpoint) -> Result<Vec<Bytes>> {
+/// Injects faults, replaces keys and moves ranges. `recovery` runs after the last fault.
+pub async fn disturb(
+    cluster: &Arc<Cluster>,
+    plan: &Plan,
+    (random, seed): (StdRng, u64),
+    split_keys: Vec<Bytes>,
+    recovery: impl Future<Output = Result<()>>,
+) -> Result<Report> {
+    let (stop, stopped) = watch::channel(false);
+    let replacing_keys = tokio::spawn(keys::replace_until_stopped(cluster.clone(), stopped));
+    let churn = ChurnConfig { seed, split_keys, destinations: plan.groups.clone() };
+    let churn = plan.changes_ranges.then(|| Churn::start(cluster.ranges(), churn));
+
+    cluster.network.set_quality(plan.quality.clone());
+    // A slow clock allows stale reads, and these checkers cannot excuse them.
+    let kinds = plan.faults.iter().map(|kind| if *kind == Fault::SlowClock { Fault::CutLink } else { *kind });
+    let injected = faults::inject(cluster, &Vec::from_iter(kinds), FAULT_PERIOD, random).await;
+    cluster.network.set_quality(Quality::reliable(plan.quality.delay_ms.clone()));
+    tracing::info!("the faults have ended");
+    stop.send_replace(true);
+
+    let mut report = Report { faults: Counts(injected?.counts), ..Report::default() };
+    let recovered = recovery.await;
+    if let Some(churn) = churn {
+        let counts = churn.finish().await;
+        report.work.add("splits, merges and moves", (counts.splits + counts.merges + counts.moves) as u64);
+    }
+    let retired = replacing_keys.await?.map(|retired| report.work.add("retired DEKs", retired));
+    report
+        .problems
+        .extend([recovered, retired].into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
+    Ok(report)
+}
+
+pub async fn form(cluster: &Cluster, plan: &Plan) -> Result<()> {
     cluster.form().await?;
     if plan.starts_encrypted {
         keys::encrypt(cluster).await?;
     }
-    cluster.ranges().pause().await?;
+    cluster.ranges().pause().await
+}
+
+pub async fn spread(cluster: &Cluster, plan: &Plan, starts: &[Bytes]) -> Result<()> {
+    cluster.ranges().spread(starts, &plan.groups).await?;
+    if plan.runs_balancer { cluster.ranges().resume().await } else { Ok(()) }
+}
+
+/// Returns further keys at which ranges can be split.
+async fn prepare(cluster: &Cluster, plan: &Plan, tables: &Endpoint) -> Result<Vec<Bytes>> {
+    form(cluster, plan).await?;
     table::create(&mut DynamoClient::new(tables.clone())).await?;
     let datasets =
         cluster.call_leader("the datasets", |it| async move { partitions::datasets(&it).await }).await?;
@@ -96,9 +126,6 @@ async fn prepare(cluster: &Cluster, plan: &Plan, tables: &Endpoint) -> Result<Ve
         let of_tables = datasets.iter().flat_map(|dataset| partitions::dataset_parts(dataset, count));
         Vec::from_iter(of_tables.chain(partitions::redis_parts(count + 1)))
     };
-    cluster.ranges().spread(&parts(2), &plan.groups).await?;
-    if plan.runs_balancer {
-        cluster.ranges().resume().await?;
-    }
+    spread(cluster, plan, &parts(2)).await?;
     Ok(parts(8))
 }

@@ -20,6 +20,7 @@ mod faults;
 mod keys;
 mod network;
 mod process;
+mod queues;
 mod read_order;
 mod report;
 mod scenario;
@@ -76,6 +77,7 @@ enum Clients {
     Grpc,
     /// Redis and DynamoDB.
     Adapters,
+    Sqs,
 }
 
 impl RunOptions {

@@ -157,6 +157,20 @@ fn control_an_executor_that_ignores_prepared_keys_reads_stale_data() -> Result<(
 }
 
 #[test]
+#[ignore = "second tier: slow"]
+fn controls_without_the_rules_of_queues_messages_are_lost_repeated_or_reordered() -> Result<()> {
+    [
+        ("queue-dead-letters", "lost message"),
+        ("queue-visibility", "delivered twice"),
+        ("queue-deletes", "back after its delete"),
+        ("queue-order", "out of order"),
+        ("queue-deduplication", "duplicate message"),
+    ]
+    .into_iter()
+    .try_for_each(|(rule, problem)| control_with("--clients=sqs", rule, "crash", &[problem]))
+}
+
+#[test]
 fn reads_across_groups_need_validation_and_turns() -> Result<()> {
     ensure!(simulate(&["read-order"])?.has_passed);
     ensure!(simulate(&["read-order", "--without=validated-reads"])?.text.contains("only the later write"));

@@ -42,6 +42,7 @@ pub struct ClusterConfig {
     pub(super) tls: bool,
     pub(super) redis: bool,
     pub(super) dynamodb: bool,
+    pub(super) sqs: bool,
     traceable: bool,
     settings: Vec<(String, String)>,
     storage_reserve: String,
@@ -65,6 +66,7 @@ impl ClusterConfig {
             tls: false,
             redis: false,
             dynamodb: false,
+            sqs: false,
             traceable: false,
             settings: Vec::new(),
             storage_reserve: "16MiB".to_owned(),
@@ -155,6 +157,11 @@ impl ClusterConfig {
     /// Serve the DynamoDB protocol at [`Node::dynamodb_address`](super::Node::dynamodb_address).
     pub fn with_dynamodb(self) -> Self {
         Self { dynamodb: true, ..self }
+    }
+
+    /// Serve the SQS protocol at [`Node::sqs_address`](super::Node::sqs_address).
+    pub fn with_sqs(self) -> Self {
+        Self { sqs: true, ..self }
     }
 
     /// Let tests kill or pause nodes at fault injection points.

@@ -101,7 +101,7 @@ impl Cluster {
             links.start_relay(index, advertised, address).await?;
         }
         let (http_address, redis_address) = (ports::free()?, ports::free()?);
-        let dynamodb_address = ports::free()?;
+        let (dynamodb_address, sqs_address) = (ports::free()?, ports::free()?);
         let data_dir = self.scratch.path().join(&name);
         let mut arguments = vec![
             argument("node-name", &name),
@@ -117,6 +117,9 @@ impl Cluster {
         }
         if self.config.dynamodb {
             arguments.push(argument("dynamodb-listen", dynamodb_address.to_string()));
+        }
+        if self.config.sqs {
+            arguments.push(argument("sqs-listen", sqs_address.to_string()));
         }
         if self.config.adjustable_clocks {
             arguments.push(file_argument("testing-wall-offset-file", "clock"));
@@ -154,6 +157,7 @@ impl Cluster {
             http_address,
             redis_address,
             dynamodb_address,
+            sqs_address,
             data_dir,
             process,
             fault_points,

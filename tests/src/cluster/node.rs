@@ -12,6 +12,7 @@ use crate::http;
 use crate::links::NodeIndex;
 use crate::process::Process;
 use crate::redis::Connection;
+use crate::sqs::SqsClient;
 
 /// A node of a test cluster. Its process may be running or not.
 #[derive(Debug)]
@@ -30,6 +31,8 @@ pub struct Node {
     /// The node listens here if the cluster has the option
     /// [`ClusterConfig::with_dynamodb`](super::ClusterConfig::with_dynamodb).
     pub dynamodb_address: SocketAddr,
+    /// Open only with [`ClusterConfig::with_sqs`](super::ClusterConfig::with_sqs).
+    pub sqs_address: SocketAddr,
     pub data_dir: PathBuf,
     pub process: Process,
     /// Fault injection points. They require
@@ -52,6 +55,11 @@ impl Node {
     /// A new Redis connection without TLS.
     pub async fn redis(&self) -> Result<Connection> {
         Connection::open(self.redis_address).await
+    }
+
+    /// A new SQS client without TLS.
+    pub fn sqs(&self) -> SqsClient {
+        SqsClient::new(self.sqs_address)
     }
 
     /// A new DynamoDB client without TLS.

@@ -86,13 +86,17 @@ impl Cluster {
         if std::env::var_os("ELASTICKV_ONE_GROUP").is_some() {
             return Ok(());
         }
+        let halves = [0, 0x80].map(|byte| Bytes::from([DYNAMODB_DATASETS, &[byte]].concat()));
+        self.divide_at(&[&halves[..], &partitions::redis_parts(2)].concat()).await
+    }
+
+    /// Makes each key the start of a range, and gives every second one of them to a data group on all nodes.
+    pub async fn divide_at(&self, starts: &[Bytes]) -> Result<()> {
         let nodes: Vec<_> = self.nodes().iter().map(|node| node.name.as_str()).collect();
         let replicas = Some(nodes.len().try_into()?);
         let settings = v1::ConfigurePlacementRequest { replicas, paused: Some(true), ..Default::default() };
         self.ranges().configure(settings).await?;
-        let halves = [0, 0x80].map(|byte| Bytes::from([DYNAMODB_DATASETS, &[byte]].concat()));
-        let starts = [&halves[..], &partitions::redis_parts(2)].concat();
-        self.ranges().spread(&starts, &[nodes, Vec::new()]).await.map(drop)
+        self.ranges().spread(starts, &[nodes, Vec::new()]).await.map(drop)
     }
 
     /// The sum over all nodes and labels.

@@ -10,6 +10,8 @@ pub struct Credentials {
     pub access_key_id: String,
     pub secret_access_key: String,
     pub region: String,
+    /// "dynamodb" or "sqs".
+    pub service: &'static str,
 }
 
 impl Credentials {
@@ -18,6 +20,7 @@ impl Credentials {
             access_key_id: access_key_id.to_owned(),
             secret_access_key: secret_access_key.to_owned(),
             region: "us-east-1".to_owned(),
+            service: "dynamodb",
         }
     }
 
@@ -25,15 +28,18 @@ impl Credentials {
     pub fn signed_request(&self, host: &str, operation: &str, body: &[u8], at: Timestamp) -> Vec<u8> {
         let (day, time) = (at.strftime("%Y%m%d").to_string(), at.strftime("%Y%m%dT%H%M%SZ").to_string());
         let api = match operation {
-            "ListStreams" | "DescribeStream" | "GetShardIterator" | "GetRecords" => "DynamoDBStreams",
-            _ => "DynamoDB",
+            _ if self.service == "sqs" => "AmazonSQS",
+            "ListStreams" | "DescribeStream" | "GetShardIterator" | "GetRecords" => {
+                "DynamoDBStreams_20120810"
+            }
+            _ => "DynamoDB_20120810",
         };
         let headers = format!(
             "content-type:application/x-amz-json-1.0\nhost:{host}\nx-amz-date:{time}\n\
-             x-amz-target:{api}_20120810.{operation}\n"
+             x-amz-target:{api}.{operation}\n"
         );
         let canonical_request = format!("POST\n/\n\n{headers}\n{SIGNED_HEADERS}\n{}", sha256(body));
-        let scope = format!("{day}/{}/dynamodb/aws4_request", self.region);
+        let scope = format!("{day}/{}/{}/aws4_request", self.region, self.service);
         let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", sha256(canonical_request.as_bytes()));
         let secret = format!("AWS4{}", self.secret_access_key).into_bytes();
         let signature = hex::encode(scope.split('/').chain([text.as_str()]).fold(secret, sign));

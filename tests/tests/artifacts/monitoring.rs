@@ -32,8 +32,14 @@ fn page(name: &str) -> Result<String> {
 
 #[test]
 fn alerts_and_dashboard_use_existing_metrics() -> Result<()> {
-    let files =
-        ["metrics.rs", "metrics/encryption.rs", "metrics/redis.rs", "recorder.rs", "recorder/dynamodb.rs"];
+    let files = [
+        "metrics.rs",
+        "metrics/encryption.rs",
+        "metrics/redis.rs",
+        "recorder.rs",
+        "recorder/aws.rs",
+        "metrics/sqs.rs",
+    ];
     let sources: String = files.into_iter().map(source).collect::<Result<_>>()?;
     let exists = |name: &str| {
         let name = base_name(name);

@@ -22,6 +22,7 @@ struct Trial {
     port: u16,
     redis_port: u16,
     dynamodb_port: u16,
+    sqs_port: u16,
     http_port: u16,
     scratch: Scratch,
 }
@@ -38,7 +39,17 @@ impl Trial {
         };
         let (port, redis_port, dynamodb_port, http_port) =
             (free_port(50051)?, free_port(6379)?, free_port(8000)?, free_port(50080)?);
-        Ok(Self { nodes: Vec::new(), operator, port, redis_port, dynamodb_port, http_port, scratch })
+        let sqs_port = free_port(9324)?;
+        Ok(Self {
+            nodes: Vec::new(),
+            operator,
+            port,
+            redis_port,
+            dynamodb_port,
+            sqs_port,
+            http_port,
+            scratch,
+        })
     }
 
     fn node(&self, number: usize) -> String {
@@ -46,10 +57,11 @@ impl Trial {
     }
 
     fn init_line(&self, name: &str) -> String {
-        let Self { redis_port, dynamodb_port, http_port, .. } = self;
+        let Self { redis_port, dynamodb_port, sqs_port, http_port, .. } = self;
         let nodes = [1, 2, 3].map(|number| self.node(number)).join(" ");
-        let ports =
-            format!("--redis-port {redis_port} --dynamodb-port {dynamodb_port} --http-port {http_port}");
+        let ports = format!(
+            "--redis-port {redis_port} --dynamodb-port {dynamodb_port} --sqs-port {sqs_port} --http-port {http_port}"
+        );
         format!("cluster init {name} {nodes} --generate-kek {ports}")
     }
 

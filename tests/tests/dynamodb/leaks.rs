@@ -51,7 +51,7 @@ async fn only_sort_keys_stay_readable_after_encryption_is_enabled() -> Result<()
     cluster.finish().await
 }
 
-async fn stop_all(cluster: &Cluster) -> Result<()> {
+pub async fn stop_all(cluster: &Cluster) -> Result<()> {
     cluster.settle(TIMEOUT).await?;
     for index in cluster.node_indexes() {
         ensure!(cluster.terminate(index).await?.success(), "a node has failed");

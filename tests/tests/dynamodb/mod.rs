@@ -1,12 +1,12 @@
 //! Tests of the DynamoDB protocol, with real clients and with the test suites of other projects.
 
 mod access;
-mod clients;
-mod common;
-mod conformance;
+pub mod clients;
+pub mod common;
+pub mod conformance;
 mod differential;
 mod histories;
 mod items;
-mod leaks;
+pub mod leaks;
 mod partiql;
 mod tables;

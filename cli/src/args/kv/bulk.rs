@@ -16,7 +16,7 @@ if garbage collection has already removed the versions that the export needs.
 The pairs are read in pages. --deadline applies to each page, not to the whole
 export.
 
-An export lacks DynamoDB tables, the Redis databases 1 to 15, and the elements
+An export lacks tables, queues, the Redis databases 1 to 15, and the elements
 of large Redis collections. To copy such data, use `backup create`.
 
 Examples:

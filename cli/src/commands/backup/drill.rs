@@ -109,6 +109,7 @@ fn start_node(
         also_hosts: Vec::new(),
         redis_port: 0,
         dynamodb_port: 0,
+        sqs_port: 0,
         http_port: 0,
         nodes: Vec::new(),
     };

@@ -144,7 +144,8 @@ fn scope(args: &RestoreArgs) -> Result<Option<Scope>, CliError> {
     Ok(prefix
         .map(|prefix| Scope::Prefix(prefix.into()))
         .or(databases)
-        .or(args.table.clone().map(Scope::Table)))
+        .or(args.table.clone().map(Scope::Table))
+        .or(args.queue.clone().map(Scope::Queue)))
 }
 
 pub fn describe(scope: Option<&Scope>) -> String {
@@ -158,6 +159,7 @@ pub fn describe(scope: Option<&Scope>) -> String {
             all => counted(all.len() as u64, "Redis database"),
         },
         Some(Scope::Table(name)) => format!("table {name}"),
+        Some(Scope::Queue(name)) => format!("queue {name}"),
         Some(Scope::LostRanges(_)) => "the ranges without a replica".to_owned(),
     }
 }

@@ -41,6 +41,7 @@ pub struct ClusterPlan {
     /// Zero turns a port off.
     pub redis_port: u16,
     pub dynamodb_port: u16,
+    pub sqs_port: u16,
     pub http_port: u16,
     pub nodes: Vec<PlannedNode>,
 }
@@ -130,6 +131,7 @@ impl ClusterPlan {
             address: node.address.to_string(),
             redis: address(self.redis_port),
             dynamodb: address(self.dynamodb_port),
+            sqs: address(self.sqs_port),
             dir: node.bundle(dir).display().to_string(),
             local: node.is_local(),
         }
@@ -184,7 +186,7 @@ impl ClusterPlan {
         let default_data_dir = if node.is_local() { "data" } else { "/var/lib/elastickv" };
         let founders: Vec<_> =
             self.nodes.iter().map(|node| format!("{}={}", node.name, node.address)).collect();
-        let settings: [(&str, Value); 16] = [
+        let settings: [(&str, Value); 17] = [
             ("node-name", node.name.as_str().into()),
             ("cluster-name", self.name.to_string().into()),
             ("data-dir", self.data_dir.as_deref().unwrap_or(default_data_dir).into()),
@@ -192,6 +194,7 @@ impl ClusterPlan {
             ("listen", listen(own_port).into()),
             ("redis-listen", listen(node.port(self.redis_port)).into()),
             ("dynamodb-listen", listen(node.port(self.dynamodb_port)).into()),
+            ("sqs-listen", listen(node.port(self.sqs_port)).into()),
             ("http-listen", listen(node.port(self.http_port)).into()),
             if is_founder { ("bootstrap-members", founders.join(",").into()) } else { ("join", true.into()) },
             ("tls-ca", "ca.crt".into()),

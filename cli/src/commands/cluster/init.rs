@@ -67,6 +67,7 @@ fn plan(args: &InitArgs) -> Result<ClusterPlan, CliError> {
         also_hosts: args.also_host.clone(),
         redis_port: args.redis_port,
         dynamodb_port: args.dynamodb_port,
+        sqs_port: args.sqs_port,
         http_port: args.http_port,
         nodes: Vec::new(),
     };

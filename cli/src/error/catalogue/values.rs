@@ -24,7 +24,7 @@ super::entries! {
         title: "the key is reserved",
         state: "nothing was changed",
         hint: "use a key that does not start with the bytes ff ff",
-        story: "Keys that start with the bytes ff ff store the data of Redis and DynamoDB clients. Only these \
+        story: "Keys that start with the bytes ff ff store the data of Redis, DynamoDB and SQS. Only these \
                 protocols can read and change it. A range without an end stops before these keys.",
     }
     UnknownGroup 1905 Usage {
@@ -181,5 +181,25 @@ super::entries! {
         hint: "select other keys with --db or --match, or allow overwriting with --replace",
         story: "By default, `redis import` requires that the cluster has no keys in the selected databases. With \
                 --match, only matching keys count. To repeat an interrupted import, use --replace.",
+    }
+    UnknownQueue 1929 Usage {
+        title: "there is no such queue",
+        state: "nothing was changed",
+        hint: "{cli} sqs queues",
+        story: "Give the name of the queue, not its URL. The name of a FIFO queue ends with .fifo.",
+    }
+    RedriveRefused 1930 Refused {
+        title: "the redrive cannot start",
+        state: "nothing was changed",
+        hint: "{cli} sqs queues -o wide   # shows the dead-letter queues",
+        story: "The source must be the dead-letter queue of another queue, and can have only one redrive at a time. \
+                The destination must be another queue of the same type: standard or FIFO.",
+    }
+    RedriveUnfinished 1931 Partial {
+        title: "the redrive has not moved all messages",
+        state: "each message is either in the dead-letter queue or in its destination",
+        hint: "run the command again; --to QUEUE gives all messages a destination",
+        story: "A redrive stops at the first message that has no usable destination, or when it is cancelled. If only \
+                this command was interrupted, the cluster continues the redrive.",
     }
 }

@@ -23,6 +23,8 @@ const VISIBLE: &[&str] = &[
      and library names. Key names are not visible.",
     "DynamoDB: the sort keys of tables and indexes, and which items share a table or a partition key. Table names and \
      partition keys are not visible.",
+    "SQS: which messages share a queue or a group, and when they were sent and become visible. Queue names, group ids \
+     and deduplication ids are not visible.",
     "The cluster: its name, the names and addresses of its members, and the wrapped DEKs.",
     "Backups reveal none of the above: only the id of the cluster, the name of the KEK, and the sizes and times of objects.",
 ];

@@ -63,6 +63,7 @@ advertise: $host:50051
 listen: 0.0.0.0:50051
 redis-listen: 0.0.0.0:6379
 dynamodb-listen: 0.0.0.0:8000
+sqs-listen: 0.0.0.0:9324
 http-listen: 0.0.0.0:50080
 $start
 tls-ca: ca.crt

@@ -9,6 +9,7 @@ spec:
     - { name: grpc, port: 50051 }
     - { name: redis, port: 6379 }
     - { name: dynamodb, port: 8000 }
+    - { name: sqs, port: 9324 }
 ---
 # The nodes must find each other before they are ready.
 apiVersion: v1

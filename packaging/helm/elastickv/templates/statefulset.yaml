@@ -66,6 +66,7 @@ spec:
             - { name: grpc, containerPort: 50051 }
             - { name: redis, containerPort: 6379 }
             - { name: dynamodb, containerPort: 8000 }
+            - { name: sqs, containerPort: 9324 }
             - { name: https, containerPort: 50080 }
           readinessProbe:
             httpGet: { path: /readyz, port: https, scheme: HTTPS }

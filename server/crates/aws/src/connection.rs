@@ -1,5 +1,7 @@
 //! The connection of a client: HTTP/1.1, its time limits, and the memory of its requests.
 
+use std::fmt::Debug;
+use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ use elastickv_store::{
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
-use http::{Request, Response, StatusCode, header};
+use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
@@ -38,7 +40,9 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> ClientStream for T {}
 
 /// Answers the requests of one protocol.
-pub trait Handler: Sync {
+pub trait Handler: Send + Sync + 'static {
+    fn port(&self) -> &Arc<Port>;
+
     fn respond(
         &self,
         connection: &Connection,
@@ -46,13 +50,32 @@ pub trait Handler: Sync {
     ) -> impl Future<Output = http::Result<Response<Full<Bytes>>>> + Send;
 }
 
+/// Receives the events for the metrics of a node. A request is counted on the node of its connection.
+pub trait Statistics: Debug + Send + Sync {
+    fn connections_changed(&self, by: i64);
+    fn request_finished(&self, request: FinishedRequest);
+}
+
+#[derive(Debug)]
+pub struct FinishedRequest {
+    /// The name of a supported operation, or "Unknown".
+    pub operation: &'static str,
+    /// "Ok", or a name of the error that the protocol defines.
+    pub result: String,
+    /// The time from the last byte of the request until the response is ready.
+    pub took: Duration,
+    /// The request is normally fast, so a long duration means that the cluster is busy.
+    pub reflects_load: bool,
+}
+
 /// The connections of one protocol.
 #[derive(derive_more::Debug)]
 #[debug("Port")]
 pub struct Port {
-    store: Store,
-    clock: SharedClock,
-    random: SharedRandom,
+    pub store: Store,
+    pub clock: SharedClock,
+    pub random: SharedRandom,
+    pub statistics: Arc<dyn Statistics>,
     /// Each connection has a receiver.
     closing: watch::Sender<bool>,
 }
@@ -76,9 +99,45 @@ struct ConnectionState {
     deadline: Instant,
 }
 
+/// Ends the wait of a request when the port closes, or when the grants of any client change.
+#[derive(Debug)]
+pub struct Interruption {
+    closing: watch::Receiver<bool>,
+    access_changes: Option<watch::Receiver<()>>,
+}
+
+impl Interruption {
+    pub async fn wait(self) {
+        let Self { mut closing, access_changes } = self;
+        let access_changed = async {
+            match access_changes {
+                Some(mut changes) => drop(changes.changed().await),
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = access_changed => {}
+            () = async { drop(closing.wait_for(|is_closing| *is_closing).await) } => {}
+        }
+    }
+}
+
+/// Serves one client until its connection ends.
+pub async fn serve(protocol: Arc<impl Handler>, stream: Box<dyn ClientStream>, address: SocketAddr) {
+    let port = protocol.port();
+    port.statistics.connections_changed(1);
+    Box::pin(port.clone().serve(&*protocol, stream, address)).await;
+    port.statistics.connections_changed(-1);
+}
+
 impl Port {
-    pub fn new(store: Store, clock: SharedClock, random: SharedRandom) -> Arc<Self> {
-        Arc::new(Self { store, clock, random, closing: watch::Sender::new(false) })
+    pub fn new(
+        store: Store,
+        clock: SharedClock,
+        random: SharedRandom,
+        statistics: Arc<dyn Statistics>,
+    ) -> Arc<Self> {
+        Arc::new(Self { store, clock, random, statistics, closing: watch::Sender::new(false) })
     }
 
     /// Closes each connection after its current request, and waits for that.
@@ -87,8 +146,7 @@ impl Port {
         self.closing.closed().await;
     }
 
-    /// Serves one client until its connection ends.
-    pub async fn serve(
+    async fn serve(
         self: Arc<Self>,
         protocol: &impl Handler,
         stream: Box<dyn ClientStream>,
@@ -144,7 +202,7 @@ impl Connection {
     ///
     /// A web page must not be able to use a node on the machine of its visitor. So no protocol sends CORS headers. DNS
     /// rebinding avoids CORS, so a node without authentication also refuses the header `Origin`, which browsers add to
-    /// a POST.
+    /// a POST. A GET may lack that header, so it needs the header `Authorization`, which a link cannot set.
     pub fn authenticate(
         &self,
         signature: &Signature<'_>,
@@ -153,13 +211,15 @@ impl Connection {
     ) -> Result<Identity, Refusal> {
         let Port { store, clock, .. } = &*self.port;
         if !store.requires_authentication() {
-            return match signature.request.headers.contains_key(header::ORIGIN) {
-                true => Err(Refusal::new(
+            let http::request::Parts { method, headers, .. } = signature.request;
+            let may_be_link = method != Method::POST && !headers.contains_key(header::AUTHORIZATION);
+            if may_be_link || headers.contains_key(header::ORIGIN) {
+                return Err(Refusal::new(
                     RefusalKind::AccessDenied,
                     "A node without authentication refuses browsers",
-                )),
-                false => Ok(Identity::Anonymous),
-            };
+                ));
+            }
+            return Ok(Identity::Anonymous);
         }
         let key = store.access_key(&signature.key_id);
         let secret = key.as_ref().map(|key| key.secret.as_slice());
@@ -181,6 +241,13 @@ impl Connection {
             .admit(&identity)
             .map_err(|limit| Refusal::new(RefusalKind::Throttled, limit.to_string()))?;
         Ok(identity)
+    }
+
+    pub fn interruption(&self) -> Interruption {
+        Interruption {
+            closing: self.port.closing.subscribe(),
+            access_changes: self.port.store.access_changes(),
+        }
     }
 
     pub fn next_number(&self) -> RequestNumber {

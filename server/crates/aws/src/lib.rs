@@ -4,10 +4,17 @@
 //! [`Connection::authenticate`].
 
 mod connection;
+mod json;
 mod signature;
 
-pub use connection::{ClientStream, Connection, Handler, Port, RequestBody};
+pub use connection::{
+    ClientStream, Connection, FinishedRequest, Handler, Interruption, Port, RequestBody, Statistics, serve,
+};
+pub use json::{ParseError, ParsedBody, parse_json};
 pub use signature::{Service, Signature, header};
+
+/// The account in ARNs and URLs. A cluster has only one.
+pub const ACCOUNT: &str = "123456789012";
 
 /// Why a request is not accepted. Each protocol has its own names and formats for these errors.
 #[derive(Debug)]

@@ -226,8 +226,16 @@ fn query_parameters(request: &Parts) -> impl Iterator<Item = (Cow<'_, str>, Cow<
     let pairs = request.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        (percent_decode_str(name).decode_utf8_lossy(), percent_decode_str(value).decode_utf8_lossy())
+        (decode(name), decode(value))
     })
+}
+
+/// As in a form, a plus means a space.
+fn decode(text: &str) -> Cow<'_, str> {
+    if text.contains('+') {
+        return percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned().into();
+    }
+    percent_decode_str(text).decode_utf8_lossy()
 }
 
 pub fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {

@@ -40,6 +40,8 @@ pub struct RowFormats {
     pub table_key: fn(HashName<'_>, &str) -> Bytes,
     /// All other rows of a table, given its definition.
     pub table_spans: fn(HashName<'_>, &[u8]) -> Option<Vec<Span>>,
+    /// The rows of an SQS queue. The first span has only its definition.
+    pub queue_spans: fn(HashName<'_>, &str) -> [Span; 3],
     /// The key of the row that a Redis row depends on.
     pub referenced_row: fn(&[u8], &Bytes) -> Option<Bytes>,
 }

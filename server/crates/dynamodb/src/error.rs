@@ -1,5 +1,6 @@
 //! Errors as DynamoDB reports them. SDKs choose their behaviour by the name of the exception and by the HTTP status.
 
+use elastickv_aws::ParseError;
 use elastickv_store::{ErrorKind, StoreError};
 
 use crate::json_text::JsonText;
@@ -152,5 +153,15 @@ impl From<StoreError> for Error {
             ErrorKind::OutcomeUnknown | ErrorKind::Damaged => Exception::InternalServerError,
         };
         Self::new(exception, error.to_string())
+    }
+}
+
+impl From<ParseError> for Error {
+    fn from(error: ParseError) -> Self {
+        match error {
+            ParseError::Invalid => Self::serialization(""),
+            ParseError::TooManyValues => Self::validation(error.to_string()),
+            ParseError::NoMemory(_) => Self::new(Exception::Throttling, error.to_string()),
+        }
     }
 }

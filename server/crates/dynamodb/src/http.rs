@@ -1,9 +1,12 @@
 //! Turns an HTTP request into a call on the leader (the protocol "JSON 1.0" of AWS).
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_aws::{self as aws, Connection, Handler, Refusal, RefusalKind, Service, Signature};
+use elastickv_aws::{
+    self as aws, Connection, FinishedRequest, Handler, Port, Refusal, RefusalKind, Service, Signature,
+};
 use elastickv_store::{Identity, Role};
 use elastickv_sys::random;
 use http::request::Parts;
@@ -17,7 +20,7 @@ use crate::error::{Error, Exception, Result};
 use crate::executor::{Call, Response};
 use crate::operations::settings::DESCRIBE_ENDPOINTS;
 use crate::operations::{self, Access, Operation};
-use crate::service::{DynamodbService, FinishedRequest};
+use crate::service::DynamodbService;
 
 /// Without a signed target, an attacker could turn a GetItem into a DeleteItem.
 pub const SERVICE: Service = Service { name: "dynamodb", signed_headers: &["Host", "X-Amz-Target"] };
@@ -52,6 +55,10 @@ impl From<Refusal> for Error {
 }
 
 impl Handler for DynamodbService {
+    fn port(&self) -> &Arc<Port> {
+        &self.port
+    }
+
     async fn respond(
         &self,
         connection: &Connection,
@@ -78,9 +85,9 @@ impl Handler for DynamodbService {
 
 impl Exchange<'_> {
     async fn run(&self, body: Incoming) -> Response {
-        let settings = &self.service.settings;
+        let port = &self.service.port;
         let body = self.connection.read_body(body).await;
-        let started = settings.clock.now();
+        let started = port.clock.now();
         let response = match &body {
             Ok(body) => self.execute(&body.bytes).await,
             Err(StatusCode::SERVICE_UNAVAILABLE) => {
@@ -90,10 +97,10 @@ impl Exchange<'_> {
             Err(status) => plain_response(*status, "", "IncompleteRequest"),
         };
         let is_short = |operation: &Operation| matches!(operation.access, Access::Read | Access::Write);
-        settings.statistics.request_finished(FinishedRequest {
+        port.statistics.request_finished(FinishedRequest {
             operation: self.operation.map_or("Unknown", |operation| operation.name),
             result: if response.status == 200 { "Ok".to_owned() } else { response.exception.clone() },
-            took: settings.clock.now().since(started),
+            took: port.clock.now().since(started),
             reflects_load: response.status == 200 && self.operation.is_some_and(is_short),
         });
         response
@@ -109,7 +116,7 @@ impl Exchange<'_> {
             Ok((call, access, identity)) => {
                 let response = self.service.executor.call(call, access).await;
                 if let Some(operation) = self.operation.filter(|_| response.is(Exception::AccessDenied)) {
-                    self.service.store.audit_refusal(&identity, self.connection.address, operation.name);
+                    self.service.port.store.audit_refusal(&identity, self.connection.address, operation.name);
                 }
                 response
             }
@@ -148,15 +155,16 @@ impl Exchange<'_> {
         let (service, address) = (self.service, &self.connection.address);
         let is_read = matches!(access, Access::Read | Access::Scan);
         let roles: &[Role] = if is_read { &[Role::Read] } else { &[Role::Read, Role::Write] };
-        let identity =
-            service.store.authorize_identified(Ok(identity), roles, call, *address).map_err(|reason| {
+        let identity = service.port.store.authorize_identified(Ok(identity), roles, call, *address).map_err(
+            |reason| {
                 Error::new(
                     Exception::AccessDenied,
                     format!("User is not authorized to perform: dynamodb:{call} ({reason})"),
                 )
-            })?;
+            },
+        )?;
         if access == Access::Schema {
-            service.store.audit_change(&identity, *address, call, self.request_id);
+            service.port.store.audit_change(&identity, *address, call, self.request_id);
         }
         Ok(())
     }

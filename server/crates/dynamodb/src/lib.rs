@@ -30,7 +30,7 @@ mod table;
 mod value;
 
 pub use listing::{AttributeDescription, IndexDescription, ListingError, TableDescription, TablePage};
-pub use service::{DynamodbService, DynamodbSettings, FinishedRequest, Statistics};
+pub use service::DynamodbService;
 pub use storage::{is_bookkeeping, table_key, table_spans};
 
 type Json = serde_json::Value;

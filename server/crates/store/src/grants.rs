@@ -20,9 +20,9 @@ const MAX_NAME_BYTES: usize = 256;
 pub enum Action {
     Read,
     Write,
-    /// Creates and changes tables, backups and functions.
+    /// Creates and changes tables, queues, backups and functions.
     Manage,
-    /// Deletes a whole table, backup, database or range of keys.
+    /// Deletes a whole table, queue, backup, database or range of keys.
     Drop,
 }
 
@@ -37,6 +37,7 @@ pub enum ResourceKind {
     Table,
     /// The functions and scripts that all Redis clients share.
     Functions,
+    Queue,
 }
 
 /// One name, or all names with a prefix.
@@ -108,7 +109,7 @@ impl<'a> Resource<'a> {
         let unknown = || {
             format!(
                 "{text:?} is not a resource; use kv:NAME, redis:NAME, redis/DATABASE:NAME, channel:NAME, \
-                 table:NAME, functions or *"
+                 table:NAME, queue:NAME, functions or *"
             )
         };
         let (kind, pattern) = match (text, text.split_once(':')) {
@@ -121,6 +122,7 @@ impl<'a> Resource<'a> {
             "redis" => ResourceKind::Redis(None),
             "channel" => ResourceKind::Channel,
             "table" => ResourceKind::Table,
+            "queue" => ResourceKind::Queue,
             _ => {
                 let database = kind.strip_prefix("redis/").ok_or_else(unknown)?.parse().ok();
                 let database = database.filter(|number| *number < REDIS_DATABASES);
@@ -171,6 +173,7 @@ impl<'a> Resource<'a> {
             (ResourceKind::Redis(None), true) => "all Redis databases",
             (ResourceKind::Channel, _) => "this channel",
             (ResourceKind::Table, _) => "this table",
+            (ResourceKind::Queue, _) => "this queue",
             (ResourceKind::Functions, _) => "functions",
         }
     }
@@ -263,6 +266,7 @@ impl fmt::Display for Grant {
             ResourceKind::Redis(Some(database)) => write!(f, "redis/{database}"),
             ResourceKind::Channel => f.write_str("channel"),
             ResourceKind::Table => f.write_str("table"),
+            ResourceKind::Queue => f.write_str("queue"),
         }?;
         write!(f, ":{}{}", self.name, if self.is_prefix { "*" } else { "" })
     }

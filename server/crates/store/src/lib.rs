@@ -39,7 +39,9 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 pub use elastickv_engine::Direction;
-pub use elastickv_fsm::{CommittedWrite, KeySpan, Mutation, Mutations, MutationsBuilder, ReadSet};
+pub use elastickv_fsm::{
+    CommittedWrite, KeySpan, Mutation, Mutations, MutationsBuilder, ReadSet, serialized,
+};
 pub use elastickv_mvcc::{ChangedVersion, KeyHistory, KeyVersion, ReadValue, ScanToken, ScannedPair};
 pub use elastickv_tls::PresentedCertificate;
 pub use elastickv_txn::{

@@ -69,6 +69,16 @@ pub(crate) fn register(store: &Store) {
 }
 
 impl Store {
+    /// For the node of a client, which needs a hash to find the home of a request.
+    pub async fn name_hasher(&self) -> Result<Arc<NameHasher>, StoreError> {
+        loop {
+            match self.name_secret.known.load_full() {
+                Some(hasher) => return Ok(hasher),
+                None => Box::pin(self.load_name_secret()).await?,
+            }
+        }
+    }
+
     pub(crate) async fn load_name_secret(&self) -> Result<(), StoreError> {
         let NameSecret { known, loading } = &*self.name_secret;
         let load = async {

@@ -99,6 +99,7 @@ struct RecordedReads {
 pub struct Transaction {
     view: Snapshot,
     now_ms: u64,
+    wall_ms: u64,
     ttl_start_ms: u64,
     limits: Limits,
     records_reads: bool,
@@ -150,6 +151,7 @@ impl PendingTransaction {
         Ok(Transaction {
             view,
             now_ms,
+            wall_ms: wall_time.unix_ms(),
             ttl_start_ms: now_ms.max(latest_wall_time.unix_ms()),
             limits,
             records_reads,
@@ -168,6 +170,11 @@ impl Transaction {
     /// The leader's time at the start of the transaction, in Unix milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
+    }
+
+    /// The wall time. After a leader change, [`Self::now_ms`] can be up to 500 ms ahead of it (ADR 64).
+    pub fn wall_ms(&self) -> u64 {
+        self.wall_ms
     }
 
     /// The time from which a time to live counts. It is after [`Self::now_ms`] if the clock of this node may lag.

@@ -25,7 +25,7 @@ pub enum SafetyRule {
     EraseAfterRewrite,
     /// A caller must have the role that an RPC requires.
     Roles,
-    /// A user needs a grant for each key, channel and table that it uses.
+    /// A user needs a grant for each key, channel, table and queue that it uses.
     Grants,
     /// With `require-encryption`, a node accepts no write until the cluster encrypts it.
     RequiredEncryption,
@@ -33,7 +33,7 @@ pub enum SafetyRule {
     RequestLimits,
     /// The commit of a local transaction checks that the rows which the transaction has read are unchanged.
     LocalReadSets,
-    /// The leader returns the stored response if it gets a forwarded Redis or DynamoDB request again.
+    /// The leader returns the stored response if it gets a forwarded request of an adapter again.
     StoredResponses,
     /// The leader stores its response to a repeated request even if it wrote nothing. So a delayed first attempt fails.
     RepeatFence,
@@ -64,7 +64,7 @@ pub enum SafetyRule {
     ContentionFallback,
     /// A commit across groups first tries to need only one round of replication. This rule protects only speed.
     ParallelCommits,
-    /// A DynamoDB request must have a valid signature.
+    /// A DynamoDB or SQS request must have a valid signature.
     Signatures,
     /// The ceiling of timestamps is at most 400 ms ahead of wall time.
     ShortCeiling,
@@ -96,6 +96,16 @@ pub enum SafetyRule {
     BackupAfterPrepared,
     /// A node that was told of its removal sends no more log entries.
     RemovedNodeStops,
+    /// A receive hides its messages for the visibility timeout.
+    QueueVisibility,
+    /// A delete removes its message.
+    QueueDeletes,
+    /// Only the first message of a FIFO group is ready for a receive.
+    QueueOrder,
+    /// A FIFO queue ignores a message whose deduplication id it remembers.
+    QueueDeduplication,
+    /// The transaction that removes a dead letter from its queue also adds it to the dead-letter queue.
+    QueueDeadLetters,
     // The server turns the remaining rules into parameters of its groups, its clock and its store.
     ReadValidation,
     Sessions,

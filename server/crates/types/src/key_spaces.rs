@@ -11,6 +11,10 @@ pub const DYNAMODB_DEFINITIONS: &[u8] = b"\xff\xffd";
 pub const DYNAMODB_DATASETS: &[u8] = b"\xff\xffi";
 /// The row with the secret for the hashes of names.
 pub const NAME_SECRET: &[u8] = b"\xff\xffn";
+/// One partition with the definitions of SQS queues.
+pub const SQS_DIRECTORY: &[u8] = b"\xff\xffp";
+/// A partition is named by a queue of 8 bytes and a shard of 1 byte.
+pub const SQS_SHARDS: &[u8] = b"\xff\xffq";
 /// A partition is named by a database of 1 byte and a slot of 2 bytes.
 pub const REDIS_KEYS: &[u8] = b"\xff\xffr";
 /// One partition with the scripts and functions of Redis.
@@ -24,8 +28,15 @@ pub const USERS: &[u8] = b"\xff\xffu";
 pub const RESPONSE_TAG: u8 = b'r';
 
 /// The length of a partition's name in each key space that has partitions.
-const PARTITIONED: [(&[u8], usize); 5] =
-    [(DYNAMODB_DEFINITIONS, 0), (DYNAMODB_DATASETS, 9), (REDIS_KEYS, 3), (REDIS_CODE, 0), (USERS, 0)];
+const PARTITIONED: [(&[u8], usize); 7] = [
+    (DYNAMODB_DEFINITIONS, 0),
+    (DYNAMODB_DATASETS, 9),
+    (SQS_DIRECTORY, 0),
+    (SQS_SHARDS, 9),
+    (REDIS_KEYS, 3),
+    (REDIS_CODE, 0),
+    (USERS, 0),
+];
 
 /// The first possible key of the partition that contains a key. Outside of partitions, this is the key itself.
 pub fn partition_of(key: &[u8]) -> &[u8] {

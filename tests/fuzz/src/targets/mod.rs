@@ -7,6 +7,7 @@ mod payloads;
 mod redis;
 mod rows;
 mod snapshots;
+mod sqs;
 
 use crate::{FuzzTarget, MemoryLimit, no_output};
 
@@ -34,6 +35,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     dynamodb::EXPRESSION,
     dynamodb::STATEMENT,
     dynamodb::SIGNATURE,
+    sqs::REQUEST,
 ];
 
 /// The size of the inputs that test memory use. It is large enough to force many reallocations of a growing list.

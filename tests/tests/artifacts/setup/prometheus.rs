@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use super::Trial;
 
-/// Arguments: the token, the access key, its secret, and the Redis, DynamoDB and HTTP ports. Prints the metrics.
+/// Arguments: the token, the access key, its secret, and the Redis, DynamoDB, SQS and HTTP ports. Prints the metrics.
 const CLIENTS: &str = "import boto3, socket, ssl, sys
 from http.client import HTTPSConnection
-token, key_id, secret, redis, dynamodb, http = sys.argv[1:]
+token, key_id, secret, redis, dynamodb, sqs, http = sys.argv[1:]
 host, tls = '127.0.0.11', ssl.create_default_context(cafile='trial/ca.crt')
 tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
 with tls.wrap_socket(socket.create_connection((host, redis)), server_hostname=host) as connection:
@@ -24,6 +24,9 @@ with tls.wrap_socket(socket.create_connection((host, redis)), server_hostname=ho
     assert b'not an integer' in connection.makefile('rb').read()
 boto3.client('dynamodb', 'local', endpoint_url=f'https://{host}:{dynamodb}', verify='trial/ca.crt',
              aws_access_key_id=key_id, aws_secret_access_key=secret).list_tables()
+queues = boto3.client('sqs', 'local', endpoint_url=f'https://{host}:{sqs}', verify='trial/ca.crt',
+                      aws_access_key_id=key_id, aws_secret_access_key=secret)
+queues.send_message(QueueUrl=queues.create_queue(QueueName='jobs')['QueueUrl'], MessageBody='a')
 for token, status in [(token, 403), (open('prometheus.token').read().strip(), 200)]:
     connection = HTTPSConnection(host, int(http), context=tls)
     connection.request('GET', '/metrics', headers={'Authorization': 'Bearer ' + token})
@@ -47,7 +50,9 @@ async fn prometheus_feeds_the_dashboard_and_reports_a_dead_node() -> Result<()> 
 
     let mut clients = Command::new(python);
     clients.current_dir(home).env("no_proxy", "*").args(["-c", CLIENTS]).args(secrets);
-    clients.args([trial.redis_port, trial.dynamodb_port, trial.http_port].map(|port| port.to_string()));
+    clients.args(
+        [trial.redis_port, trial.dynamodb_port, trial.sqs_port, trial.http_port].map(|port| port.to_string()),
+    );
     fs::write(home.join("metrics.txt"), process::run(&mut clients)?)?;
     let mut promtool = Command::new(programs.join("promtool"));
     let checked =
@@ -64,6 +69,7 @@ async fn prometheus_feeds_the_dashboard_and_reports_a_dead_node() -> Result<()> 
     for text in queries.iter().map(|text| text.replace("$job", "trial")) {
         wait_for_data(address, &text).await?;
     }
+    wait_for_data(address, r#"ALERTS{alertname="ElastickvQueueMessageOld"}"#).await?;
     let is_down = r#"ALERTS{alertname="ElastickvNodeDown",alertstate="firing"}"#;
     wait_for_data(address, &format!("sum(up) == 3 and on () absent({is_down})")).await?;
     trial.nodes[2].kill()?;
@@ -80,8 +86,9 @@ fn page(name: &str) -> Result<String> {
 
 fn start_prometheus(trial: &Trial, programs: &Path, address: SocketAddr) -> Result<Process> {
     let home = trial.operator.home();
-    // Only the waiting time differs from the shipped rules.
-    fs::write(home.join("alerts.yaml"), page("alerts.yaml")?.replace("for: 1m", "for: 2s"))?;
+    // Only the waiting time and the allowed age of a message differ from the shipped rules.
+    let rules = page("alerts.yaml")?.replace("for: 1m", "for: 2s").replace(") > 3600", ") >= 0");
+    fs::write(home.join("alerts.yaml"), rules)?;
     let targets = [1, 2, 3].map(|number| format!("127.0.0.1{number}:{}", trial.http_port));
     let config = json!({
         "global": {"scrape_interval": "2s", "evaluation_interval": "1s"},

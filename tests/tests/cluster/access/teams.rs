@@ -5,6 +5,7 @@ mod dynamodb;
 mod grpc;
 mod redis;
 mod revocation;
+mod sqs;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::certificates::CertificateSpec;
@@ -12,6 +13,7 @@ use elastickv_tests::client::Client;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::dynamodb::{Credentials, DynamoClient};
 use elastickv_tests::redis::Connection;
+use elastickv_tests::sqs::SqsClient;
 use elastickv_tests::test_slots;
 use elastickv_tests::transcripts::Operator;
 
@@ -27,7 +29,8 @@ struct Team<'a> {
 
 impl<'a> Team<'a> {
     fn add(cluster: &'a Cluster, operator: &Operator, name: &'static str) -> Result<Self> {
-        let grants = ["kv", "redis", "channel", "table"].map(|kind| format!("all={kind}:{name}*")).join(" ");
+        let grants =
+            ["kv", "redis", "channel", "table", "queue"].map(|kind| format!("all={kind}:{name}*")).join(" ");
         let added = operator.run_json(&format!("user add {name} {grants} --access-key --certificate"))?;
         let text = |path| added.pointer(path).and_then(|it| it.as_str()).with_context(|| added.to_string());
         let access_key =
@@ -47,6 +50,11 @@ impl<'a> Team<'a> {
         Ok(node.dynamodb().with_tls(tls).with_credentials(self.access_key.clone()))
     }
 
+    fn sqs(&self, node: &Node) -> Result<SqsClient> {
+        let tls = self.cluster.authority()?.http_client_config(None)?;
+        Ok(node.sqs().with_tls(tls).with_credentials(self.access_key.clone()))
+    }
+
     fn grpc(&self, node: &Node) -> Result<Client> {
         let certificate = self.cluster.authority()?.issue(self.name, &CertificateSpec::client(self.name))?;
         tls_client(self.cluster, node, Some(&certificate))
@@ -59,7 +67,7 @@ fn names_in_tables(page: &str) -> impl Iterator<Item = &str> {
 }
 
 fn config(label: &str) -> ClusterConfig {
-    ClusterConfig::for_ranges(label).with_tls().with_redis().with_dynamodb()
+    ClusterConfig::for_ranges(label).with_tls().with_redis().with_dynamodb().with_sqs()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,6 +81,7 @@ async fn a_team_cannot_reach_the_data_of_another_team() -> Result<()> {
     let breaches = [
         redis::attack(&red, &blue).await?,
         dynamodb::attack(&red, &blue).await?,
+        sqs::attack(&red, &blue).await?,
         grpc::attack(&red, &blue).await?,
     ];
     ensure!(breaches.iter().all(Vec::is_empty), "{breaches:#?}");
@@ -98,8 +107,12 @@ async fn control_missing_checks_of_grants_are_detected() -> Result<()> {
         redis::attack(&red, &blue).await?.len(),
         dynamodb::attack(&red, &blue).await?.len(),
         grpc::attack(&red, &blue).await?.len(),
+        sqs::attack(&red, &blue).await?.len(),
     ];
-    ensure!(counts[0] > 400 && counts[1] > 30 && counts[2] > 10, "only {counts:?} breaches were detected");
+    ensure!(
+        counts[0] > 400 && counts[1] > 30 && counts[2] > 10 && counts[3] > 20,
+        "only {counts:?} breaches were detected"
+    );
     // Without encryption, the search finds the secret of the access key. A token is never stored.
     let node = &cluster.nodes()[0];
     node.process.kill()?;

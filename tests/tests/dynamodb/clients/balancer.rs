@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// An SDK can safely repeat these writes. It adds a `ClientRequestToken` to each transaction.
-const REPEATABLE_WRITES: [&str; 2] = [".TransactWriteItems", ".TagResource"];
+const REPEATABLE_WRITES: [&str; 3] = [".TransactWriteItems", ".TagResource", ".TagQueue"];
 /// The head of a message fits into one read.
 const BUFFER_BYTES: usize = 16 << 10;
 

@@ -5,13 +5,14 @@
 //! in front of the leader. The leader dies after it has committed a write of that instance, and the response is lost.
 
 mod balancer;
-mod terraform;
+pub mod terraform;
 
 use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::cluster::Cluster;
+use elastickv_tests::cluster::{Cluster, Node};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::node_js::NodeJs;
 use elastickv_tests::process::{Process, ProcessConfig, describe_exit};
@@ -57,11 +58,12 @@ async fn applications_continue_when_the_leader_is_killed() -> Result<()> {
 }
 
 #[derive(Debug)]
-struct FailoverTest {
-    cluster: Cluster,
-    balancer: LoadBalancer,
-    victim: NodeIndex,
-    follower: NodeIndex,
+pub struct FailoverTest {
+    pub cluster: Cluster,
+    pub balancer: LoadBalancer,
+    pub victim: NodeIndex,
+    pub follower: NodeIndex,
+    port: fn(&Node) -> SocketAddr,
 }
 
 impl FailoverTest {
@@ -69,9 +71,13 @@ impl FailoverTest {
         let cluster = steady_config(label).encrypted().start().await?;
         cluster.encrypt().await?;
         cluster.divide_adapters().await?;
+        Self::on(cluster, |node| node.dynamodb_address).await
+    }
+
+    pub async fn on(cluster: Cluster, port: fn(&Node) -> SocketAddr) -> Result<Self> {
         let [victim, follower, _] = cluster.leader_and_followers().await?.map(|node| node.index);
-        let balancer = LoadBalancer::start(cluster.node(victim).dynamodb_address).await?;
-        Ok(Self { cluster, balancer, victim, follower })
+        let balancer = LoadBalancer::start(port(cluster.node(victim))).await?;
+        Ok(Self { cluster, balancer, victim, follower, port })
     }
 
     fn run(
@@ -96,17 +102,17 @@ impl FailoverTest {
     }
 
     /// Kill the leader when each client of the load balancer waits for the response to a committed write.
-    async fn kill_leader_during_writes(&self, clients: usize) -> Result<()> {
+    pub async fn kill_leader_during_writes(&self, clients: usize) -> Result<()> {
         self.balancer.interrupt_writes(clients).await?;
         // A stall of the machine may have caused an election.
         self.cluster.transfer_leadership(self.victim, TIMEOUT).await?;
         ensure!(self.cluster.kill(&[self.victim])? == 1, "the leader was not running");
-        self.balancer.fail_over(self.cluster.node(self.follower).dynamodb_address);
+        self.balancer.fail_over((self.port)(self.cluster.node(self.follower)));
         Ok(())
     }
 }
 
-fn aws_environment() -> [(String, OsString); 3] {
+pub fn aws_environment() -> [(String, OsString); 3] {
     [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test"), ("AWS_REGION", "us-east-1")]
         .map(|(name, value)| (name.to_owned(), value.into()))
 }

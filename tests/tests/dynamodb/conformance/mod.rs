@@ -1,7 +1,7 @@
 //! The test suites of other projects run against our server. We must pass each test unless a list gives a reason.
 
-mod differences;
-mod moto;
+pub mod differences;
+pub mod moto;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

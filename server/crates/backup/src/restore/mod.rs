@@ -47,6 +47,8 @@ pub enum Scope {
     RedisDatabases(Vec<u8>),
     #[debug("Table")]
     Table(String),
+    #[debug("Queue")]
+    Queue(String),
     /// The keys that a recovery has left without a group.
     LostRanges,
 }

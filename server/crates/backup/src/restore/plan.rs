@@ -33,6 +33,11 @@ fn refused<T>(text: impl ToString) -> Result<T> {
     Err(ErrorKind::RestoreRefused.with(text))
 }
 
+fn not_in_backup<T>(what: &str, contents: &Contents) -> Result<T> {
+    let at = elastickv_repository::time_text(contents.at.unix_ms());
+    refused(format!("the backup has no such {what} at {at}; choose an earlier time"))
+}
+
 struct Source {
     backup: Backup,
     contents: Contents,
@@ -146,7 +151,7 @@ impl Backups {
                 SpanSet::from_iter([Span { start: Bytes::new(), end: Bytes::from_static(RESERVED_PREFIX) }]);
             let spans = client_keys.intersection(&SpanSet::from_iter([Span::with_prefix(prefix)]));
             return if spans.is_empty() {
-                refused("the prefix is reserved for Redis and DynamoDB")
+                refused("the prefix is reserved for Redis, DynamoDB and SQS")
             } else {
                 Ok((spans, false))
             };
@@ -156,7 +161,7 @@ impl Backups {
         let needs_secret = theirs.is_some() && theirs != ours;
         let replaces_secret = needs_secret && ours.is_some();
         let mut spans = match scope {
-            Scope::RedisDatabases(_) | Scope::Table(_) if replaces_secret => {
+            Scope::RedisDatabases(_) | Scope::Table(_) | Scope::Queue(_) if replaces_secret => {
                 let text = "the backup is from an unrelated cluster, so only all of its data or a prefix can be restored";
                 return Err(ErrorKind::BackupOfAnother.with(text));
             }
@@ -164,6 +169,15 @@ impl Backups {
                 all.iter().map(|it| Span::with_prefix(&[REDIS_KEYS, &[*it]].concat())).collect()
             }
             Scope::Table(name) => self.keys_of_table(name, theirs, backup, contents).await?,
+            Scope::Queue(name) => {
+                let hasher = NameHasher::new(&theirs.unwrap_or_default());
+                let spans @ [definition, ..] =
+                    &(self.parts.formats.queue_spans)(&|name| hasher.hash(name), name);
+                if backup.value(contents, &definition.start).await?.is_none() {
+                    return not_in_backup("queue", contents);
+                }
+                spans.iter().cloned().collect()
+            }
             // A restore must neither lock the operator out, nor bring back a user that was removed.
             _ if self.current_value(USERS).await?.is_some() => {
                 SpanSet::all().without(&SpanSet::from_iter([Span::with_prefix(USERS)]))
@@ -188,8 +202,7 @@ impl Backups {
         let (formats, hasher) = (self.parts.formats, NameHasher::new(&secret.unwrap_or_default()));
         let key = (formats.table_key)(&|name| hasher.hash(name), name);
         let Some(definition) = backup.value(contents, &key).await? else {
-            let at = elastickv_repository::time_text(contents.at.unix_ms());
-            return refused(format!("the backup has no such table at {at}; choose an earlier time"));
+            return not_in_backup("table", contents);
         };
         let mut spans = vec![Span::of_key(&key)];
         for definition in self.current_value(&key).await?.into_iter().chain([definition]) {

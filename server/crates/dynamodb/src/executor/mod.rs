@@ -1,12 +1,12 @@
 //! Executes operations on the leader of their home, with the [`Executor`] of the store.
 
-mod parsing;
 mod routing;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_aws::{ParsedBody, parse_json};
 use elastickv_store::{
     Batch, CallKind, Executor, Freshness, Home, Job, Permissions, Procedure, Progress, ReadPace,
     RequestNumber, Store, StoreError, Transaction,
@@ -19,7 +19,6 @@ use tokio::sync::Notify;
 use crate::error::{Error, Exception, Result};
 use crate::operations::{self, Access, Operation};
 use crate::storage::{Database, SharedState};
-use parsing::ParsedBody;
 use routing::{Route, TableCache};
 
 /// What a node sends to a leader. The node has already checked the roles of the client, but not its grants.
@@ -173,7 +172,7 @@ impl RunOperation {
     fn parse(&self, routed: Arc<RoutedCall>) -> Result<ParsedCall> {
         let operation = operations::find(&routed.call.operation);
         let operation = operation.ok_or_else(|| Error::new(Exception::UnknownOperation, ""))?;
-        let body = parsing::parse(&routed.call.body, self.store.memory())?;
+        let body = parse_json(&routed.call.body, self.store.memory())?;
         Ok(ParsedCall { routed, operation, body, shared: self.shared.clone() })
     }
 }

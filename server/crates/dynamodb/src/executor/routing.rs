@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_aws::parse_json;
 use elastickv_store::{
     CallKind, Executor, Freshness, Home, Procedure, ReadPace, Store, StoreError, Transaction,
 };
@@ -15,7 +16,7 @@ use elastickv_types::key_spaces::{DYNAMODB_DEFINITIONS, partition_of};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
-use super::{Call, parsing};
+use super::Call;
 use crate::Json;
 use crate::error::Result;
 use crate::expression::{ExpressionUse, Expressions};
@@ -70,7 +71,7 @@ impl TableCache {
         may_write: bool,
     ) -> Result<(Route, Option<Arc<Table>>)> {
         // With one group, any home will do.
-        let body = store.is_distributed().then(|| parsing::parse(&call.body, store.memory())).transpose()?;
+        let body = store.is_distributed().then(|| parse_json(&call.body, store.memory())).transpose()?;
         let Some((name, part)) = body.as_ref().and_then(|body| first_table(&call.operation, &body.json))
         else {
             return Ok((Route::DEFINITIONS, None));

@@ -1,5 +1,6 @@
 //! The tags of tables.
 
+use elastickv_aws::ACCOUNT;
 use serde_json::json;
 
 use super::tables::description::without_nulls;
@@ -7,7 +8,7 @@ use super::{Access, Operation};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
 use crate::request::{Request, is_table_name};
-use crate::storage::{ACCOUNT, Database};
+use crate::storage::Database;
 use crate::table::Table;
 
 pub const OPERATIONS: &[Operation] = &[

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_aws::ACCOUNT;
 use elastickv_store::{
     Action, Direction, Permissions, Resource, ResourceKind, Row, Transaction, UNRESTRICTED,
 };
@@ -32,8 +33,6 @@ use crate::table::Table;
 use definitions::ParsedTables;
 use layout::RowSet;
 
-/// A cluster has no accounts, so ARNs contain the example account of the AWS documentation.
-pub const ACCOUNT: &str = "123456789012";
 /// The most rows that a scan gets from the store at once.
 const MAX_PAGE_ROWS: usize = 1024;
 const DELETED_ROWS_PER_STEP: NonZeroUsize = NonZeroUsize::new(512).unwrap();

@@ -88,8 +88,18 @@ fn requests(path: &str, ts: u64) -> Result<Vec<Call>> {
             request!(v1::CommitRequest { mutations: own(), start_ts: ts, read_keys: vec![KEY] }),
             request!(v1::CommitRequest { mutations: own(), start_ts: ts, read_ranges: ranges.to_vec() }),
         ],
-        // The first RPC returns only a timestamp. The second one is checked separately.
-        "/elastickv.v1.Txn/Begin" | "/elastickv.v1.Dynamodb/ListTables" => Vec::new(),
+        "/elastickv.v1.Sqs/PeekMessages" => vec![request!(v1::PeekMessagesRequest { queue: "blue".into() })],
+        "/elastickv.v1.Sqs/StartRedrive" => vec![request!(v1::StartRedriveRequest { queue: "blue".into() })],
+        "/elastickv.v1.Sqs/PurgeQueue" | "/elastickv.v1.Sqs/ListRedrives" => {
+            vec![request!(v1::QueueRequest { queue: "blue".into() })]
+        }
+        "/elastickv.v1.Sqs/CancelRedrive" => {
+            vec![request!(v1::CancelRedriveRequest { queue: "blue".into() })]
+        }
+        // The first RPC returns only a timestamp. The listings are checked separately.
+        "/elastickv.v1.Txn/Begin" | "/elastickv.v1.Dynamodb/ListTables" | "/elastickv.v1.Sqs/ListQueues" => {
+            Vec::new()
+        }
         _ => bail!("add a request for {path}"),
     })
 }
@@ -116,6 +126,9 @@ pub async fn attack(red: &Team<'_>, blue: &Team<'_>) -> Result<Vec<String>> {
             count += 1;
         }
     }
+    let (path, request) = ("/elastickv.v1.Sqs/ListQueues".to_owned(), v1::ListQueuesRequest::default());
+    let queues = call::<_, v1::ListQueuesResponse>(attacker.clone(), path, request).await?.queues;
+    breaches.extend(queues.into_iter().map(|queue| queue.name).filter(|name| name.contains(blue.name)));
     let (path, request) = ("/elastickv.v1.Dynamodb/ListTables".to_owned(), v1::ListTablesRequest::default());
     let tables = call::<_, v1::ListTablesResponse>(attacker, path, request).await?.tables;
     breaches.extend(tables.into_iter().map(|table| table.name).filter(|name| name.contains(blue.name)));

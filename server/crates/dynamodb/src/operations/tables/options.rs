@@ -1,11 +1,12 @@
 //! The members that `CreateTable` and `UpdateTable` have in common, apart from keys and throughput.
 
+use elastickv_aws::ACCOUNT;
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::error::{Error, Result};
 use crate::request::Request;
-use crate::storage::{ACCOUNT, Database, StreamViewType};
+use crate::storage::{Database, StreamViewType};
 use crate::table::{Table, TableSettings};
 
 pub struct Options<'a> {

@@ -1,10 +1,7 @@
 //! Limits the memory of parsed requests. JSON with many small objects needs a hundred times its size.
 
-use elastickv_store::{MemoryBudget, MemoryCharge};
+use elastickv_store::{MemoryBudget, MemoryCharge, MemoryExhausted};
 use elastickv_sys::task;
-
-use crate::Json;
-use crate::error::{Error, Exception, Result};
 
 const MAX_PARSED_BYTES: usize = 512 << 20;
 /// The memory per JSON object: the first node of its B-tree.
@@ -14,19 +11,30 @@ const ELEMENT_BYTES: usize = 128;
 /// Up to this estimated size, a request is parsed directly. A larger request would block other async tasks.
 const QUICK_BYTES: usize = 1 << 20;
 
+#[derive(derive_more::Debug)]
+#[debug("ParsedBody")]
 pub struct ParsedBody {
-    pub json: Json,
+    pub json: serde_json::Value,
     _charge: MemoryCharge,
 }
 
-pub fn parse(body: &[u8], memory: &MemoryBudget) -> Result<ParsedBody> {
+#[derive(Debug, thiserror::Error)]
+pub enum ParseError {
+    #[error("The request is not valid JSON")]
+    Invalid,
+    #[error("The request has too many values; split it")]
+    TooManyValues,
+    #[error(transparent)]
+    NoMemory(#[from] MemoryExhausted),
+}
+
+pub fn parse_json(body: &[u8], memory: &MemoryBudget) -> Result<ParsedBody, ParseError> {
     let needed = parsed_size(body);
     if needed > MAX_PARSED_BYTES {
-        return Err(Error::validation("The request has too many values; split it"));
+        return Err(ParseError::TooManyValues);
     }
-    let charge = memory.new_account().reserve(needed);
-    let charge = charge.map_err(|error| Error::new(Exception::Throttling, error.to_string()))?;
-    let parse = || serde_json::from_slice(body).map_err(|_| Error::serialization(""));
+    let charge = memory.new_account().reserve(needed)?;
+    let parse = || serde_json::from_slice(body).map_err(|_| ParseError::Invalid);
     let json = if needed <= QUICK_BYTES { parse() } else { task::in_place(parse) }?;
     Ok(ParsedBody { json, _charge: charge })
 }
@@ -53,17 +61,17 @@ mod tests {
     #[test]
     fn only_the_structure_of_a_body_counts_against_the_limit() {
         let (memory, objects) = (MemoryBudget::new(1 << 30), r#"{\"\":0},"#.repeat(1 << 20));
-        assert!(parse(format!(r#"["{objects}"]"#).as_bytes(), &memory).is_ok());
-        let refusal = parse(format!("[{}0]", objects.replace('\\', "")).as_bytes(), &memory).err();
-        assert_eq!(refusal.unwrap().message, "The request has too many values; split it");
+        assert!(parse_json(format!(r#"["{objects}"]"#).as_bytes(), &memory).is_ok());
+        let refusal = parse_json(format!("[{}0]", objects.replace('\\', "")).as_bytes(), &memory).err();
+        assert!(matches!(refusal, Some(ParseError::TooManyValues)));
     }
 
     #[test]
     fn a_parsed_request_counts_against_the_budget() {
         let (memory, body) = (MemoryBudget::new(16 << 20), format!("[{}0]", "{},".repeat(10_000)));
-        let first = parse(body.as_bytes(), &memory).unwrap();
+        let first = parse_json(body.as_bytes(), &memory).unwrap();
         let larger = format!("[{body},{body}]");
-        assert_eq!(parse(larger.as_bytes(), &memory).err().unwrap().exception, Exception::Throttling);
+        assert!(matches!(parse_json(larger.as_bytes(), &memory), Err(ParseError::NoMemory(_))));
         drop(first);
         assert_eq!(memory.statistics().used, 0);
     }

@@ -1,0 +1,221 @@
+//! The operations of SQS. Each one checks its parameters and grants, runs commands, and returns a JSON result.
+
+mod messages;
+mod moves;
+mod queues;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use elastickv_aws::{ACCOUNT, Connection, Interruption};
+use elastickv_store::{Action, serialized};
+use futures_util::future::BoxFuture;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::Json;
+use crate::admin::Administration;
+use crate::calls::{Calls, Mode};
+use crate::error::{Code, Error, Result, quoted};
+use crate::storage::QueueName;
+#[cfg(feature = "testing")]
+pub use messages::new_message;
+
+/// The largest valid request, a batch of messages with attributes, has half as many.
+const MAX_VALUES: usize = 1000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Access {
+    Read,
+    Write,
+    /// A write that may wait for messages.
+    Receive,
+    /// A write that is audited.
+    Definition,
+}
+
+#[derive(Debug)]
+pub struct Operation {
+    pub name: &'static str,
+    pub access: Access,
+    /// The result is null if the operation has none.
+    pub run: fn(Client<'_>, Parameters) -> BoxFuture<'_, Result<Json>>,
+}
+
+macro_rules! operations {
+    ($($name:ident $access:ident $run:path,)*) => {
+        &[$(Operation {
+            name: stringify!($name),
+            access: Access::$access,
+            run: |client, parameters| Box::pin($run(client, parameters)),
+        }),*]
+    };
+}
+
+const OPERATIONS: &[Operation] = operations![
+    SendMessage Write messages::send,
+    SendMessageBatch Write messages::send_batch,
+    ReceiveMessage Receive messages::receive,
+    DeleteMessage Write messages::delete,
+    DeleteMessageBatch Write messages::delete_batch,
+    ChangeMessageVisibility Write messages::change_visibility,
+    ChangeMessageVisibilityBatch Write messages::change_visibility_batch,
+    CreateQueue Definition queues::create,
+    DeleteQueue Definition queues::delete,
+    PurgeQueue Definition queues::purge,
+    GetQueueUrl Read queues::get_url,
+    GetQueueAttributes Read queues::get_attributes,
+    SetQueueAttributes Definition queues::set_attributes,
+    ListQueues Read queues::list,
+    ListDeadLetterSourceQueues Read queues::list_sources,
+    ListQueueTags Read queues::list_tags,
+    TagQueue Definition queues::tag,
+    UntagQueue Definition queues::untag,
+    AddPermission Definition queues::add_permission,
+    RemovePermission Definition queues::remove_permission,
+    StartMessageMoveTask Definition moves::start,
+    ListMessageMoveTasks Read moves::list,
+    CancelMessageMoveTask Definition moves::cancel,
+];
+
+pub fn find(name: &str) -> Option<&'static Operation> {
+    OPERATIONS.iter().find(|operation| operation.name == name)
+}
+
+/// The sender of one request.
+#[derive(derive_more::Debug)]
+#[debug("Client")]
+pub struct Client<'a> {
+    pub admin: Administration<'a>,
+    pub connection: &'a Connection,
+    pub interruption: Interruption,
+    pub scheme: &'a str,
+    pub host: &'a str,
+    pub region: &'a str,
+    pub sender: &'a str,
+    /// The HTTP header of X-Ray. It is the default for the system attribute of a message.
+    pub trace_header: Option<&'a str>,
+}
+
+/// The parameters of any operation, or of one entry of a batch.
+#[derive(Default, derive_more::Debug, Deserialize)]
+#[debug("Parameters")]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Parameters {
+    pub queue_url: Option<String>,
+    queue_name: Option<String>,
+    queue_name_prefix: String,
+    attributes: BTreeMap<String, String>,
+    attribute_names: Vec<String>,
+    #[serde(alias = "tags")]
+    tags: BTreeMap<String, String>,
+    tag_keys: Vec<String>,
+    max_results: Option<i64>,
+    next_token: Option<String>,
+    label: Option<String>,
+    #[serde(rename = "AWSAccountIds")]
+    account_ids: Vec<String>,
+    actions: Vec<String>,
+    pub entries: Vec<Parameters>,
+    id: String,
+    message_body: String,
+    delay_seconds: Option<i64>,
+    message_attributes: BTreeMap<String, AttributeParameters>,
+    message_system_attributes: BTreeMap<String, AttributeParameters>,
+    message_group_id: Option<String>,
+    message_deduplication_id: Option<String>,
+    max_number_of_messages: Option<i64>,
+    visibility_timeout: Option<i64>,
+    wait_time_seconds: Option<i64>,
+    message_attribute_names: Vec<String>,
+    message_system_attribute_names: Vec<String>,
+    receive_request_attempt_id: Option<String>,
+    receipt_handle: Option<String>,
+    source_arn: Option<String>,
+    destination_arn: Option<String>,
+    max_number_of_messages_per_second: Option<i64>,
+    task_handle: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct AttributeParameters {
+    data_type: String,
+    string_value: Option<String>,
+    /// Base64.
+    binary_value: Option<String>,
+}
+
+impl Parameters {
+    pub fn new(json: Json) -> Result<Self> {
+        if count_values(&json) > MAX_VALUES {
+            return Err(Code::InvalidParameterValue.with("The request has too many parameters."));
+        }
+        let Json::Object(mut members) = json else {
+            return Err(Code::MalformedInput.with("The request must be a JSON object."));
+        };
+        members.retain(|_, value| !value.is_null());
+        serde_json::from_value(members.into()).map_err(|error| Code::MalformedInput.with(quoted(error)))
+    }
+
+    /// Only the last part of the URL counts. So a client can reach a queue through any node or proxy.
+    fn queue(&self) -> Result<&str> {
+        let url = self.queue_url.as_deref().ok_or_else(|| Error::missing("QueueUrl"))?;
+        Ok(url.trim_end_matches('/').rsplit('/').next().unwrap_or_default())
+    }
+}
+
+impl Client<'_> {
+    fn calls(&self) -> &Calls {
+        &self.admin.service.calls
+    }
+
+    fn write(&self) -> Mode {
+        Mode::Write(self.connection.next_number())
+    }
+
+    async fn queue(&self, parameters: &Parameters, action: Action) -> Result<QueueName> {
+        self.admin.queue(parameters.queue()?, action).await
+    }
+
+    fn url(&self, queue: &str) -> String {
+        format!("{}://{}/{ACCOUNT}/{queue}", self.scheme, self.host)
+    }
+}
+
+fn count_values(json: &Json) -> usize {
+    let members = json.as_object().into_iter().flat_map(|members| members.values());
+    1 + members.chain(json.as_array().into_iter().flatten()).take(MAX_VALUES).map(count_values).sum::<usize>()
+}
+
+fn in_range(name: &str, value: Option<i64>, range: RangeInclusive<u32>, reason: &str) -> Result<Option<u32>> {
+    let check = |value| {
+        u32::try_from(value)
+            .ok()
+            .filter(|it| range.contains(it))
+            .ok_or_else(|| Error::invalid(name, value, reason))
+    };
+    value.map(check).transpose()
+}
+
+/// Receipt handles, task handles and the tokens of listings.
+fn encode_token(value: &impl Serialize) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(serialized::encode(value))
+}
+
+fn decode_token<T: DeserializeOwned>(token: &str) -> Option<T> {
+    serialized::decode(&BASE64_URL_SAFE_NO_PAD.decode(token).ok()?)
+}
+
+/// SDKs treat an absent member differently from an empty one.
+fn without_empty(mut json: Json) -> Json {
+    let is_empty = |value: &Json| {
+        value.is_null()
+            || value.as_array().is_some_and(Vec::is_empty)
+            || value.as_object().is_some_and(|it| it.is_empty())
+    };
+    json.as_object_mut().into_iter().for_each(|members| members.retain(|_, value| !is_empty(value)));
+    json
+}

@@ -1,0 +1,244 @@
+//! The operations on the definitions of queues.
+
+use std::collections::BTreeMap;
+
+use elastickv_store::Action;
+use serde_json::json;
+
+use super::{Client, Parameters, decode_token, encode_token, in_range, without_empty};
+use crate::Json;
+use crate::attributes::{self, FIFO, QueueAttributes, is_fifo, is_queue_name, is_simple_name};
+use crate::calls::Mode;
+use crate::error::{Code, Error, Result};
+use crate::message::is_allowed;
+use crate::storage::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange};
+
+const MAX_LISTED_QUEUES: u32 = 1000;
+const MAX_ACTIONS: usize = 7;
+const COUNTS: [&str; 3] = [
+    "ApproximateNumberOfMessages",
+    "ApproximateNumberOfMessagesNotVisible",
+    "ApproximateNumberOfMessagesDelayed",
+];
+const FACTS: [&str; 3] = ["CreatedTimestamp", "LastModifiedTimestamp", "QueueArn"];
+const SHARED_ACTIONS: [&str; 9] = [
+    "*",
+    "ChangeMessageVisibility",
+    "DeleteMessage",
+    "GetQueueAttributes",
+    "GetQueueUrl",
+    "ListDeadLetterSourceQueues",
+    "PurgeQueue",
+    "ReceiveMessage",
+    "SendMessage",
+];
+
+impl Client<'_> {
+    async fn change(&self, parameters: &Parameters, action: Action, change: QueueChange) -> Result<Json> {
+        let queue = self.queue(parameters, action).await?;
+        self.calls().run(ChangeQueue(queue.id, change), self.write()).await.map(|()| Json::Null)
+    }
+
+    /// A redrive policy makes the cluster move messages between two queues for this client.
+    async fn parse_attributes(
+        &self,
+        queue: &str,
+        given: BTreeMap<String, String>,
+    ) -> Result<QueueAttributes> {
+        let parsed = QueueAttributes::parse(queue, given)?;
+        if let Some(policy) = parsed.redrive_policy() {
+            self.admin.queue(queue, Action::Write).await?;
+            self.admin.queue(&policy.queue, Action::Write).await?;
+        }
+        Ok(parsed)
+    }
+
+    /// Returns the URLs, and the token for the next page.
+    async fn list(
+        &self,
+        parameters: Parameters,
+        sources_of: Option<String>,
+    ) -> Result<(Vec<String>, Option<String>)> {
+        let Parameters { max_results, next_token, queue_name_prefix: prefix, .. } = parameters;
+        let reason = "MaxResults must be an integer between 1 and 1000.";
+        let page_size = in_range("MaxResults", max_results, 1..=MAX_LISTED_QUEUES, reason)?;
+        let after = next_token.map_or(Some(String::new()), |token| decode_token(&token));
+        let after = after.ok_or_else(|| Code::InvalidParameterValue.with("Invalid NextToken value."))?;
+        let (permissions, limit) =
+            (self.admin.permissions.clone(), page_size.unwrap_or(MAX_LISTED_QUEUES) as usize);
+        let request = ListQueues { permissions, prefix, sources_of, after, limit: limit + 1 };
+        let mut queues = self.calls().run(request, Mode::Read).await?;
+        let has_more = queues.len() > limit && page_size.is_some();
+        queues.truncate(limit);
+        let token = queues.last().filter(|_| has_more).map(|last| encode_token(&last.name.name));
+        Ok((queues.iter().map(|queue| self.url(&queue.name.name)).collect(), token))
+    }
+}
+
+fn check_tag_key(key: &str) -> Result<()> {
+    if (1..=128).contains(&key.chars().count()) && key.chars().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Code::InvalidParameterValue.with("Tag keys must be between 1 and 128 characters in length."))
+}
+
+fn check_tags(tags: &BTreeMap<String, String>) -> Result<()> {
+    if tags.values().any(|value| value.chars().count() > 256 || !value.chars().all(is_allowed)) {
+        return Err(
+            Code::InvalidParameterValue.with("Tag values must be between 0 and 256 characters in length.")
+        );
+    }
+    tags.keys().try_for_each(|key| check_tag_key(key))
+}
+
+pub async fn create(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    let Parameters { queue_name, attributes: given, tags, .. } = parameters;
+    let name = queue_name.ok_or_else(|| Error::missing("QueueName"))?;
+    let wants_fifo = given.get(FIFO).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    if !is_queue_name(&name) || wants_fifo != is_fifo(&name) {
+        return Err(Code::InvalidParameterValue.with(if wants_fifo {
+            "The name of a FIFO queue can only include alphanumeric characters, hyphens, or underscores, must end \
+             with .fifo suffix and be 1 to 80 in length."
+        } else {
+            "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length"
+        }));
+    }
+    check_tags(&tags)?;
+    let request = CreateQueue {
+        name: client.admin.queue(&name, Action::Manage).await?,
+        generation: client.admin.service.port.random.u64(),
+        attributes: client.parse_attributes(&name, given).await?,
+        tags,
+    };
+    client.calls().run(request, client.write()).await?;
+    Ok(json!({"QueueUrl": client.url(&name)}))
+}
+
+pub async fn delete(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    client.change(&parameters, Action::Drop, QueueChange::Delete).await
+}
+
+pub async fn purge(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    client.admin.purge(parameters.queue()?, true).await.map(|()| Json::Null)
+}
+
+pub async fn get_url(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    let name = parameters.queue_name.ok_or_else(|| Error::missing("QueueName"))?;
+    client.calls().run(GetQueue(client.admin.queue(&name, Action::Read).await?.id), Mode::Read).await?;
+    Ok(json!({"QueueUrl": client.url(&name)}))
+}
+
+pub async fn get_attributes(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    let name = client.queue(&parameters, Action::Read).await?;
+    let is_wanted =
+        |name: &str| parameters.attribute_names.iter().any(|wanted| wanted == "All" || wanted == name);
+    let is_known = |name: &str| {
+        name == "All" || COUNTS.contains(&name) || FACTS.contains(&name) || attributes::is_known(name)
+    };
+    if let Some(unknown) = parameters.attribute_names.iter().find(|name| !is_known(name)) {
+        return Err(attributes::unknown(unknown));
+    }
+    let queue = client.calls().run(GetQueue(name.id), Mode::Read).await?;
+    let seconds = |unix_ms: u64| (unix_ms / 1000).to_string();
+    let facts =
+        [seconds(queue.created_ms), seconds(queue.modified_ms), attributes::arn(client.region, &name.name)];
+    let mut all = queue.attributes.0;
+    all.extend(FACTS.map(str::to_owned).into_iter().zip(facts));
+    if COUNTS.into_iter().any(is_wanted) {
+        let depth = client.calls().measure(name.id).await?;
+        let counts = [depth.visible, depth.in_flight, depth.delayed].map(|count| count.to_string());
+        all.extend(COUNTS.map(str::to_owned).into_iter().zip(counts));
+    }
+    all.retain(|name, _| is_wanted(name));
+    Ok(without_empty(json!({"Attributes": all})))
+}
+
+pub async fn set_attributes(client: Client<'_>, mut parameters: Parameters) -> Result<Json> {
+    let given = std::mem::take(&mut parameters.attributes);
+    if given.is_empty() {
+        return Err(Error::missing("Attribute.Name"));
+    }
+    let change = client.parse_attributes(parameters.queue()?, given).await?;
+    client.change(&parameters, Action::Manage, QueueChange::Attributes(change)).await
+}
+
+pub async fn list(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    let (urls, token) = client.list(parameters, None).await?;
+    Ok(without_empty(json!({"QueueUrls": urls, "NextToken": token})))
+}
+
+pub async fn list_sources(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    let queue = client.queue(&parameters, Action::Read).await?;
+    client.calls().run(GetQueue(queue.id), Mode::Read).await?;
+    let (urls, token) = client.list(parameters, Some(queue.name)).await?;
+    // The list is a required member.
+    Ok([("queueUrls", Json::from(urls))]
+        .into_iter()
+        .chain(token.map(|token| ("NextToken", token.into())))
+        .collect())
+}
+
+pub async fn list_tags(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    let queue =
+        client.calls().run(GetQueue(client.queue(&parameters, Action::Read).await?.id), Mode::Read).await?;
+    Ok(without_empty(json!({"Tags": queue.tags})))
+}
+
+pub async fn tag(client: Client<'_>, mut parameters: Parameters) -> Result<Json> {
+    let tags = std::mem::take(&mut parameters.tags);
+    if tags.is_empty() {
+        return Err(Error::missing("Tags"));
+    }
+    check_tags(&tags)?;
+    client.change(&parameters, Action::Manage, QueueChange::Tag(tags)).await
+}
+
+pub async fn untag(client: Client<'_>, mut parameters: Parameters) -> Result<Json> {
+    let keys = std::mem::take(&mut parameters.tag_keys);
+    check_tag_key(keys.first().map_or("", String::as_str))?;
+    client.change(&parameters, Action::Manage, QueueChange::Untag(keys)).await
+}
+
+fn label(parameters: &Parameters) -> Result<String> {
+    let label = parameters.label.clone().ok_or_else(|| Error::missing("Label"))?;
+    let reason = "Must be up to 80 alphanumeric characters, hyphens and underscores.";
+    if is_simple_name(&label) { Ok(label) } else { Err(Error::invalid("Label", label, reason)) }
+}
+
+/// The statement is stored for tools that read it. Only grants decide what a client may do.
+pub async fn add_permission(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    let (Parameters { actions, account_ids, .. }, label) = (&parameters, label(&parameters)?);
+    if actions.is_empty() {
+        return Err(Error::missing("Actions"));
+    }
+    if account_ids.is_empty() {
+        return Err(Error::invalid("PrincipalId", "[]", "Unable to verify."));
+    }
+    if actions.len() > MAX_ACTIONS {
+        return Err(
+            Code::OverLimit.with(format!("{} Actions were found, maximum allowed is 7.", actions.len()))
+        );
+    }
+    if let Some(action) = actions.iter().find(|action| !SHARED_ACTIONS.contains(&action.as_str())) {
+        let reason = "Only the queue owner is allowed to invoke this action.";
+        return Err(Error::invalid("ActionName", format!("SQS:{action}"), reason));
+    }
+    let one_or_list =
+        |values: Vec<String>| <[String; 1]>::try_from(values).map_or_else(Json::from, |[only]| only.into());
+    let arn = attributes::arn(client.region, parameters.queue()?);
+    let statement = json!({
+        "Sid": label,
+        "Effect": "Allow",
+        "Principal": {"AWS": one_or_list(account_ids.iter().map(|id| format!("arn:aws:iam::{id}:root")).collect())},
+        "Action": one_or_list(actions.iter().map(|action| format!("SQS:{action}")).collect()),
+        "Resource": arn,
+    });
+    let change = QueueChange::AddPermission { label, statement: statement.to_string(), arn };
+    client.change(&parameters, Action::Manage, change).await
+}
+
+pub async fn remove_permission(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+    client
+        .change(&parameters, Action::Manage, QueueChange::RemovePermission { label: label(&parameters)? })
+        .await
+}

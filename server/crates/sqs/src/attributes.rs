@@ -1,0 +1,274 @@
+//! The attributes of a queue: their defaults, their limits, and their stored form.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use elastickv_aws::ACCOUNT;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::Json;
+use crate::error::{Code, Error, Result, quoted};
+
+pub const DELAY: &str = "DelaySeconds";
+pub const MAX_SIZE: &str = "MaximumMessageSize";
+pub const RETENTION: &str = "MessageRetentionPeriod";
+pub const WAIT: &str = "ReceiveMessageWaitTimeSeconds";
+pub const VISIBILITY: &str = "VisibilityTimeout";
+pub const CONTENT_DEDUPLICATION: &str = "ContentBasedDeduplication";
+pub const POLICY: &str = "Policy";
+pub const FIFO: &str = "FifoQueue";
+const SCOPE: &str = "DeduplicationScope";
+const THROUGHPUT: &str = "FifoThroughputLimit";
+const REDRIVE: &str = "RedrivePolicy";
+const REDRIVE_ALLOW: &str = "RedriveAllowPolicy";
+const KMS_KEY: &str = "KmsMasterKeyId";
+const KMS_REUSE: &str = "KmsDataKeyReusePeriodSeconds";
+const MANAGED_SSE: &str = "SqsManagedSseEnabled";
+
+pub const MAX_DELAY_SECONDS: u32 = 900;
+pub const MAX_WAIT_SECONDS: u32 = 20;
+pub const MAX_VISIBILITY_SECONDS: u32 = 43_200;
+const MAX_VALUE_BYTES: usize = 20_480;
+const MAX_NAME_BYTES: usize = 80;
+const DEFAULT_KMS_REUSE: &str = "300";
+
+enum Kind {
+    Number(RangeInclusive<u32>),
+    Choice(&'static [&'static str]),
+    Document,
+    Text,
+}
+
+const BOOLEAN: Kind = Kind::Choice(&["false", "true"]);
+
+/// The name, the allowed values and the default. An empty value means that the attribute is absent.
+type Definition = (&'static str, Kind, &'static str);
+
+const COMMON: [Definition; 11] = [
+    (DELAY, Kind::Number(0..=MAX_DELAY_SECONDS), "0"),
+    (MAX_SIZE, Kind::Number(1024..=1 << 20), "1048576"),
+    (RETENTION, Kind::Number(60..=1_209_600), "345600"),
+    (WAIT, Kind::Number(0..=MAX_WAIT_SECONDS), "0"),
+    (VISIBILITY, Kind::Number(0..=MAX_VISIBILITY_SECONDS), "30"),
+    (POLICY, Kind::Document, ""),
+    (REDRIVE, Kind::Document, ""),
+    (REDRIVE_ALLOW, Kind::Document, ""),
+    (KMS_KEY, Kind::Text, ""),
+    (KMS_REUSE, Kind::Number(60..=86_400), ""),
+    (MANAGED_SSE, BOOLEAN, "true"),
+];
+const ONLY_FIFO: [Definition; 4] = [
+    (FIFO, BOOLEAN, "true"),
+    (CONTENT_DEDUPLICATION, BOOLEAN, "false"),
+    (SCOPE, Kind::Choice(&["queue", "messageGroup"]), "queue"),
+    (THROUGHPUT, Kind::Choice(&["perQueue", "perMessageGroupId"]), "perQueue"),
+];
+
+/// Valid values in their normal form: all attributes of a queue, or a change of some.
+#[derive(Clone, PartialEq, Eq, Default, derive_more::Debug, Serialize, Deserialize)]
+#[debug("QueueAttributes")]
+pub struct QueueAttributes(pub BTreeMap<String, String>);
+
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
+#[debug("RedrivePolicy")]
+pub struct RedrivePolicy {
+    pub queue: String,
+    pub max_receives: u32,
+}
+
+pub fn is_fifo(queue: &str) -> bool {
+    queue.ends_with(".fifo")
+}
+
+/// The form of the names of queues, of permissions, and of the entries of a batch.
+pub fn is_simple_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_allowed)
+}
+
+pub fn is_queue_name(name: &str) -> bool {
+    name.len() <= MAX_NAME_BYTES && is_simple_name(name.strip_suffix(".fifo").unwrap_or(name))
+}
+
+pub fn arn(region: &str, queue: &str) -> String {
+    format!("arn:aws:sqs:{region}:{ACCOUNT}:{queue}")
+}
+
+/// A cluster has one set of queues, so the region and the account are ignored.
+pub fn queue_of_arn(arn: &str) -> Option<&str> {
+    match Vec::from_iter(arn.splitn(6, ':'))[..] {
+        ["arn", _, "sqs", _, _, name] if is_queue_name(name) => Some(name),
+        _ => None,
+    }
+}
+
+pub fn is_known(name: &str) -> bool {
+    COMMON.iter().chain(&ONLY_FIFO).any(|(known, ..)| *known == name)
+}
+
+pub fn unknown(name: &str) -> Error {
+    Code::InvalidAttributeName.with(format!("Unknown Attribute {}.", quoted(name)))
+}
+
+fn invalid(name: &str, reason: &str) -> Error {
+    Code::InvalidAttributeValue.with(format!("Invalid value for the parameter {name}.{reason}"))
+}
+
+fn definitions(queue: &str) -> impl Iterator<Item = Definition> {
+    COMMON.into_iter().chain(ONLY_FIFO.into_iter().take(if is_fifo(queue) { usize::MAX } else { 0 }))
+}
+
+impl QueueAttributes {
+    pub fn defaults(queue: &str) -> Self {
+        let present = definitions(queue).filter(|(.., default)| !default.is_empty());
+        Self(present.map(|(name, _, default)| (name.to_owned(), default.to_owned())).collect())
+    }
+
+    pub fn parse(queue: &str, given: BTreeMap<String, String>) -> Result<Self> {
+        let mut parsed = Self::default();
+        for (name, value) in given {
+            let Some((_, kind, _)) = definitions(queue).find(|(known, ..)| *known == name) else {
+                if [SCOPE, THROUGHPUT].contains(&&*name) {
+                    let message = format!("You can specify the {name} only when FifoQueue is set to true.");
+                    return Err(Code::InvalidAttributeName.with(message));
+                }
+                return Err(unknown(&name));
+            };
+            let value = normal_form(&kind, &value).ok_or_else(|| invalid(&name, ""))?;
+            let value = match &*name {
+                REDRIVE if !value.is_empty() => normal_redrive_policy(queue, &value)?,
+                REDRIVE_ALLOW if !value.is_empty() => check_allow_policy(&value).map(|()| value)?,
+                FIFO if value != "true" => {
+                    return Err(invalid(FIFO, " Reason: Modifying queue type is not supported."));
+                }
+                _ => value,
+            };
+            parsed.0.insert(name, value);
+        }
+        if parsed.is_true(MANAGED_SSE) && !parsed.get(KMS_KEY).is_empty() {
+            return Err(Code::InvalidAttributeName.with(
+                "You can use one type of server-side encryption (SSE) at one time. You can either enable KMS SSE or \
+                 SQS SSE.",
+            ));
+        }
+        Ok(parsed)
+    }
+
+    pub fn apply(&mut self, change: &Self) -> Result<()> {
+        self.0.extend(change.0.clone());
+        if change.is_true(MANAGED_SSE) {
+            self.0.retain(|name, _| name != KMS_KEY && name != KMS_REUSE);
+        }
+        if !self.get(KMS_KEY).is_empty() {
+            self.0.insert(MANAGED_SSE.to_owned(), "false".to_owned());
+            self.0.entry(KMS_REUSE.to_owned()).or_insert_with(|| DEFAULT_KMS_REUSE.to_owned());
+        } else if self.get(KMS_REUSE) == DEFAULT_KMS_REUSE {
+            self.0.remove(KMS_REUSE);
+        }
+        self.0.retain(|_, value| !value.is_empty());
+        if self.get(THROUGHPUT) == "perMessageGroupId" && !self.deduplicates_per_group() {
+            let reason = " Reason: To set FifoThroughputLimit to perMessageGroupId, the DeduplicationScope must be \
+                          messageGroup.";
+            return Err(invalid(THROUGHPUT, reason));
+        }
+        Ok(())
+    }
+
+    pub fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    pub fn number(&self, name: &str) -> u32 {
+        self.get(name).parse().unwrap_or_default()
+    }
+
+    pub fn is_true(&self, name: &str) -> bool {
+        self.get(name) == "true"
+    }
+
+    pub fn deduplicates_per_group(&self) -> bool {
+        self.get(SCOPE) == "messageGroup"
+    }
+
+    pub fn document(&self, name: &str) -> Option<Json> {
+        serde_json::from_str(self.0.get(name)?).ok()
+    }
+
+    pub fn redrive_policy(&self) -> Option<RedrivePolicy> {
+        let policy = self.document(REDRIVE)?;
+        Some(RedrivePolicy {
+            queue: queue_of_arn(policy.get("deadLetterTargetArn")?.as_str()?)?.to_owned(),
+            max_receives: policy.get("maxReceiveCount")?.as_u64()?.try_into().ok()?,
+        })
+    }
+
+    pub fn refuse_redrive_policy(&self, reason: &str) -> Error {
+        Error::invalid(REDRIVE, self.get(REDRIVE), reason)
+    }
+
+    /// Whether another queue may use this one as its dead-letter queue.
+    pub fn accepts_dead_letters_of(&self, source: &str) -> bool {
+        let policy = self.document(REDRIVE_ALLOW).unwrap_or_default();
+        let mut sources = policy.get("sourceQueueArns").and_then(Json::as_array).into_iter().flatten();
+        match policy.get("redrivePermission").and_then(Json::as_str) {
+            Some("denyAll") => false,
+            Some("byQueue") => sources.any(|arn| arn.as_str().and_then(queue_of_arn) == Some(source)),
+            _ => true,
+        }
+    }
+
+    pub fn set_policy(&mut self, policy: &Json) -> Result<()> {
+        let text = normal_form(&Kind::Document, &policy.to_string());
+        let text = text.ok_or_else(|| Code::OverLimit.with("The policy is too long."))?;
+        self.apply(&Self([(POLICY.to_owned(), text)].into()))
+    }
+}
+
+fn normal_form(kind: &Kind, value: &str) -> Option<String> {
+    match kind {
+        _ if value.len() > MAX_VALUE_BYTES || !value.chars().all(crate::message::is_allowed) => None,
+        Kind::Number(range) => value.parse().ok().filter(|it| range.contains(it)).map(|it| it.to_string()),
+        Kind::Choice(all) => all.iter().find(|it| it.eq_ignore_ascii_case(value)).map(|it| (*it).to_owned()),
+        Kind::Document if !value.is_empty() => {
+            let document = serde_json::from_str::<Json>(value).ok().filter(Json::is_object)?;
+            let has_no_statement = document.get("Statement") == Some(&json!([]));
+            Some(if has_no_statement { String::new() } else { value.to_owned() })
+        }
+        Kind::Document | Kind::Text => Some(value.to_owned()),
+    }
+}
+
+fn normal_redrive_policy(source: &str, text: &str) -> Result<String> {
+    let refuse = |reason: &str| Error::invalid(REDRIVE, text, reason);
+    let policy: Json = serde_json::from_str(text).unwrap_or_default();
+    let member = |name| {
+        policy
+            .get(name)
+            .ok_or_else(|| refuse(&format!("Redrive policy does not contain mandatory attribute: {name}.")))
+    };
+    let (arn, count) = (member("deadLetterTargetArn")?, member("maxReceiveCount")?);
+    let count = count.as_u64().or_else(|| count.as_str()?.parse().ok()).filter(|it| (1..=1000).contains(it));
+    let count =
+        count.ok_or_else(|| refuse("Invalid value for maxReceiveCount: valid values are from 1 to 1000."))?;
+    match arn.as_str().and_then(queue_of_arn) {
+        None => Err(refuse("Invalid value for deadLetterTargetArn.")),
+        Some(target) if is_fifo(target) != is_fifo(source) => {
+            Err(refuse("Dead-letter queue must be same type of queue as the source."))
+        }
+        Some(_) => Ok(json!({"deadLetterTargetArn": arn, "maxReceiveCount": count}).to_string()),
+    }
+}
+
+fn check_allow_policy(text: &str) -> Result<()> {
+    let policy: Json = serde_json::from_str(text).unwrap_or_default();
+    let sources = policy.get("sourceQueueArns").and_then(Json::as_array).map_or(0, Vec::len);
+    match (policy.get("redrivePermission").and_then(Json::as_str), sources) {
+        (Some("allowAll" | "denyAll"), 0) | (Some("byQueue"), 1..=10) => Ok(()),
+        _ => Err(Error::invalid(
+            REDRIVE_ALLOW,
+            text,
+            "Use allowAll, denyAll, or byQueue with 1 to 10 sourceQueueArns.",
+        )),
+    }
+}

@@ -1,0 +1,172 @@
+//! Turns an HTTP request in the JSON or Query format into a call of an operation.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use elastickv_aws::{self as aws, Connection, FinishedRequest, Handler, Port, Service, Signature};
+use elastickv_store::{Identity, Role};
+use elastickv_sys::{random, task};
+use http::request::Parts;
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use serde_json::json;
+
+use crate::admin::Administration;
+use crate::api::{self, Access, Client, Operation, Parameters};
+use crate::error::{Code, Error, Result};
+use crate::message::{MAX_TRACE_HEADER_BYTES, uuid_text};
+use crate::service::SqsService;
+use crate::{Json, query};
+
+/// Without a signed target, an attacker could turn a GetQueueAttributes into a DeleteQueue.
+const JSON_SERVICE: Service = Service { name: "sqs", signed_headers: &["Host", "X-Amz-Target"] };
+const QUERY_SERVICE: Service = Service { name: "sqs", signed_headers: &["Host"] };
+/// A larger request would block other async tasks.
+const QUICK_BYTES: usize = 256 << 10;
+
+struct Exchange<'a> {
+    service: &'a SqsService,
+    connection: &'a Connection,
+    request: &'a Parts,
+    request_id: &'a str,
+    is_json: bool,
+}
+
+impl Handler for SqsService {
+    fn port(&self) -> &Arc<Port> {
+        &self.port
+    }
+
+    async fn respond(
+        &self,
+        connection: &Connection,
+        request: Request<Incoming>,
+    ) -> http::Result<Response<Full<Bytes>>> {
+        let (request, body) = request.into_parts();
+        let request_id =
+            uuid_text((u128::from(random::fast_u64()) << 64 | u128::from(random::fast_u64())).to_be_bytes());
+        let target = aws::header(&request, "x-amz-target");
+        let exchange = Exchange {
+            service: self,
+            connection,
+            request: &request,
+            request_id: &request_id,
+            is_json: target.is_some(),
+        };
+        let body = connection.read_body(body).await.map_err(unreadable_body);
+        let bytes = body.as_ref().map_or(&[][..], |body| &body.bytes);
+        let action = match target {
+            Some(target) => Some(target.strip_prefix("AmazonSQS.").unwrap_or(target)),
+            None => query::action(exchange.forms(bytes)),
+        };
+        let response = Response::builder().header("x-amzn-requestid", &request_id);
+        if body.is_ok() && (action.is_none() || ![Method::GET, Method::POST].contains(&request.method)) {
+            return response.status(StatusCode::NOT_FOUND).body("<UnknownOperationException/>\n".into());
+        }
+        let (operation, started) = (action.and_then(api::find), self.port.clock.now());
+        let result = match (&body, operation) {
+            (Err(error), _) => Err(error.clone()),
+            (Ok(_), None) => Err(query::unknown_action(action.unwrap_or_default())),
+            (Ok(_), Some(operation)) => exchange.run(operation, bytes).await,
+        };
+        let name = operation.map_or("Unknown", |operation| operation.name);
+        self.port.statistics.request_finished(FinishedRequest {
+            operation: name,
+            result: result.as_ref().map_or_else(|error| format!("{:?}", error.code), |_| "Ok".to_owned()),
+            took: self.port.clock.now().since(started),
+            reflects_load: result.is_ok() && operation.is_some_and(|it| it.access == Access::Write),
+        });
+        let response = match &result {
+            Ok(_) => response,
+            Err(Error { code, .. }) => response
+                .status(code.status())
+                .header("x-amzn-query-error", format!("{};{}", code.query_code(), code.fault())),
+        };
+        response
+            .header(
+                header::CONTENT_TYPE,
+                if exchange.is_json { "application/x-amz-json-1.0" } else { "text/xml" },
+            )
+            .body(Full::new(connection.charge_response(exchange.encode(name, result).into())))
+    }
+}
+
+fn unreadable_body(status: StatusCode) -> Error {
+    match status {
+        StatusCode::SERVICE_UNAVAILABLE => {
+            Code::ServiceUnavailable.with("Too many large requests are in progress.")
+        }
+        StatusCode::PAYLOAD_TOO_LARGE => Code::InvalidParameterValue.with("The request is too large."),
+        _ => Code::MalformedInput.with("The request is incomplete."),
+    }
+}
+
+impl Exchange<'_> {
+    fn forms<'a>(&'a self, body: &'a [u8]) -> [&'a [u8]; 2] {
+        [self.request.uri.query().unwrap_or_default().as_bytes(), body]
+    }
+
+    async fn run(&self, operation: &'static Operation, body: &[u8]) -> Result<Json> {
+        let Self { service, connection, request, .. } = *self;
+        let store = &service.port.store;
+        // It must exist before the grants are read, so that no revocation is missed.
+        let interruption = connection.interruption();
+        let signature = Signature::parse(if self.is_json { JSON_SERVICE } else { QUERY_SERVICE }, request)?;
+        let identity =
+            self.authorize(connection.authenticate(&signature, body, operation.name)?, operation)?;
+        let mut parsed = self.is_json.then(|| aws::parse_json(body, store.memory())).transpose()?;
+        let json = match &mut parsed {
+            Some(parsed) => parsed.json.take(),
+            None if body.len() <= QUICK_BYTES => query::parse(self.forms(body))?,
+            None => task::in_place(|| query::parse(self.forms(body)))?,
+        };
+        let mut parameters = Parameters::new(json)?;
+        if !self.is_json && request.uri.path() != "/" {
+            parameters.queue_url.get_or_insert_with(|| request.uri.path().to_owned());
+        }
+        let is_secure =
+            service.settings.uses_tls || aws::header(request, "x-forwarded-proto") == Some("https");
+        let client = Client {
+            admin: Administration { service, permissions: identity.permissions() },
+            connection,
+            interruption,
+            scheme: if is_secure { "https" } else { "http" },
+            host: aws::header(request, "host").unwrap_or("localhost"),
+            region: signature.region()?,
+            sender: identity.name().unwrap_or(aws::ACCOUNT),
+            trace_header: aws::header(request, "x-amzn-trace-id")
+                .filter(|text| text.len() <= MAX_TRACE_HEADER_BYTES),
+        };
+        let result = (operation.run)(client, parameters).await;
+        if result.as_ref().is_err_and(|error| error.code == Code::AccessDenied) {
+            store.audit_refusal(&identity, connection.address, operation.name);
+        }
+        result
+    }
+
+    fn authorize(&self, identity: Identity, Operation { name, access, .. }: &Operation) -> Result<Identity> {
+        let (store, address) = (&self.service.port.store, self.connection.address);
+        let roles: &[Role] = if *access == Access::Read { &[Role::Read] } else { &[Role::Read, Role::Write] };
+        let identity = store.authorize_identified(Ok(identity), roles, name, address);
+        let identity = identity.map_err(|reason| {
+            Code::AccessDenied.with(format!("User is not authorized to perform: sqs:{name} ({reason})"))
+        })?;
+        if *access == Access::Definition {
+            store.audit_change(&identity, address, name, self.request_id);
+        }
+        Ok(identity)
+    }
+
+    fn encode(&self, operation: &str, result: Result<Json>) -> String {
+        match result {
+            Ok(Json::Null) if self.is_json => "{}".to_owned(),
+            Ok(result) if self.is_json => result.to_string(),
+            Ok(result) => query::response(operation, &result, self.request_id),
+            Err(Error { code, message }) if self.is_json => {
+                json!({"__type": code.json_type(), "message": message}).to_string()
+            }
+            Err(error) => query::error_response(&error, self.request_id),
+        }
+    }
+}

@@ -1,0 +1,462 @@
+//! The commands that send, receive and delete messages.
+
+use std::num::NonZeroUsize;
+
+use bytes::Bytes;
+use elastickv_store::{Row, Transaction, serialized};
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::layout::{Position, Tag, get};
+use super::shard::{Delivery, OpenQueue, Visibility, millis};
+use super::{Command, QueueId, QueueName, SHARDS};
+use crate::attributes::MAX_VISIBILITY_SECONDS;
+use crate::error::{Code, Result};
+use crate::message::Message;
+
+/// How long a deduplication id or the id of a receive attempt is remembered. A row can expire 500 ms early.
+const DEDUPLICATION_MS: u64 = 5 * 60 * 1000 + 500;
+/// A receive has a limited number of steps, because the other requests of its lane wait for it.
+const RECEIVE_STEPS: usize = 160;
+const RELEASE_STEPS: usize = 32;
+/// A dead letter is copied, so it counts as this many steps.
+const DEAD_LETTER_STEPS: usize = 10;
+const POSTPONEMENT_SECONDS: u32 = 30;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NewMessage {
+    pub message: Message,
+    pub delay_seconds: Option<u32>,
+    /// The deduplication id is the SHA-256 of the body, because the sender has given none.
+    pub has_default_id: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Send {
+    pub queue: QueueId,
+    pub shard: u8,
+    pub messages: Vec<NewMessage>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Sent {
+    pub shards: u8,
+    /// The id and the sequence number of each message. For a duplicate, these are the ones of the original.
+    pub results: Vec<Result<([u8; 16], u64)>>,
+}
+
+/// One receive of one message. Its receipt handle contains this value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Claim {
+    pub shard: u8,
+    position: Position,
+    receipt: u64,
+}
+
+/// Hides messages. It does not return their bodies, because its output may be stored for a repeated call.
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+#[debug("Receive({queue:?})")]
+pub struct Receive {
+    pub queue: QueueName,
+    pub shards: Vec<u8>,
+    pub max_messages: usize,
+    pub visibility_seconds: Option<u32>,
+    pub attempt_id: Option<String>,
+    /// Delays dead letters instead of moving them, because their queue cannot take them now.
+    pub postpones_dead_letters: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Received {
+    pub claims: Vec<Claim>,
+    /// False if the visibility timeout is zero.
+    pub is_exclusive: bool,
+    pub shards: u8,
+    pub wait_seconds: u32,
+    /// The time until a message may be available without a change of the queue.
+    pub next_in_ms: Option<u64>,
+    /// Without claims: a later change of one of these keys may make a message available.
+    pub watched: (Vec<Bytes>, Timestamp),
+}
+
+/// Reads the messages of claims. Omits a message that was deleted in the meantime.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LoadMessages {
+    pub queue: QueueId,
+    pub claims: Vec<Claim>,
+    /// Also omits a message whose visibility timeout has ended, for example during a failover.
+    pub is_exclusive: bool,
+}
+
+/// Reads the oldest messages of some shards, and changes nothing.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PeekMessages {
+    pub queue: QueueId,
+    pub shards: Vec<u8>,
+    pub limit: NonZeroUsize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StoredMessage {
+    pub message: Message,
+    pub(crate) claim: Claim,
+    pub sent_ms: u64,
+    pub sequence: u64,
+    pub receives: u32,
+    pub first_received_ms: u64,
+    /// Set while the message is delayed or in flight.
+    pub hidden_until_ms: Option<u64>,
+    pub is_delayed: bool,
+}
+
+/// Deletes each message, or sets its visibility timeout.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct UpdateMessages {
+    pub queue: QueueId,
+    pub claims: Vec<(Claim, Option<u32>)>,
+}
+
+fn first_shard(queue: QueueId, shards: impl IntoIterator<Item = u8>) -> Bytes {
+    queue.shard(shards.into_iter().next().unwrap_or_default())
+}
+
+/// The end of a period must never come early, even if the clock of this leader lags. So it is compared with wall time.
+fn after(rows: &Transaction, seconds: u32) -> u64 {
+    if seconds == 0 { rows.wall_ms() } else { rows.ttl_start_ms() + millis(seconds) }
+}
+
+fn remember(rows: &Transaction, key: Bytes, value: &impl Serialize) -> Result<()> {
+    let expire_at = Some(rows.ttl_start_ms() + DEDUPLICATION_MS);
+    Ok(rows.put(key, Row { value: serialized::encode(value), expire_at })?)
+}
+
+/// The state of a message that arrives now.
+pub fn arrival(rows: &Transaction, delay_seconds: u32) -> Delivery {
+    Delivery {
+        position: Position { unix_ms: rows.now_ms(), sequence: 0 },
+        visibility: if delay_seconds > 0 { Visibility::Delayed } else { Visibility::Visible },
+        due_ms: if delay_seconds > 0 { after(rows, delay_seconds) } else { rows.now_ms() },
+        ..Delivery::default()
+    }
+}
+
+/// A shard of another queue that needs no other group, if there is one.
+pub fn nearby_shard(rows: &Transaction, queue: QueueId, preferred: u8) -> u8 {
+    let mut all = (0..SHARDS).map(|offset| (preferred + offset) % SHARDS);
+    all.find(|shard| rows.is_at_home(&queue.shard(*shard))).unwrap_or(preferred)
+}
+
+impl Command for Send {
+    const NAME: &'static str = "send";
+    type Output = Sent;
+
+    fn home(&self) -> Bytes {
+        self.queue.shard(self.shard)
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Sent> {
+        let mut queue = OpenQueue::open(rows, self.queue, self.shard)?;
+        let (settings, mut results) = (queue.settings.clone(), Vec::new());
+        for NewMessage { message, delay_seconds, has_default_id } in self.messages {
+            if has_default_id && !settings.deduplicates_by_content {
+                return Err(Code::InvalidParameterValue.with(
+                    "The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId \
+                     provided explicitly",
+                ));
+            }
+            if message.size() > settings.max_bytes as usize {
+                results.push(Err(Code::InvalidParameterValue.with(format!(
+                    "One or more parameters are invalid. Reason: Message must be shorter than {} bytes.",
+                    settings.max_bytes
+                ))));
+                continue;
+            }
+            let (shard, group) = queue.place_of(&message, self.shard);
+            let key = deduplication_key(&mut queue, &message, shard)?;
+            if let Some(original) = key.as_ref().map(|key| get(rows, key)).transpose()?.flatten() {
+                results.push(Ok(original));
+                continue;
+            }
+            let delivery =
+                Delivery { group, ..arrival(rows, delay_seconds.unwrap_or(settings.delay_seconds)) };
+            let sent = (message.id, queue.shard(shard)?.insert(&message, delivery)?);
+            key.map(|key| remember(rows, key, &sent)).transpose()?;
+            results.push(Ok(sent));
+        }
+        queue.save().map(|()| Sent { shards: settings.shards, results })
+    }
+}
+
+fn deduplication_key(queue: &mut OpenQueue<'_>, message: &Message, shard: u8) -> Result<Option<Bytes>> {
+    let (Some(group), Some(id)) = (&message.group_id, &message.deduplication_id) else { return Ok(None) };
+    if SafetyRule::QueueDeduplication.is_disabled() {
+        return Ok(None);
+    }
+    let (shard, group) = if queue.settings.deduplicates_per_group { (shard, &**group) } else { (0, "") };
+    let hash = queue.hash(&[group, id]);
+    Ok(Some(queue.shard(shard)?.key(Tag::Deduplication, &hash)))
+}
+
+impl Command for Receive {
+    const NAME: &'static str = "receive";
+    type Output = Received;
+
+    fn home(&self) -> Bytes {
+        first_shard(self.queue.id, self.shards.iter().copied())
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Received> {
+        let mut queue = OpenQueue::with_shards(rows, self.queue.id, &self.shards)?;
+        let timeout = self.visibility_seconds.unwrap_or(queue.settings.visibility_seconds);
+        let timeout = if SafetyRule::QueueVisibility.is_disabled() { 0 } else { timeout };
+        let due_ms = after(rows, timeout);
+        let attempt = self.attempt_id.as_deref().map(|id| queue.hash(&[id]));
+        let attempt =
+            attempt.map(|hash| queue.shard(0).map(|shard| shard.key(Tag::Attempt, &hash))).transpose()?;
+        let earlier = attempt.as_ref().map(|key| get(rows, key)).transpose()?.flatten();
+        let mut claims = repeat(&mut queue, earlier.unwrap_or_default(), due_ms)?;
+        if claims.is_empty() {
+            claims = self.claim(rows, &mut queue, due_ms)?;
+            attempt.filter(|_| !claims.is_empty()).map(|key| remember(rows, key, &claims)).transpose()?;
+        }
+        let next = queue
+            .shards
+            .values()
+            .filter_map(|it| if it.counters.ready.count > 0 { Some(0) } else { it.next_due_ms() });
+        let counters = queue.shards.values().map(|shard| shard.key(Tag::Counters, &[]));
+        let settings = self.shards.first().map(|shard| queue.id.settings_key(*shard));
+        let watched = if claims.is_empty() { counters.chain(settings).collect() } else { Vec::new() };
+        let received = Received {
+            claims,
+            is_exclusive: timeout > 0,
+            shards: queue.settings.shards,
+            wait_seconds: queue.settings.wait_seconds,
+            next_in_ms: next.min().map(|due| due.saturating_sub(rows.wall_ms())),
+            watched: (watched, rows.timestamp()),
+        };
+        queue.save().map(|()| received)
+    }
+}
+
+/// Returns the claims of an earlier attempt with a new timeout, if all of them are still valid.
+fn repeat(queue: &mut OpenQueue<'_>, claims: Vec<Claim>, due_ms: u64) -> Result<Vec<Claim>> {
+    let mut deliveries = Vec::new();
+    for claim in &claims {
+        let found = queue.shard(claim.shard)?.find(claim.position)?;
+        let Some(delivery) = found.filter(|it| it.receipt == claim.receipt) else { return Ok(Vec::new()) };
+        deliveries.push(delivery);
+    }
+    for (claim, old) in claims.iter().zip(deliveries) {
+        let new = Delivery { visibility: Visibility::InFlight, due_ms: due_ms.max(old.due_ms), ..old };
+        queue.shard(claim.shard)?.update(&old, &new)?;
+    }
+    Ok(claims)
+}
+
+impl Receive {
+    fn claim(&self, rows: &Transaction, queue: &mut OpenQueue<'_>, due_ms: u64) -> Result<Vec<Claim>> {
+        queue.shards.values_mut().try_for_each(|shard| shard.release_due(RELEASE_STEPS).map(drop))?;
+        let (mut claims, mut steps) = (Vec::new(), 0);
+        // The last message that was claimed, if the next message of its group may follow.
+        let mut previous: Option<(u8, Delivery)> = None;
+        while claims.len() < self.max_messages && steps < RECEIVE_STEPS {
+            steps += 1;
+            let (number, found) = match previous {
+                Some((number, previous)) => (number, queue.shard(number)?.next_of_group(&previous)?),
+                None => {
+                    let Some((number, position)) = queue.find_ready()? else { break };
+                    (number, position.map(|position| queue.shard(number)?.delivery(position)).transpose()?)
+                }
+            };
+            let Some(old) = found.filter(|it| it.visibility == Visibility::Visible) else {
+                previous = None;
+                continue;
+            };
+            if queue.is_expired(old.position) {
+                queue.shard(number)?.remove(&old)?;
+            } else if self.move_dead_letter(rows, queue, number, &old)? {
+                steps += DEAD_LETTER_STEPS;
+            } else {
+                let shard = queue.shard(number)?;
+                let new = Delivery {
+                    visibility: Visibility::InFlight,
+                    due_ms,
+                    receives: old.receives.saturating_add(1),
+                    first_received_ms: if old.receives == 0 { rows.now_ms() } else { old.first_received_ms },
+                    last_received_ms: rows.now_ms(),
+                    receipt: shard.next_sequence(),
+                    ..old
+                };
+                shard.update(&old, &new)?;
+                claims.push(Claim { shard: number, position: new.position, receipt: new.receipt });
+                previous = new.group.map(|_| (number, new));
+            }
+        }
+        Ok(claims)
+    }
+
+    /// Returns false if the message may be received again, or if its dead-letter queue no longer exists.
+    fn move_dead_letter(
+        &self,
+        rows: &Transaction,
+        queue: &mut OpenQueue<'_>,
+        number: u8,
+        old: &Delivery,
+    ) -> Result<bool> {
+        let receives = old.receives - old.earlier_receives;
+        let Some(policy) = queue.settings.redrive.as_ref().filter(|policy| receives >= policy.max_receives)
+        else {
+            return Ok(false);
+        };
+        if self.postpones_dead_letters {
+            let new = Delivery {
+                visibility: Visibility::Delayed,
+                due_ms: after(rows, POSTPONEMENT_SECONDS),
+                ..*old
+            };
+            return queue.shard(number)?.update(old, &new).map(|()| true);
+        }
+        let id = QueueName::of(rows, &policy.queue).id;
+        let preferred = nearby_shard(rows, id, number);
+        let Some(mut target) = OpenQueue::find(rows, id, preferred)? else { return Ok(false) };
+        let shard = queue.shard(number)?;
+        let mut message =
+            Message { source_queue: Some(self.queue.name.clone()), ..shard.message(old.position)? };
+        shard.remove(old)?;
+        let (place, group) = target.place_of(&message, preferred);
+        let Delivery { receives, first_received_ms, .. } = *old;
+        let mut new =
+            Delivery { group, receives, earlier_receives: receives, first_received_ms, ..arrival(rows, 0) };
+        if target.settings.is_fifo {
+            message.deduplication_id = Some(message.id_text());
+        } else {
+            new.position = old.position;
+        }
+        if !SafetyRule::QueueDeadLetters.is_disabled() {
+            target.shard(place)?.insert(&message, new)?;
+        }
+        target.save().map(|()| true)
+    }
+}
+
+fn load(
+    rows: &Transaction,
+    queue: &mut OpenQueue<'_>,
+    shard: u8,
+    delivery: Delivery,
+) -> Result<StoredMessage> {
+    let Delivery { position, receipt, receives, first_received_ms, visibility, due_ms, .. } = delivery;
+    let message = queue.shard(shard)?.message(position)?;
+    rows.meter().charge_result(message.size())?;
+    Ok(StoredMessage {
+        message,
+        claim: Claim { shard, position, receipt },
+        sent_ms: position.unix_ms,
+        sequence: position.sequence,
+        receives,
+        first_received_ms,
+        hidden_until_ms: (visibility != Visibility::Visible && due_ms > rows.wall_ms()).then_some(due_ms),
+        is_delayed: visibility == Visibility::Delayed,
+    })
+}
+
+impl Command for LoadMessages {
+    const NAME: &'static str = "load";
+    type Output = Vec<StoredMessage>;
+
+    fn home(&self) -> Bytes {
+        first_shard(self.queue, self.claims.iter().map(|claim| claim.shard))
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Vec<StoredMessage>> {
+        let mut queue =
+            OpenQueue::open(rows, self.queue, self.claims.first().map_or(0, |claim| claim.shard))?;
+        let mut messages = Vec::new();
+        for Claim { shard, position, receipt } in self.claims {
+            let is_valid = |it: &Delivery| !self.is_exclusive || it.is_held_by(receipt, rows.wall_ms());
+            match queue.shard(shard)?.find(position)?.filter(is_valid) {
+                Some(delivery) => {
+                    messages.push(load(rows, &mut queue, shard, Delivery { receipt, ..delivery })?)
+                }
+                // The next message of its group must not overtake it.
+                None if queue.settings.is_fifo => break,
+                None => {}
+            }
+        }
+        Ok(messages)
+    }
+}
+
+impl Command for PeekMessages {
+    const NAME: &'static str = "peek";
+    type Output = Vec<StoredMessage>;
+
+    fn home(&self) -> Bytes {
+        first_shard(self.queue, self.shards.iter().copied())
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Vec<StoredMessage>> {
+        let (mut queue, mut found) = (OpenQueue::with_shards(rows, self.queue, &self.shards)?, Vec::new());
+        for (number, shard) in &queue.shards {
+            found.extend(shard.oldest(self.limit)?.into_iter().map(|delivery| (*number, delivery)));
+        }
+        found.sort_by_key(|(_, delivery)| delivery.position);
+        let oldest = found.into_iter().take(self.limit.get());
+        oldest.map(|(shard, delivery)| load(rows, &mut queue, shard, delivery)).collect()
+    }
+}
+
+impl Command for UpdateMessages {
+    const NAME: &'static str = "update";
+    /// The reason for each refusal.
+    type Output = Vec<Result<(), String>>;
+
+    fn home(&self) -> Bytes {
+        first_shard(self.queue, self.claims.iter().map(|(claim, _)| claim.shard))
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Self::Output> {
+        let mut queue =
+            OpenQueue::open(rows, self.queue, self.claims.first().map_or(0, |(claim, _)| claim.shard))?;
+        let mut results = Vec::new();
+        for (claim, timeout) in self.claims {
+            results.push(update(rows, &mut queue, claim, timeout)?.map_err(str::to_owned));
+        }
+        queue.save().map(|()| results)
+    }
+}
+
+fn update(
+    rows: &Transaction,
+    queue: &mut OpenQueue<'_>,
+    claim: Claim,
+    timeout: Option<u32>,
+) -> Result<Result<(), &'static str>> {
+    // In a standard queue, the handles of earlier receives work too, as on AWS.
+    let is_fifo = queue.settings.is_fifo;
+    let shard = queue.shard(claim.shard)?;
+    let Some(old) = shard.find(claim.position)?.filter(|it| it.receipt != 0) else {
+        let reason = "Message does not exist or is not available for visibility timeout change.";
+        return Ok(if timeout.is_none() { Ok(()) } else { Err(reason) });
+    };
+    if is_fifo && !old.is_held_by(claim.receipt, rows.wall_ms()) {
+        return Ok(Err("The receipt handle has expired."));
+    }
+    match timeout {
+        None if SafetyRule::QueueDeletes.is_disabled() => {}
+        None => shard.remove(&old)?,
+        Some(seconds) => {
+            // A client cannot know the exact time of its receive, so whole seconds count.
+            let elapsed = rows.now_ms().saturating_sub(old.last_received_ms) / 1000;
+            if elapsed + u64::from(seconds) > MAX_VISIBILITY_SECONDS.into() {
+                return Ok(Err(
+                    "Total VisibilityTimeout for the message is beyond the limit [43200 seconds]",
+                ));
+            }
+            let visibility = if seconds == 0 { Visibility::Visible } else { Visibility::InFlight };
+            shard.update(&old, &Delivery { visibility, due_ms: after(rows, seconds), ..old })?;
+        }
+    }
+    Ok(Ok(()))
+}

@@ -1,0 +1,283 @@
+//! The commands for the definitions of queues.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use elastickv_store::{Permissions, Resource, ResourceKind, Transaction};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::layout::{Record, directory, get, put, scan_records};
+use super::shard::Settings;
+use super::{Command, Garbage, QueueId, QueueName, SHARDS};
+use crate::Json;
+use crate::attributes::{self, POLICY, QueueAttributes, is_fifo};
+use crate::error::{Code, Error, Result};
+
+const MAX_TAGS: usize = 50;
+const PURGE_INTERVAL_MS: u64 = 60_000;
+
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+#[debug("{name:?}")]
+pub struct Queue {
+    pub name: QueueName,
+    generation: u64,
+    shards: u8,
+    pub created_ms: u64,
+    pub modified_ms: u64,
+    purged_ms: u64,
+    pub attributes: QueueAttributes,
+    pub tags: BTreeMap<String, String>,
+}
+
+#[derive(derive_more::Debug, Serialize, Deserialize)]
+#[debug("CreateQueue({name:?})")]
+pub struct CreateQueue {
+    pub name: QueueName,
+    pub generation: u64,
+    pub attributes: QueueAttributes,
+    pub tags: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetQueue(pub QueueId);
+
+#[derive(derive_more::Debug, Serialize, Deserialize)]
+#[debug("ChangeQueue({_0})")]
+pub struct ChangeQueue(pub QueueId, pub QueueChange);
+
+#[derive(Serialize, Deserialize)]
+pub enum QueueChange {
+    Attributes(QueueAttributes),
+    Tag(BTreeMap<String, String>),
+    Untag(Vec<String>),
+    /// The statement is JSON.
+    AddPermission {
+        label: String,
+        statement: String,
+        arn: String,
+    },
+    RemovePermission {
+        label: String,
+    },
+    /// As on AWS, a client can purge a queue once per minute. An operator has no such limit.
+    Purge {
+        generation: u64,
+        is_limited: bool,
+    },
+    Delete,
+}
+
+/// Returns the first queues that the client may see, in the order of their names.
+#[derive(Clone, Default, derive_more::Debug, Serialize, Deserialize)]
+#[debug("ListQueues")]
+pub struct ListQueues {
+    pub permissions: Permissions,
+    pub prefix: String,
+    /// Only the queues with this dead-letter queue.
+    pub sources_of: Option<String>,
+    pub after: String,
+    pub limit: usize,
+}
+
+#[derive(derive_more::Debug, Serialize, Deserialize)]
+#[debug("{name:?}")]
+pub struct QueueSummary {
+    pub name: QueueName,
+    pub dead_letter_queue: Option<String>,
+}
+
+impl Queue {
+    pub fn find(rows: &Transaction, id: QueueId) -> Result<Option<Self>> {
+        get(rows, &id.record(Record::Queue, &[]))
+    }
+
+    fn settings(&self) -> Settings {
+        let Self { attributes: values, generation, shards, .. } = self;
+        Settings {
+            generation: *generation,
+            shards: *shards,
+            is_fifo: is_fifo(&self.name.name),
+            delay_seconds: values.number(attributes::DELAY),
+            max_bytes: values.number(attributes::MAX_SIZE),
+            retention_seconds: values.number(attributes::RETENTION),
+            wait_seconds: values.number(attributes::WAIT),
+            visibility_seconds: values.number(attributes::VISIBILITY),
+            deduplicates_by_content: values.is_true(attributes::CONTENT_DEDUPLICATION),
+            deduplicates_per_group: values.deduplicates_per_group(),
+            // AWS accepts a queue as its own dead-letter queue.
+            redrive: values.redrive_policy().filter(|policy| policy.queue != self.name.name),
+        }
+    }
+
+    fn save(&self, rows: &Transaction, earlier: Option<Settings>) -> Result<()> {
+        let (id, settings) = (self.name.id, self.settings());
+        if self.tags.len() > MAX_TAGS {
+            return Err(Code::InvalidParameterValue
+                .with(format!("Too many tags added for queue {}.", self.name.name)));
+        }
+        if earlier.as_ref() != Some(&settings) {
+            (0..SHARDS).try_for_each(|shard| put(rows, id.settings_key(shard), &settings))?;
+        }
+        put(rows, id.record(Record::Queue, &[]), self)
+    }
+
+    fn change_attributes(&mut self, rows: &Transaction, change: &QueueAttributes) -> Result<()> {
+        if let Some(policy) = change.redrive_policy() {
+            let target = Self::find(rows, QueueName::of(rows, &policy.queue).id)?;
+            let target =
+                target.ok_or_else(|| change.refuse_redrive_policy("Dead letter target does not exist."))?;
+            if !target.attributes.accepts_dead_letters_of(&self.name.name) {
+                return Err(
+                    change.refuse_redrive_policy("The RedriveAllowPolicy of the target excludes this queue.")
+                );
+            }
+        }
+        self.modified_ms = rows.now_ms();
+        self.attributes.apply(change)
+    }
+
+    /// Replaces the statement with a label. Returns whether there was one.
+    fn replace_statement(&mut self, label: &str, new: Option<Json>, arn: &str) -> Result<bool> {
+        let default = || json!({"Version": "2008-10-17", "Id": format!("{arn}/SQSDefaultPolicy")});
+        let Json::Object(mut policy) = self.attributes.document(POLICY).unwrap_or_else(default) else {
+            return Err(Error::damaged());
+        };
+        let mut statements = match policy.remove("Statement") {
+            Some(Json::Array(all)) => all,
+            single => Vec::from_iter(single),
+        };
+        let existed =
+            statements.extract_if(.., |it| it.get("Sid").is_some_and(|sid| sid == label)).count() > 0;
+        policy.insert("Statement".to_owned(), statements.into_iter().chain(new).collect());
+        self.attributes.set_policy(&policy.into()).map(|()| existed)
+    }
+
+    fn discard_messages(&self, rows: &Transaction) -> Result<()> {
+        let garbage = Garbage { queue: self.name.id, generation: self.generation };
+        put(rows, garbage.key(), &garbage)
+    }
+}
+
+impl Command for CreateQueue {
+    const NAME: &'static str = "create-queue";
+    type Output = ();
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<()> {
+        let Self { name, generation, attributes: given, tags } = self;
+        if let Some(Queue { attributes: current, .. }) = Queue::find(rows, name.id)? {
+            let mut changed = current.clone();
+            changed.apply(&given)?;
+            let Some(name) = given.0.keys().find(|name| changed.get(name) != current.get(name)) else {
+                return Ok(());
+            };
+            return Err(Code::QueueNameExists.with(format!(
+                "A queue already exists with the same name and a different value for attribute {name}"
+            )));
+        }
+        // Otherwise, most sends would need two shards: that of their group, and that of the deduplication ids.
+        let shards = if is_fifo(&name.name) && !given.deduplicates_per_group() { 1 } else { SHARDS };
+        let (attributes, created_ms) = (QueueAttributes::defaults(&name.name), rows.now_ms());
+        let mut queue =
+            Queue { name, generation, shards, created_ms, modified_ms: 0, purged_ms: 0, attributes, tags };
+        queue.change_attributes(rows, &given)?;
+        queue.save(rows, None)
+    }
+}
+
+impl Command for GetQueue {
+    const NAME: &'static str = "get-queue";
+    type Output = Queue;
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Queue> {
+        Queue::find(rows, self.0)?.ok_or_else(Error::no_queue)
+    }
+}
+
+impl Command for ChangeQueue {
+    const NAME: &'static str = "change-queue";
+    type Output = ();
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<()> {
+        let Self(id, change) = self;
+        let mut queue = GetQueue(id).run(rows)?;
+        let earlier = queue.settings();
+        match change {
+            QueueChange::Attributes(change) => queue.change_attributes(rows, &change)?,
+            QueueChange::Tag(tags) => queue.tags.extend(tags),
+            QueueChange::Untag(keys) => queue.tags.retain(|key, _| !keys.contains(key)),
+            QueueChange::AddPermission { label, statement, arn } => {
+                if queue.replace_statement(&label, serde_json::from_str(&statement).ok(), &arn)? {
+                    return Err(Error::invalid("Label", label, "Already exists."));
+                }
+            }
+            QueueChange::RemovePermission { label } => {
+                if !queue.replace_statement(&label, None, "")? {
+                    return Err(Error::invalid("Label", label, "can't find label."));
+                }
+            }
+            QueueChange::Purge { is_limited: true, .. }
+                if rows.now_ms() < queue.purged_ms + PURGE_INTERVAL_MS =>
+            {
+                let message = format!(
+                    "Only one PurgeQueue operation on {} is allowed every 60 seconds.",
+                    queue.name.name
+                );
+                return Err(Code::PurgeQueueInProgress.with(message));
+            }
+            QueueChange::Purge { generation, .. } => {
+                queue.discard_messages(rows)?;
+                queue.generation = generation;
+                queue.purged_ms = rows.now_ms();
+            }
+            QueueChange::Delete => {
+                queue.discard_messages(rows)?;
+                let records = [Record::Queue, Record::MoveTasks].map(|kind| id.record(kind, &[]));
+                let mut keys = (0..SHARDS).map(|shard| id.settings_key(shard)).chain(records);
+                return Ok(keys.try_for_each(|key| rows.delete(key))?);
+            }
+        }
+        queue.save(rows, Some(earlier))
+    }
+}
+
+impl Command for ListQueues {
+    const NAME: &'static str = "list-queues";
+    type Output = Vec<QueueSummary>;
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    /// The rows are ordered by the hashes of the names, so each page visits all of them.
+    fn run(self, rows: &Transaction) -> Result<Vec<QueueSummary>> {
+        let mut first = BTreeMap::new();
+        scan_records(rows, Record::Queue, |Queue { name, attributes, .. }| {
+            let dead_letter_queue = attributes.redrive_policy().map(|policy| policy.queue);
+            if name.name > self.after
+                && name.name.starts_with(&self.prefix)
+                && (self.sources_of.is_none() || self.sources_of == dead_letter_queue)
+                && self.permissions.shows(Resource::named(ResourceKind::Queue, name.name.as_bytes()))
+            {
+                first.insert(name.name.clone(), QueueSummary { name, dead_letter_queue });
+            }
+            if first.len() > self.limit {
+                first.pop_last();
+            }
+            true
+        })?;
+        Ok(first.into_values().collect())
+    }
+}

@@ -1,0 +1,216 @@
+//! Tasks that move messages out of a dead-letter queue. Each step moves some messages and records its progress in one
+//! transaction, so a task continues on a new leader without a loss or a duplicate.
+
+use bytes::Bytes;
+use elastickv_store::{Action, Permissions, Resource, ResourceKind, Transaction};
+use serde::{Deserialize, Serialize};
+
+use super::layout::{Record, directory, get, put};
+use super::messages::{arrival, nearby_shard};
+use super::queues::Queue;
+use super::shard::{Delivery, OpenQueue};
+use super::{Command, QueueId, QueueName};
+use crate::error::{Code, Error, Result};
+use crate::message::Message;
+
+const KEPT_TASKS: usize = 10;
+const STEPS: usize = 64;
+const STEP_BYTES: usize = 4 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
+#[display(rename_all = "UPPERCASE")]
+pub enum MoveStatus {
+    Running,
+    Completed,
+    Cancelled,
+    Failed,
+}
+
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+#[debug("MoveTask({source:?}, {status})")]
+pub struct MoveTask {
+    pub id: [u8; 16],
+    pub(crate) source: QueueName,
+    /// By default, each message returns to the queue that it came from.
+    pub destination: Option<String>,
+    /// Messages per second.
+    pub rate: Option<u32>,
+    /// The grants of the client that has started the task.
+    pub(crate) permissions: Permissions,
+    pub started_ms: u64,
+    pub status: MoveStatus,
+    pub failure: Option<String>,
+    pub moved: u64,
+    /// The task moves no more than this, because failing consumers may refill the queue.
+    pub to_move: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StartMove(pub MoveTask);
+
+/// Returns the latest tasks of a queue, newest first.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListMoves(pub QueueId);
+
+/// Ends a running task with a status. Returns the number of moved messages.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct EndMove(pub QueueId, pub [u8; 16], pub MoveStatus);
+
+/// Moves messages of some shards. Returns their number, and whether the shards may have more.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct MoveStep {
+    pub queue: QueueId,
+    pub task: [u8; 16],
+    pub shards: Vec<u8>,
+    pub max_messages: u64,
+}
+
+fn key(queue: QueueId) -> Bytes {
+    queue.record(Record::MoveTasks, &[])
+}
+
+fn running(tasks: &mut [MoveTask]) -> Option<&mut MoveTask> {
+    tasks.first_mut().filter(|task| task.status == MoveStatus::Running)
+}
+
+impl Command for ListMoves {
+    const NAME: &'static str = "list-moves";
+    type Output = Vec<MoveTask>;
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Vec<MoveTask>> {
+        Queue::find(rows, self.0)?.ok_or_else(|| Error::no_resource("SourceArn"))?;
+        Ok(get(rows, &key(self.0))?.unwrap_or_default())
+    }
+}
+
+impl Command for StartMove {
+    const NAME: &'static str = "start-move";
+    type Output = ();
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<()> {
+        let (id, mut tasks) = (self.0.source.id, ListMoves(self.0.source.id).run(rows)?);
+        if let Some(name) = &self.0.destination {
+            Queue::find(rows, QueueName::of(rows, name).id)?
+                .ok_or_else(|| Error::no_resource("DestinationArn"))?;
+        }
+        if running(&mut tasks).is_some() {
+            return Err(Code::InvalidParameterValue.with(
+                "There is already a task running. Only one active task is allowed for a source queue arn at a given \
+                 time.",
+            ));
+        }
+        tasks.insert(0, MoveTask { started_ms: rows.now_ms(), ..self.0 });
+        tasks.truncate(KEPT_TASKS);
+        put(rows, key(id), &tasks)
+    }
+}
+
+impl Command for EndMove {
+    const NAME: &'static str = "end-move";
+    type Output = u64;
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<u64> {
+        let mut tasks = ListMoves(self.0).run(rows)?;
+        let task = running(&mut tasks).filter(|task| task.id == self.1);
+        let task = task.ok_or_else(|| Code::ResourceNotFoundException.with("Task does not exist."))?;
+        task.status = self.2;
+        let moved = task.moved;
+        put(rows, key(self.0), &tasks).map(|()| moved)
+    }
+}
+
+impl Command for MoveStep {
+    const NAME: &'static str = "move-step";
+    type Output = (u64, bool);
+
+    /// Most reads are in the source, so its leader runs the step.
+    fn home(&self) -> Bytes {
+        self.queue.shard(self.shards.first().copied().unwrap_or_default())
+    }
+
+    fn run(self, rows: &Transaction) -> Result<(u64, bool)> {
+        let mut tasks: Vec<MoveTask> = get(rows, &key(self.queue))?.unwrap_or_default();
+        let Some(task) = running(&mut tasks).filter(|task| task.id == self.task) else {
+            return Ok((0, false));
+        };
+        let before = task.moved;
+        let has_more = task.advance(rows, &self.shards, task.to_move.min(before + self.max_messages))?;
+        if task.failure.is_some() {
+            task.status = MoveStatus::Failed;
+        } else if task.moved >= task.to_move {
+            task.status = MoveStatus::Completed;
+        }
+        let output = (task.moved - before, has_more && task.status == MoveStatus::Running);
+        put(rows, key(self.queue), &tasks).map(|()| output)
+    }
+}
+
+impl MoveTask {
+    /// Returns whether the shards may have more visible messages.
+    fn advance(&mut self, rows: &Transaction, shards: &[u8], limit: u64) -> Result<bool> {
+        let mut source = OpenQueue::with_shards(rows, self.source.id, shards)?;
+        let mut is_current = true;
+        for shard in source.shards.values_mut() {
+            is_current &= shard.release_due(STEPS)?;
+        }
+        let (mut bytes, mut is_empty) = (0, false);
+        for _ in 0..STEPS {
+            if self.moved >= limit || bytes >= STEP_BYTES || is_empty || self.failure.is_some() {
+                break;
+            }
+            let found = source.find_ready()?;
+            is_empty = found.is_none();
+            let Some((number, Some(position))) = found else { continue };
+            let is_expired = source.is_expired(position);
+            let shard = source.shard(number)?;
+            if !is_expired {
+                let message = shard.message(position)?;
+                bytes += message.size();
+                self.failure = self.deliver(rows, message, number)?.err().map(str::to_owned);
+            }
+            if self.failure.is_none() {
+                shard.remove(&shard.delivery(position)?)?;
+                self.moved += u64::from(!is_expired);
+            }
+        }
+        source.save().map(|()| !(is_empty && is_current))
+    }
+
+    /// The destination gets a new message with the same content. The inner error ends the task.
+    fn deliver(
+        &self,
+        rows: &Transaction,
+        mut message: Message,
+        shard: u8,
+    ) -> Result<Result<(), &'static str>> {
+        let Some(name) = self.destination.clone().or(message.source_queue.take()) else {
+            return Ok(Err("CouldNotDetermineMessageSource"));
+        };
+        if !self.permissions.allows(Action::Write, Resource::named(ResourceKind::Queue, name.as_bytes())) {
+            return Ok(Err("AccessDenied"));
+        }
+        let id = QueueName::of(rows, &name).id;
+        let preferred = nearby_shard(rows, id, shard);
+        let Some(mut target) = OpenQueue::find(rows, id, preferred)? else {
+            return Ok(Err("AWS.SimpleQueueService.NonExistentQueue"));
+        };
+        message.id = rows.hash_name(&[self.id, message.id].concat());
+        message.source_queue = None;
+        let (place, group) = target.place_of(&message, preferred);
+        let delivery = Delivery { group, ..arrival(rows, target.settings.delay_seconds) };
+        target.shard(place)?.insert(&message, delivery)?;
+        target.save().map(Ok)
+    }
+}

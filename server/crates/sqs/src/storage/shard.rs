@@ -1,0 +1,388 @@
+//! The messages of one shard, and their three indexes.
+//!
+//! | index | has | ordered by |
+//! |---|---|---|
+//! | `Delivery` | every message | the time of the send |
+//! | `Timer` | the messages that are delayed or in flight | the time at which they become visible |
+//! | `Ready` | the visible messages that are the first of their group | the time at which they became ready. |
+//!
+//! A message of a standard queue is a group of its own. Each index has a cursor, so no scan steps over the same deleted
+//! rows again. Every change also changes the row with the [`Counters`]. So only that row is in the read set, and a long
+//! poll waits only for that row.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::num::NonZeroUsize;
+
+use bytes::Bytes;
+use elastickv_store::{NameHash, RowPage, Transaction};
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_types::Span;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::layout::{Position, Tag, get, put};
+use super::{QueueId, decode};
+use crate::attributes::RedrivePolicy;
+use crate::error::{Error, Result};
+use crate::message::Message;
+
+/// What operations on messages need from the definition. Each shard has a copy, so they need no other group.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Settings {
+    /// A random number. A purge, or a new queue with the same name, begins a new generation.
+    pub generation: u64,
+    /// The number of shards that can have messages.
+    pub shards: u8,
+    pub is_fifo: bool,
+    pub delay_seconds: u32,
+    pub max_bytes: u32,
+    pub retention_seconds: u32,
+    pub wait_seconds: u32,
+    pub visibility_seconds: u32,
+    pub deduplicates_by_content: bool,
+    pub deduplicates_per_group: bool,
+    pub redrive: Option<RedrivePolicy>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Index {
+    pub count: u64,
+    /// No entry is below this position.
+    pub cursor: Position,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Counters {
+    last_sequence: u64,
+    pub messages: Index,
+    pub ready: Index,
+    pub timers: Index,
+    /// How many of the timers end a delay.
+    pub delayed: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub enum Visibility {
+    #[default]
+    Visible,
+    Delayed,
+    InFlight,
+}
+
+/// The part of a message that receives change.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Delivery {
+    /// The time of the send, and the sequence number.
+    pub position: Position,
+    pub visibility: Visibility,
+    /// The time of the message in the index `Timer` or `Ready`.
+    pub due_ms: u64,
+    /// Set in a FIFO queue.
+    pub group: Option<NameHash>,
+    pub is_first_of_group: bool,
+    pub receives: u32,
+    /// The receives before the message became a dead letter.
+    pub earlier_receives: u32,
+    pub first_received_ms: u64,
+    pub last_received_ms: u64,
+    /// Identifies the last receive.
+    pub receipt: u64,
+}
+
+/// The shards of a queue that a command has used. [`Self::save`] completes its changes.
+#[derive(Debug)]
+pub struct OpenQueue<'a> {
+    rows: &'a Transaction,
+    pub id: QueueId,
+    pub settings: Settings,
+    pub shards: BTreeMap<u8, Shard<'a>>,
+}
+
+#[derive(Debug)]
+pub struct Shard<'a> {
+    rows: &'a Transaction,
+    prefix: Bytes,
+    stored: Counters,
+    pub counters: Counters,
+}
+
+pub fn millis(seconds: u32) -> u64 {
+    u64::from(seconds) * 1000
+}
+
+impl<'a> OpenQueue<'a> {
+    /// One transaction changes all copies of the settings, so the copy of any shard will do.
+    pub fn find(rows: &'a Transaction, id: QueueId, shard: u8) -> Result<Option<Self>> {
+        let settings = get(rows, &id.settings_key(shard))?;
+        Ok(settings.map(|settings| Self { rows, id, settings, shards: BTreeMap::new() }))
+    }
+
+    pub fn open(rows: &'a Transaction, id: QueueId, shard: u8) -> Result<Self> {
+        Self::find(rows, id, shard)?.ok_or_else(Error::no_queue)
+    }
+
+    pub fn with_shards(rows: &'a Transaction, id: QueueId, shards: &[u8]) -> Result<Self> {
+        let mut queue = Self::open(rows, id, shards.first().copied().unwrap_or_default())?;
+        let used = queue.settings.shards;
+        shards.iter().filter(|shard| **shard < used).try_for_each(|shard| queue.shard(*shard).map(drop))?;
+        Ok(queue)
+    }
+
+    pub fn shard(&mut self, number: u8) -> Result<&mut Shard<'a>> {
+        Ok(match self.shards.entry(number) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(place) => {
+                let prefix = self.id.generation(number, self.settings.generation);
+                let stored = get(self.rows, &key(&prefix, Tag::Counters, &[]))?.unwrap_or_default();
+                place.insert(Shard { rows: self.rows, prefix, stored, counters: stored })
+            }
+        })
+    }
+
+    pub fn hash(&self, ids: &[&str]) -> NameHash {
+        self.id.hash(|name| self.rows.hash_name(name), ids)
+    }
+
+    /// The shard for a message, and the hash of its group. Only a FIFO queue ignores `preferred`.
+    pub fn place_of(&self, message: &Message, preferred: u8) -> (u8, Option<NameHash>) {
+        let group = message.group_id.as_deref().filter(|_| self.settings.is_fifo).map(|id| self.hash(&[id]));
+        (group.map_or(preferred, |[first, ..]| first) % self.settings.shards.max(1), group)
+    }
+
+    pub fn is_expired(&self, position: Position) -> bool {
+        position.unix_ms + millis(self.settings.retention_seconds) <= self.rows.now_ms()
+    }
+
+    /// Takes one step towards the oldest ready message of the open shards. `None` if they have no ready message.
+    pub fn find_ready(&mut self) -> Result<Option<(u8, Option<Position>)>> {
+        let oldest = |shards: &BTreeMap<u8, Shard<'_>>| {
+            let candidates = shards.iter().filter(|(_, shard)| shard.counters.ready.count > 0);
+            candidates.min_by_key(|(_, shard)| shard.counters.ready.cursor).map(|(number, _)| *number)
+        };
+        let Some(number) = oldest(&self.shards) else { return Ok(None) };
+        let found = self.shard(number)?.first(Tag::Ready)?;
+        Ok(Some((number, found.filter(|_| oldest(&self.shards) == Some(number)))))
+    }
+
+    pub fn save(self) -> Result<()> {
+        let mut changed = self.shards.into_values().filter(Shard::has_changed);
+        changed.try_for_each(|shard| put(shard.rows, shard.key(Tag::Counters, &[]), &shard.counters))
+    }
+}
+
+fn key(prefix: &[u8], tag: Tag, suffix: &[u8]) -> Bytes {
+    [prefix, &[tag as u8], suffix].concat().into()
+}
+
+impl Delivery {
+    pub fn is_held_by(&self, receipt: u64, now_ms: u64) -> bool {
+        self.receipt == receipt && self.visibility == Visibility::InFlight && self.due_ms > now_ms
+    }
+
+    /// The entry of the message in the index `Timer` or `Ready`.
+    fn index_entry(&self) -> Option<(Tag, Position)> {
+        let position = Position { unix_ms: self.due_ms, ..self.position };
+        match self.visibility {
+            Visibility::Visible => self.is_first_of_group.then_some((Tag::Ready, position)),
+            Visibility::Delayed | Visibility::InFlight => Some((Tag::Timer, position)),
+        }
+    }
+}
+
+impl Shard<'_> {
+    pub fn key(&self, tag: Tag, suffix: &[u8]) -> Bytes {
+        key(&self.prefix, tag, suffix)
+    }
+
+    pub fn has_changed(&self) -> bool {
+        self.counters != self.stored
+    }
+
+    /// Based on the time, so a number is not used again after a purge or a restore.
+    pub fn next_sequence(&mut self) -> u64 {
+        self.counters.last_sequence = self.rows.timestamp().get().max(self.counters.last_sequence + 1);
+        self.counters.last_sequence
+    }
+
+    fn read<T: DeserializeOwned>(&self, tag: Tag, suffix: &[u8]) -> Result<Option<T>> {
+        self.rows.get_unvalidated(&self.key(tag, suffix))?.map(|row| decode(&row.value)).transpose()
+    }
+
+    pub fn find(&self, position: Position) -> Result<Option<Delivery>> {
+        self.read(Tag::Delivery, &position.to_bytes())
+    }
+
+    pub fn delivery(&self, position: Position) -> Result<Delivery> {
+        self.find(position)?.ok_or_else(Error::damaged)
+    }
+
+    pub fn message(&self, position: Position) -> Result<Message> {
+        self.read(Tag::Body, &position.to_bytes())?.ok_or_else(Error::damaged)
+    }
+
+    fn index(&mut self, tag: Tag) -> &mut Index {
+        match tag {
+            Tag::Ready => &mut self.counters.ready,
+            Tag::Timer => &mut self.counters.timers,
+            _ => &mut self.counters.messages,
+        }
+    }
+
+    /// Moves the cursor of an index towards its first entry, and returns the message of that entry. One call steps over
+    /// a limited number of deleted rows, so `None` does not mean that the index is empty.
+    pub fn first(&mut self, tag: Tag) -> Result<Option<Position>> {
+        let cursor = self.index(tag).cursor;
+        let (start, end) = (self.key(tag, &cursor.to_bytes()), Span::with_prefix(&self.key(tag, &[])).end);
+        // A scan would also step over the deleted rows after the entry.
+        let page = match self.rows.get_unvalidated(&start)? {
+            Some(row) => RowPage { rows: vec![(start, row)], next: None },
+            None => self.rows.scan_unvalidated(&start, &end, NonZeroUsize::MIN)?,
+        };
+        let reached = page.rows.first().map(|(key, _)| key).or(page.next.as_ref());
+        let cursor = reached.and_then(|key| Position::at_or_after(key.get(self.prefix.len() + 1..)?));
+        let cursor = cursor.ok_or_else(Error::damaged)?;
+        self.index(tag).cursor = cursor;
+        let Some((_, row)) = page.rows.first() else { return Ok(None) };
+        if tag == Tag::Delivery { Ok(Some(cursor)) } else { decode(&row.value).map(Some) }
+    }
+
+    fn add_entry(&mut self, tag: Tag, position: Position, value: &impl Serialize) -> Result<()> {
+        let index = self.index(tag);
+        index.cursor = if index.count == 0 { position } else { index.cursor.min(position) };
+        index.count += 1;
+        put(self.rows, self.key(tag, &position.to_bytes()), value)
+    }
+
+    fn remove_entry(&mut self, tag: Tag, position: Position) -> Result<()> {
+        let index = self.index(tag);
+        index.count = index.count.checked_sub(1).ok_or_else(Error::damaged)?;
+        if index.cursor == position {
+            index.cursor = position.next();
+        }
+        Ok(self.rows.delete(self.key(tag, &position.to_bytes()))?)
+    }
+
+    fn link(&mut self, delivery: &Delivery) -> Result<()> {
+        self.counters.delayed += u64::from(delivery.visibility == Visibility::Delayed);
+        delivery.index_entry().map_or(Ok(()), |(tag, at)| self.add_entry(tag, at, &delivery.position))
+    }
+
+    fn unlink(&mut self, delivery: &Delivery) -> Result<()> {
+        self.next_sequence();
+        let was_delayed = delivery.visibility == Visibility::Delayed;
+        self.counters.delayed = self.counters.delayed.saturating_sub(was_delayed.into());
+        delivery.index_entry().map_or(Ok(()), |(tag, at)| self.remove_entry(tag, at))
+    }
+
+    pub fn update(&mut self, old: &Delivery, new: &Delivery) -> Result<()> {
+        self.unlink(old)?;
+        self.link(new)?;
+        put(self.rows, self.key(Tag::Delivery, &new.position.to_bytes()), new)
+    }
+
+    fn member_key(&self, group: &NameHash, sequence: u64) -> Bytes {
+        self.key(Tag::Group, &[&group[..], &sequence.to_be_bytes()].concat())
+    }
+
+    /// Returns the new number of messages in the group.
+    fn resize_group(&self, group: &NameHash, change: i64) -> Result<u64> {
+        let size = self.read::<u64>(Tag::Group, group)?.unwrap_or_default().saturating_add_signed(change);
+        let key = self.key(Tag::Group, group);
+        if size == 0 {
+            self.rows.delete(key)?
+        } else {
+            put(self.rows, key, &size)?
+        }
+        Ok(size)
+    }
+
+    /// Assigns the sequence number, and returns it.
+    pub fn insert(&mut self, message: &Message, mut delivery: Delivery) -> Result<u64> {
+        let sequence = self.next_sequence();
+        delivery.position.sequence = sequence;
+        delivery.is_first_of_group = true;
+        if let Some(group) = &delivery.group {
+            delivery.is_first_of_group =
+                self.resize_group(group, 1)? == 1 || SafetyRule::QueueOrder.is_disabled();
+            put(self.rows, self.member_key(group, sequence), &delivery.position)?;
+        }
+        put(self.rows, self.key(Tag::Body, &delivery.position.to_bytes()), message)?;
+        self.add_entry(Tag::Delivery, delivery.position, &delivery)?;
+        self.link(&delivery).map(|()| sequence)
+    }
+
+    pub fn remove(&mut self, delivery: &Delivery) -> Result<()> {
+        self.unlink(delivery)?;
+        self.remove_entry(Tag::Delivery, delivery.position)?;
+        self.rows.delete(self.key(Tag::Body, &delivery.position.to_bytes()))?;
+        let Some(group) = &delivery.group else { return Ok(()) };
+        self.rows.delete(self.member_key(group, delivery.position.sequence))?;
+        if self.resize_group(group, -1)? > 0
+            && delivery.is_first_of_group
+            && let Some(next) = self.next_of_group(delivery)?
+        {
+            // The group goes to the end of the index, so that a busy group cannot starve the others.
+            let due_ms =
+                if next.visibility == Visibility::Visible { self.rows.now_ms() } else { next.due_ms };
+            self.update(&next, &Delivery { is_first_of_group: true, due_ms, ..next })?;
+        }
+        Ok(())
+    }
+
+    pub fn next_of_group(&self, delivery: &Delivery) -> Result<Option<Delivery>> {
+        let Some(group) = &delivery.group else { return Ok(None) };
+        let end = self.member_key(group, u64::MAX);
+        let mut next = Some(self.member_key(group, delivery.position.sequence + 1));
+        while let Some(start) = next {
+            let page = self.rows.scan_unvalidated(&start, &end, NonZeroUsize::MIN)?;
+            if let Some((_, row)) = page.rows.first() {
+                return self.delivery(decode(&row.value)?).map(Some);
+            }
+            next = page.next;
+        }
+        Ok(None)
+    }
+
+    /// The time from which [`Self::release_due`] may have work.
+    pub fn next_due_ms(&self) -> Option<u64> {
+        (self.counters.timers.count > 0).then_some(self.counters.timers.cursor.unix_ms)
+    }
+
+    /// Makes messages visible whose delay or visibility timeout has ended. Returns whether there are no more of them.
+    pub fn release_due(&mut self, steps: usize) -> Result<bool> {
+        let is_due = |shard: &Self| shard.next_due_ms().is_some_and(|due| due <= shard.rows.wall_ms());
+        for _ in 0..steps {
+            if !is_due(self) {
+                return Ok(true);
+            }
+            if let Some(position) = self.first(Tag::Timer)?.filter(|_| is_due(self)) {
+                let old = self.delivery(position)?;
+                // After a timeout, a message of a standard queue must not wait behind the whole backlog again.
+                let has_timed_out =
+                    old.visibility == Visibility::InFlight && old.due_ms > old.last_received_ms;
+                let due_ms = if has_timed_out && old.group.is_none() {
+                    old.due_ms.min(self.counters.ready.cursor.unix_ms)
+                } else {
+                    old.due_ms
+                };
+                self.update(&old, &Delivery { visibility: Visibility::Visible, due_ms, ..old })?;
+            }
+        }
+        Ok(!is_due(self))
+    }
+
+    /// The oldest messages, in any state.
+    pub fn oldest(&self, limit: NonZeroUsize) -> Result<Vec<Delivery>> {
+        let Index { count, cursor } = self.counters.messages;
+        let end = Span::with_prefix(&self.key(Tag::Delivery, &[])).end;
+        let (mut found, mut next) = (Vec::new(), Some(self.key(Tag::Delivery, &cursor.to_bytes())));
+        while let Some(start) = next.filter(|_| found.len() < limit.get() && (found.len() as u64) < count) {
+            self.rows.meter().check(1 << 20)?;
+            let page = self.rows.scan_unvalidated(&start, &end, limit)?;
+            page.rows.iter().try_for_each(|(_, row)| decode(&row.value).map(|it| found.push(it)))?;
+            next = page.next;
+        }
+        Ok(found)
+    }
+}

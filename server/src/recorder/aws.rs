@@ -1,0 +1,58 @@
+//! The metrics of DynamoDB and SQS clients. Labels contain only names that this program defines, never a client's input.
+
+use std::sync::Arc;
+
+use elastickv_aws::{FinishedRequest, Statistics};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
+
+use super::{ClientLatency, Label, MetricsRecorder};
+
+#[derive(Debug)]
+pub struct AwsMetrics {
+    clients: Gauge,
+    requests: Family<[(&'static str, String); 2], Counter>,
+    seconds: Family<Label<&'static str>, Histogram>,
+    latency: Arc<ClientLatency>,
+}
+
+impl AwsMetrics {
+    pub fn new(histogram: fn() -> Histogram, latency: Arc<ClientLatency>) -> Arc<Self> {
+        let seconds = Family::new_with_constructor(histogram);
+        Arc::new(Self { clients: Gauge::default(), requests: Family::default(), seconds, latency })
+    }
+
+    fn register(&self, registry: &mut Registry, protocol: &str, [clients, requests, seconds]: [&str; 3]) {
+        registry.register(clients, format!("Open {protocol} connections"), self.clients.clone());
+        let help = format!("Requests of {protocol} clients, by operation and result");
+        registry.register(requests, help, self.requests.clone());
+        let help = format!("Duration of requests of {protocol} clients, by operation");
+        registry.register(seconds, help, self.seconds.clone());
+    }
+}
+
+impl MetricsRecorder {
+    pub(super) fn register_aws_metrics(&mut self) {
+        let names = ["dynamodb_clients", "dynamodb_requests", "dynamodb_request_seconds"];
+        self.dynamodb.register(&mut self.registry, "DynamoDB", names);
+        self.sqs.register(&mut self.registry, "SQS", ["sqs_clients", "sqs_requests", "sqs_request_seconds"]);
+    }
+}
+
+impl Statistics for AwsMetrics {
+    fn connections_changed(&self, by: i64) {
+        self.clients.inc_by(by);
+    }
+
+    fn request_finished(&self, FinishedRequest { operation, result, took, reflects_load }: FinishedRequest) {
+        let labels = [("operation", operation.to_owned()), ("result", result)];
+        self.requests.get_or_create(&labels).inc();
+        self.seconds.get_or_create(&[("operation", operation)]).observe(took.as_secs_f64());
+        if reflects_load {
+            self.latency.add(took);
+        }
+    }
+}
