@@ -86,6 +86,17 @@ pub type KeyValue = (Bytes, Bytes);
 /// Key-value pairs in the requested direction. The iterator ends after an error.
 pub type KeyValueIter<'v> = Box<dyn Iterator<Item = Result<KeyValue>> + Send + 'v>;
 
+/// A value, or only its beginning.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("ValueHead({is_partial})")]
+pub struct ValueHead {
+    pub bytes: Bytes,
+    /// The value has a file of its own, and the checksum of that file is not verified.
+    pub is_partial: bool,
+}
+
+pub type HeadIter<'v> = Box<dyn Iterator<Item = Result<(Bytes, ValueHead)>> + Send + 'v>;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Direction {
     Forward,
@@ -130,6 +141,11 @@ pub trait View: Send + Sync + std::fmt::Debug {
         range: KeyRange,
         direction: Direction,
     ) -> Result<KeyValueIter<'v>>;
+    /// Like a forward [`Self::range`], but it may read only the first `length` bytes of large values.
+    fn heads<'v>(&'v self, keyspace: &KeyspaceName, range: KeyRange, _length: usize) -> Result<HeadIter<'v>> {
+        let pairs = self.range(keyspace, range, Direction::Forward)?;
+        Ok(Box::new(pairs.map(|pair| pair.map(|(key, bytes)| (key, ValueHead { bytes, is_partial: false })))))
+    }
     /// All pairs of a keyspace, for work that may take long. The scan replaces the view, because an open view keeps all
     /// later writes in memory.
     fn scan(self: Arc<Self>, keyspace: &KeyspaceName) -> Result<KeyValueIter<'static>>;

@@ -122,6 +122,11 @@ impl Replica {
         let step = gc::step(&latch, &*self.engine, &rows, &*self.cipher, &cursor, budget, add_progress)?;
         let (deleted, ends_round) = (step.deletions.len(), step.cursor.is_none());
         *progress = progress.after(cursor.watermark(), step.cursor);
+        drop((progress, latch));
+        // Otherwise, an idle store would keep the files forever.
+        if step.frees_files {
+            self.engine.persist()?;
+        }
         Ok(GcStepResult { visited: step.visited, deleted, undecryptable: step.undecryptable, ends_round })
     }
 

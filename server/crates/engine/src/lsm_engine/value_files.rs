@@ -15,7 +15,7 @@ use lsm_tree::SeqNo;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
-use crate::KeyValue;
+use crate::{KeyValue, ValueHead};
 
 /// In a tree, only a value that starts with these bytes has a tag.
 const MARK: &[u8] = b"\xffEKVfile";
@@ -141,6 +141,22 @@ impl ValueFiles {
             StoredValue::Inline(value) => Ok(value),
             StoredValue::File(number) => Ok(self.read(number)?.1),
         }
+    }
+
+    pub(super) fn head(&self, key: &[u8], stored: Bytes, length: usize) -> io::Result<ValueHead> {
+        let number = match StoredValue::decode(stored)? {
+            StoredValue::Inline(bytes) => return Ok(ValueHead { bytes, is_partial: false }),
+            StoredValue::File(number) => number,
+        };
+        let mut bytes = vec![0; length];
+        let offset = (size_of::<u64>() + size_of::<u32>() + key.len()) as u64;
+        let read = self
+            .files
+            .open(&self.path(number), OpenMode::Read)
+            .and_then(|it| it.read_exact_at(&mut bytes, offset));
+        // The complete read names the file in its error.
+        let bytes = read.map(|()| bytes.into()).or_else(|_| self.read(number).map(|(_, value)| value))?;
+        Ok(ValueHead { bytes, is_partial: true })
     }
 
     /// Every error names the file.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -11,7 +12,9 @@ use lsm_tree::{AbstractTree, Guard, IterGuardImpl, SeqNo};
 use super::gaps::Step;
 use super::store::LsmStore;
 use super::tree::{KeyspaceTree, TreesByName};
-use crate::{Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View};
+use crate::{
+    Direction, HeadIter, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View,
+};
 
 /// The number of open views at each sequence number.
 #[derive(Default)]
@@ -59,6 +62,29 @@ impl LsmView {
 
     fn tree(&self, name: &KeyspaceName) -> Result<&Arc<KeyspaceTree>> {
         self.trees.get(name).ok_or_else(|| self.store.context.no_keyspace(name))
+    }
+
+    fn pairs<'v, T: 'v>(
+        &'v self,
+        keyspace: &KeyspaceName,
+        range: KeyRange,
+        direction: Direction,
+        read: impl Fn(&KeyspaceTree, &[u8], Bytes) -> io::Result<T> + Send + 'v,
+    ) -> Result<Box<dyn Iterator<Item = Result<(Bytes, T)>> + Send + 'v>> {
+        let tree = self.tree(keyspace)?;
+        if range.is_empty() {
+            return Ok(Box::new(std::iter::from_fn(|| None)));
+        }
+        let bounds = (truncate(range.start, Bound::Excluded), truncate(range.end, Bound::Included));
+        let mut pairs = self.store.context.guard(|| Ok(tree.lsm.range(bounds, self.sequence, None)))?;
+        let mut ended = false;
+        Ok(Box::new(std::iter::from_fn(move || {
+            let next = || match direction {
+                Direction::Forward => pairs.next(),
+                Direction::Backward => pairs.next_back(),
+            };
+            self.store.read_pair(tree, &mut ended, next, &read)
+        })))
     }
 
     /// Only a range can read an older state of a tree, but it seeks in every level.
@@ -123,19 +149,13 @@ impl View for LsmView {
         range: KeyRange,
         direction: Direction,
     ) -> Result<KeyValueIter<'v>> {
-        let tree = self.tree(keyspace)?;
-        if range.is_empty() {
-            return Ok(Box::new(std::iter::empty()));
-        }
-        let bounds = (truncate(range.start, Bound::Excluded), truncate(range.end, Bound::Included));
-        let mut pairs = self.store.context.guard(|| Ok(tree.lsm.range(bounds, self.sequence, None)))?;
-        let mut ended = false;
-        Ok(Box::new(std::iter::from_fn(move || {
-            self.store.read_pair(tree, &mut ended, || match direction {
-                Direction::Forward => pairs.next(),
-                Direction::Backward => pairs.next_back(),
-            })
-        })))
+        self.pairs(keyspace, range, direction, |tree, _, stored| tree.values.resolve(stored))
+    }
+
+    fn heads<'v>(&'v self, keyspace: &KeyspaceName, range: KeyRange, length: usize) -> Result<HeadIter<'v>> {
+        self.pairs(keyspace, range, Direction::Forward, move |tree, key, stored| {
+            tree.values.head(key, stored, length)
+        })
     }
 
     fn scan(self: Arc<Self>, keyspace: &KeyspaceName) -> Result<KeyValueIter<'static>> {
@@ -161,7 +181,12 @@ impl Iterator for LsmScan {
     type Item = Result<KeyValue>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.store.read_pair(&self.tree, &mut self.ended, || self.pairs.next())
+        self.store.read_pair(
+            &self.tree,
+            &mut self.ended,
+            || self.pairs.next(),
+            |tree, _, stored| tree.values.resolve(stored),
+        )
     }
 }
 
@@ -180,19 +205,21 @@ impl LsmStore {
     }
 
     /// Reads the next pair of an iterator. Sets `ended` at the end of the iterator, and after an error.
-    fn read_pair(
+    fn read_pair<T>(
         &self,
         tree: &KeyspaceTree,
         ended: &mut bool,
         next: impl FnOnce() -> Option<IterGuardImpl>,
-    ) -> Option<Result<KeyValue>> {
+        read: impl FnOnce(&KeyspaceTree, &[u8], Bytes) -> io::Result<T>,
+    ) -> Option<Result<(Bytes, T)>> {
         if *ended {
             return None;
         }
         let pair = self.context.guard(|| {
             let Some(next) = next() else { return Ok(None) };
             let (key, value) = next.into_inner().map_err(|error| self.read_error(tree, &error))?;
-            Ok(Some((Bytes::from(key), self.resolve(tree, value.into())?)))
+            let value = read(tree, &key, value.into()).map_err(|error| self.value_error(&error))?;
+            Ok(Some((Bytes::from(key), value)))
         });
         *ended = !matches!(pair, Ok(Some(_)));
         pair.transpose()

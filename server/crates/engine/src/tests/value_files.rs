@@ -45,6 +45,17 @@ fn persist_deletion(engine: &LsmEngine, key: &'static str) {
 }
 
 #[test]
+fn a_scan_of_heads_reads_only_the_beginning_of_a_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = store(dir.path());
+    put(&engine, "rows", "c", b"small".to_vec());
+    let view = engine.view().unwrap();
+    let heads = view.heads(&name("rows"), KeyRange::ALL, 2).unwrap().map(|pair| pair.unwrap().1);
+    let found = Vec::from_iter(heads.map(|head| (head.bytes.to_vec(), head.is_partial)));
+    assert_eq!(found, [(vec![1, 1], true), (vec![2, 2], true), (b"small".to_vec(), false)]);
+}
+
+#[test]
 fn a_value_file_matches_the_documented_bytes() {
     let dir = temp_dir();
     let engine = open_with(dir.path(), LsmOptions { value_file_bytes: 5, ..options() }, &["rows"]);

@@ -18,7 +18,8 @@
 //! it would remove the row. The value would then be lost without any error.
 //!
 //! The collector therefore decrypts an anchor before removing it. If decryption fails, the collector keeps the anchor
-//! and counts the failure. An anchor whose header shows a live value is kept without decryption.
+//! and counts the failure. An anchor whose header shows a live value is kept without decryption. So the collector
+//! reads only the header of a large value, unless it removes that value as an anchor.
 
 mod cursor;
 
@@ -26,14 +27,14 @@ use std::num::NonZeroUsize;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use elastickv_engine::{Batch, Direction, Engine, KeyRange, KeyspaceName};
+use elastickv_engine::{Batch, Engine, KeyRange, KeyspaceName};
 use elastickv_types::Timestamp;
 
 pub use cursor::GcCursor;
 
 use crate::key_iter::RawRow;
 use crate::latch::RowLatchGuard;
-use crate::row::RowHeader;
+use crate::row::{ROW_HEADER_BYTES, RowHeader};
 use crate::row_cipher::RowCipher;
 use crate::row_reader::{RowReader, hides};
 use crate::{Result, expiry};
@@ -56,6 +57,8 @@ pub struct GcStep {
     pub visited: usize,
     /// The number of rows that looked removable, but were kept because they could not be decrypted.
     pub undecryptable: usize,
+    /// A deleted row has a file of its own, which only the next flush removes.
+    pub frees_files: bool,
 }
 
 /// Runs one step and deletes its rows in one batch. `extend_batch` can add further writes to the batch.
@@ -115,12 +118,12 @@ pub(crate) fn collect_with_rules(
     let (watermark, step) = (cursor.watermark().get(), GcStep::default());
     let mut builder = StepBuilder { rows, watermark, rules, key: None, anchor: None, bytes: 0, step };
     let range = builder.resume(cursor.position.as_ref())?;
-    for pair in rows.view.range(rows.keyspace, range, Direction::Forward)? {
-        let (raw_key, value) = pair?;
-        let row = RawRow::new(rows, raw_key, value)?;
+    for pair in rows.view.heads(rows.keyspace, range, ROW_HEADER_BYTES)? {
+        let (raw_key, head) = pair?;
+        let row = RawRow::new(rows, raw_key, head.bytes)?;
         let position = row.raw_key.clone();
         builder.step.visited += 1;
-        builder.take(row);
+        builder.take(row, head.is_partial)?;
         if builder.step.visited >= budget.rows.get() || builder.bytes > budget.bytes {
             builder.step.cursor = Some(GcCursor { watermark: cursor.watermark, position: Some(position) });
             return Ok(builder.step);
@@ -156,27 +159,31 @@ impl StepBuilder<'_> {
         if let Some((raw_key, value)) = self.rows.newest(&user_key, self.watermark)?
             && raw_key <= *position
         {
-            self.take(RawRow::new(self.rows, raw_key, value)?);
+            self.take(RawRow::new(self.rows, raw_key, value)?, false)?;
         }
         Ok(KeyRange { start: Bound::Excluded(position.clone()), end: Bound::Unbounded })
     }
 
-    fn take(&mut self, row: RawRow) {
+    fn take(&mut self, row: RawRow, is_partial: bool) -> Result<()> {
         if self.key.as_ref() != Some(&row.head) {
             self.end_key();
             self.key = Some(row.head.clone());
         }
         if row.commit_ts > self.watermark {
-            return;
+            return Ok(());
         }
         if self.anchor.is_some() {
-            return self.delete(row.raw_key);
+            self.step.frees_files |= is_partial;
+            self.delete(row.raw_key);
+            return Ok(());
         }
-        let hides = !self.rules.keep_anchors || self.hides(&row);
+        let hides = !self.rules.keep_anchors || self.hides(&row, is_partial)?;
+        self.step.frees_files |= hides && is_partial;
         if hides && !self.rules.remove_anchors_last {
             self.delete(row.raw_key.clone());
         }
         self.anchor = Some(Anchor { raw_key: row.raw_key, hides });
+        Ok(())
     }
 
     /// Removes the anchor if it is a tombstone or has expired. All older versions are already removed.
@@ -194,19 +201,16 @@ impl StepBuilder<'_> {
         self.step.deletions.push(raw_key);
     }
 
-    fn hides(&mut self, row: &RawRow) -> bool {
+    fn hides(&mut self, row: &RawRow, is_partial: bool) -> Result<bool> {
         // An invalid row stays, so that its readers get an error.
-        let Ok((header, _)) = RowHeader::split(&row.value[..]) else { return false };
+        let Ok((header, _)) = RowHeader::split(&row.value[..]) else { return Ok(false) };
         let header_hides = header.tombstone || expiry::is_expired(header.expire_at, self.watermark);
         if !header_hides || !self.rules.authenticate_headers {
-            return header_hides;
+            return Ok(header_hides);
         }
-        match self.rows.cipher.decrypt(&row.raw_key, row.value.clone()) {
-            Ok(decrypted) => hides(&decrypted, self.watermark),
-            Err(_) => {
-                self.step.undecryptable += 1;
-                false
-            }
-        }
+        let complete = if is_partial { self.rows.view.get(self.rows.keyspace, &row.raw_key)? } else { None };
+        let decrypted = self.rows.cipher.decrypt(&row.raw_key, complete.unwrap_or_else(|| row.value.clone()));
+        self.step.undecryptable += usize::from(decrypted.is_err());
+        Ok(decrypted.is_ok_and(|decrypted| hides(&decrypted, self.watermark)))
     }
 }
