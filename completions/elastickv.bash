@@ -62,7 +62,7 @@ _elastickv() {
 
     case "${cmd}" in
         elastickv)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help run dev config help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --s3-listen --s3-domain --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help run dev config help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -121,6 +121,14 @@ _elastickv() {
                     return 0
                     ;;
                 --sqs-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --s3-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --s3-domain)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -246,7 +254,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__config__subcmd__check)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --s3-listen --s3-domain --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -305,6 +313,14 @@ _elastickv() {
                     return 0
                     ;;
                 --sqs-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --s3-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --s3-domain)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -458,7 +474,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__dev)
-            opts="-h --dir --port --http-port --redis-port --dynamodb-port --sqs-port --encrypted --help"
+            opts="-h --dir --port --http-port --redis-port --dynamodb-port --sqs-port --s3-port --encrypted --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -485,6 +501,10 @@ _elastickv() {
                     return 0
                     ;;
                 --sqs-port)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --s3-port)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -580,7 +600,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__run)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --s3-listen --s3-domain --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -639,6 +659,14 @@ _elastickv() {
                     return 0
                     ;;
                 --sqs-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --s3-listen)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --s3-domain)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

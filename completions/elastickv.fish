@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_elastickv_global_optspecs
-    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= tls-cert= tls-key= tls-ca= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= no-compression rotate-on-startup accept-exhausted-epoch h/help
+    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= s3-listen= s3-domain= tls-cert= tls-key= tls-ca= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= no-compression rotate-on-startup accept-exhausted-epoch h/help
 end
 
 function __fish_elastickv_needs_command
@@ -38,6 +38,8 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -l redis-cluster-adver
 complete -c elastickv -n "__fish_elastickv_needs_command" -l redis-scripts -d 'Whether this node runs Lua scripts and functions while it is the leader. Use the same value on all nodes [default: on]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l dynamodb-listen -d 'Address for DynamoDB clients, or "off" [default: off]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l sqs-listen -d 'Address for SQS clients, or "off" [default: off]' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l s3-listen -d 'Address for S3 clients, or "off" [default: off]' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l s3-domain -d 'Host name of the S3 port; clients can then also reach a bucket as BUCKET.NAME' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l tls-cert -d 'Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l tls-key -d 'Private key of the certificate; only its owner may have access to the file' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l tls-ca -d 'Certificates of the CAs that sign the certificates of nodes and clients (PEM)' -r
@@ -58,7 +60,7 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -l storage-reserve -d 
 complete -c elastickv -n "__fish_elastickv_needs_command" -l gc-retention -d 'How long old versions stay readable before garbage collection removes them [default: 10m]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l gc-rate -d 'Rows per second that garbage collection examines; 0 disables it [default: 50000]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l request-timeout -d 'Time limit for a request [default: 5s]' -r
-complete -c elastickv -n "__fish_elastickv_needs_command" -l max-connections -d 'Maximum number of connections; clients without a certificate can use at most half. The ports for Redis, DynamoDB and SQS each have a separate limit of the same size [default: 10000]' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l max-connections -d 'Maximum number of connections; clients without a certificate can use at most half. The ports for Redis, DynamoDB, SQS and S3 each have a separate limit of the same size [default: 10000]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l memory -d 'Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the container [default: 50%]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l worker-threads -d 'Number of threads that handle connections and replication [default: the number of cores]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l kek -d 'Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests), or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:)' -r
@@ -90,6 +92,8 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l redis-cluste
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l redis-scripts -d 'Whether this node runs Lua scripts and functions while it is the leader. Use the same value on all nodes [default: on]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l dynamodb-listen -d 'Address for DynamoDB clients, or "off" [default: off]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l sqs-listen -d 'Address for SQS clients, or "off" [default: off]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l s3-listen -d 'Address for S3 clients, or "off" [default: off]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l s3-domain -d 'Host name of the S3 port; clients can then also reach a bucket as BUCKET.NAME' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l tls-cert -d 'Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l tls-key -d 'Private key of the certificate; only its owner may have access to the file' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l tls-ca -d 'Certificates of the CAs that sign the certificates of nodes and clients (PEM)' -r
@@ -110,7 +114,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l storage-rese
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l gc-retention -d 'How long old versions stay readable before garbage collection removes them [default: 10m]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l gc-rate -d 'Rows per second that garbage collection examines; 0 disables it [default: 50000]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l request-timeout -d 'Time limit for a request [default: 5s]' -r
-complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l max-connections -d 'Maximum number of connections; clients without a certificate can use at most half. The ports for Redis, DynamoDB and SQS each have a separate limit of the same size [default: 10000]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l max-connections -d 'Maximum number of connections; clients without a certificate can use at most half. The ports for Redis, DynamoDB, SQS and S3 each have a separate limit of the same size [default: 10000]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l memory -d 'Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the container [default: 50%]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l worker-threads -d 'Number of threads that handle connections and replication [default: the number of cores]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kek -d 'Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests), or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:)' -r
@@ -130,6 +134,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l http-port -d
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l redis-port -d 'Port for Redis clients [default: 6379, or any free port if 6379 is in use]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l dynamodb-port -d 'Port for DynamoDB clients [default: 8000, or any free port if 8000 is in use]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l sqs-port -d 'Port for SQS clients [default: 9324, or any free port if 9324 is in use]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l s3-port -d 'Port for S3 clients [default: 9000, or any free port if 9000 is in use]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l encrypted -d 'Encrypt all data from the first write on. An existing directory is encrypted too'
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -s h -l help -d 'Print help'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and not __fish_seen_subcommand_from check help" -s h -l help -d 'Print help'
@@ -149,6 +154,8 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_s
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l redis-scripts -d 'Whether this node runs Lua scripts and functions while it is the leader. Use the same value on all nodes [default: on]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l dynamodb-listen -d 'Address for DynamoDB clients, or "off" [default: off]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l sqs-listen -d 'Address for SQS clients, or "off" [default: off]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l s3-listen -d 'Address for S3 clients, or "off" [default: off]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l s3-domain -d 'Host name of the S3 port; clients can then also reach a bucket as BUCKET.NAME' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l tls-cert -d 'Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l tls-key -d 'Private key of the certificate; only its owner may have access to the file' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l tls-ca -d 'Certificates of the CAs that sign the certificates of nodes and clients (PEM)' -r
@@ -169,7 +176,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_s
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l gc-retention -d 'How long old versions stay readable before garbage collection removes them [default: 10m]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l gc-rate -d 'Rows per second that garbage collection examines; 0 disables it [default: 50000]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l request-timeout -d 'Time limit for a request [default: 5s]' -r
-complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l max-connections -d 'Maximum number of connections; clients without a certificate can use at most half. The ports for Redis, DynamoDB and SQS each have a separate limit of the same size [default: 10000]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l max-connections -d 'Maximum number of connections; clients without a certificate can use at most half. The ports for Redis, DynamoDB, SQS and S3 each have a separate limit of the same size [default: 10000]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l memory -d 'Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the container [default: 50%]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l worker-threads -d 'Number of threads that handle connections and replication [default: the number of cores]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l kek -d 'Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests), or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:)' -r

@@ -36,7 +36,7 @@ services:
   # Each node sees only its own files.
   n1:
     <<: *node
-    ports: ["127.0.0.1:6379:6379", "127.0.0.1:8000:8000", "127.0.0.1:9324:9324", "127.0.0.1:50051:50051"]
+    ports: ["127.0.0.1:6379:6379", "127.0.0.1:8000:8000", "127.0.0.1:9324:9324", "127.0.0.1:9000:9000", "127.0.0.1:50051:50051"]
     volumes:
       - { type: volume, source: operator, target: /etc/elastickv, read_only: true, volume: { subpath: trial/nodes/n1 } }
       - n1:/var/lib/elastickv

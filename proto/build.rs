@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 17] = [
+const FILES: [&str; 18] = [
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",
@@ -19,6 +19,7 @@ const FILES: [&str; 17] = [
     "elastickv/v1/peer.proto",
     "elastickv/v1/ranges.proto",
     "elastickv/v1/recovery.proto",
+    "elastickv/v1/s3.proto",
     "elastickv/v1/sqs.proto",
     "elastickv/v1/txn.proto",
     "elastickv/v1/users.proto",

@@ -58,6 +58,7 @@ kinds! {
     model::doctor::DoctorReport,
     model::DemoReport,
     model::DynamodbTablesReport,
+    model::BucketsReport,
     model::QueuesReport,
     model::MessagesReport,
     model::PurgeReport,

@@ -108,6 +108,7 @@ fn reports_that_nothing_was_sent_if_the_connection_fails() {
         "cluster rebalance",
         "dynamodb tables",
         "sqs queues",
+        "s3 buckets",
         "range list",
         "range move 1 --to n1",
         "cluster remove n1 --yes --expect-cluster demo",

@@ -94,6 +94,9 @@ pub struct Config {
     pub redis_scripts: bool,
     pub dynamodb: Option<PortConfig>,
     pub sqs: Option<PortConfig>,
+    pub s3: Option<PortConfig>,
+    /// In lower case.
+    pub s3_domain: Option<String>,
     /// `None` if TLS and authentication are disabled.
     pub tls: Option<TlsSettings>,
     pub cluster_setup: ClusterSetup,
@@ -128,6 +131,23 @@ const MIN_HEARTBEAT: Duration = Duration::from_millis(10);
 const MAX_LOCALITY_WORD: usize = 63;
 const MIN_RETENTION: Duration = Duration::from_secs(1);
 
+struct DomainName(String);
+
+impl std::str::FromStr for DomainName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let is_label = |label: &str| {
+            !label.is_empty() && label.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
+        };
+        if text.split('.').all(is_label) {
+            Ok(Self(text.to_ascii_lowercase()))
+        } else {
+            Err("expected a host name without a port, such as s3.example.com")
+        }
+    }
+}
+
 impl Config {
     pub fn new(settings: &ServerSettings, testing: TestingSettings) -> Result<Self, ConfigError> {
         let listen = settings.parse_as(SettingName::Listen, listen_address)?;
@@ -156,6 +176,8 @@ impl Config {
             })?,
             dynamodb: port(settings, SettingName::DynamodbListen)?,
             sqs: port(settings, SettingName::SqsListen)?,
+            s3: port(settings, SettingName::S3Listen)?,
+            s3_domain: settings.optional::<DomainName>(SettingName::S3Domain)?.map(|name| name.0),
             tls: tls(settings)?,
             cluster_setup: cluster_setup(settings)?,
             log_format: settings.parse_as(SettingName::LogFormat, |text| {
@@ -226,9 +248,11 @@ impl Config {
         let cluster = self.redis_cluster.as_ref().map(|port| (SettingName::RedisClusterListen, port.listen));
         let dynamodb = self.dynamodb.as_ref().map(|port| (SettingName::DynamodbListen, port.listen));
         let sqs = self.sqs.as_ref().map(|port| (SettingName::SqsListen, port.listen));
-        let mut listeners = [Some((SettingName::Listen, self.listen)), http, redis, cluster, dynamodb, sqs]
-            .into_iter()
-            .flatten();
+        let s3 = self.s3.as_ref().map(|port| (SettingName::S3Listen, port.listen));
+        let mut listeners =
+            [Some((SettingName::Listen, self.listen)), http, redis, cluster, dynamodb, sqs, s3]
+                .into_iter()
+                .flatten();
         let exposed = listeners.find(|(_, address)| !address.ip().is_loopback());
         exposed.map_or(Ok(()), |(name, address)| Err(ConfigError::Exposed { name, address, cert, allow }))
     }

@@ -4,6 +4,7 @@
 mod encryption;
 mod process;
 mod redis;
+mod s3;
 mod sqs;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
     page.read_redis(&node.metrics.redis);
     let queues = node.metrics.queues.lock().clone();
     page.read_queues(queues);
+    page.read_buckets(&node.metrics.buckets);
     let mut text = String::new();
     encode_registry(&mut text, &node.metrics.registry)?;
     encode_registry(&mut text, &page.registry)?;

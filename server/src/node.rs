@@ -141,12 +141,6 @@ impl Node {
         self.store.groups().control().group()
     }
 
-    /// Whether new values and new log entries are encrypted, as far as this node knows.
-    pub fn encrypts_new_data(&self) -> bool {
-        let control = self.control_group().applied().state.control.clone();
-        control.is_some_and(|control| control.stage.storage().is_some() && control.stage.raft().is_some())
-    }
-
     pub fn refusal(&self, error: StoreError) -> Status {
         ErrorResponse::store(self.control_group(), error).into()
     }

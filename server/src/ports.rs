@@ -1,4 +1,4 @@
-//! The ports for Redis, DynamoDB, SQS and monitoring.
+//! The ports for Redis, DynamoDB, SQS, S3 and monitoring.
 
 mod aws;
 pub mod http;
@@ -39,9 +39,10 @@ pub async fn bind(port: &mut Option<PortConfig>) -> Result<Option<Arc<TcpListene
 /// Each port has its own connection limit, so its clients cannot lock out members. The ports share at most half of the
 /// open files. Returns the limit of one port, and the open files that remain for the rest of the node.
 pub fn share_files(config: &Config, open_files: Option<u64>) -> (usize, Option<u64>) {
-    let ports =
-        [&config.redis, &config.redis_cluster, &config.dynamodb, &config.sqs].into_iter().flatten().count()
-            as u64;
+    let ports = [&config.redis, &config.redis_cluster, &config.dynamodb, &config.sqs, &config.s3]
+        .into_iter()
+        .flatten()
+        .count() as u64;
     let files = open_files.and_then(|files| usize::try_from((files / 2).checked_div(ports)?).ok());
     let max_clients = config.max_connections.min(files.unwrap_or(usize::MAX));
     (max_clients, open_files.map(|files| files.saturating_sub(ports.saturating_mul(max_clients as u64))))

@@ -20,6 +20,7 @@ mod recovery;
 mod registration;
 mod revalidate;
 mod router;
+pub mod s3;
 mod single_write;
 mod slow_requests;
 pub mod sqs;

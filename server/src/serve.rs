@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_proto::v1::{dynamodb_server, sqs_server};
+use elastickv_proto::v1::{dynamodb_server, s3_server, sqs_server};
 use elastickv_store::MemoryBudget;
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -25,6 +25,7 @@ use crate::net;
 use crate::node::Node;
 use crate::ports::{self, AwsServer, RedisServer, http};
 use crate::rpc::dynamodb::TableService;
+use crate::rpc::s3::BucketService;
 use crate::rpc::sqs::QueueService;
 use crate::rpc::{self, Gateway};
 
@@ -86,7 +87,11 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     };
     let redis_sockets =
         [ports::bind(&mut config.redis).await?, ports::bind(&mut config.redis_cluster).await?];
-    let aws_sockets = [ports::bind(&mut config.dynamodb).await?, ports::bind(&mut config.sqs).await?];
+    let aws_sockets = [
+        ports::bind(&mut config.dynamodb).await?,
+        ports::bind(&mut config.sqs).await?,
+        ports::bind(&mut config.s3).await?,
+    ];
     let authorizer = Arc::new(Authorizer::new(&config, SystemClock::shared())?);
     let environment = boot::lock_data_dir(&config)?;
     let (max_clients, open_files) = ports::share_files(&config, open_files::raise_limit());
@@ -116,7 +121,9 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     let aws = AwsServer::start(&node).listen(&node, aws_sockets, max_clients);
     let tables = dynamodb_server::DynamodbServer::new(TableService(aws.dynamodb.clone()));
     let queues = sqs_server::SqsServer::new(QueueService { store: node.store.clone(), sqs: aws.sqs.clone() });
-    gateway.open(&node, rpc::start_services(&node, logs, started_ms, stopped)?.with(tables).with(queues));
+    let buckets = s3_server::S3Server::new(BucketService(aws.s3.clone()));
+    let services = rpc::start_services(&node, logs, started_ms, stopped)?;
+    gateway.open(&node, services.with(tables).with(queues).with(buckets));
     systemd::started(&node);
     tokio::select! {
         stop = run_until_failure(&node) => return Err(stop.into()),

@@ -26,6 +26,7 @@ pub enum ClientConnection {
     Redis(DuplexStream),
     Dynamodb(DuplexStream),
     Sqs(DuplexStream),
+    S3(DuplexStream),
 }
 
 /// Starts a node with a command line. Returns the service for its RPCs, and a task that ends if the node fails.
@@ -60,6 +61,9 @@ pub fn start(
                     ClientConnection::Redis(stream) => task::spawn(redis.clone().serve(stream, origin)),
                     ClientConnection::Dynamodb(stream) => {
                         task::spawn(elastickv_aws::serve(aws.dynamodb.clone(), Box::new(stream), address))
+                    }
+                    ClientConnection::S3(stream) => {
+                        task::spawn(elastickv_aws::serve(aws.s3.clone(), Box::new(stream), address))
                     }
                     ClientConnection::Sqs(stream) => {
                         task::spawn(elastickv_aws::serve(aws.sqs.clone(), Box::new(stream), address))

@@ -63,15 +63,18 @@ impl TurnSeries {
         Ratio::of(self.turns.iter().zip(&baseline.turns).map(|(turn, other)| figure(turn) / figure(other)))
     }
 
+    pub fn median(&self, figure: fn(&Turn) -> f64) -> f64 {
+        report::median(self.turns.iter().map(figure))
+    }
+
     pub fn columns(&self) -> report::Row {
-        let median = |figure: fn(&Turn) -> f64| report::median(self.turns.iter().map(figure));
         vec![
             ("WORKLOAD", self.workload.clone()),
             ("CONTENDER", self.contender.to_owned()),
-            ("/S", format!("{:.0}", median(|turn| turn.per_second))),
-            ("P50 MS", format!("{:.2}", median(|turn| turn.p50_us) / 1e3)),
-            ("P99 MS", format!("{:.2}", median(|turn| turn.p99_us) / 1e3)),
-            ("SRV US/OP", format!("{:.0}", median(|turn| turn.servers_cpu_us))),
+            ("/S", format!("{:.0}", self.median(|turn| turn.per_second))),
+            ("P50 MS", format!("{:.2}", self.median(|turn| turn.p50_us) / 1e3)),
+            ("P99 MS", format!("{:.2}", self.median(|turn| turn.p99_us) / 1e3)),
+            ("SRV US/OP", format!("{:.0}", self.median(|turn| turn.servers_cpu_us))),
         ]
     }
 }

@@ -34,6 +34,7 @@ mod redis;
 mod report;
 mod resource_usage;
 mod rewrite;
+mod s3;
 mod scale_out;
 mod sqs;
 mod storage;
@@ -72,6 +73,8 @@ enum Benchmark {
     Dynamodb(dynamodb::DynamoOptions),
     /// Compare the SQS protocol with Valkey streams, and check its targets, which takes about 5 minutes
     Sqs(sqs::SqsOptions),
+    /// Compare the S3 protocol with Garage and SeaweedFS, and check its targets, which takes about 7 minutes
+    S3(s3::S3Options),
     /// Check the performance targets of many ranges, which takes about 6 minutes
     Ranges(ranges::RangesOptions),
     /// Check the targets for large stores and long runs, which takes about 45 minutes
@@ -95,6 +98,7 @@ impl Arguments {
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,
             Benchmark::Sqs(options) => sqs::run(options, &file("sqs")).await,
+            Benchmark::S3(options) => s3::run(options, &file("s3")).await,
             Benchmark::Ranges(options) => ranges::run(options, &file("ranges")).await,
             Benchmark::Storage(options) => storage::run(options, &file("storage")).await,
             Benchmark::ScaleOut(options) => scale_out::run(options, &file("scale-out")).await,

@@ -1,8 +1,8 @@
-"""Runs moto's DynamoDB or SQS tests against a server, and reports in the format of tests/src/conformance/runner.rs.
+"""Runs moto's DynamoDB, SQS or S3 tests against a server, and reports in the format of tests/src/conformance/runner.rs.
 
 Usage, in the source tree of moto: python moto_suite.py URL MOTO_URL [TEST...]
 MOTO_URL is moto's own server. To test that server, pass its URL twice.
-SERVICE=sqs selects the SQS tests.
+SERVICE=sqs or SERVICE=s3 selects the tests of that service.
 If REMOVE_PREFIX is set, the tests see error messages without their PREFIX.
 """
 
@@ -17,9 +17,19 @@ import botocore.session
 import pytest
 
 from pytest_reporter import Reporter, run
+from s3_suites import delete_buckets
 
 SERVICE = os.environ.get("SERVICE", "dynamodb")
-DIRECTORIES = {"dynamodb": ["tests/test_dynamodb", "tests/test_dynamodbstreams"], "sqs": ["tests/test_sqs"]}[SERVICE]
+# These files test other services of moto together with S3, or the classes of moto itself.
+NOT_S3 = """multiple_accounts_server s3_auth s3_cloudformation s3_config s3_cross_account s3_custom_endpoint
+    s3_eventbridge_integration s3_file_handles s3_integration s3_lambda_integration s3_utils server"""
+DIRECTORIES = {
+    "dynamodb": ["tests/test_dynamodb", "tests/test_dynamodbstreams"],
+    "sqs": ["tests/test_sqs"],
+    "s3": ["tests/test_s3", *(f"--ignore=tests/test_s3/test_{name}.py" for name in NOT_S3.split())],
+}[SERVICE]
+# moto replaces these variables during a test.
+KEY = {name: os.environ.get(name.upper(), "test") for name in ["aws_access_key_id", "aws_secret_access_key"]}
 PREFIX = "1 validation error detected: "
 
 
@@ -40,24 +50,27 @@ class Target:
     def __init__(self, url, moto_url):
         self.url, self.moto_url = url, moto_url
         self.clients = {}
+        self.changes_clients = False
         self.requests_of_test = self.requests_since_cleanup = 0
-        self.cleaner = botocore.session.Session().create_client(SERVICE, endpoint_url=url)
+        self.cleaner = botocore.session.Session().create_client(SERVICE, endpoint_url=url, **KEY)
 
     def pytest_configure(self):
         create_client = botocore.session.Session.create_client
 
         # Creating a client takes longer than most tests, so tests with the same options share one.
         def shared_client(session, service, *arguments, config=None, **options):
-            is_tested = service.startswith(SERVICE)
+            is_tested = service in [SERVICE, "dynamodbstreams"]
+            if service == SERVICE == "s3":
+                options |= KEY | {"aws_session_token": None}
             # moto serves the other services, such as STS for the account id.
             options["endpoint_url"] = self.url if is_tested else self.moto_url
             key = repr((service, arguments, options, config and vars(config)))
-            if key not in self.clients:
+            if key not in self.clients or self.changes_clients:
                 self.clients[key] = create_client(session, service, *arguments, config=config, **options)
                 if is_tested:
                     self.clients[key].meta.events.register("before-send", self.count_request)
                     self.clients[key].meta.events.register("after-call", remove_prefix)
-            return self.clients[key]
+            return self.clients.pop(key) if self.changes_clients else self.clients[key]
 
         botocore.session.Session.create_client = shared_client
 
@@ -65,8 +78,10 @@ class Target:
         self.requests_of_test += 1
         self.requests_since_cleanup += 1
 
-    def pytest_runtest_call(self):
+    def pytest_runtest_call(self, item):
         self.requests_of_test = 0
+        # These tests turn off the signatures of a client.
+        self.changes_clients = item.name.startswith("test_s3_object_in_")
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self):
@@ -86,6 +101,9 @@ class Target:
     def delete_everything(self):
         if self.url == self.moto_url:
             urlopen(f"{self.url}/moto-api/reset", data=b"").close()
+            return
+        if SERVICE == "s3":
+            delete_buckets(self.cleaner)
             return
         if SERVICE == "sqs":
             while urls := self.cleaner.list_queues().get("QueueUrls"):

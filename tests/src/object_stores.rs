@@ -57,7 +57,7 @@ impl ObjectStore {
         let dir = scratch.path().display();
         let mut flags = format!(
             "server -s3 -ip=127.0.0.1 -ip.bind=127.0.0.1 -dir={dir}/ -s3.config={dir}/s3.json -s3.port={} \
-             -s3.port.iceberg=0 -master.telemetry=false -master.volumeSizeLimitMB=64 -volume.max=32 \
+             -s3.port.iceberg=0 -master.telemetry=false -master.volumeSizeLimitMB=64 -volume.max=1000 \
              -volume.minFreeSpace=0 -master.electionTimeout=1s -filer.localSocket={dir}/filer -s3.localSocket={dir}/s3",
             address.port()
         );

@@ -1,11 +1,11 @@
-//! The keys at which the rows of Redis, DynamoDB and SQS can be split (`docs/formats`).
+//! The keys at which the rows of Redis, DynamoDB, SQS and S3 can be split (`docs/formats`).
 
 use std::collections::BTreeSet;
 
 use anyhow::Result;
 use bytes::Bytes;
 use elastickv_proto::RawScanAtRequest;
-use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, SQS_SHARDS};
+use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, S3_CHUNKS, S3_SHARDS, SQS_SHARDS};
 
 use crate::client::{CallResult, Client, RangeAdmin};
 use crate::redis::Connection;
@@ -13,6 +13,8 @@ use crate::redis::Connection;
 const SLOTS: usize = 16384;
 const BUCKETS: usize = 64;
 const SHARDS: usize = 8;
+const BUCKET_SHARDS: usize = 16;
+const STRIPES: usize = 64;
 /// The length of the id of a dataset or a queue.
 const ID_BYTES: usize = 8;
 
@@ -50,6 +52,22 @@ pub async fn queues(leader: &Client) -> CallResult<BTreeSet<Bytes>> {
 pub fn queue_parts(queues: &BTreeSet<Bytes>, parts: usize) -> Vec<Bytes> {
     let part = |queue: &Bytes, part| Bytes::from([&queue[..], &[(part * SHARDS / parts) as u8]].concat());
     queues.iter().flat_map(|queue| (0..parts).map(move |number| part(queue, number))).collect()
+}
+
+/// Like [`datasets`], for S3 buckets.
+pub async fn buckets(leader: &Client) -> CallResult<BTreeSet<Bytes>> {
+    prefixes(leader, S3_SHARDS).await
+}
+
+/// The first keys of equal parts of all chunks, and of the shards of each bucket.
+pub fn bucket_parts(buckets: &BTreeSet<Bytes>, parts: usize) -> Vec<Bytes> {
+    let spaces =
+        [(S3_CHUNKS, STRIPES)].into_iter().chain(buckets.iter().map(|bucket| (&bucket[..], BUCKET_SHARDS)));
+    spaces
+        .flat_map(|(prefix, count)| {
+            (0..parts).map(move |part| [prefix, &[(part * count / parts) as u8]].concat().into())
+        })
+        .collect()
 }
 
 async fn prefixes(leader: &Client, space: &'static [u8]) -> CallResult<BTreeSet<Bytes>> {

@@ -25,6 +25,11 @@ pub fn query_environment() -> Result<PathBuf> {
     install("query-python", "query-requirements.txt")
 }
 
+/// The Python interpreter with S3 clients.
+pub fn s3_environment() -> Result<PathBuf> {
+    install("s3-python", "s3-requirements.txt")
+}
+
 fn install(name: &str, requirements: &str) -> Result<PathBuf> {
     let requirements = workspace::root().join("tests/python").join(requirements);
     let required = fs::read_to_string(&requirements).context("cannot read the requirements")?;

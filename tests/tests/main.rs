@@ -20,4 +20,5 @@ mod histories;
 mod keys;
 mod ranges;
 mod redis;
+mod s3;
 mod sqs;

@@ -207,6 +207,9 @@ pub struct RestoreArgs {
     /// Restore only this SQS queue, with the messages that it had at that time
     #[arg(long, value_name = "NAME", group = "scope", help_heading = "Selection")]
     pub queue: Option<String>,
+    /// Restore only this S3 bucket, with its settings and all versions of its objects
+    #[arg(long, value_name = "NAME", group = "scope", help_heading = "Selection")]
+    pub bucket: Option<String>,
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]
     pub rate: Option<NonZeroU64>,

@@ -58,7 +58,7 @@ Examples:
   elastickv-admin certs token backup --dir certs")]
     Token(TokenArgs),
 
-    /// Create an access key for DynamoDB and SQS clients, and print an entry for the access file
+    /// Create an access key for DynamoDB, SQS and S3, and print an entry for the access file
     #[command(after_help = "\
 The name is the access key id, and the file contains the secret access key.
 Every node needs a copy of the file, beside its access file.

@@ -22,6 +22,7 @@ pub mod rebalance;
 pub mod recover;
 pub mod redis;
 pub mod rewrite;
+pub mod s3;
 pub mod scan;
 pub mod setup;
 pub mod sqs;
@@ -57,6 +58,7 @@ pub use point_in_time::PointInTime;
 pub use range::RangeCommand;
 pub use recover::RecoverArgs;
 pub use redis::RedisCommand;
+pub use s3::S3Command;
 pub use scan::ScanCommand;
 pub use sqs::SqsCommand;
 pub use support::SupportArgs;
@@ -159,6 +161,9 @@ pub enum AdminCommand {
     /// Inspect, purge and redrive the queues of SQS clients
     #[command(subcommand)]
     Sqs(SqsCommand),
+    /// Inspect the buckets of S3 clients
+    #[command(subcommand)]
+    S3(S3Command),
     /// Encrypt a cluster, and manage its data encryption keys
     #[command(subcommand)]
     Encryption(EncryptionCommand),
@@ -248,6 +253,7 @@ impl AdminCommand {
             | AdminCommand::Redis(_)
             | AdminCommand::Dynamodb(_)
             | AdminCommand::Sqs(_)
+            | AdminCommand::S3(_)
             | AdminCommand::Recover(_)
             | AdminCommand::SupportBundle(_) => true,
             AdminCommand::Encryption(command) => !matches!(command, EncryptionCommand::Disable),

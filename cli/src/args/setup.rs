@@ -103,6 +103,9 @@ pub struct InitArgs {
     /// Port for SQS clients; 0 turns it off
     #[arg(long, value_name = "PORT", default_value_t = 9324)]
     pub sqs_port: u16,
+    /// Port for S3 clients; 0 turns it off
+    #[arg(long, value_name = "PORT", default_value_t = 9000)]
+    pub s3_port: u16,
     /// Port for /metrics, /healthz and /readyz; 0 turns it off
     #[arg(long, value_name = "PORT", default_value_t = 50080)]
     pub http_port: u16,

@@ -8,7 +8,7 @@ use super::{ExpectArgs, SafetyOptions};
 
 const LEGEND: &str = "\
 A user has one token for gRPC, Redis and /metrics, and optionally an access key
-for DynamoDB and SQS. These commands need the role admin.
+for DynamoDB, SQS and S3. These commands need the role admin.
 
 A privilege is a role, or a grant of the form ACTIONS=RESOURCE. Quote it for the shell.
   roles      monitor   read metrics
@@ -16,11 +16,11 @@ A privilege is a role, or a grant of the form ACTIONS=RESOURCE. Quote it for the
              admin     users, members, encryption keys
   actions    read      read and list
              write     change data; includes read
-             manage    create and change tables, queues, backups and functions
-             drop      delete tables, queues, backups and ranges; flush, purge
+             manage    create and change tables, queues, buckets, backups, functions
+             drop      delete those, ranges and object versions; flush, purge
              all       all four; combine others with commas
   resources  kv:NAME  redis:NAME  redis/DATABASE:NAME  channel:NAME  table:NAME
-             queue:NAME  functions  *
+             queue:NAME  bucket:NAME  bucket:NAME/KEY  functions  *
 A NAME that ends with * is a prefix.
 
 Examples:
@@ -137,7 +137,7 @@ pub struct AddUserArgs {
     /// Roles and grants, such as monitor or 'write=redis:shop:*'
     #[arg(value_name = "PRIVILEGE")]
     pub privileges: Vec<String>,
-    /// Also create an access key for DynamoDB and SQS clients
+    /// Also create an access key for DynamoDB, SQS and S3 clients
     #[arg(long)]
     pub access_key: bool,
     /// Also accept a client certificate with the name of the user; `certs client` creates one

@@ -10,6 +10,7 @@ use elastickv_proto::v1::encryption_client::EncryptionClient;
 use elastickv_proto::v1::jobs_client::JobsClient;
 use elastickv_proto::v1::ranges_client::RangesClient;
 use elastickv_proto::v1::recovery_client::RecoveryClient;
+use elastickv_proto::v1::s3_client::S3Client;
 use elastickv_proto::v1::sqs_client::SqsClient;
 use elastickv_proto::v1::txn_client::TxnClient;
 use elastickv_proto::v1::users_client::UsersClient;
@@ -52,6 +53,7 @@ calls! {
     inspect: ClusterClient(v1::InspectRequest) -> v1::InspectResponse;
     recover: RecoveryClient(v1::RecoverRequest) -> v1::RecoverResponse;
     list_tables: DynamodbClient(v1::ListTablesRequest) -> v1::ListTablesResponse;
+    list_buckets: S3Client(v1::ListBucketsRequest) -> v1::ListBucketsResponse;
     list_queues: SqsClient(v1::ListQueuesRequest) -> v1::ListQueuesResponse;
     peek_messages: SqsClient(v1::PeekMessagesRequest) -> v1::PeekMessagesResponse;
     purge_queue: SqsClient(v1::QueueRequest) -> v1::PurgeQueueResponse;

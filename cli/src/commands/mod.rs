@@ -19,8 +19,9 @@ mod protection;
 mod range;
 mod recover;
 mod redis;
+mod s3;
 mod scan_leak;
-pub mod sqs;
+mod sqs;
 mod support_bundle;
 mod tools;
 mod user;
@@ -33,7 +34,7 @@ use std::time::Duration;
 use tonic::Streaming;
 
 use crate::args::rewrite::RateLimit;
-use crate::args::{AdminCommand, Cli, DynamodbCommand, RedisCommand, ScanCommand};
+use crate::args::{AdminCommand, Cli, DynamodbCommand, RedisCommand, S3Command, ScanCommand};
 use crate::client::Session;
 use crate::contexts::ContextSettings;
 use crate::error::{CliError, Code, ExitStatus, Warning};
@@ -120,6 +121,7 @@ pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &
         AdminCommand::Redis(RedisCommand::Import(args)) => redis::import(runner, args).await,
         AdminCommand::Dynamodb(DynamodbCommand::Tables) => runner.show(dynamodb::tables(session)).await,
         AdminCommand::Sqs(command) => sqs::run(runner, command).await,
+        AdminCommand::S3(S3Command::Buckets(args)) => runner.show(s3::buckets(session, args)).await,
         AdminCommand::Encryption(command) => encryption::run(runner, command).await,
         AdminCommand::Kms(command) => kms::run(runner, command).await,
         AdminCommand::Certs(command) => certs::run(runner, command).await,

@@ -123,6 +123,7 @@ mod tests {
         "man",
         "range list",
         "range show",
+        "s3 buckets",
         "scan",
         "schema",
         "sqs peek",

@@ -15,6 +15,7 @@ pub struct BundleView {
     pub redis: Option<String>,
     pub dynamodb: Option<String>,
     pub sqs: Option<String>,
+    pub s3: Option<String>,
     /// The directory to copy to the node.
     pub dir: String,
     /// True if the node runs on this machine, so that its files can stay where they are.
@@ -72,7 +73,8 @@ impl Report for InitReport {
             .left("ADDRESS", Always, |node| &node.address)
             .left("REDIS", IfRoom(1), |node| Cell::maybe(node.redis.as_ref()))
             .left("DYNAMODB", IfRoom(2), |node| Cell::maybe(node.dynamodb.as_ref()))
-            .left("SQS", IfRoom(3), |node| Cell::maybe(node.sqs.as_ref()));
+            .left("SQS", IfRoom(3), |node| Cell::maybe(node.sqs.as_ref()))
+            .left("S3", IfRoom(4), |node| Cell::maybe(node.s3.as_ref()));
         let context =
             if self.context_is_default { String::new() } else { format!(" --context {cluster_name}") };
         let kek = self.kek_file.as_ref().map(|file| {

@@ -14,6 +14,7 @@ use crate::testing::TestingSettings;
 const DEFAULT_REDIS_PORT: u16 = 6379;
 const DEFAULT_DYNAMODB_PORT: u16 = 8000;
 const DEFAULT_SQS_PORT: u16 = 9324;
+const DEFAULT_S3_PORT: u16 = 9000;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -88,6 +89,9 @@ struct DevFlags {
     /// Port for SQS clients [default: 9324, or any free port if 9324 is in use].
     #[arg(long, value_name = "PORT")]
     sqs_port: Option<u16>,
+    /// Port for S3 clients [default: 9000, or any free port if 9000 is in use].
+    #[arg(long, value_name = "PORT")]
+    s3_port: Option<u16>,
     /// Encrypt all data from the first write on. An existing directory is encrypted too.
     #[arg(long)]
     encrypted: bool,
@@ -122,6 +126,7 @@ impl DevFlags {
             redis: Some(port(self.redis_port, DEFAULT_REDIS_PORT)),
             dynamodb: Some(port(self.dynamodb_port, DEFAULT_DYNAMODB_PORT)),
             sqs: Some(port(self.sqs_port, DEFAULT_SQS_PORT)),
+            s3: Some(port(self.s3_port, DEFAULT_S3_PORT)),
             dev_dir: Some(self.dir.clone()),
             ..config
         })
@@ -177,6 +182,12 @@ pub struct Flags {
     /// Address for SQS clients, or "off" [default: off].
     #[arg(long, env = "ELASTICKV_SQS_LISTEN", value_name = "HOST:PORT")]
     pub sqs_listen: Option<String>,
+    /// Address for S3 clients, or "off" [default: off].
+    #[arg(long, env = "ELASTICKV_S3_LISTEN", value_name = "HOST:PORT")]
+    pub s3_listen: Option<String>,
+    /// Host name of the S3 port; clients can then also reach a bucket as BUCKET.NAME.
+    #[arg(long, env = "ELASTICKV_S3_DOMAIN", value_name = "NAME")]
+    pub s3_domain: Option<String>,
     /// Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file.
     #[arg(long, env = "ELASTICKV_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<String>,
@@ -250,7 +261,7 @@ pub struct Flags {
     #[arg(long, env = "ELASTICKV_REQUEST_TIMEOUT", value_name = "DURATION")]
     pub request_timeout: Option<String>,
     /// Maximum number of connections; clients without a certificate can use at most half. The ports for Redis,
-    /// DynamoDB and SQS each have a separate limit of the same size [default: 10000].
+    /// DynamoDB, SQS and S3 each have a separate limit of the same size [default: 10000].
     #[arg(long, env = "ELASTICKV_MAX_CONNECTIONS", value_name = "N")]
     pub max_connections: Option<String>,
     /// Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the

@@ -55,6 +55,7 @@ impl DevDirectory {
 pub fn banner(config: &Config) -> Option<String> {
     let (listen, http_listen, redis) = (config.listen, config.http_listen?, config.redis.as_ref()?.listen);
     let (dynamodb, sqs) = (config.dynamodb.as_ref()?.listen, config.sqs.as_ref()?.listen);
+    let s3 = config.s3.as_ref()?.listen;
     let (dir, admin) = (config.dev_dir.as_ref()?.display(), format!("elastickv-admin --endpoint {listen}"));
     Some(format!(
         "\
@@ -65,6 +66,7 @@ authentication, and its KEK is stored beside its data.
   Redis    {redis}
   DynamoDB http://{dynamodb}
   SQS      http://{sqs}
+  S3       http://{s3}
   metrics  http://{http_listen}/metrics
   files    {dir} (kept after a restart; delete it to start again)
 

@@ -51,6 +51,8 @@ names! {
     RedisScripts "redis-scripts" Some("on"),
     DynamodbListen "dynamodb-listen" Some("off"),
     SqsListen "sqs-listen" Some("off"),
+    S3Listen "s3-listen" Some("off"),
+    S3Domain "s3-domain" None,
     TlsCert "tls-cert" None,
     TlsKey "tls-key" None,
     TlsCa "tls-ca" None,

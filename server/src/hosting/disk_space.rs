@@ -49,6 +49,7 @@ fn adds_no_data(mutation: Mutation<'_>) -> bool {
             key_spaces::is_bookkeeping(key)
                 || elastickv_dynamodb::is_bookkeeping(key)
                 || elastickv_sqs::is_bookkeeping(key)
+                || elastickv_s3::is_bookkeeping(key)
         }
     }
 }

@@ -29,7 +29,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 pub enum LeadershipObstacle {
     #[display("its clock is far from the clocks of the voters")]
     WrongClock,
-    #[display("its writer for Redis, DynamoDB or SQS has failed")]
+    #[display("its writer for Redis, DynamoDB, SQS or S3 has failed")]
     FailedWriter,
     #[display("its disk is full")]
     FullDisk,

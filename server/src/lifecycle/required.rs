@@ -18,7 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Ends when the cluster has begun its first rewrite. That job removes older plaintext, or confirms that there is none.
 pub async fn enable_encryption(node: Arc<Node>, operations: Arc<Operations>) {
     loop {
-        let is_encrypted = node.encrypts_new_data();
+        let is_encrypted = node.store.encrypts_new_data();
         node.serving_state.set_awaits_encryption(!is_encrypted);
         let control = node.control_group().applied().state.control.clone();
         if is_encrypted && control.is_some_and(|control| control.job.is_some()) {

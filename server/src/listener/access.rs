@@ -64,6 +64,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
         "ConfigurePlacement SplitRanges MergeRanges MoveRange DrainReplicas",
     ),
     ("elastickv.v1.Dynamodb", AccessClass::Read, "ListTables"),
+    ("elastickv.v1.S3", AccessClass::Read, "ListBuckets"),
     ("elastickv.v1.Sqs", AccessClass::Read, "ListQueues PeekMessages ListRedrives"),
     ("elastickv.v1.Sqs", AccessClass::Write, "PurgeQueue StartRedrive CancelRedrive"),
     ("elastickv.v1.Txn", AccessClass::Read, "Begin Read Scan History Watch"),

@@ -14,7 +14,7 @@
 //! token consists of 32 random bytes and cannot be guessed, so no slow hash is needed. No role includes another role.
 //! For example, `admin` can manage keys but cannot read data.
 //!
-//! Clients of DynamoDB and SQS sign their requests with an access key. A node needs the secret to check a signature. So
+//! Clients of AWS protocols sign their requests with an access key. A node needs the secret to check a signature. So
 //! each secret has its own file, which other users must not be able to read.
 
 use std::collections::BTreeSet;

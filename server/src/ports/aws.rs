@@ -1,13 +1,15 @@
-//! The listeners for DynamoDB and SQS clients. Their services also run without a listener, because this node may have
-//! to execute requests for other nodes.
+//! The listeners for DynamoDB, SQS and S3 clients. Their services also run without a listener, because this node may
+//! have to execute requests for other nodes.
 
 use std::sync::Arc;
 
 use elastickv_aws::{Handler, Port, Statistics};
 use elastickv_dynamodb::DynamodbService;
+use elastickv_s3::{S3Service, S3Settings};
 use elastickv_sqs::{SqsService, SqsSettings};
 use elastickv_sys::task::JoinHandle;
 use elastickv_tls::ReloadingCertificates;
+use futures_util::future::join_all;
 use tokio::net::TcpListener;
 
 use crate::node::Node;
@@ -17,6 +19,7 @@ use crate::ports::{self, CLOSE_TIMEOUT};
 pub struct AwsServer {
     pub dynamodb: Arc<DynamodbService>,
     pub sqs: Arc<SqsService>,
+    pub s3: Arc<S3Service>,
     acceptors: Vec<JoinHandle<()>>,
 }
 
@@ -25,11 +28,18 @@ impl AwsServer {
         let port = |statistics: Arc<dyn Statistics>| {
             Port::new(node.store.clone(), node.clock.clone(), node.random.clone(), statistics)
         };
-        let settings =
-            SqsSettings { uses_tls: node.config.tls.is_some(), measurements: node.metrics.queues.clone() };
+        let uses_tls = node.config.tls.is_some();
+        let sqs = SqsSettings { uses_tls, measurements: node.metrics.queues.clone() };
+        let s3 = S3Settings {
+            domain: node.config.s3_domain.clone(),
+            uses_tls,
+            gc_retention: node.config.gc_retention,
+            statistics: node.metrics.buckets.clone(),
+        };
         Self {
             dynamodb: DynamodbService::start(port(node.metrics.dynamodb.clone()), node.config.gc_retention),
-            sqs: SqsService::start(port(node.metrics.sqs.clone()), settings),
+            sqs: SqsService::start(port(node.metrics.sqs.clone()), sqs),
+            s3: S3Service::start(port(node.metrics.s3.clone()), s3),
             acceptors: Vec::new(),
         }
     }
@@ -37,21 +47,21 @@ impl AwsServer {
     pub fn listen(
         mut self,
         node: &Node,
-        [dynamodb, sqs]: [Option<Arc<TcpListener>>; 2],
+        [dynamodb, sqs, s3]: [Option<Arc<TcpListener>>; 3],
         max_clients: usize,
     ) -> Self {
         self.acceptors
             .extend(dynamodb.map(|socket| accept(node, socket, max_clients, self.dynamodb.clone())));
         self.acceptors.extend(sqs.map(|socket| accept(node, socket, max_clients, self.sqs.clone())));
+        self.acceptors.extend(s3.map(|socket| accept(node, socket, max_clients, self.s3.clone())));
         self
     }
 
     /// Closes the ports, and then each connection after its running request.
     pub async fn stop(self) {
         self.acceptors.iter().for_each(JoinHandle::abort);
-        let closed = async {
-            tokio::join!(self.dynamodb.port().close_connections(), self.sqs.port().close_connections())
-        };
+        let ports = [self.dynamodb.port(), self.sqs.port(), self.s3.port()];
+        let closed = join_all(ports.map(|port| port.close_connections()));
         drop(tokio::time::timeout(CLOSE_TIMEOUT, closed).await);
     }
 }

@@ -1,4 +1,4 @@
-//! The metrics of DynamoDB and SQS clients. Labels contain only names that this program defines, never a client's input.
+//! The metrics of the AWS protocols. Labels contain only names that this program defines, never a client's input.
 
 use std::sync::Arc;
 
@@ -39,6 +39,7 @@ impl MetricsRecorder {
         let names = ["dynamodb_clients", "dynamodb_requests", "dynamodb_request_seconds"];
         self.dynamodb.register(&mut self.registry, "DynamoDB", names);
         self.sqs.register(&mut self.registry, "SQS", ["sqs_clients", "sqs_requests", "sqs_request_seconds"]);
+        self.s3.register(&mut self.registry, "S3", ["s3_clients", "s3_requests", "s3_request_seconds"]);
     }
 }
 

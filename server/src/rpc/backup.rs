@@ -43,6 +43,7 @@ pub fn start(node: &Arc<Node>) -> Arc<Backups> {
             table_key: elastickv_dynamodb::table_key,
             table_spans: elastickv_dynamodb::table_spans,
             queue_spans: elastickv_sqs::queue_spans,
+            bucket_spans: elastickv_s3::bucket_spans,
             referenced_row: elastickv_redis::referenced_row,
         },
     })
@@ -85,6 +86,7 @@ fn scope(scope: Option<restore_request::Scope>) -> Result<Scope, ErrorResponse> 
         Some(Wire::Prefix(prefix)) => Scope::Prefix(prefix),
         Some(Wire::Table(name)) => Scope::Table(name),
         Some(Wire::Queue(name)) => Scope::Queue(name),
+        Some(Wire::Bucket(name)) => Scope::Bucket(name),
         Some(Wire::LostRanges(_)) => Scope::LostRanges,
         Some(Wire::RedisDatabases(it))
             if it.numbers.is_empty() || it.numbers.iter().any(|it| *it >= REDIS_DATABASES) =>

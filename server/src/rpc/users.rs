@@ -105,7 +105,7 @@ impl Users for Node {
             token,
             secret_access_key: secret_access_key.unwrap_or_default(),
             unconfirmed_members: texts(unconfirmed),
-            encrypted: self.encrypts_new_data(),
+            encrypted: self.store.encrypts_new_data(),
             authenticates: self.store.requires_authentication(),
         }))
     }

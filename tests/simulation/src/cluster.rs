@@ -189,7 +189,7 @@ impl Cluster {
         self.nodes.iter().map(|node| self.client(node.host)).collect()
     }
 
-    /// The Redis, DynamoDB or SQS port of each node. These connections have no faults, except that a crash closes them.
+    /// The port of one protocol on each node. These connections have no faults, except that a crash closes them.
     pub fn endpoints(self: &Arc<Self>, protocol: fn(DuplexStream) -> ClientConnection) -> Vec<Endpoint> {
         let endpoint = |index: usize| {
             let cluster = self.clone();

@@ -19,6 +19,7 @@ mod expiry;
 mod faults;
 mod keys;
 mod network;
+mod objects;
 mod process;
 mod queues;
 mod read_order;
@@ -78,6 +79,7 @@ enum Clients {
     /// Redis and DynamoDB.
     Adapters,
     Sqs,
+    S3,
 }
 
 impl RunOptions {

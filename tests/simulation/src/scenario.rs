@@ -28,7 +28,7 @@ use crate::cluster::Cluster;
 use crate::faults::{self, Fault};
 use crate::network::Quality;
 use crate::report::{Counts, Report};
-use crate::{Clients, RunOptions, adapters, atomicity, expiry, keys, process, queues};
+use crate::{Clients, RunOptions, adapters, atomicity, expiry, keys, objects, process, queues};
 
 pub const FAULT_PERIOD: Duration = Duration::from_secs(10);
 /// A read lease is shorter than this.
@@ -108,15 +108,17 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
     }
     let quality = Quality::reliable(plan.quality.delay_ms.clone());
     let cluster = Cluster::new(random.random(), plan.nodes, quality, plan.settings(options))?;
-    let default = match seed % 8 {
-        1 | 5 => Clients::Adapters,
-        6 => Clients::Sqs,
+    let default = match seed % 16 {
+        1 | 5 | 9 | 13 => Clients::Adapters,
+        6 | 14 => Clients::Sqs,
+        11 => Clients::S3,
         _ => Clients::Grpc,
     };
     let result = match options.clients.unwrap_or(default) {
         Clients::Grpc => cluster.run(exercise(cluster.clone(), plan, random)),
         Clients::Adapters => cluster.run(adapters::exercise(cluster.clone(), plan, random)),
         Clients::Sqs => cluster.run(queues::exercise(cluster.clone(), plan, random)),
+        Clients::S3 => cluster.run(objects::exercise(cluster.clone(), plan, random)),
     };
     let mut report =
         result.unwrap_or_else(|error| Report { problems: vec![format!("{error:#}")], ..Report::default() });

@@ -171,6 +171,12 @@ fn controls_without_the_rules_of_queues_messages_are_lost_repeated_or_reordered(
 }
 
 #[test]
+#[ignore = "second tier: slow"]
+fn control_without_the_conditions_of_objects_writes_are_lost() -> Result<()> {
+    control_with("--clients=s3", "object-conditions", "slow-link", &["lost append"])
+}
+
+#[test]
 fn reads_across_groups_need_validation_and_turns() -> Result<()> {
     ensure!(simulate(&["read-order"])?.has_passed);
     ensure!(simulate(&["read-order", "--without=validated-reads"])?.text.contains("only the later write"));

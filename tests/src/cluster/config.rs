@@ -43,6 +43,7 @@ pub struct ClusterConfig {
     pub(super) redis: bool,
     pub(super) dynamodb: bool,
     pub(super) sqs: bool,
+    pub(super) s3: bool,
     traceable: bool,
     settings: Vec<(String, String)>,
     storage_reserve: String,
@@ -67,6 +68,7 @@ impl ClusterConfig {
             redis: false,
             dynamodb: false,
             sqs: false,
+            s3: false,
             traceable: false,
             settings: Vec::new(),
             storage_reserve: "16MiB".to_owned(),
@@ -162,6 +164,11 @@ impl ClusterConfig {
     /// Serve the SQS protocol at [`Node::sqs_address`](super::Node::sqs_address).
     pub fn with_sqs(self) -> Self {
         Self { sqs: true, ..self }
+    }
+
+    /// Serve the S3 protocol at [`Node::s3_address`](super::Node::s3_address).
+    pub fn with_s3(self) -> Self {
+        Self { s3: true, ..self }
     }
 
     /// Let tests kill or pause nodes at fault injection points.

@@ -102,6 +102,7 @@ impl Cluster {
         }
         let (http_address, redis_address) = (ports::free()?, ports::free()?);
         let (dynamodb_address, sqs_address) = (ports::free()?, ports::free()?);
+        let s3_address = ports::free()?;
         let data_dir = self.scratch.path().join(&name);
         let mut arguments = vec![
             argument("node-name", &name),
@@ -120,6 +121,9 @@ impl Cluster {
         }
         if self.config.sqs {
             arguments.push(argument("sqs-listen", sqs_address.to_string()));
+        }
+        if self.config.s3 {
+            arguments.push(argument("s3-listen", s3_address.to_string()));
         }
         if self.config.adjustable_clocks {
             arguments.push(file_argument("testing-wall-offset-file", "clock"));
@@ -158,6 +162,7 @@ impl Cluster {
             redis_address,
             dynamodb_address,
             sqs_address,
+            s3_address,
             data_dir,
             process,
             fault_points,

@@ -12,6 +12,7 @@ use crate::http;
 use crate::links::NodeIndex;
 use crate::process::Process;
 use crate::redis::Connection;
+use crate::s3::S3Client;
 use crate::sqs::SqsClient;
 
 /// A node of a test cluster. Its process may be running or not.
@@ -33,6 +34,8 @@ pub struct Node {
     pub dynamodb_address: SocketAddr,
     /// Open only with [`ClusterConfig::with_sqs`](super::ClusterConfig::with_sqs).
     pub sqs_address: SocketAddr,
+    /// Open only with [`ClusterConfig::with_s3`](super::ClusterConfig::with_s3).
+    pub s3_address: SocketAddr,
     pub data_dir: PathBuf,
     pub process: Process,
     /// Fault injection points. They require
@@ -55,6 +58,11 @@ impl Node {
     /// A new Redis connection without TLS.
     pub async fn redis(&self) -> Result<Connection> {
         Connection::open(self.redis_address).await
+    }
+
+    /// A new S3 client without TLS.
+    pub fn s3(&self) -> S3Client {
+        S3Client::new(self.s3_address)
     }
 
     /// A new SQS client without TLS.

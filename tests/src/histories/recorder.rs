@@ -1,4 +1,4 @@
-//! Records the history of clients that use the Redis or DynamoDB protocol.
+//! Records the history of clients that use the Redis, DynamoDB or S3 protocol.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

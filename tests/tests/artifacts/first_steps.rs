@@ -22,6 +22,8 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     user.add_placeholder(dynamodb, "127.0.0.1:8000");
     let sqs = ports::free()?;
     user.add_placeholder(sqs, "127.0.0.1:9324");
+    let s3 = ports::free()?;
+    user.add_placeholder(s3, "127.0.0.1:9000");
     user.set_environment_variable("ELASTICKV_ENDPOINT", &address.to_string());
     user.set_environment_variable("admin", &workspace::admin()?.display().to_string());
     fs::write(user.home().join("booking.txt"), BOOKING)?;
@@ -29,12 +31,13 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     let (program, home) = (workspace::testing_server()?, user.home().to_owned());
     let start_server = async || {
         let options = format!(
-            "dev --port {} --http-port {} --redis-port {} --dynamodb-port {} --sqs-port {}",
+            "dev --port {} --http-port {} --redis-port {} --dynamodb-port {} --sqs-port {} --s3-port {}",
             address.port(),
             http.port(),
             redis.port(),
             dynamodb.port(),
-            sqs.port()
+            sqs.port(),
+            s3.port()
         );
         let line = [program.display().to_string()].into_iter().chain(options.split(' ').map(str::to_owned));
         let server = Terminal::run(&line.collect::<Vec<_>>(), |command| {

@@ -102,7 +102,10 @@ fn node_from_unit(prefix: &Path, scratch: &Path, socket: &Path) -> Result<Proces
     let node = format!("n1={}", ports::free()?);
     let mut init = Command::new(prefix.join("bin/elastickv-admin"));
     init.args(["cluster", "init", "prod", &node, "--generate-kek", "--redis-port=0", "--dynamodb-port=0"]);
-    run(init.args(["--sqs-port=0", "--http-port=0"]).current_dir(scratch).env("XDG_CONFIG_HOME", scratch))?;
+    run(init
+        .args(["--sqs-port=0", "--s3-port=0", "--http-port=0"])
+        .current_dir(scratch)
+        .env("XDG_CONFIG_HOME", scratch))?;
     fs::create_dir(scratch.join("etc"))?;
     fs::rename(scratch.join("prod/nodes/n1"), scratch.join("etc/elastickv"))?;
     let unit = fs::read_to_string(unit_path(prefix))?;

@@ -39,6 +39,7 @@ fn alerts_and_dashboard_use_existing_metrics() -> Result<()> {
         "recorder.rs",
         "recorder/aws.rs",
         "metrics/sqs.rs",
+        "metrics/s3.rs",
     ];
     let sources: String = files.into_iter().map(source).collect::<Result<_>>()?;
     let exists = |name: &str| {

@@ -23,6 +23,7 @@ struct Trial {
     redis_port: u16,
     dynamodb_port: u16,
     sqs_port: u16,
+    s3_port: u16,
     http_port: u16,
     scratch: Scratch,
 }
@@ -39,7 +40,7 @@ impl Trial {
         };
         let (port, redis_port, dynamodb_port, http_port) =
             (free_port(50051)?, free_port(6379)?, free_port(8000)?, free_port(50080)?);
-        let sqs_port = free_port(9324)?;
+        let (sqs_port, s3_port) = (free_port(9324)?, free_port(9000)?);
         Ok(Self {
             nodes: Vec::new(),
             operator,
@@ -47,6 +48,7 @@ impl Trial {
             redis_port,
             dynamodb_port,
             sqs_port,
+            s3_port,
             http_port,
             scratch,
         })
@@ -57,10 +59,11 @@ impl Trial {
     }
 
     fn init_line(&self, name: &str) -> String {
-        let Self { redis_port, dynamodb_port, sqs_port, http_port, .. } = self;
+        let Self { redis_port, dynamodb_port, sqs_port, s3_port, http_port, .. } = self;
         let nodes = [1, 2, 3].map(|number| self.node(number)).join(" ");
         let ports = format!(
-            "--redis-port {redis_port} --dynamodb-port {dynamodb_port} --sqs-port {sqs_port} --http-port {http_port}"
+            "--redis-port {redis_port} --dynamodb-port {dynamodb_port} --sqs-port {sqs_port} --s3-port {s3_port} \
+             --http-port {http_port}"
         );
         format!("cluster init {name} {nodes} --generate-kek {ports}")
     }

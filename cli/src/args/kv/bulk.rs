@@ -16,8 +16,8 @@ if garbage collection has already removed the versions that the export needs.
 The pairs are read in pages. --deadline applies to each page, not to the whole
 export.
 
-An export lacks tables, queues, the Redis databases 1 to 15, and the elements
-of large Redis collections. To copy such data, use `backup create`.
+An export lacks the data of Redis, DynamoDB, SQS and S3 clients. To copy such
+data, use `backup create`.
 
 Examples:
   elastickv-admin kv export --file all.ndjson

@@ -110,6 +110,7 @@ fn start_node(
         redis_port: 0,
         dynamodb_port: 0,
         sqs_port: 0,
+        s3_port: 0,
         http_port: 0,
         nodes: Vec::new(),
     };

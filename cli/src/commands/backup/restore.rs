@@ -145,7 +145,8 @@ fn scope(args: &RestoreArgs) -> Result<Option<Scope>, CliError> {
         .map(|prefix| Scope::Prefix(prefix.into()))
         .or(databases)
         .or(args.table.clone().map(Scope::Table))
-        .or(args.queue.clone().map(Scope::Queue)))
+        .or(args.queue.clone().map(Scope::Queue))
+        .or(args.bucket.clone().map(Scope::Bucket)))
 }
 
 pub fn describe(scope: Option<&Scope>) -> String {
@@ -160,6 +161,7 @@ pub fn describe(scope: Option<&Scope>) -> String {
         },
         Some(Scope::Table(name)) => format!("table {name}"),
         Some(Scope::Queue(name)) => format!("queue {name}"),
+        Some(Scope::Bucket(name)) => format!("bucket {name}"),
         Some(Scope::LostRanges(_)) => "the ranges without a replica".to_owned(),
     }
 }

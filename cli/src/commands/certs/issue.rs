@@ -82,7 +82,9 @@ pub fn client(args: &ClientCertificateArgs, now_ms: u64) -> Result<CredentialRep
 
 fn host_name(host: &str) -> Result<&str, CliError> {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.' | '_');
-    match !host.is_empty() && host.len() <= 253 && host.chars().all(plain) {
+    // A wildcard covers the buckets of an S3 domain.
+    let name = host.strip_prefix("*.").unwrap_or(host);
+    match !name.is_empty() && host.len() <= 253 && name.chars().all(plain) {
         true => Ok(host),
         false => Err(CliError::new(Code::BadName, format!("{host:?} is not a host name or an address"))
             .hint("elastickv-admin certs node --help")),

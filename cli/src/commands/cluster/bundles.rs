@@ -42,6 +42,7 @@ pub struct ClusterPlan {
     pub redis_port: u16,
     pub dynamodb_port: u16,
     pub sqs_port: u16,
+    pub s3_port: u16,
     pub http_port: u16,
     pub nodes: Vec<PlannedNode>,
 }
@@ -132,6 +133,7 @@ impl ClusterPlan {
             redis: address(self.redis_port),
             dynamodb: address(self.dynamodb_port),
             sqs: address(self.sqs_port),
+            s3: address(self.s3_port),
             dir: node.bundle(dir).display().to_string(),
             local: node.is_local(),
         }
@@ -186,7 +188,7 @@ impl ClusterPlan {
         let default_data_dir = if node.is_local() { "data" } else { "/var/lib/elastickv" };
         let founders: Vec<_> =
             self.nodes.iter().map(|node| format!("{}={}", node.name, node.address)).collect();
-        let settings: [(&str, Value); 17] = [
+        let settings: [(&str, Value); 18] = [
             ("node-name", node.name.as_str().into()),
             ("cluster-name", self.name.to_string().into()),
             ("data-dir", self.data_dir.as_deref().unwrap_or(default_data_dir).into()),
@@ -195,6 +197,7 @@ impl ClusterPlan {
             ("redis-listen", listen(node.port(self.redis_port)).into()),
             ("dynamodb-listen", listen(node.port(self.dynamodb_port)).into()),
             ("sqs-listen", listen(node.port(self.sqs_port)).into()),
+            ("s3-listen", listen(node.port(self.s3_port)).into()),
             ("http-listen", listen(node.port(self.http_port)).into()),
             if is_founder { ("bootstrap-members", founders.join(",").into()) } else { ("join", true.into()) },
             ("tls-ca", "ca.crt".into()),

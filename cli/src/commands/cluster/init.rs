@@ -68,6 +68,7 @@ fn plan(args: &InitArgs) -> Result<ClusterPlan, CliError> {
         redis_port: args.redis_port,
         dynamodb_port: args.dynamodb_port,
         sqs_port: args.sqs_port,
+        s3_port: args.s3_port,
         http_port: args.http_port,
         nodes: Vec::new(),
     };

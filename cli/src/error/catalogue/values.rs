@@ -24,8 +24,8 @@ super::entries! {
         title: "the key is reserved",
         state: "nothing was changed",
         hint: "use a key that does not start with the bytes ff ff",
-        story: "Keys that start with the bytes ff ff store the data of Redis, DynamoDB and SQS. Only these \
-                protocols can read and change it. A range without an end stops before these keys.",
+        story: "Keys that start with the bytes ff ff store the data of Redis, DynamoDB, SQS and S3. Only \
+                these protocols can read and change it. A range without an end stops before these keys.",
     }
     UnknownGroup 1905 Usage {
         title: "unknown group",

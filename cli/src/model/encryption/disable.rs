@@ -13,7 +13,7 @@ const STEPS: [&str; 7] = [
     "elastickv-admin --endpoint OLD kv export --file dump.ndjson",
     "elastickv-admin --endpoint NEW kv import --file dump.ndjson",
     "check that the new cluster has as many keys as the export has reported, and compare a few values",
-    "copy the data of Redis, DynamoDB and SQS clients through their own protocols; the export lacks it",
+    "copy the data of Redis, DynamoDB, SQS and S3 clients through their own protocols; the export lacks it",
     "connect your clients to the new cluster; destroy the dump and, when you no longer need them, the old disks",
 ];
 

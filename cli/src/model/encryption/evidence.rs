@@ -25,6 +25,8 @@ const VISIBLE: &[&str] = &[
      partition keys are not visible.",
     "SQS: which messages share a queue or a group, and when they were sent and become visible. Queue names, group ids \
      and deduplication ids are not visible.",
+    "S3: the names and the approximate sizes of objects, and which objects share a bucket. Bucket names, metadata and \
+     tags are not visible.",
     "The cluster: its name, the names and addresses of its members, and the wrapped DEKs.",
     "Backups reveal none of the above: only the id of the cluster, the name of the KEK, and the sizes and times of objects.",
 ];

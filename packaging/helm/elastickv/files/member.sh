@@ -64,6 +64,7 @@ listen: 0.0.0.0:50051
 redis-listen: 0.0.0.0:6379
 dynamodb-listen: 0.0.0.0:8000
 sqs-listen: 0.0.0.0:9324
+s3-listen: 0.0.0.0:9000
 http-listen: 0.0.0.0:50080
 $start
 tls-ca: ca.crt

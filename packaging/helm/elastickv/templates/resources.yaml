@@ -10,6 +10,7 @@ spec:
     - { name: redis, port: 6379 }
     - { name: dynamodb, port: 8000 }
     - { name: sqs, port: 9324 }
+    - { name: s3, port: 9000 }
 ---
 # The nodes must find each other before they are ready.
 apiVersion: v1

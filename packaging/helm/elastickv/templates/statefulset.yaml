@@ -67,6 +67,7 @@ spec:
             - { name: redis, containerPort: 6379 }
             - { name: dynamodb, containerPort: 8000 }
             - { name: sqs, containerPort: 9324 }
+            - { name: s3, containerPort: 9000 }
             - { name: https, containerPort: 50080 }
           readinessProbe:
             httpGet: { path: /readyz, port: https, scheme: HTTPS }

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::future::pending;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use elastickv_sys::clock::SharedClock;
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -41,13 +41,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> ClientStream for T {}
 
 /// Answers the requests of one protocol.
 pub trait Handler: Send + Sync + 'static {
+    type Body: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static;
+
     fn port(&self) -> &Arc<Port>;
 
     fn respond(
         &self,
         connection: &Connection,
         request: Request<Incoming>,
-    ) -> impl Future<Output = http::Result<Response<Full<Bytes>>>> + Send;
+    ) -> impl Future<Output = http::Result<Response<Self::Body>>> + Send;
 }
 
 /// Receives the events for the metrics of a node. A request is counted on the node of its connection.
@@ -89,7 +91,22 @@ pub struct Connection {
     /// The current request and the unsent responses.
     memory: MemoryAccount,
     slot: ConnectionSlot,
-    state: Mutex<ConnectionState>,
+    state: Arc<Mutex<ConnectionState>>,
+}
+
+/// Keeps a connection open while a long request or response makes progress.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Transfer")]
+pub struct Transfer {
+    /// The account of the connection.
+    pub memory: MemoryAccount,
+    state: Arc<Mutex<ConnectionState>>,
+}
+
+impl Transfer {
+    pub fn record_progress(&self) {
+        self.state.lock().deadline = Instant::now() + IDLE_TIMEOUT;
+    }
 }
 
 struct ConnectionState {
@@ -161,7 +178,8 @@ impl Port {
         let session = self.random.bytes16();
         let memory = self.store.memory().new_account();
         let slot = ConnectionSlot::default();
-        let connection = &Connection { port: self, address, session, memory, slot, state: Mutex::new(state) };
+        let connection =
+            &Connection { port: self, address, session, memory, slot, state: Arc::new(Mutex::new(state)) };
         connection.extend_deadline();
         let handler = service_fn(|request| async move {
             connection.extend_deadline();
@@ -200,31 +218,43 @@ pub struct RequestBody {
 impl Connection {
     /// `call` is the name of the operation, for the audit log.
     ///
-    /// A web page must not be able to use a node on the machine of its visitor. So no protocol sends CORS headers. DNS
-    /// rebinding avoids CORS, so a node without authentication also refuses the header `Origin`, which browsers add to
-    /// a POST. A GET may lack that header, so it needs the header `Authorization`, which a link cannot set.
+    /// A web page must not be able to use a node on the machine of its visitor. CORS prevents that, but DNS rebinding
+    /// avoids CORS. So a node without authentication refuses the header `Origin`, which browsers add to a POST. A GET
+    /// may lack that header. It needs the header `Authorization`, which a link cannot set, and a local name of the host.
     pub fn authenticate(
         &self,
         signature: &Signature<'_>,
         body: &[u8],
         call: &str,
     ) -> Result<Identity, Refusal> {
+        let request @ http::request::Parts { method, headers, .. } = signature.request;
+        if !self.port.store.requires_authentication() {
+            let is_program = method == Method::POST
+                || (headers.contains_key(header::AUTHORIZATION) && is_local_host(request));
+            if !is_program || headers.contains_key(header::ORIGIN) {
+                let text = "A node without authentication refuses browsers";
+                return Err(Refusal::new(RefusalKind::AccessDenied, text));
+            }
+        }
+        let verify = |secret: Option<&[u8]>, now_ms| signature.verify(secret, body, now_ms);
+        Ok(self.identify(&signature.key_id, call, verify)?.0)
+    }
+
+    /// Like [`Self::authenticate`], but the caller must refuse browsers itself. `verify` gets the secret of the access
+    /// key and the time. It is not called on a node without authentication.
+    pub fn identify<T: Default>(
+        &self,
+        key_id: &str,
+        call: &str,
+        verify: impl FnOnce(Option<&[u8]>, u64) -> Result<T, Refusal>,
+    ) -> Result<(Identity, T), Refusal> {
         let Port { store, clock, .. } = &*self.port;
         if !store.requires_authentication() {
-            let http::request::Parts { method, headers, .. } = signature.request;
-            let may_be_link = method != Method::POST && !headers.contains_key(header::AUTHORIZATION);
-            if may_be_link || headers.contains_key(header::ORIGIN) {
-                return Err(Refusal::new(
-                    RefusalKind::AccessDenied,
-                    "A node without authentication refuses browsers",
-                ));
-            }
-            return Ok(Identity::Anonymous);
+            return Ok((Identity::Anonymous, T::default()));
         }
-        let key = store.access_key(&signature.key_id);
-        let secret = key.as_ref().map(|key| key.secret.as_slice());
-        let verified = match signature.verify(secret, body, clock.unix_ms()) {
-            Err(_) if key.is_some() && SafetyRule::Signatures.is_disabled() => Ok(()),
+        let key = store.access_key(key_id);
+        let verified = match verify(key.as_ref().map(|key| key.secret.as_slice()), clock.unix_ms()) {
+            Err(_) if key.is_some() && SafetyRule::Signatures.is_disabled() => Ok(T::default()),
             verified => verified,
         };
         self.state.lock().is_trusted = verified.is_ok();
@@ -235,12 +265,17 @@ impl Connection {
                 AuthenticationError { why: "InvalidSignature", message: String::new(), actor: None };
             drop(store.authorize_identified(Err(refusal), &[], call, self.address));
         }
-        verified?;
+        let verified = verified?;
         let identity = key.ok_or_else(|| Refusal::new(RefusalKind::UnrecognizedClient, ""))?.identity;
         self.slot
             .admit(&identity)
             .map_err(|limit| Refusal::new(RefusalKind::Throttled, limit.to_string()))?;
-        Ok(identity)
+        Ok((identity, verified))
+    }
+
+    /// Only an authorized request may record progress.
+    pub fn transfer(&self) -> Transfer {
+        Transfer { memory: self.memory.clone(), state: self.state.clone() }
     }
 
     pub fn interruption(&self) -> Interruption {
@@ -284,6 +319,16 @@ impl Connection {
         while result.is_err() && matches!(body.frame().await, Some(Ok(_))) {}
         result
     }
+}
+
+/// Whether the header `Host` has a name that an attacker cannot register in the public DNS.
+pub fn is_local_host(request: &http::request::Parts) -> bool {
+    let host = crate::header(request, "host").unwrap_or_default().split(':').next().unwrap_or_default();
+    host.starts_with('[')
+        || host.parse::<Ipv4Addr>().is_ok()
+        || host
+            .rsplit_once('.')
+            .is_none_or(|(_, last)| ["localhost", "local", "internal", "svc"].contains(&last))
 }
 
 async fn collect(

@@ -1,17 +1,20 @@
-//! What the protocols of AWS have in common: HTTP connections, their limits, and signatures.
+//! What the protocols of AWS have in common: HTTP connections, their limits, signatures, and typed commands.
 //!
 //! A protocol implements [`Handler`]. It parses the [`Signature`] of each request, and passes it to
 //! [`Connection::authenticate`].
 
+mod commands;
 mod connection;
 mod json;
 mod signature;
 
+pub use commands::{Command, CommandEntry, CommandSet, Commands, Mode};
 pub use connection::{
-    ClientStream, Connection, FinishedRequest, Handler, Interruption, Port, RequestBody, Statistics, serve,
+    ClientStream, Connection, FinishedRequest, Handler, Interruption, Port, RequestBody, Statistics,
+    Transfer, is_local_host, serve,
 };
 pub use json::{ParseError, ParsedBody, parse_json};
-pub use signature::{Service, Signature, header};
+pub use signature::{ChunkVerifier, S3Signature, Service, Signature, header, query_parameters};
 
 /// The account in ARNs and URLs. A cluster has only one.
 pub const ACCOUNT: &str = "123456789012";
@@ -28,6 +31,8 @@ pub enum RefusalKind {
     MissingAuthenticationToken,
     IncompleteSignature,
     InvalidSignature,
+    /// The signature is too old, or from the future.
+    WrongTime,
     UnrecognizedClient,
     AccessDenied,
     /// The user has reached a limit. The SDKs retry after a pause.

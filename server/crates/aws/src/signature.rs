@@ -2,6 +2,8 @@
 //!
 //! A signature is in the `Authorization` header or, for a presigned request, in the query string.
 
+mod s3;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +14,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use zeroize::Zeroizing;
 
 use crate::{Refusal, RefusalKind};
+pub use s3::{ChunkVerifier, S3Signature};
 
 type Result<T> = std::result::Result<T, Refusal>;
 
@@ -91,28 +94,25 @@ impl<'a> Signature<'a> {
 
     /// `secret` is `None` if the access key is unknown.
     pub fn verify(&self, secret: Option<&[u8]>, body: &[u8], now_ms: u64) -> Result<()> {
-        self.check_date(i64::try_from(now_ms / 1000).unwrap_or(i64::MAX))?;
+        self.check_date(i64::try_from(now_ms / 1000).unwrap_or(i64::MAX), MAX_SKEW_MINUTES * 60)?;
+        self.verify_request(secret, self.request.uri.path(), &sha256(body)).map(drop)
+    }
+
+    /// Returns the key with which the request is signed.
+    fn verify_request(&self, secret: Option<&[u8]>, path: &str, payload_hash: &str) -> Result<hmac::Key> {
         self.check_scope()?;
-        let unknown = "The security token included in the request is invalid.";
-        let secret = secret.ok_or_else(|| Refusal::new(RefusalKind::UnrecognizedClient, unknown))?;
-        let first = hmac::Key::new(hmac::HMAC_SHA256, &Zeroizing::new([b"AWS4", secret].concat()));
-        let derive = |key, part: &String| {
-            hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref())
-        };
-        let key = self.scope.iter().fold(first, derive);
-        let (scope, request_hash) = (self.scope.join("/"), sha256(&self.canonical_request(body)));
-        let text = format!("{ALGORITHM}\n{}\n{scope}\n{request_hash}", self.date);
-        // This comparison takes constant time.
-        hmac::verify(&key, text.as_bytes(), &hex::decode(&*self.hex).unwrap_or_default()).map_err(|_| {
-            invalid(
-                "The request signature we calculated does not match the signature you provided. Check your AWS \
-                 Secret Access Key and signing method. Consult the service documentation for details.",
-            )
-        })
+        let key = signing_key(known(secret)?, &self.scope);
+        let request_hash = sha256(&self.canonical_request(path, payload_hash));
+        let text = format!("{ALGORITHM}\n{}\n{}\n{request_hash}", self.date, self.scope.join("/"));
+        verify_hex(&key, &text, &self.hex).map(|()| key)
+    }
+
+    fn signs(&self, header: &str) -> bool {
+        self.signed_headers.split(';').any(|signed| signed.eq_ignore_ascii_case(header))
     }
 
     /// The SDKs look for the first words of these messages, and then correct their clocks.
-    fn check_date(&self, now: i64) -> Result<()> {
+    fn check_date(&self, now: i64, max_lifetime: i64) -> Result<()> {
         let date = &self.date;
         let parsed = Timestamp::strptime("%Y%m%dT%H%M%SZ%z", format!("{date}+0000")).map_err(|_| {
             incomplete(format!(
@@ -120,7 +120,7 @@ impl<'a> Signature<'a> {
             ))
         })?;
         let (signed, skew) = (parsed.as_second(), MAX_SKEW_MINUTES * 60);
-        let lifetime = self.expires_seconds.map_or(skew, |seconds| seconds.clamp(0, skew));
+        let lifetime = self.expires_seconds.map_or(skew, |seconds| seconds.clamp(0, max_lifetime));
         let (earliest, latest) = (now.saturating_sub(lifetime), now.saturating_add(skew));
         let (problem, limit, sign, seconds) = match signed {
             _ if signed < earliest => (format!("expired: {date} is now earlier"), earliest, '-', lifetime),
@@ -129,18 +129,14 @@ impl<'a> Signature<'a> {
         };
         let text =
             |second| Timestamp::from_second(second).unwrap_or_default().strftime(DATE_FORMAT).to_string();
-        Err(invalid(format!(
-            "Signature {problem} than {} ({} {sign} {} min.)",
-            text(limit),
-            text(now),
-            seconds / 60
-        )))
+        Err(Refusal::new(
+            RefusalKind::WrongTime,
+            format!("Signature {problem} than {} ({} {sign} {} min.)", text(limit), text(now), seconds / 60),
+        ))
     }
 
     fn check_scope(&self) -> Result<()> {
-        let is_signed =
-            |name: &str| self.signed_headers.split(';').any(|signed| signed.eq_ignore_ascii_case(name));
-        if let Some(name) = self.service.signed_headers.iter().find(|name| !is_signed(name)) {
+        if let Some(name) = self.service.signed_headers.iter().find(|name| !self.signs(name)) {
             return Err(invalid(format!("'{name}' must be a 'SignedHeader' in the AWS Authorization.")));
         }
         let (Self { algorithm, date, .. }, [day, _, service, terminator]) = (self, &self.scope);
@@ -167,14 +163,14 @@ impl<'a> Signature<'a> {
         }))
     }
 
-    fn canonical_request(&self, body: &[u8]) -> Vec<u8> {
-        let Parts { method, uri, headers, .. } = self.request;
+    fn canonical_request(&self, path: &str, payload_hash: &str) -> Vec<u8> {
+        let Parts { method, headers, .. } = self.request;
         let escape = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
         let signed = query_parameters(self.request).filter(|(name, _)| name != "X-Amz-Signature");
         let mut parameters: Vec<_> = signed.map(|(name, value)| (escape(&name), escape(&value))).collect();
         parameters.sort_unstable();
         let query: Vec<_> = parameters.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let mut text = format!("{method}\n{}\n{}\n", uri.path(), query.join("&")).into_bytes();
+        let mut text = format!("{method}\n{path}\n{}\n", query.join("&")).into_bytes();
         // A set, because a client could otherwise repeat the name of a long header a thousand times.
         let names: BTreeSet<_> = self.signed_headers.split(';').map(str::to_ascii_lowercase).collect();
         for name in names {
@@ -182,9 +178,33 @@ impl<'a> Signature<'a> {
                 headers.get_all(&name).iter().map(|value| single_spaced(value.as_bytes())).collect();
             text.extend([name.as_bytes(), b":", &values.join(&b','), b"\n"].concat());
         }
-        text.extend(format!("\n{}\n{}", self.signed_headers, sha256(body)).as_bytes());
+        text.extend(format!("\n{}\n{payload_hash}", self.signed_headers).as_bytes());
         text
     }
+}
+
+fn known(secret: Option<&[u8]>) -> Result<&[u8]> {
+    let unknown = "The security token included in the request is invalid.";
+    secret.ok_or_else(|| Refusal::new(RefusalKind::UnrecognizedClient, unknown))
+}
+
+fn signing_key(secret: &[u8], scope: &[String; 4]) -> hmac::Key {
+    let first = hmac::Key::new(hmac::HMAC_SHA256, &Zeroizing::new([b"AWS4", secret].concat()));
+    scope.iter().fold(first, |key, part| {
+        hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref())
+    })
+}
+
+/// The comparison takes constant time.
+fn verify_hex(key: &hmac::Key, text: &str, signature: &str) -> Result<()> {
+    hmac::verify(key, text.as_bytes(), &hex::decode(signature).unwrap_or_default()).map_err(|_| mismatch())
+}
+
+fn mismatch() -> Refusal {
+    invalid(
+        "The request signature we calculated does not match the signature you provided. Check your AWS \
+         Secret Access Key and signing method. Consult the service documentation for details.",
+    )
 }
 
 fn header_fields<'a>(request: &'a Parts, authorization: &'a str) -> Result<Fields<'a>> {
@@ -222,7 +242,7 @@ fn query_fields<'a>(query: &BTreeMap<Cow<'a, str>, Cow<'a, str>>) -> Result<Fiel
     }
 }
 
-fn query_parameters(request: &Parts) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
+pub fn query_parameters(request: &Parts) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
     let pairs = request.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));

@@ -41,7 +41,9 @@ pub struct RowFormats {
     /// All other rows of a table, given its definition.
     pub table_spans: fn(HashName<'_>, &[u8]) -> Option<Vec<Span>>,
     /// The rows of an SQS queue. The first span has only its definition.
-    pub queue_spans: fn(HashName<'_>, &str) -> [Span; 3],
+    pub queue_spans: fn(HashName<'_>, &str) -> Vec<Span>,
+    /// The same for an S3 bucket.
+    pub bucket_spans: fn(HashName<'_>, &str) -> Vec<Span>,
     /// The key of the row that a Redis row depends on.
     pub referenced_row: fn(&[u8], &Bytes) -> Option<Bytes>,
 }

@@ -45,7 +45,7 @@ impl From<Refusal> for Error {
         let exception = match kind {
             RefusalKind::MissingAuthenticationToken => Exception::MissingAuthenticationToken,
             RefusalKind::IncompleteSignature => Exception::IncompleteSignature,
-            RefusalKind::InvalidSignature => Exception::InvalidSignature,
+            RefusalKind::InvalidSignature | RefusalKind::WrongTime => Exception::InvalidSignature,
             RefusalKind::UnrecognizedClient => Exception::UnrecognizedClient,
             RefusalKind::AccessDenied => Exception::AccessDenied,
             RefusalKind::Throttled => Exception::Throttling,
@@ -55,6 +55,8 @@ impl From<Refusal> for Error {
 }
 
 impl Handler for DynamodbService {
+    type Body = Full<Bytes>;
+
     fn port(&self) -> &Arc<Port> {
         &self.port
     }

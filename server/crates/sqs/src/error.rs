@@ -155,7 +155,7 @@ impl From<Refusal> for Error {
         let code = match kind {
             RefusalKind::MissingAuthenticationToken => Code::MissingAuthenticationToken,
             RefusalKind::IncompleteSignature => Code::IncompleteSignature,
-            RefusalKind::InvalidSignature => Code::SignatureDoesNotMatch,
+            RefusalKind::InvalidSignature | RefusalKind::WrongTime => Code::SignatureDoesNotMatch,
             RefusalKind::UnrecognizedClient => Code::InvalidClientTokenId,
             RefusalKind::AccessDenied => Code::AccessDenied,
             RefusalKind::Throttled => Code::RequestThrottled,

@@ -34,6 +34,8 @@ struct Exchange<'a> {
 }
 
 impl Handler for SqsService {
+    type Body = Full<Bytes>;
+
     fn port(&self) -> &Arc<Port> {
         &self.port
     }

@@ -82,7 +82,7 @@ fn report<T>(result: Result<T>) -> Option<T> {
 
 /// `work` returns whether it has found something to do.
 async fn repeat<F: Future<Output = bool>>(calls: &Calls, work: impl Fn((Vec<MoveTask>, Vec<Garbage>)) -> F) {
-    let (mut changes, mut pause) = (calls.directory_changes.subscribe(), ROUND);
+    let (mut changes, mut pause) = (calls.commands.directory_changes.subscribe(), ROUND);
     loop {
         changes.mark_unchanged();
         let next_round = Instant::now() + ROUND;

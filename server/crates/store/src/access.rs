@@ -54,7 +54,7 @@ pub enum Identity {
     User(Arc<ActiveUser>),
 }
 
-/// A key with which DynamoDB and SQS clients sign their requests.
+/// A key with which the clients of the AWS protocols sign their requests.
 #[derive(Clone, derive_more::Debug)]
 #[debug("AccessKey({identity})")]
 pub struct AccessKey {

@@ -44,7 +44,7 @@ pub enum StoreError {
     Rejected(Vec<StepRejection>),
     #[error("permission denied: {identity} needs {}", .needs.requirement())]
     Denied { identity: String, needs: Role },
-    #[error("keys that start with the bytes ff ff are reserved for Redis, DynamoDB and SQS data")]
+    #[error("keys that start with the bytes ff ff are reserved for the data of other protocols")]
     ReservedKey,
     #[error("no leader can be reached; try again")]
     NoLeader,

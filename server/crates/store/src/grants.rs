@@ -20,9 +20,9 @@ const MAX_NAME_BYTES: usize = 256;
 pub enum Action {
     Read,
     Write,
-    /// Creates and changes tables, queues, backups and functions.
+    /// Creates and changes tables, queues, buckets, backups and functions.
     Manage,
-    /// Deletes a whole table, queue, backup, database or range of keys.
+    /// Deletes a whole table, queue, bucket, backup, database or range of keys, or a version of an object.
     Drop,
 }
 
@@ -38,6 +38,8 @@ pub enum ResourceKind {
     /// The functions and scripts that all Redis clients share.
     Functions,
     Queue,
+    /// The name of an object is `BUCKET/KEY`.
+    Bucket,
 }
 
 /// One name, or all names with a prefix.
@@ -101,15 +103,19 @@ impl<'a> Resource<'a> {
         Self { kind, name, is_prefix: false }
     }
 
+    pub const fn with_prefix(kind: ResourceKind, name: &'a [u8]) -> Self {
+        Self { kind, name, is_prefix: true }
+    }
+
     pub const fn all(kind: ResourceKind) -> Self {
-        Self { kind, name: &[], is_prefix: true }
+        Self::with_prefix(kind, &[])
     }
 
     pub fn parse(text: &'a str) -> Result<Self, String> {
         let unknown = || {
             format!(
                 "{text:?} is not a resource; use kv:NAME, redis:NAME, redis/DATABASE:NAME, channel:NAME, \
-                 table:NAME, queue:NAME, functions or *"
+                 table:NAME, queue:NAME, bucket:NAME, bucket:NAME/KEY, functions or *"
             )
         };
         let (kind, pattern) = match (text, text.split_once(':')) {
@@ -123,6 +129,7 @@ impl<'a> Resource<'a> {
             "channel" => ResourceKind::Channel,
             "table" => ResourceKind::Table,
             "queue" => ResourceKind::Queue,
+            "bucket" => ResourceKind::Bucket,
             _ => {
                 let database = kind.strip_prefix("redis/").ok_or_else(unknown)?.parse().ok();
                 let database = database.filter(|number| *number < REDIS_DATABASES);
@@ -144,9 +151,15 @@ impl<'a> Resource<'a> {
         let contains_name = if self.is_prefix {
             other.name.starts_with(self.name)
         } else {
-            !other.is_prefix && other.name == self.name
+            (!other.is_prefix && other.name == self.name) || other.bucket() == Some(self.name)
         };
         contains_name && self.kind.contains(other.kind)
+    }
+
+    /// The bucket of an object, or of the objects with a prefix.
+    fn bucket(self) -> Option<&'a [u8]> {
+        let slash = self.name.iter().position(|byte| *byte == b'/')?;
+        self.name.get(..slash).filter(|_| self.kind == ResourceKind::Bucket)
     }
 
     /// Whether this resource contains the gRPC keys `start..end`. An empty end means no limit.
@@ -174,6 +187,9 @@ impl<'a> Resource<'a> {
             (ResourceKind::Channel, _) => "this channel",
             (ResourceKind::Table, _) => "this table",
             (ResourceKind::Queue, _) => "this queue",
+            (ResourceKind::Bucket, _) if self.bucket().is_none() => "this bucket",
+            (ResourceKind::Bucket, false) => "this object",
+            (ResourceKind::Bucket, true) => "all objects with this prefix",
             (ResourceKind::Functions, _) => "functions",
         }
     }
@@ -267,6 +283,7 @@ impl fmt::Display for Grant {
             ResourceKind::Channel => f.write_str("channel"),
             ResourceKind::Table => f.write_str("table"),
             ResourceKind::Queue => f.write_str("queue"),
+            ResourceKind::Bucket => f.write_str("bucket"),
         }?;
         write!(f, ":{}{}", self.name, if self.is_prefix { "*" } else { "" })
     }
@@ -290,9 +307,9 @@ impl Permissions {
         self.has_grant(|grant| grant.allows(action, resource))
     }
 
-    /// A listing shows a resource if the user may do anything with it.
+    /// A listing shows a resource if the user may do anything with it, or with a part of it.
     pub fn shows(&self, resource: Resource<'_>) -> bool {
-        self.has_grant(|grant| grant.resource().contains(resource))
+        self.has_grant(|grant| grant.resource().contains(resource) || resource.contains(grant.resource()))
     }
 
     pub(crate) fn allows_anything(&self) -> bool {
@@ -346,6 +363,23 @@ mod tests {
 
     fn user(texts: &str) -> Permissions {
         Permissions::of_user("shop".to_owned(), grants(texts))
+    }
+
+    #[test]
+    fn a_bucket_contains_its_objects_but_no_other_bucket() {
+        let user = user("read=bucket:shop read=bucket:logs/web/* read=bucket:keys/a");
+        let may_read =
+            |name: &str| user.allows(Action::Read, Resource::parse(&format!("bucket:{name}")).unwrap());
+        assert!(
+            ["shop", "shop/a/b", "shop/*", "logs/web/a", "logs/web/a*", "keys/a"].into_iter().all(may_read)
+        );
+        assert!(
+            !["shop2/a", "shop*", "logs", "logs/*", "logs/web", "keys/a/b", "keys/a*"]
+                .into_iter()
+                .any(may_read)
+        );
+        let shows = |name: &[u8]| user.shows(Resource::named(ResourceKind::Bucket, name));
+        assert!(shows(b"logs") && !shows(b"log"));
     }
 
     #[test]

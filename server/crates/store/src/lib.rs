@@ -230,6 +230,12 @@ impl Store {
         self.groups().catalog().is_distributed()
     }
 
+    /// Whether new values and new log entries are encrypted, as far as this node knows.
+    pub fn encrypts_new_data(&self) -> bool {
+        let control = self.groups().control().group().applied().state.control.clone();
+        control.is_some_and(|control| control.stage.storage().is_some() && control.stage.raft().is_some())
+    }
+
     pub fn is_stopping(&self) -> bool {
         self.parts.node.is_stopping()
     }

@@ -146,6 +146,10 @@ impl Snapshot {
         self.at
     }
 
+    pub fn last_restore(&self) -> Timestamp {
+        self.view.applied().state.ownership.last_restore
+    }
+
     pub fn catalog(&self) -> &Arc<Catalog> {
         self.catalog.get_or_init(|| self.store.groups().catalog())
     }

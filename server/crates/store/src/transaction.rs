@@ -187,6 +187,11 @@ impl Transaction {
         self.view.timestamp()
     }
 
+    /// When the last restore began that has changed keys of the home group.
+    pub fn last_restore(&self) -> Timestamp {
+        self.view.last_restore()
+    }
+
     /// Makes [`Self::timestamp`] cover the acknowledged writes of these keys, without reading them.
     pub fn cover(&self, start: &[u8], end: &[u8]) {
         self.view.check_span(KeySpan { start, end });

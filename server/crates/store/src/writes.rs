@@ -121,6 +121,16 @@ pub(crate) fn register(store: &Store) {
 }
 
 impl Group {
+    /// Writes one value for the server itself. Unlike [`Store::write`], it never tries again, and never on another node.
+    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<CommittedWrite, StoreError> {
+        let mutations = Mutations::of([Mutation::Put { key, value, expire_at: expiry::NEVER }])
+            .map_err(LimitError::from)?;
+        let done =
+            self.write(WriteRequest { mutations: mutations.clone(), ..WriteRequest::default() }).await?;
+        self.sample_writes(&mutations);
+        Ok(done)
+    }
+
     /// Commits a write whose limits are checked, and whose reads are known to be valid until `first_expiry`.
     pub(crate) async fn write_alone(
         &self,

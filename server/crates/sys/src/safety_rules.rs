@@ -25,7 +25,7 @@ pub enum SafetyRule {
     EraseAfterRewrite,
     /// A caller must have the role that an RPC requires.
     Roles,
-    /// A user needs a grant for each key, channel, table and queue that it uses.
+    /// A user needs a grant for each key, channel, table, queue and object that it uses.
     Grants,
     /// With `require-encryption`, a node accepts no write until the cluster encrypts it.
     RequiredEncryption,
@@ -64,7 +64,7 @@ pub enum SafetyRule {
     ContentionFallback,
     /// A commit across groups first tries to need only one round of replication. This rule protects only speed.
     ParallelCommits,
-    /// A DynamoDB or SQS request must have a valid signature.
+    /// A request of an AWS protocol must have a valid signature.
     Signatures,
     /// The ceiling of timestamps is at most 400 ms ahead of wall time.
     ShortCeiling,
@@ -106,6 +106,16 @@ pub enum SafetyRule {
     QueueDeduplication,
     /// The transaction that removes a dead letter from its queue also adds it to the dead-letter queue.
     QueueDeadLetters,
+    /// An S3 request must sign all its `x-amz-*` headers.
+    SignedHeaders,
+    /// The transaction that writes or deletes an object also checks the conditions of the request.
+    ObjectConditions,
+    /// A download keeps the chunks of its object, and an upload keeps its own chunks.
+    ChunkLeases,
+    /// An upload cannot commit after the deletion of its chunks has begun.
+    UploadFence,
+    /// The timestamp of an object is above those of its chunks. Otherwise, a backup could contain only the object.
+    ChunkOrder,
     // The server turns the remaining rules into parameters of its groups, its clock and its store.
     ReadValidation,
     Sessions,

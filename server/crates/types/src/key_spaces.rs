@@ -5,12 +5,18 @@
 
 pub const RESERVED_PREFIX: &[u8] = b"\xff\xff";
 
+/// One partition with the definitions of S3 buckets.
+pub const S3_DIRECTORY: &[u8] = b"\xff\xffb";
+/// The bytes of large S3 objects. Each row is independent of all others.
+pub const S3_CHUNKS: &[u8] = b"\xff\xffc";
 /// One partition with the tables, streams and backups of DynamoDB.
 pub const DYNAMODB_DEFINITIONS: &[u8] = b"\xff\xffd";
 /// A partition is named by a dataset of 8 bytes and a bucket of 1 byte.
 pub const DYNAMODB_DATASETS: &[u8] = b"\xff\xffi";
 /// The row with the secret for the hashes of names.
 pub const NAME_SECRET: &[u8] = b"\xff\xffn";
+/// A partition is named by an S3 bucket of 8 bytes and a shard of 1 byte.
+pub const S3_SHARDS: &[u8] = b"\xff\xffo";
 /// One partition with the definitions of SQS queues.
 pub const SQS_DIRECTORY: &[u8] = b"\xff\xffp";
 /// A partition is named by a queue of 8 bytes and a shard of 1 byte.
@@ -28,7 +34,9 @@ pub const USERS: &[u8] = b"\xff\xffu";
 pub const RESPONSE_TAG: u8 = b'r';
 
 /// The length of a partition's name in each key space that has partitions.
-const PARTITIONED: [(&[u8], usize); 7] = [
+const PARTITIONED: [(&[u8], usize); 9] = [
+    (S3_DIRECTORY, 0),
+    (S3_SHARDS, 9),
     (DYNAMODB_DEFINITIONS, 0),
     (DYNAMODB_DATASETS, 9),
     (SQS_DIRECTORY, 0),

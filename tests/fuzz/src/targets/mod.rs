@@ -6,6 +6,7 @@ mod log;
 mod payloads;
 mod redis;
 mod rows;
+mod s3;
 mod snapshots;
 mod sqs;
 
@@ -36,6 +37,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     dynamodb::STATEMENT,
     dynamodb::SIGNATURE,
     sqs::REQUEST,
+    s3::BODY,
 ];
 
 /// The size of the inputs that test memory use. It is large enough to force many reallocations of a growing list.

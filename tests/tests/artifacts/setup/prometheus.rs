@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use super::Trial;
 
-/// Arguments: the token, the access key, its secret, and the Redis, DynamoDB, SQS and HTTP ports. Prints the metrics.
+/// Arguments: the token, the access key, its secret, and the Redis, DynamoDB, SQS, S3 and HTTP ports. Prints the metrics.
 const CLIENTS: &str = "import boto3, socket, ssl, sys
 from http.client import HTTPSConnection
-token, key_id, secret, redis, dynamodb, sqs, http = sys.argv[1:]
+token, key_id, secret, redis, dynamodb, sqs, s3, http = sys.argv[1:]
 host, tls = '127.0.0.11', ssl.create_default_context(cafile='trial/ca.crt')
 tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
 with tls.wrap_socket(socket.create_connection((host, redis)), server_hostname=host) as connection:
@@ -27,6 +27,10 @@ boto3.client('dynamodb', 'local', endpoint_url=f'https://{host}:{dynamodb}', ver
 queues = boto3.client('sqs', 'local', endpoint_url=f'https://{host}:{sqs}', verify='trial/ca.crt',
                       aws_access_key_id=key_id, aws_secret_access_key=secret)
 queues.send_message(QueueUrl=queues.create_queue(QueueName='jobs')['QueueUrl'], MessageBody='a')
+objects = boto3.client('s3', 'local', endpoint_url=f'https://{host}:{s3}', verify='trial/ca.crt',
+                       aws_access_key_id=key_id, aws_secret_access_key=secret)
+objects.create_bucket(Bucket='files')
+objects.put_object(Bucket='files', Key='a', Body=b'a')
 for token, status in [(token, 403), (open('prometheus.token').read().strip(), 200)]:
     connection = HTTPSConnection(host, int(http), context=tls)
     connection.request('GET', '/metrics', headers={'Authorization': 'Bearer ' + token})
@@ -51,7 +55,8 @@ async fn prometheus_feeds_the_dashboard_and_reports_a_dead_node() -> Result<()> 
     let mut clients = Command::new(python);
     clients.current_dir(home).env("no_proxy", "*").args(["-c", CLIENTS]).args(secrets);
     clients.args(
-        [trial.redis_port, trial.dynamodb_port, trial.sqs_port, trial.http_port].map(|port| port.to_string()),
+        [trial.redis_port, trial.dynamodb_port, trial.sqs_port, trial.s3_port, trial.http_port]
+            .map(|port| port.to_string()),
     );
     fs::write(home.join("metrics.txt"), process::run(&mut clients)?)?;
     let mut promtool = Command::new(programs.join("promtool"));

@@ -5,6 +5,7 @@ mod dynamodb;
 mod grpc;
 mod redis;
 mod revocation;
+mod s3;
 mod sqs;
 
 use anyhow::{Context, Result, ensure};
@@ -13,6 +14,7 @@ use elastickv_tests::client::Client;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::dynamodb::{Credentials, DynamoClient};
 use elastickv_tests::redis::Connection;
+use elastickv_tests::s3::S3Client;
 use elastickv_tests::sqs::SqsClient;
 use elastickv_tests::test_slots;
 use elastickv_tests::transcripts::Operator;
@@ -29,8 +31,9 @@ struct Team<'a> {
 
 impl<'a> Team<'a> {
     fn add(cluster: &'a Cluster, operator: &Operator, name: &'static str) -> Result<Self> {
-        let grants =
-            ["kv", "redis", "channel", "table", "queue"].map(|kind| format!("all={kind}:{name}*")).join(" ");
+        let grants = ["kv", "redis", "channel", "table", "queue", "bucket"]
+            .map(|kind| format!("all={kind}:{name}*"))
+            .join(" ");
         let added = operator.run_json(&format!("user add {name} {grants} --access-key --certificate"))?;
         let text = |path| added.pointer(path).and_then(|it| it.as_str()).with_context(|| added.to_string());
         let access_key =
@@ -55,6 +58,11 @@ impl<'a> Team<'a> {
         Ok(node.sqs().with_tls(tls).with_credentials(self.access_key.clone()))
     }
 
+    fn s3(&self, node: &Node) -> Result<S3Client> {
+        let tls = self.cluster.authority()?.http_client_config(None)?;
+        Ok(node.s3().with_tls(tls).with_credentials(self.access_key.clone()))
+    }
+
     fn grpc(&self, node: &Node) -> Result<Client> {
         let certificate = self.cluster.authority()?.issue(self.name, &CertificateSpec::client(self.name))?;
         tls_client(self.cluster, node, Some(&certificate))
@@ -67,7 +75,7 @@ fn names_in_tables(page: &str) -> impl Iterator<Item = &str> {
 }
 
 fn config(label: &str) -> ClusterConfig {
-    ClusterConfig::for_ranges(label).with_tls().with_redis().with_dynamodb().with_sqs()
+    ClusterConfig::for_ranges(label).with_tls().with_redis().with_dynamodb().with_sqs().with_s3()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,6 +90,7 @@ async fn a_team_cannot_reach_the_data_of_another_team() -> Result<()> {
         redis::attack(&red, &blue).await?,
         dynamodb::attack(&red, &blue).await?,
         sqs::attack(&red, &blue).await?,
+        s3::attack(&red, &blue).await?,
         grpc::attack(&red, &blue).await?,
     ];
     ensure!(breaches.iter().all(Vec::is_empty), "{breaches:#?}");
@@ -108,9 +117,10 @@ async fn control_missing_checks_of_grants_are_detected() -> Result<()> {
         dynamodb::attack(&red, &blue).await?.len(),
         grpc::attack(&red, &blue).await?.len(),
         sqs::attack(&red, &blue).await?.len(),
+        s3::attack(&red, &blue).await?.len(),
     ];
     ensure!(
-        counts[0] > 400 && counts[1] > 30 && counts[2] > 10 && counts[3] > 20,
+        counts[0] > 400 && counts[1] > 30 && counts[2] > 10 && counts[3] > 20 && counts[4] > 50,
         "only {counts:?} breaches were detected"
     );
     // Without encryption, the search finds the secret of the access key. A token is never stored.

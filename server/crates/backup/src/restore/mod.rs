@@ -49,6 +49,8 @@ pub enum Scope {
     Table(String),
     #[debug("Queue")]
     Queue(String),
+    #[debug("Bucket")]
+    Bucket(String),
     /// The keys that a recovery has left without a group.
     LostRanges,
 }

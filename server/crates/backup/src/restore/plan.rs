@@ -151,7 +151,7 @@ impl Backups {
                 SpanSet::from_iter([Span { start: Bytes::new(), end: Bytes::from_static(RESERVED_PREFIX) }]);
             let spans = client_keys.intersection(&SpanSet::from_iter([Span::with_prefix(prefix)]));
             return if spans.is_empty() {
-                refused("the prefix is reserved for Redis, DynamoDB and SQS")
+                refused("the prefix is reserved for the data of other protocols")
             } else {
                 Ok((spans, false))
             };
@@ -161,7 +161,9 @@ impl Backups {
         let needs_secret = theirs.is_some() && theirs != ours;
         let replaces_secret = needs_secret && ours.is_some();
         let mut spans = match scope {
-            Scope::RedisDatabases(_) | Scope::Table(_) | Scope::Queue(_) if replaces_secret => {
+            Scope::RedisDatabases(_) | Scope::Table(_) | Scope::Queue(_) | Scope::Bucket(_)
+                if replaces_secret =>
+            {
                 let text = "the backup is from an unrelated cluster, so only all of its data or a prefix can be restored";
                 return Err(ErrorKind::BackupOfAnother.with(text));
             }
@@ -169,14 +171,18 @@ impl Backups {
                 all.iter().map(|it| Span::with_prefix(&[REDIS_KEYS, &[*it]].concat())).collect()
             }
             Scope::Table(name) => self.keys_of_table(name, theirs, backup, contents).await?,
-            Scope::Queue(name) => {
+            Scope::Queue(name) | Scope::Bucket(name) => {
+                let (what, spans_of) = match scope {
+                    Scope::Queue(_) => ("queue", self.parts.formats.queue_spans),
+                    _ => ("bucket", self.parts.formats.bucket_spans),
+                };
                 let hasher = NameHasher::new(&theirs.unwrap_or_default());
-                let spans @ [definition, ..] =
-                    &(self.parts.formats.queue_spans)(&|name| hasher.hash(name), name);
-                if backup.value(contents, &definition.start).await?.is_none() {
-                    return not_in_backup("queue", contents);
+                let spans = spans_of(&|name| hasher.hash(name), name);
+                let definition = spans.first().map(|span| span.start.clone()).unwrap_or_default();
+                if backup.value(contents, &definition).await?.is_none() {
+                    return not_in_backup(what, contents);
                 }
-                spans.iter().cloned().collect()
+                spans.into_iter().collect()
             }
             // A restore must neither lock the operator out, nor bring back a user that was removed.
             _ if self.current_value(USERS).await?.is_some() => {

@@ -120,9 +120,9 @@ pub fn directory() -> Bytes {
 
 /// The rows that a restore of one queue replaces. The first span has only its definition. The move tasks are omitted,
 /// because a task that was running then must not run again.
-pub fn queue_spans(hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> [Span; 3] {
+pub fn queue_spans(hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> Vec<Span> {
     let id = QueueName::new(hash, name).id;
-    [
+    vec![
         Span::of_key(&id.record(Record::Queue, &[])),
         Span::with_prefix(&id.record(Record::Garbage, &[])),
         Span::with_prefix(&[SQS_SHARDS, &id.0].concat()),

@@ -12,7 +12,7 @@ use super::layout::{Position, Tag, get};
 use super::shard::{Delivery, OpenQueue, Visibility, millis};
 use super::{Command, QueueId, QueueName, SHARDS};
 use crate::attributes::MAX_VISIBILITY_SECONDS;
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 use crate::message::Message;
 
 /// How long a deduplication id or the id of a receive attempt is remembered. A row can expire 500 ms early.
@@ -147,7 +147,7 @@ pub fn nearby_shard(rows: &Transaction, queue: QueueId, preferred: u8) -> u8 {
     all.find(|shard| rows.is_at_home(&queue.shard(*shard))).unwrap_or(preferred)
 }
 
-impl Command for Send {
+impl Command<Error> for Send {
     const NAME: &'static str = "send";
     type Output = Sent;
 
@@ -198,7 +198,7 @@ fn deduplication_key(queue: &mut OpenQueue<'_>, message: &Message, shard: u8) ->
     Ok(Some(queue.shard(shard)?.key(Tag::Deduplication, &hash)))
 }
 
-impl Command for Receive {
+impl Command<Error> for Receive {
     const NAME: &'static str = "receive";
     type Output = Received;
 
@@ -361,7 +361,7 @@ fn load(
     })
 }
 
-impl Command for LoadMessages {
+impl Command<Error> for LoadMessages {
     const NAME: &'static str = "load";
     type Output = Vec<StoredMessage>;
 
@@ -388,7 +388,7 @@ impl Command for LoadMessages {
     }
 }
 
-impl Command for PeekMessages {
+impl Command<Error> for PeekMessages {
     const NAME: &'static str = "peek";
     type Output = Vec<StoredMessage>;
 
@@ -407,7 +407,7 @@ impl Command for PeekMessages {
     }
 }
 
-impl Command for UpdateMessages {
+impl Command<Error> for UpdateMessages {
     const NAME: &'static str = "update";
     /// The reason for each refusal.
     type Output = Vec<Result<(), String>>;

@@ -10,9 +10,9 @@ mod redrive;
 mod shard;
 mod upkeep;
 
-use bytes::Bytes;
-use elastickv_store::{Transaction, serialized};
-use serde::Serialize;
+use elastickv_aws::{Command, CommandEntry, CommandSet};
+use elastickv_store::serialized;
+use elastickv_types::key_spaces::SQS_DIRECTORY;
 use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Result};
@@ -24,48 +24,32 @@ pub use queues::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange};
 pub use redrive::{EndMove, ListMoves, MoveStatus, MoveStep, MoveTask, StartMove};
 pub use upkeep::{DeleteGarbage, Depth, FindWork, Garbage, Tidy};
 
-/// Code that runs in one transaction on a leader. It may run several times.
-pub trait Command: Serialize + DeserializeOwned {
-    const NAME: &'static str;
-    type Output: Serialize + DeserializeOwned;
+#[derive(Debug)]
+pub struct QueueCommands;
 
-    /// The partition whose leader runs the command.
-    fn home(&self) -> Bytes;
-
-    fn run(self, rows: &Transaction) -> Result<Self::Output>;
-}
-
-type EncodedCommand = fn(&[u8], &Transaction) -> Result<Bytes>;
-
-const COMMANDS: [(&str, EncodedCommand); 16] = [
-    entry::<Send>(),
-    entry::<Receive>(),
-    entry::<LoadMessages>(),
-    entry::<UpdateMessages>(),
-    entry::<PeekMessages>(),
-    entry::<CreateQueue>(),
-    entry::<GetQueue>(),
-    entry::<ChangeQueue>(),
-    entry::<ListQueues>(),
-    entry::<StartMove>(),
-    entry::<ListMoves>(),
-    entry::<EndMove>(),
-    entry::<MoveStep>(),
-    entry::<Tidy>(),
-    entry::<FindWork>(),
-    entry::<DeleteGarbage>(),
-];
-
-const fn entry<C: Command>() -> (&'static str, EncodedCommand) {
-    (C::NAME, |command, rows| Ok(serialized::encode(&decode::<C>(command)?.run(rows)?)))
-}
-
-/// Returns the encoded output. After an error, the command has written nothing.
-pub fn run(name: &str, command: &[u8], rows: &Transaction) -> Result<Bytes> {
-    let (_, run) = COMMANDS.iter().find(|(known, _)| *known == name).ok_or_else(Error::damaged)?;
-    let output = rows.savepoint(|| run(command, rows));
-    rows.meter().release();
-    output
+impl CommandSet for QueueCommands {
+    const PROCEDURE: &'static str = "sqs.execute";
+    const WRITER: &'static str = "sqs-writer";
+    const DIRECTORY: &'static [u8] = SQS_DIRECTORY;
+    const COMMANDS: &'static [CommandEntry<Error>] = &[
+        CommandEntry::of::<Send>(),
+        CommandEntry::of::<Receive>(),
+        CommandEntry::of::<LoadMessages>(),
+        CommandEntry::of::<UpdateMessages>(),
+        CommandEntry::of::<PeekMessages>(),
+        CommandEntry::of::<CreateQueue>(),
+        CommandEntry::of::<GetQueue>(),
+        CommandEntry::of::<ChangeQueue>(),
+        CommandEntry::of::<ListQueues>(),
+        CommandEntry::of::<StartMove>(),
+        CommandEntry::of::<ListMoves>(),
+        CommandEntry::of::<EndMove>(),
+        CommandEntry::of::<MoveStep>(),
+        CommandEntry::of::<Tidy>(),
+        CommandEntry::of::<FindWork>(),
+        CommandEntry::of::<DeleteGarbage>(),
+    ];
+    type Error = Error;
 }
 
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {

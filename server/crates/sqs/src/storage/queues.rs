@@ -159,7 +159,7 @@ impl Queue {
     }
 }
 
-impl Command for CreateQueue {
+impl Command<Error> for CreateQueue {
     const NAME: &'static str = "create-queue";
     type Output = ();
 
@@ -189,7 +189,7 @@ impl Command for CreateQueue {
     }
 }
 
-impl Command for GetQueue {
+impl Command<Error> for GetQueue {
     const NAME: &'static str = "get-queue";
     type Output = Queue;
 
@@ -202,7 +202,7 @@ impl Command for GetQueue {
     }
 }
 
-impl Command for ChangeQueue {
+impl Command<Error> for ChangeQueue {
     const NAME: &'static str = "change-queue";
     type Output = ();
 
@@ -253,7 +253,7 @@ impl Command for ChangeQueue {
     }
 }
 
-impl Command for ListQueues {
+impl Command<Error> for ListQueues {
     const NAME: &'static str = "list-queues";
     type Output = Vec<QueueSummary>;
 

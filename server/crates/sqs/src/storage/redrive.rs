@@ -73,7 +73,7 @@ fn running(tasks: &mut [MoveTask]) -> Option<&mut MoveTask> {
     tasks.first_mut().filter(|task| task.status == MoveStatus::Running)
 }
 
-impl Command for ListMoves {
+impl Command<Error> for ListMoves {
     const NAME: &'static str = "list-moves";
     type Output = Vec<MoveTask>;
 
@@ -87,7 +87,7 @@ impl Command for ListMoves {
     }
 }
 
-impl Command for StartMove {
+impl Command<Error> for StartMove {
     const NAME: &'static str = "start-move";
     type Output = ();
 
@@ -113,7 +113,7 @@ impl Command for StartMove {
     }
 }
 
-impl Command for EndMove {
+impl Command<Error> for EndMove {
     const NAME: &'static str = "end-move";
     type Output = u64;
 
@@ -131,7 +131,7 @@ impl Command for EndMove {
     }
 }
 
-impl Command for MoveStep {
+impl Command<Error> for MoveStep {
     const NAME: &'static str = "move-step";
     type Output = (u64, bool);
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::layout::{Record, Tag, directory, scan_records};
 use super::shard::OpenQueue;
 use super::{Command, MoveStatus, MoveTask, QueueId, SHARDS};
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 const TIDY_STEPS: usize = 128;
 const GARBAGE_ROWS: NonZeroUsize = NonZeroUsize::new(1000).expect("it is not zero");
@@ -79,7 +79,7 @@ impl Garbage {
     }
 }
 
-impl Command for Tidy {
+impl Command<Error> for Tidy {
     const NAME: &'static str = "tidy";
     type Output = Depth;
 
@@ -127,7 +127,7 @@ fn expire(queue: &mut OpenQueue<'_>, number: u8) -> Result<bool> {
     Ok(false)
 }
 
-impl Command for FindWork {
+impl Command<Error> for FindWork {
     const NAME: &'static str = "find-work";
     type Output = (Vec<MoveTask>, Vec<Garbage>);
 
@@ -149,7 +149,7 @@ impl Command for FindWork {
     }
 }
 
-impl Command for DeleteGarbage {
+impl Command<Error> for DeleteGarbage {
     const NAME: &'static str = "delete-garbage";
     type Output = Option<Bytes>;
 

@@ -97,9 +97,10 @@ fn requests(path: &str, ts: u64) -> Result<Vec<Call>> {
             vec![request!(v1::CancelRedriveRequest { queue: "blue".into() })]
         }
         // The first RPC returns only a timestamp. The listings are checked separately.
-        "/elastickv.v1.Txn/Begin" | "/elastickv.v1.Dynamodb/ListTables" | "/elastickv.v1.Sqs/ListQueues" => {
-            Vec::new()
-        }
+        "/elastickv.v1.Txn/Begin"
+        | "/elastickv.v1.Dynamodb/ListTables"
+        | "/elastickv.v1.Sqs/ListQueues"
+        | "/elastickv.v1.S3/ListBuckets" => Vec::new(),
         _ => bail!("add a request for {path}"),
     })
 }
@@ -129,6 +130,9 @@ pub async fn attack(red: &Team<'_>, blue: &Team<'_>) -> Result<Vec<String>> {
     let (path, request) = ("/elastickv.v1.Sqs/ListQueues".to_owned(), v1::ListQueuesRequest::default());
     let queues = call::<_, v1::ListQueuesResponse>(attacker.clone(), path, request).await?.queues;
     breaches.extend(queues.into_iter().map(|queue| queue.name).filter(|name| name.contains(blue.name)));
+    let (path, request) = ("/elastickv.v1.S3/ListBuckets".to_owned(), v1::ListBucketsRequest::default());
+    let buckets = call::<_, v1::ListBucketsResponse>(attacker.clone(), path, request).await?.buckets;
+    breaches.extend(buckets.into_iter().map(|bucket| bucket.name).filter(|name| name.contains(blue.name)));
     let (path, request) = ("/elastickv.v1.Dynamodb/ListTables".to_owned(), v1::ListTablesRequest::default());
     let tables = call::<_, v1::ListTablesResponse>(attacker, path, request).await?.tables;
     breaches.extend(tables.into_iter().map(|table| table.name).filter(|name| name.contains(blue.name)));

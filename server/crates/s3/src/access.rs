@@ -1,0 +1,152 @@
+//! Who sends a request, and what it may do.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use elastickv_aws::{ChunkVerifier, Mode, S3Signature};
+use elastickv_store::{AccessKey, Action, Identity, Resource, ResourceKind, Role, Store};
+
+use crate::error::{Code, Error, Result};
+use crate::request::Request;
+use crate::storage::{FoundObject, GetBucket, GetObject};
+
+/// The grant that an operation needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Access {
+    /// The operation checks the grants itself.
+    Filtered,
+    /// Like `Filtered`, for a write.
+    Batch,
+    /// The signature is in the body, or there is none.
+    Unsigned,
+    /// Any grant for the bucket or for some of its objects.
+    Describe,
+    /// `read` or `manage` for the bucket.
+    Inspect,
+    /// `read` for all objects with the prefix of the request.
+    List,
+    Read,
+    Write,
+    Manage,
+    Drop,
+}
+
+/// A client with a valid signature.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    pub identity: Identity,
+    /// The id of the access key, and the key at the start of the request. `None` without authentication.
+    key: Option<(String, AccessKey)>,
+}
+
+impl Caller {
+    /// A long transfer ends if its access key is replaced, or if its user loses a privilege.
+    pub fn check_still_allowed(&self, store: &Store) -> Result<()> {
+        let Some((id, earlier)) = &self.key else { return Ok(()) };
+        let includes_earlier = |now: AccessKey| {
+            now.secret == earlier.secret
+                && now.identity.permissions().includes(earlier.identity.permissions())
+                && [Role::Read, Role::Write]
+                    .into_iter()
+                    .all(|role| now.identity.has(role) || !earlier.identity.has(role))
+        };
+        if store.access_key(id).is_some_and(includes_earlier) {
+            Ok(())
+        } else {
+            Err(Code::AccessDenied.into())
+        }
+    }
+
+    /// `name` is a bucket, or `BUCKET/KEY`.
+    pub fn check(&self, action: Action, name: &str) -> Result<()> {
+        Ok(self
+            .identity
+            .permissions()
+            .check(action, Resource::named(ResourceKind::Bucket, name.as_bytes()))?)
+    }
+}
+
+impl Request<'_> {
+    pub fn authenticate(&self, signature: &S3Signature<'_>) -> Result<(Caller, Option<ChunkVerifier>)> {
+        let key = self.store().access_key(&signature.key_id).map(|key| (signature.key_id.clone(), key));
+        let verify = |secret: Option<&[u8]>, now_ms| signature.verify(secret, now_ms);
+        let (identity, verifier) =
+            self.connection.identify(&signature.key_id, self.operation.name, verify)?;
+        Ok((Caller { identity, key }, verifier))
+    }
+
+    pub fn caller(&self) -> Result<&Caller> {
+        Ok(self.caller.as_ref().ok_or(Code::AccessDenied)?)
+    }
+
+    pub fn check_object(&self, action: Action, key: &str) -> Result<()> {
+        self.caller()?.check(action, &format!("{}/{key}", self.bucket))
+    }
+
+    /// Checks the roles and the grants of a signed request.
+    pub fn authorize(&self, access: Access) -> Result<()> {
+        let caller = self.caller()?;
+        let (call, address) = (self.operation.name, self.connection.address);
+        let is_write = matches!(access, Access::Batch | Access::Write | Access::Manage | Access::Drop);
+        let roles: &[Role] = if is_write { &[Role::Read, Role::Write] } else { &[Role::Read] };
+        let has_roles = self.store().authorize_identified(Ok(caller.identity.clone()), roles, call, address);
+        has_roles.map_err(|reason| Code::AccessDenied.with(reason))?;
+        let permissions = caller.identity.permissions();
+        let bucket = Resource::named(ResourceKind::Bucket, self.bucket.as_bytes());
+        match access {
+            Access::Filtered | Access::Batch | Access::Unsigned => Ok(()),
+            Access::Describe if permissions.shows(bucket) => Ok(()),
+            Access::Inspect if permissions.allows(Action::Manage, bucket) => Ok(()),
+            Access::Describe | Access::Inspect => caller.check(Action::Read, &self.bucket),
+            Access::List => {
+                let prefix = format!("{}/{}", self.bucket, self.parameter("prefix").unwrap_or_default());
+                Ok(permissions
+                    .check(Action::Read, Resource::with_prefix(ResourceKind::Bucket, prefix.as_bytes()))?)
+            }
+            Access::Read => self.check_object(Action::Read, &self.key),
+            Access::Write => self.check_object(Action::Write, &self.key),
+            Access::Manage | Access::Drop => {
+                caller.check(
+                    if access == Access::Drop { Action::Drop } else { Action::Manage },
+                    &self.bucket,
+                )?;
+                self.store().audit_change(&caller.identity, address, call, &self.id);
+                Ok(())
+            }
+        }
+    }
+
+    /// Checks a request without a signature. It learns nothing about a private bucket, not even that it exists.
+    pub async fn authorize_anyone(&self) -> Result<()> {
+        let (action, key) = match self.operation.name {
+            "GetObject" | "HeadObject" if self.parameter("versionId").is_some() => {
+                ("s3:GetObjectVersion", Some(&self.key))
+            }
+            "GetObject" | "HeadObject" => ("s3:GetObject", Some(&self.key)),
+            "HeadBucket" | "ListObjects" | "ListObjectsV2" => ("s3:ListBucket", None),
+            "ListObjectVersions" => ("s3:ListBucketVersions", None),
+            "GetBucketLocation" => ("s3:GetBucketLocation", None),
+            _ => return Err(Code::AccessDenied.into()),
+        };
+        let hide = |error: Error| if error.code.status() < 500 { Code::AccessDenied.into() } else { error };
+        let id = self.service.bucket_id(&self.bucket).await?;
+        let bucket = self.service.commands.run(GetBucket(id), Mode::Read).await.map_err(hide)?;
+        if bucket.allows_anyone(action, key.map(String::as_str)) {
+            return Ok(());
+        }
+        if key.is_none() || !bucket.honors_acls() {
+            return Err(Code::AccessDenied.into());
+        }
+        self.needs_public_object.store(true, Relaxed);
+        Ok(())
+    }
+
+    /// Reads the object of the request. If only its ACL can allow that, the same read checks the ACL.
+    pub async fn find_object(&self, with_content: bool) -> Result<FoundObject> {
+        let get = GetObject { object: self.object(), version: self.version()?, with_content };
+        let found = self.service.commands.run(get, Mode::Read).await?;
+        if self.needs_public_object.swap(false, Relaxed) && !found.object.attributes.is_public {
+            return Err(Code::AccessDenied.into());
+        }
+        Ok(found)
+    }
+}

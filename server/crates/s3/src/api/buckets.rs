@@ -1,0 +1,212 @@
+//! The operations on buckets and their settings.
+
+use elastickv_store::Action;
+
+use super::{SETTING_BYTES, acl, writes};
+use crate::error::{Code, Error, Result};
+use crate::request::{Reply, Request, xml_time};
+use crate::settings::{Policy, Setting};
+use crate::storage::{Bucket, BucketChange, ChangeBucket, CreateBucket, GetBucket, ListBuckets, Versioning};
+use crate::xml::{Element, element, malformed};
+
+const MAX_LISTED_BUCKETS: usize = 10_000;
+const MAX_LOCATION_BYTES: usize = 64;
+/// This header concerns only transitions, which we lack. But OpenTofu waits until it reads the value that it has sent.
+const TRANSITION_HEADER: (&str, &str) =
+    ("x-amz-transition-default-minimum-object-size", "all_storage_classes_128K");
+
+impl Request<'_> {
+    pub(super) async fn find_bucket(&self) -> Result<Bucket> {
+        self.read(GetBucket(self.bucket_id)).await
+    }
+
+    pub(super) async fn change_bucket(&self, change: BucketChange, status: u16) -> Result<Reply> {
+        self.write(ChangeBucket { id: self.bucket_id, revision: self.service.port.random.u64(), change })
+            .await?;
+        Ok(Reply::new(status))
+    }
+}
+
+pub async fn list(request: &mut Request<'_>) -> Result<Reply> {
+    let limit = request.count("max-buckets")?.unwrap_or(MAX_LISTED_BUCKETS).clamp(1, MAX_LISTED_BUCKETS);
+    let list = ListBuckets {
+        permissions: request.caller()?.identity.permissions().clone(),
+        prefix: request.parameter("prefix").unwrap_or_default().to_owned(),
+        region: request.parameter("bucket-region").map(str::to_owned),
+        after: request.parameter("continuation-token").unwrap_or_default().to_owned(),
+        limit: limit + 1,
+        with_deleted: false,
+    };
+    let mut buckets = request.read(list).await?;
+    let has_more = buckets.len() > limit;
+    buckets.truncate(limit);
+    let entries = buckets.iter().map(|bucket| {
+        let entry =
+            element("Bucket").with("Name", &bucket.name).with("CreationDate", xml_time(bucket.created_ms));
+        entry.with("BucketRegion", &bucket.region)
+    });
+    let result = element("ListAllMyBucketsResult")
+        .child(acl::owner("Owner"))
+        .child(element("Buckets").children(entries))
+        .with_some("ContinuationToken", buckets.last().filter(|_| has_more).map(|last| &last.name))
+        .with_some("Prefix", request.parameter("prefix"));
+    Ok(Reply::xml(&result))
+}
+
+pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
+    if request
+        .header("x-amz-bucket-object-lock-enabled")
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    {
+        return Err(Error::unsupported("object lock"));
+    }
+    let configuration =
+        request.read_optional_xml("CreateBucketConfiguration", SETTING_BYTES).await?.unwrap_or_default();
+    let location = configuration.allow_only(&["LocationConstraint", "Tags"])?.text_of("LocationConstraint");
+    let location = location.filter(|name| *name != "us-east-1").unwrap_or_default();
+    if location.len() > MAX_LOCATION_BYTES || !location.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(Error::argument(
+            "LocationConstraint",
+            location,
+            "The specified location-constraint is not valid",
+        ));
+    }
+    let generation = request.service.port.random.u64();
+    let mut bucket = Bucket {
+        id: request.bucket_id,
+        name: request.bucket.clone(),
+        generation,
+        revision: generation,
+        location: location.to_owned(),
+        is_listable: acl::is_public(request)?,
+        ..Bucket::default()
+    };
+    let tags = configuration
+        .find("Tags")
+        .map(|tags| (Setting::Tags, element("TagSet").children(tags.children.clone())));
+    let ownership = request.header("x-amz-object-ownership");
+    let ownership = ownership.map(|name| (Setting::Ownership, element("Rule").with("ObjectOwnership", name)));
+    for (setting, content) in tags.into_iter().chain(ownership) {
+        bucket.documents.insert(setting, setting.validate(element(setting.names().0).child(content))?);
+    }
+    if bucket.is_listable {
+        request.caller()?.check(Action::Read, &request.bucket)?;
+        bucket.check_public_acl()?;
+    }
+    request.write(CreateBucket(bucket)).await?;
+    Ok(Reply::new(200).header("location", format!("/{}", request.bucket)))
+}
+
+pub async fn head(request: &mut Request<'_>) -> Result<Reply> {
+    Ok(Reply::new(200)
+        .header("content-type", "application/xml")
+        .header("x-amz-bucket-region", request.find_bucket().await?.region()))
+}
+
+pub async fn delete(request: &mut Request<'_>) -> Result<Reply> {
+    request.change_bucket(BucketChange::Delete, 204).await
+}
+
+pub async fn get_location(request: &mut Request<'_>) -> Result<Reply> {
+    Ok(Reply::xml(&Element { text: request.find_bucket().await?.location, ..element("LocationConstraint") }))
+}
+
+pub async fn get_versioning(request: &mut Request<'_>) -> Result<Reply> {
+    let status = match request.find_bucket().await?.versioning {
+        Versioning::Off => None,
+        Versioning::Enabled => Some("Enabled"),
+        Versioning::Suspended => Some("Suspended"),
+    };
+    Ok(Reply::xml(&element("VersioningConfiguration").with_some("Status", status)))
+}
+
+pub async fn put_versioning(request: &mut Request<'_>) -> Result<Reply> {
+    let document = request.read_xml("VersioningConfiguration", SETTING_BYTES).await?;
+    if document.text_of("MfaDelete") == Some("Enabled") {
+        return Err(Error::unsupported("MFA"));
+    }
+    let versioning = match document.text_of("Status").ok_or(Code::IllegalVersioningConfigurationException)? {
+        "Enabled" => Versioning::Enabled,
+        "Suspended" => Versioning::Suspended,
+        _ => return Err(malformed()),
+    };
+    request.change_bucket(BucketChange::Versioning(versioning), 200).await
+}
+
+pub async fn get_policy(request: &mut Request<'_>) -> Result<Reply> {
+    let policy = request.find_bucket().await?.policy.ok_or(Code::NoSuchBucketPolicy)?;
+    Ok(Reply::new(200).with_body("application/json", policy.text))
+}
+
+pub async fn get_policy_status(request: &mut Request<'_>) -> Result<Reply> {
+    request.find_bucket().await?.policy.ok_or(Code::NoSuchBucketPolicy)?;
+    Ok(Reply::xml(&element("PolicyStatus").with("IsPublic", true)))
+}
+
+pub async fn put_policy(request: &mut Request<'_>) -> Result<Reply> {
+    // Otherwise, the caller could publish what it may not read.
+    request.caller()?.check(Action::Read, &request.bucket)?;
+    let policy = Policy::parse(&request.read_body(SETTING_BYTES).await?, &request.bucket)?;
+    request.change_bucket(BucketChange::Policy(Some(policy)), 204).await
+}
+
+pub async fn delete_policy(request: &mut Request<'_>) -> Result<Reply> {
+    request.change_bucket(BucketChange::Policy(None), 204).await
+}
+
+pub async fn get_setting(request: &mut Request<'_>, setting: Setting) -> Result<Reply> {
+    let (root, absent) = setting.names();
+    let default = (setting == Setting::Encryption && request.store().encrypts_new_data()).then(|| {
+        let cipher = element("ApplyServerSideEncryptionByDefault").with("SSEAlgorithm", "AES256");
+        element(root).child(element("Rule").child(cipher).with("BucketKeyEnabled", false))
+    });
+    let document = request.find_bucket().await?.documents.remove(&setting).or(default).ok_or(absent)?;
+    let (name, value) = TRANSITION_HEADER;
+    Ok(Reply::xml(&document).header_if(name, (setting == Setting::Lifecycle).then_some(value)))
+}
+
+/// A setting must not delete or publish what the caller may not.
+fn check_grants(request: &Request<'_>, setting: Setting, is_removal: bool) -> Result<()> {
+    match setting {
+        Setting::Lifecycle if !is_removal => request.caller()?.check(Action::Drop, &request.bucket),
+        Setting::PublicAccessBlock | Setting::Ownership => {
+            request.caller()?.check(Action::Read, &request.bucket)
+        }
+        _ => Ok(()),
+    }
+}
+
+pub async fn put_setting(request: &mut Request<'_>, setting: Setting) -> Result<Reply> {
+    check_grants(request, setting, false)?;
+    (setting == Setting::Encryption).then(|| writes::require_encryption(request)).transpose()?;
+    let document = setting.validate(request.read_xml(setting.names().0, setting.max_bytes()).await?)?;
+    let is_empty = setting == Setting::Tags && document.children.iter().all(|set| set.children.is_empty());
+    let change = BucketChange::Document(setting, (!is_empty).then_some(document));
+    let reply = request.change_bucket(change, if setting == Setting::Tags { 204 } else { 200 }).await?;
+    let (name, value) = TRANSITION_HEADER;
+    Ok(reply.header_if(name, (setting == Setting::Lifecycle).then_some(value)))
+}
+
+pub async fn delete_setting(request: &mut Request<'_>, setting: Setting) -> Result<Reply> {
+    check_grants(request, setting, true)?;
+    request.change_bucket(BucketChange::Document(setting, None), 204).await
+}
+
+pub async fn get_empty(request: &mut Request<'_>, root: &'static str) -> Result<Reply> {
+    request.find_bucket().await.map(|_| Reply::xml(&element(root)))
+}
+
+pub async fn get_payer(request: &mut Request<'_>) -> Result<Reply> {
+    request
+        .find_bucket()
+        .await
+        .map(|_| Reply::xml(&element("RequestPaymentConfiguration").with("Payer", "BucketOwner")))
+}
+
+pub async fn get_absent(request: &mut Request<'_>, code: Code) -> Result<Reply> {
+    request.find_bucket().await.and(Err(code.into()))
+}
+
+pub async fn delete_absent(request: &mut Request<'_>) -> Result<Reply> {
+    request.find_bucket().await.map(|_| Reply::new(204))
+}

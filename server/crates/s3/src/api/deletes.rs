@@ -1,0 +1,110 @@
+//! Deletes objects and versions.
+
+use std::collections::BTreeMap;
+
+use elastickv_store::Action;
+use futures_util::future::join_all;
+
+use super::LIST_BYTES;
+use crate::error::{Code, Error, Result};
+use crate::request::{Reply, Request, check_key};
+use crate::storage::{DeleteObjects, Deleted, Deletion, ObjectKey};
+use crate::xml::{Element, element, malformed};
+
+const MAX_KEYS: usize = 1000;
+
+/// The deletion of a version cannot be undone, so it needs the grant `drop`.
+fn check(
+    request: &Request<'_>,
+    key: &str,
+    version: Option<&str>,
+    if_match: Option<&str>,
+) -> Result<Deletion> {
+    check_key(key)?;
+    request.check_object(if version.is_some() { Action::Drop } else { Action::Write }, key)?;
+    Ok(Deletion {
+        key: key.to_owned(),
+        version: version.map(str::parse).transpose()?,
+        if_match: if_match.map(str::to_owned),
+    })
+}
+
+async fn run(request: &Request<'_>, deletions: Vec<Deletion>) -> Result<Vec<Result<Deleted>>> {
+    let marker = request.service.port.random.bytes16();
+    request
+        .write(DeleteObjects { bucket: request.bucket_id, deletions, marker, grace_ms: request.grace_ms() })
+        .await
+}
+
+pub async fn delete(request: &mut Request<'_>) -> Result<Reply> {
+    let deletion = check(request, &request.key, request.parameter("versionId"), request.header("if-match"))?;
+    let version = deletion.version;
+    let Deleted { marker } = run(request, vec![deletion]).await?.pop().ok_or(Code::InternalError)??;
+    Ok(Reply::new(204).version(marker.or(version)).header_if("x-amz-delete-marker", marker.map(|_| true)))
+}
+
+/// Each group gets one command, so a group that is down fails only its own keys.
+pub async fn delete_many(request: &mut Request<'_>) -> Result<Reply> {
+    let document = request.read_xml("Delete", LIST_BYTES).await?;
+    let request = &*request;
+    let objects = Vec::from_iter(document.all("Object"));
+    if !(1..=MAX_KEYS).contains(&objects.len()) {
+        return Err(malformed());
+    }
+    let is_quiet = document.value_of("Quiet")?.unwrap_or(false);
+    let mut results = BTreeMap::new();
+    let mut by_group = BTreeMap::<_, (Vec<usize>, Vec<Deletion>)>::new();
+    for (index, object) in objects.iter().enumerate() {
+        let key = object.allow_only(&["Key", "VersionId", "ETag"])?.required("Key")?;
+        let version = object.text_of("VersionId").filter(|id| !id.is_empty());
+        match check(request, key, version, object.text_of("ETag")) {
+            Err(error) => drop(results.insert(index, Err(error))),
+            Ok(deletion) => {
+                let shard = ObjectKey { bucket: request.bucket_id, key: key.to_owned() }.shard();
+                let (indexes, deletions) = by_group.entry(request.service.group_of(shard)).or_default();
+                indexes.push(index);
+                deletions.push(deletion);
+            }
+        }
+    }
+    if results.values().any(|result| matches!(result, Err(Error { code: Code::AccessDenied, .. }))) {
+        request.store().audit_refusal(
+            &request.caller()?.identity,
+            request.connection.address,
+            request.operation.name,
+        );
+    }
+    let (indexes, deletions): (Vec<_>, Vec<_>) = by_group.into_values().unzip();
+    let outcomes = join_all(deletions.into_iter().map(|deletions| run(request, deletions))).await;
+    // The SDKs repeat a request only if it has failed as a whole.
+    if let [Err(first), ..] = &outcomes[..]
+        && outcomes.iter().all(Result::is_err)
+    {
+        let is_unknown = outcomes.iter().any(|it| matches!(it, Err(Error { code: Code::InternalError, .. })));
+        return Err(Error {
+            code: if is_unknown { Code::InternalError } else { first.code },
+            ..first.clone()
+        });
+    }
+    for (indexes, outcome) in indexes.into_iter().zip(outcomes) {
+        let outcome = outcome.unwrap_or_else(|error| vec![Err(error); indexes.len()]);
+        results.extend(indexes.into_iter().zip(outcome));
+    }
+    let shown =
+        objects.into_iter().zip(results.into_values()).filter(|(_, result)| !is_quiet || result.is_err());
+    Ok(Reply::xml(&element("DeleteResult").children(shown.map(|(object, result)| entry(object, result)))))
+}
+
+fn entry(object: &Element, result: Result<Deleted>) -> Element {
+    let named = |name| {
+        element(name)
+            .with_some("Key", object.text_of("Key"))
+            .with_some("VersionId", object.text_of("VersionId"))
+    };
+    match result {
+        Ok(Deleted { marker }) => named("Deleted")
+            .with_some("DeleteMarker", marker.map(|_| true))
+            .with_some("DeleteMarkerVersionId", marker),
+        Err(error) => named("Error").with("Code", &error).with("Message", error.message),
+    }
+}

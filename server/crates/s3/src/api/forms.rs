@@ -1,0 +1,128 @@
+//! Uploads from HTML forms. The owner of an access key signs a policy, which limits what the form may upload.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use elastickv_aws::S3Signature;
+use http::HeaderMap;
+use jiff::Timestamp;
+use serde_json::Value as Json;
+
+use super::listings::url_encoded;
+use super::writes;
+use crate::access::Access;
+use crate::error::{Code, Error, Result};
+use crate::request::{Reply, Request, check_key, quoted_etag};
+use crate::settings::{MAX_OBJECT_TAGS, parse_tags};
+use crate::xml::{Element, element};
+
+/// A policy need not name these fields.
+const FREE_FIELDS: [&str; 5] = ["awsaccesskeyid", "bucket", "policy", "signature", "x-amz-signature"];
+
+pub async fn post(request: &mut Request<'_>) -> Result<Reply> {
+    let content_type = request.header("content-type").unwrap_or_default().to_owned();
+    let mut fields = request.payload.read_form(&content_type).await?;
+    request.key = fields
+        .get("key")
+        .cloned()
+        .ok_or_else(|| Error::argument("key", "", "Bucket POST must contain a field named 'key'."))?;
+    check_key(&request.key)?;
+    fields.get("policy").ok_or(Code::AccessDenied)?;
+    fields.insert("bucket".to_owned(), request.bucket.clone());
+    request.payload.size_limits = check_policy(&fields, request.service.port.clock.unix_ms())?;
+    request.caller = Some(request.authenticate(&S3Signature::of_form(&fields)?)?.0);
+    request.authorize(Access::Write)?;
+
+    // The policy does not cover the headers and the query of the request, so only the fields count.
+    request.headers = HeaderMap::new();
+    for (name, value) in &fields {
+        match name.as_str() {
+            "acl" => request.add_header("x-amz-acl", value)?,
+            "tagging" => {
+                let tags = parse_tags(&Element::parse(value.as_bytes(), "Tagging")?, MAX_OBJECT_TAGS)?;
+                let encoded = form_urlencoded::Serializer::new(String::new()).extend_pairs(tags).finish();
+                request.add_header("x-amz-tagging", &encoded)?;
+            }
+            _ if name.starts_with("x-amz-") || writes::STORED_HEADERS.contains(&name.as_str()) => {
+                request.add_header(name, value)?
+            }
+            _ => {}
+        }
+    }
+    request.prepare().await?;
+    let stored = writes::put_body(request).await?;
+
+    let etag = quoted_etag(&stored.object.etag);
+    let key = url_encoded(&request.key);
+    let location = format!("{}{key}", request.bucket_url);
+    let redirect = fields.get("success_action_redirect").or(fields.get("redirect"));
+    if let Some(url) = redirect.filter(|url| url.starts_with("http") && !url.contains(char::is_control)) {
+        let separator = if url.contains('?') { '&' } else { '?' };
+        let target =
+            format!("{url}{separator}bucket={}&key={key}&etag={}", request.bucket, url_encoded(&etag));
+        return Ok(writes::describe(Reply::new(303), &stored).header("location", target));
+    }
+    let reply = match fields.get("success_action_status").map(String::as_str) {
+        Some("200") => Reply::new(200),
+        Some("201") => {
+            let result = element("PostResponse").with("Location", &location).with("Bucket", &request.bucket);
+            Reply::xml(&result.with("Key", &request.key).with("ETag", etag)).status(201)
+        }
+        _ => Reply::new(204),
+    };
+    Ok(writes::describe(reply, &stored).header("location", location))
+}
+
+/// Returns the least and the greatest size of the file.
+fn check_policy(fields: &BTreeMap<String, String>, now_ms: u64) -> Result<(u64, u64)> {
+    let denied = |reason: String| Code::AccessDenied.with(format!("Invalid according to Policy: {reason}"));
+    let text =
+        fields.get("policy").and_then(|policy| BASE64_STANDARD.decode(policy).ok()).unwrap_or_default();
+    let policy: Json = serde_json::from_slice(&text).map_err(|_| Code::InvalidPolicyDocument)?;
+    let expiration = policy.get("expiration").and_then(|time| time.as_str()?.parse::<Timestamp>().ok());
+    if expiration.ok_or(Code::InvalidPolicyDocument)?.as_millisecond() < now_ms.cast_signed() {
+        return Err(denied("Policy expired.".to_owned()));
+    }
+    let mut limits = (0, u64::MAX);
+    let mut named = BTreeSet::from(FREE_FIELDS.map(str::to_owned));
+    for condition in policy.get("conditions").and_then(Json::as_array).ok_or(Code::InvalidPolicyDocument)? {
+        let mut comparisons = Vec::new();
+        match (condition.as_object(), condition.as_array().map(Vec::as_slice)) {
+            (Some(members), _) => {
+                comparisons.extend(members.iter().map(|(name, value)| ("eq", name.as_str(), value)))
+            }
+            (_, Some([kind, min, max])) if kind == "content-length-range" => {
+                let size = |it: &Json| {
+                    it.as_u64().or_else(|| it.as_str()?.parse().ok()).ok_or(Code::InvalidPolicyDocument)
+                };
+                limits = (size(min)?.max(limits.0), size(max)?.min(limits.1));
+            }
+            (_, Some([Json::String(kind), Json::String(name), value])) => {
+                comparisons.push((kind, name, value))
+            }
+            _ => return Err(Code::InvalidPolicyDocument.into()),
+        }
+        for (kind, name, expected) in comparisons {
+            let name = name.trim_start_matches('$').to_ascii_lowercase();
+            let found = fields.get(&name).map_or("", String::as_str);
+            let holds = match (kind.to_ascii_lowercase().as_str(), expected.as_str()) {
+                ("eq", Some(expected)) => found == expected,
+                // A browser uses the last type of a list.
+                ("starts-with", Some(prefix)) if name == "content-type" => {
+                    found.split(',').all(|it| it.trim().starts_with(prefix))
+                }
+                ("starts-with", Some(prefix)) => found.starts_with(prefix),
+                _ => return Err(Code::InvalidPolicyDocument.into()),
+            };
+            if !holds {
+                return Err(denied(format!("Policy Condition failed: {condition}")));
+            }
+            named.insert(name);
+        }
+    }
+    match fields.keys().find(|name| !named.contains(*name) && !name.starts_with("x-ignore-")) {
+        Some(name) => Err(denied(format!("Extra input fields: {name}"))),
+        None => Ok(limits),
+    }
+}

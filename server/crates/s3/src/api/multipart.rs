@@ -1,0 +1,250 @@
+//! Multipart uploads. Their completion copies no data.
+
+use std::collections::BTreeMap;
+
+use elastickv_sys::task;
+
+use super::acl::owner;
+use super::listings::{storage_class, url_encoded};
+use super::{LIST_BYTES, reads, writes};
+use crate::checksum::{Algorithm, Checksum, kind_name};
+use crate::error::{Code, Error, Result};
+use crate::payload::{checksum_header, wrong_checksum};
+use crate::request::{Reply, Request, quoted_etag, xml_time};
+use crate::storage::{
+    AbortUpload, CreateUpload, FoundObject, FoundParts, Id, ListParts, MAX_PARTS, NewContent, Object, Part,
+    PutObject, PutPart, Upload,
+};
+use crate::xml::{Element, element, malformed};
+
+/// The last part of an object may be smaller.
+const MIN_PART_BYTES: u64 = 5 << 20;
+const MAX_LISTED_PARTS: usize = 1000;
+
+pub fn parse_upload_id(text: &str) -> Result<Id> {
+    Ok(hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()).ok_or(Code::NoSuchUpload)?)
+}
+
+fn upload_id(request: &Request<'_>) -> Result<Id> {
+    parse_upload_id(request.parameter("uploadId").unwrap_or_default())
+}
+
+pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
+    let algorithm = request.header("x-amz-checksum-algorithm").map(Algorithm::parse).transpose()?;
+    let may_compose = algorithm.is_some_and(|algorithm| algorithm != Algorithm::Crc64nvme);
+    let is_composite = match request.header("x-amz-checksum-type") {
+        None => may_compose,
+        Some("COMPOSITE") if may_compose => true,
+        Some("FULL_OBJECT") if algorithm.and_then(Algorithm::crc).is_some() => false,
+        Some(kind) => {
+            return Err(Code::InvalidRequest
+                .with(format!("The {kind} checksum type cannot be used with this checksum algorithm.")));
+        }
+    };
+    let attributes = writes::attributes(request).await?;
+    let is_encrypted = attributes.is_encrypted;
+    let random = request.service.port.random.bytes16();
+    let id = request
+        .write(CreateUpload { object: request.object(), random, attributes, algorithm, is_composite })
+        .await?;
+    let result =
+        element("InitiateMultipartUploadResult").with("Bucket", &request.bucket).with("Key", &request.key);
+    Ok(Reply::xml(&result.with("UploadId", hex::encode(id)))
+        .header_if("x-amz-checksum-algorithm", algorithm)
+        .header_if("x-amz-checksum-type", algorithm.map(|_| kind_name(is_composite)))
+        .encryption(is_encrypted))
+}
+
+/// Also returns the checksum that the client has chosen.
+async fn store_part(request: &mut Request<'_>) -> Result<(Part, Option<Checksum>)> {
+    let number = reads::part_number(request)?
+        .ok_or_else(|| Error::argument("partNumber", "", "The part number is missing."))?;
+    let (object, upload, grace_ms) = (request.object(), upload_id(request)?, request.grace_ms());
+    let commit = |part| Ok(PutPart { object, upload, part: Part { number, ..part }, grace_ms });
+    let (part, algorithm) =
+        writes::store_blob(request, Some(upload), request.payload.algorithm, commit).await?;
+    let checksum = algorithm.and_then(|algorithm| part.checksums.find(algorithm)).cloned();
+    Ok((part, checksum))
+}
+
+fn part_etag(part: &Part) -> Result<String> {
+    part.checksums.get(Algorithm::Md5).map(quoted_etag)
+}
+
+pub async fn put_part(request: &mut Request<'_>) -> Result<Reply> {
+    let (part, checksum) = store_part(request).await?;
+    let reply =
+        Reply::new(200).header("etag", part_etag(&part)?).encryption(request.store().encrypts_new_data());
+    Ok(checksum.iter().fold(reply, |reply, checksum| reply.header(&checksum.algorithm.header(), checksum)))
+}
+
+pub async fn copy_part(request: &mut Request<'_>) -> Result<Reply> {
+    let (source, found, _) = writes::find_source(request).await?;
+    let (source_version, size) = (found.version, found.object.size);
+    let mut range = 0..size;
+    if let Some(header) = request.header("x-amz-copy-source-range") {
+        let invalid = |text: String| Error::argument("x-amz-copy-source-range", header, text);
+        let has_both_ends = !header.ends_with('-') && !header.contains("=-");
+        range = reads::parse_range(header, size).filter(|_| has_both_ends).ok_or_else(|| {
+            invalid("The x-amz-copy-source-range value must be of the form bytes=first-last".to_owned())
+        })?;
+        if range.end > size {
+            return Err(invalid(format!("Range specified is not valid for source object of size: {size}")));
+        }
+    }
+    writes::read_from(request, &source, found, range).await?;
+    let (part, checksum) = store_part(request).await?;
+    let result = element("CopyPartResult")
+        .with("LastModified", xml_time(part.modified_ms))
+        .with("ETag", part_etag(&part)?);
+    let result =
+        checksum.iter().fold(result, |result, checksum| result.with(checksum.algorithm.element(), checksum));
+    Ok(Reply::xml(&result).header_if("x-amz-copy-source-version-id", source_version))
+}
+
+pub async fn abort(request: &mut Request<'_>) -> Result<Reply> {
+    request
+        .write(AbortUpload {
+            object: request.object(),
+            upload: upload_id(request)?,
+            grace_ms: request.grace_ms(),
+        })
+        .await?;
+    Ok(Reply::new(204))
+}
+
+pub async fn list_parts(request: &mut Request<'_>) -> Result<Reply> {
+    let after = request.count("part-number-marker")?.unwrap_or(0).try_into().unwrap_or(MAX_PARTS);
+    let limit = request.count("max-parts")?.unwrap_or(MAX_LISTED_PARTS).min(MAX_LISTED_PARTS);
+    let list = ListParts { object: request.object(), upload: upload_id(request)?, after, limit };
+    let FoundParts { upload, parts, is_truncated } = request.read(list).await?;
+    let entry = |part: &Part| {
+        let entry =
+            element("Part").with("PartNumber", part.number).with("LastModified", xml_time(part.modified_ms));
+        let entry = entry.with("ETag", part_etag(part)?).with("Size", part.blob.size);
+        Ok(upload
+            .algorithm
+            .iter()
+            .fold(entry, |entry, it| entry.with_some(it.element(), part.checksums.find(*it))))
+    };
+    let result = element("ListPartsResult")
+        .with("Bucket", &request.bucket)
+        .with("Key", &request.key)
+        .with("UploadId", hex::encode(upload.id))
+        .children([owner("Initiator"), owner("Owner")])
+        .with("StorageClass", storage_class(&upload.attributes))
+        .with_some("ChecksumAlgorithm", upload.algorithm)
+        .with_some("ChecksumType", upload.algorithm.map(|_| kind_name(upload.is_composite)))
+        .with("PartNumberMarker", after)
+        .with("NextPartNumberMarker", parts.last().map_or(0, |part| part.number))
+        .with("MaxParts", limit)
+        .with("IsTruncated", is_truncated)
+        .children(parts.iter().map(entry).collect::<Result<Vec<_>>>()?);
+    Ok(Reply::xml(&result))
+}
+
+pub async fn complete(request: &mut Request<'_>) -> Result<Reply> {
+    let document = request.read_xml("CompleteMultipartUpload", LIST_BYTES).await?;
+    let id = upload_id(request)?;
+    let stored = match complete_upload(request, id, &document).await {
+        // The client repeats a request whose response was lost.
+        Err(error) if error.code == Code::NoSuchUpload => match request.find_object(false).await {
+            Ok(current)
+                if current.id == id && usize::from(current.object.etag.parts) == document.children.len() =>
+            {
+                current
+            }
+            Err(other) if other.code.status() >= 500 => return Err(other),
+            _ => return Err(error),
+        },
+        result => result?,
+    };
+    let Object { etag, checksum, attributes, .. } = &stored.object;
+    let result = element("CompleteMultipartUploadResult")
+        .with("Location", format!("{}{}", request.bucket_url, url_encoded(&request.key)))
+        .with("Bucket", &request.bucket)
+        .with("Key", &request.key)
+        .with("ETag", quoted_etag(etag))
+        .with(checksum.algorithm.element(), checksum)
+        .with("ChecksumType", checksum.kind());
+    Ok(Reply::xml(&result).version(stored.version).encryption(attributes.is_encrypted))
+}
+
+/// This node computes the checksums. The commit only checks that no part was replaced meanwhile.
+async fn complete_upload(request: &Request<'_>, id: Id, document: &Element) -> Result<FoundObject> {
+    let list = ListParts { object: request.object(), upload: id, after: 0, limit: MAX_PARTS.into() };
+    let FoundParts { upload, parts, .. } = request.read(list).await?;
+    let (object, parts) = task::in_place(|| {
+        let parts =
+            choose_parts(document, parts).map_err(|error| error.detail("UploadId", hex::encode(id)))?;
+        Ok::<_, Error>((assemble(upload, &parts)?, parts))
+    })?;
+    if let Some((algorithm, text)) = checksum_header(&request.headers)?
+        && (algorithm != object.checksum.algorithm
+            || ![object.checksum.to_base64(), object.checksum.to_string()].contains(&text.to_owned()))
+    {
+        return Err(wrong_checksum(algorithm));
+    }
+    if request.header("x-amz-checksum-type").is_some_and(|kind| kind != object.checksum.kind()) {
+        return Err(Code::InvalidRequest
+            .with(format!("The upload was created using the {} checksum mode.", object.checksum.kind())));
+    }
+    if request.header("x-amz-mp-object-size").is_some_and(|size| size != object.size.to_string()) {
+        return Err(Code::InvalidRequest
+            .with(format!("The size of the object is {}, not x-amz-mp-object-size.", object.size)));
+    }
+    let (content, condition) = (NewContent::Upload(id, parts), writes::condition(request)?);
+    request
+        .write(PutObject { key: request.object(), object, content, condition, grace_ms: request.grace_ms() })
+        .await
+}
+
+fn choose_parts(document: &Element, stored: Vec<Part>) -> Result<Vec<Part>> {
+    let number = |entry: &Element| entry.value_of::<i64>("PartNumber")?.ok_or_else(malformed);
+    let numbers = document.allow_only(&["Part"])?.children.iter().map(number).collect::<Result<Vec<_>>>()?;
+    if !numbers.is_sorted_by(|a, b| a < b) {
+        return Err(Code::InvalidPartOrder.into());
+    }
+    let mut stored = BTreeMap::from_iter(stored.into_iter().map(|part| (i64::from(part.number), part)));
+    let mut parts = Vec::new();
+    for (entry, number) in document.children.iter().zip(numbers) {
+        let etag = entry.required("ETag")?.trim_matches('"');
+        let invalid = || Code::InvalidPart.detail("PartNumber", number).detail("ETag", etag);
+        let part = stored.remove(&number).ok_or_else(invalid)?;
+        for (name, given) in
+            entry.children.iter().filter_map(|it| Some((it.name.strip_prefix("Checksum")?, &it.text)))
+        {
+            if !given.is_empty()
+                && part.checksums.find(Algorithm::parse(name)?).is_none_or(|it| it.to_base64() != *given)
+            {
+                return Err(invalid());
+            }
+        }
+        if part.checksums.get(Algorithm::Md5)?.to_etag() != etag {
+            return Err(invalid());
+        }
+        parts.push(part);
+    }
+    let (_, all_but_last) = parts.split_last().ok_or_else(malformed)?;
+    match all_but_last.iter().find(|part| part.blob.size < MIN_PART_BYTES) {
+        Some(small) => Err(Code::EntityTooSmall
+            .detail("PartNumber", small.number)
+            .detail("ProposedSize", small.blob.size)
+            .detail("MinSizeAllowed", MIN_PART_BYTES)),
+        None => Ok(parts),
+    }
+}
+
+fn assemble(upload: Upload, parts: &[Part]) -> Result<Object> {
+    let all = |algorithm| parts.iter().map(|part| part.checksums.get(algorithm)).collect::<Result<Vec<_>>>();
+    let sizes = || parts.iter().map(|part| part.blob.size);
+    let algorithm = upload.algorithm.unwrap_or(Algorithm::DEFAULT);
+    let checksums = all(algorithm)?.into_iter();
+    let checksum = if upload.is_composite {
+        algorithm.compose(checksums)
+    } else {
+        algorithm.combine(checksums.zip(sizes())).ok_or(Code::InternalError)?
+    };
+    let etag = Algorithm::Md5.compose(all(Algorithm::Md5)?.into_iter());
+    Ok(Object { size: sizes().sum(), etag, checksum, attributes: upload.attributes })
+}

@@ -1,0 +1,355 @@
+//! Uploads and copies objects.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use elastickv_aws::{Command, Mode};
+use elastickv_store::Action;
+use elastickv_types::Timestamp;
+use percent_encoding::percent_decode_str;
+
+use super::{SETTING_BYTES, acl, reads};
+use crate::checksum::{Algorithm, Checksums, Hashers};
+use crate::chunks::Destination;
+use crate::error::{Code, Error, Result};
+use crate::payload::Payload;
+use crate::request::{Reply, Request, check_key, is_bucket_name, quoted_etag, xml_time};
+use crate::settings::{MAX_OBJECT_TAGS, check_cipher, check_tags, parse_tags};
+use crate::storage::{
+    Attributes, BeginBlob, Blob, ChangeObject, Condition, FoundObject, GetObject, Id, NewContent, Object,
+    ObjectChange, ObjectKey, Part, PutObject,
+};
+use crate::xml::element;
+
+/// A smaller object is stored with its metadata, and so needs only one commit.
+pub const MAX_INLINE_BYTES: u64 = 64 << 10;
+/// The limit for one request. An object can have 10,000 parts of this size.
+const MAX_BLOB_BYTES: u64 = 5 << 30;
+const MAX_METADATA_BYTES: usize = 2 << 10;
+pub const STORED_HEADERS: [&str; 6] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+];
+/// These are only labels. The other classes of AWS would promise that an object cannot be read.
+const STORAGE_CLASSES: [&str; 6] =
+    ["STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR"];
+
+pub fn require_encryption(request: &Request<'_>) -> Result<()> {
+    let text = "This cluster is not encrypted. An operator can run `elastickv-admin encryption enable`.";
+    if request.store().encrypts_new_data() { Ok(()) } else { Err(Code::NotImplemented.with(text)) }
+}
+
+/// What the headers of a request say about a new object.
+pub async fn attributes(request: &Request<'_>) -> Result<Attributes> {
+    if let Some(cipher) = request.header("x-amz-server-side-encryption") {
+        check_cipher(cipher)?;
+        require_encryption(request)?;
+    }
+    let storage_class = request.header("x-amz-storage-class").unwrap_or("STANDARD");
+    if !STORAGE_CLASSES.contains(&storage_class) {
+        return Err(Code::InvalidStorageClass.detail("StorageClassRequested", storage_class));
+    }
+    let tags = form_urlencoded::parse(request.header("x-amz-tagging").unwrap_or_default().as_bytes());
+    let attributes = Attributes {
+        headers: headers_to_store(request)?,
+        tags: check_tags(tags.into_owned().collect(), MAX_OBJECT_TAGS)?,
+        storage_class: (storage_class != "STANDARD").then(|| storage_class.to_owned()),
+        is_public: acl::is_public(request)?,
+        is_encrypted: request.store().encrypts_new_data(),
+    };
+    if attributes.is_public {
+        acl::check_publication(request).await?;
+    }
+    Ok(attributes)
+}
+
+fn headers_to_store(request: &Request<'_>) -> Result<Vec<(String, Bytes)>> {
+    let mut headers = Vec::new();
+    let mut metadata_bytes = 0;
+    for name in request.headers.keys().map(|name| name.as_str()) {
+        let user_key = name.strip_prefix("x-amz-meta-");
+        if user_key.is_none() && !STORED_HEADERS.contains(&name) && name != "x-amz-website-redirect-location"
+        {
+            continue;
+        }
+        let mut value =
+            Vec::from_iter(request.headers.get_all(name).iter().map(|it| it.as_bytes())).join(&b',');
+        metadata_bytes += user_key.map_or(0, |key| key.len() + value.len());
+        if name == "content-encoding" {
+            // This encoding belongs to the request, not to the object.
+            let others = value.split(|byte| *byte == b',').filter(|it| it.trim_ascii() != b"aws-chunked");
+            value = Vec::from_iter(others).join(&b',').trim_ascii().to_vec();
+        }
+        headers.extend((user_key.is_some() || !value.is_empty()).then(|| (name.to_owned(), value.into())));
+    }
+    if metadata_bytes > MAX_METADATA_BYTES {
+        return Err(Code::MetadataTooLarge
+            .detail("Size", metadata_bytes)
+            .detail("MaxSizeAllowed", MAX_METADATA_BYTES));
+    }
+    if headers.iter().all(|(name, _)| name != "content-type") {
+        headers.push(("content-type".to_owned(), Bytes::from_static(b"binary/octet-stream")));
+    }
+    Ok(headers)
+}
+
+pub fn condition(request: &Request<'_>) -> Result<Condition> {
+    let if_absent = match request.header("if-none-match") {
+        None => false,
+        Some("*") => true,
+        Some(_) => return Err(Code::NotImplemented.detail("Header", "If-None-Match")),
+    };
+    Ok(Condition { if_match: request.header("if-match").map(str::to_owned), if_absent })
+}
+
+/// The ETag and the default checksum are always computed.
+fn hashers(payload: &Payload, algorithm: Option<Algorithm>) -> Hashers {
+    Hashers::new(
+        [Algorithm::Md5, Algorithm::DEFAULT].into_iter().chain(payload.algorithms()).chain(algorithm),
+    )
+}
+
+fn verify(request: &Request<'_>, hashers: Hashers) -> Result<Checksums> {
+    let checksums = hashers.finish();
+    request.payload.verify(&checksums)?;
+    request.caller()?.check_still_allowed(request.store())?;
+    request.service.settings.statistics.received_bytes.fetch_add(request.payload.position, Ordering::Relaxed);
+    Ok(checksums)
+}
+
+/// Stores the body as a blob, and then runs the command that adopts the blob. Also returns the chosen checksum algorithm.
+/// After any failure, the record of the blob remains, and the sweep deletes the chunks.
+pub async fn store_blob<C: Command<Error>>(
+    request: &mut Request<'_>,
+    upload: Option<Id>,
+    algorithm: Option<Algorithm>,
+    commit: impl FnOnce(Part) -> Result<C>,
+) -> Result<(C::Output, Option<Algorithm>)> {
+    let size = request.payload.length.ok_or(Code::MissingContentLength)?;
+    if size > MAX_BLOB_BYTES {
+        return Err(Code::EntityTooLarge
+            .detail("ProposedSize", size)
+            .detail("MaxSizeAllowed", MAX_BLOB_BYTES));
+    }
+    let (service, connection) = (request.service, request.connection);
+    let (object, grace_ms) = (request.object(), request.grace_ms());
+    let once = || Mode::Write(connection.next_number());
+    let blob = Blob { id: service.port.random.bytes16(), size };
+    let begin =
+        |blob, upload, condition| BeginBlob { object: object.clone(), blob, grace_ms, upload, condition };
+    let first =
+        begin(blob, upload, if upload.is_some() { Condition::default() } else { condition(request)? });
+    let ((until_ms, required), after) = service.commands.run_after(Timestamp::ZERO, first, once()).await?;
+    let lease = service.chunks.lease(object.shard(), blob.id, until_ms);
+    let destination = Destination { bucket: object.bucket, blob: blob.id, lease, after };
+    let error = match receive(request, &destination, required, algorithm).await {
+        Err(error) => error,
+        Ok((part, latest)) => match service.commands.run_after(latest, commit(part)?, once()).await {
+            Err(error) if error.code == Code::RequestTimeout => error,
+            result => return Ok((result?.0, required.or(algorithm))),
+        },
+    };
+    // The blob is certainly unused. Its record gets the real size, or is written again after a restore.
+    let blob = Blob { size: request.payload.position.min(size), ..blob };
+    drop(service.commands.run(begin(blob, None, Condition::default()), once()).await);
+    Err(error)
+}
+
+/// Writes and verifies the chunks. Also returns their highest timestamp.
+async fn receive(
+    request: &mut Request<'_>,
+    destination: &Destination,
+    required: Option<Algorithm>,
+    given: Option<Algorithm>,
+) -> Result<(Part, Timestamp)> {
+    if let Some((required, given)) = required.zip(given).filter(|(required, given)| required != given) {
+        let text = format!(
+            "Checksum Type mismatch occurred, expected checksum Type: {required}, actual checksum Type: {given}"
+        );
+        return Err(Code::InvalidRequest.with(text));
+    }
+    let mut hashers = hashers(&request.payload, required.or(given));
+    let transfer = request.connection.transfer();
+    let latest =
+        request.service.chunks.write(&mut request.payload, &mut hashers, destination, &transfer).await?;
+    let blob = Blob { id: destination.blob, size: request.payload.position };
+    Ok((Part { number: 1, blob, modified_ms: 0, checksums: verify(request, hashers)? }, latest))
+}
+
+/// Stores the body of the request as an object.
+async fn store_object(
+    request: &mut Request<'_>,
+    attributes: Attributes,
+    algorithm: Option<Algorithm>,
+) -> Result<FoundObject> {
+    let (key, condition, grace_ms) = (request.object(), condition(request)?, request.grace_ms());
+    let command = |size, checksums: &Checksums, content| {
+        let etag = checksums.get(Algorithm::Md5)?.clone();
+        let checksum = checksums.get(algorithm.unwrap_or(Algorithm::DEFAULT))?.clone();
+        Ok(PutObject {
+            key,
+            object: Object { size, etag, checksum, attributes },
+            content,
+            condition,
+            grace_ms,
+        })
+    };
+    let Some(length) = request.payload.length.filter(|length| *length <= MAX_INLINE_BYTES) else {
+        let commit = |part: Part| command(part.blob.size, &part.checksums.clone(), NewContent::Blob(part));
+        return Ok(store_blob(request, None, algorithm, commit).await?.0);
+    };
+    request.charge.grow(length as usize)?;
+    let mut body = Vec::with_capacity(length as usize);
+    while let Some(more) = request.payload.next().await? {
+        body.extend_from_slice(&more);
+    }
+    let mut hashers = hashers(&request.payload, algorithm);
+    hashers.update(&body);
+    let content = NewContent::Inline(request.service.port.random.bytes16(), body.into());
+    request.write(command(request.payload.position, &verify(request, hashers)?, content)?).await
+}
+
+pub async fn put_body(request: &mut Request<'_>) -> Result<FoundObject> {
+    let attributes = attributes(request).await?;
+    store_object(request, attributes, request.payload.algorithm).await
+}
+
+/// Adds the headers that describe a new object.
+pub fn describe(reply: Reply, stored: &FoundObject) -> Reply {
+    let Object { etag, checksum, attributes, .. } = &stored.object;
+    reply
+        .header("etag", quoted_etag(etag))
+        .checksum(checksum, &stored.object)
+        .version(stored.version)
+        .encryption(attributes.is_encrypted)
+}
+
+pub async fn put(request: &mut Request<'_>) -> Result<Reply> {
+    if request.parameter("versionId").or(request.parameter("partNumber")).is_some() {
+        return Err(
+            Code::InvalidArgument.with("This operation does not accept a version-id or a part number.")
+        );
+    }
+    Ok(describe(Reply::new(200), &put_body(request).await?))
+}
+
+/// Reads the object that the header `x-amz-copy-source` names. Also returns whether the header names a version.
+pub async fn find_source(request: &Request<'_>) -> Result<(ObjectKey, FoundObject, bool)> {
+    let header = request.header("x-amz-copy-source").unwrap_or_default();
+    let invalid = || Error::argument("x-amz-copy-source", header, "Invalid copy source object key");
+    let (path, version) =
+        header.split_once("?versionId=").map_or((header, None), |(path, id)| (path, Some(id)));
+    let path = path.replace('+', " ");
+    let path = percent_decode_str(&path).decode_utf8().map_err(|_| invalid())?;
+    let name = path.strip_prefix('/').unwrap_or(&path);
+    let (bucket, key) = name
+        .split_once('/')
+        .filter(|(bucket, key)| is_bucket_name(bucket) && check_key(key).is_ok())
+        .ok_or_else(invalid)?;
+    request.caller()?.check(Action::Read, name)?;
+    let object = ObjectKey { bucket: request.service.bucket_id(bucket).await?, key: key.to_owned() };
+    let get = GetObject {
+        object: object.clone(),
+        version: version.map(str::parse).transpose()?,
+        with_content: true,
+    };
+    let found = request.read(get).await.map_err(|error| match error.code {
+        Code::NoSuchBucket => error.detail("BucketName", bucket),
+        Code::NoSuchKey | Code::NoSuchVersion => error.detail("Key", key),
+        Code::MethodNotAllowed => Code::InvalidRequest.with(
+            "The source of a copy request may not specifically refer to a delete marker by version id.",
+        ),
+        _ => error,
+    })?;
+    if let Some(condition) = reads::check_conditions(request, "x-amz-copy-source-", &found)? {
+        return Err(Code::PreconditionFailed.detail("Condition", condition));
+    }
+    Ok((object, found, version.is_some()))
+}
+
+/// Makes a range of the source the body of the request.
+pub async fn read_from(
+    request: &mut Request<'_>,
+    source: &ObjectKey,
+    found: FoundObject,
+    range: Range<u64>,
+) -> Result<()> {
+    request.read_body(0).await?;
+    let length = range.end - range.start;
+    request.payload = Payload::of_copy(reads::open(request, source, found, range)?, length);
+    Ok(())
+}
+
+fn replaces(request: &Request<'_>, directive: &str) -> Result<bool> {
+    match request.header(directive) {
+        None | Some("COPY") => Ok(false),
+        Some("REPLACE") => Ok(true),
+        Some(other) => Err(Error::argument(directive, other, "Unknown directive.")),
+    }
+}
+
+/// A copy has its own chunks, so no chunk needs a reference count.
+pub async fn copy(request: &mut Request<'_>) -> Result<Reply> {
+    let mut attributes = attributes(request).await?;
+    let replaces_metadata = replaces(request, "x-amz-metadata-directive")?;
+    let (source, found, names_version) = find_source(request).await?;
+    let changes = [
+        "x-amz-storage-class",
+        "x-amz-website-redirect-location",
+        "x-amz-server-side-encryption",
+        "x-amz-checksum-algorithm",
+    ];
+    if source == request.object()
+        && !names_version
+        && !replaces_metadata
+        && changes.iter().all(|name| request.header(name).is_none())
+    {
+        return Err(Code::InvalidRequest.with(
+            "This copy request is illegal because it is trying to copy an object to itself without changing the \
+             object's metadata, storage class, website redirect location or encryption attributes.",
+        ));
+    }
+    if !replaces_metadata {
+        let is_redirect = |(name, _): &(String, Bytes)| name == "x-amz-website-redirect-location";
+        attributes.headers.retain(is_redirect);
+        attributes
+            .headers
+            .extend(found.object.attributes.headers.iter().filter(|it| !is_redirect(it)).cloned());
+    }
+    if !replaces(request, "x-amz-tagging-directive")? {
+        attributes.tags.clone_from(&found.object.attributes.tags);
+    }
+    let algorithm = request
+        .header("x-amz-checksum-algorithm")
+        .map_or(Ok(found.object.checksum.algorithm), Algorithm::parse)?;
+    let (source_version, size) = (found.version, found.object.size);
+    read_from(request, &source, found, 0..size).await?;
+    let FoundObject { object, modified_ms, version, .. } =
+        store_object(request, attributes, Some(algorithm)).await?;
+    let result = element("CopyObjectResult")
+        .with("LastModified", xml_time(modified_ms))
+        .with("ETag", quoted_etag(&object.etag))
+        .with(algorithm.element(), &object.checksum)
+        .with("ChecksumType", object.checksum.kind());
+    let reply = Reply::xml(&result).version(version).encryption(object.attributes.is_encrypted);
+    Ok(reply.header_if("x-amz-copy-source-version-id", source_version))
+}
+
+async fn set_tags(request: &Request<'_>, tags: Vec<(String, String)>, status: u16) -> Result<Reply> {
+    let change = ChangeObject(request.object(), request.version()?, ObjectChange::Tags(tags));
+    Ok(Reply::new(status).version(request.write(change).await?))
+}
+
+pub async fn put_tags(request: &mut Request<'_>) -> Result<Reply> {
+    let tags = parse_tags(&request.read_xml("Tagging", SETTING_BYTES).await?, MAX_OBJECT_TAGS)?;
+    set_tags(request, tags, 200).await
+}
+
+pub async fn delete_tags(request: &mut Request<'_>) -> Result<Reply> {
+    set_tags(request, Vec::new(), 204).await
+}

@@ -1,0 +1,31 @@
+//! The S3 protocol, on top of the [`Store`](elastickv_store::Store) (ADR 87).
+//!
+//! ```text
+//! the node of the client                               leaders
+//! elastickv-aws ──▶ http ──▶ api ──┬─────────────────▶ storage: the metadata, in the group of a shard
+//!                    │             └──▶ chunks ──────▶ the bytes of large objects, in any group
+//!                    └─ payload
+//! ```
+//!
+//! The node of the client checks the signature, the grants and the checksums. It stores the chunks of a large body, and
+//! then publishes the object with one command. `maintenance` deletes unused chunks and expired objects.
+
+mod access;
+mod api;
+mod checksum;
+mod chunks;
+mod error;
+#[cfg(feature = "testing")]
+pub mod fuzz;
+mod http;
+mod maintenance;
+mod payload;
+mod request;
+mod service;
+mod settings;
+mod storage;
+mod xml;
+
+pub use error::{Code, Error};
+pub use service::{BucketOverview, S3Service, S3Settings, S3Statistics};
+pub use storage::{Usage, bucket_spans, is_bookkeeping};

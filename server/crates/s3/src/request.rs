@@ -1,0 +1,234 @@
+//! A request whose operation is known, and its reply.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+use elastickv_aws::{Command, Connection, Mode};
+use elastickv_store::{MemoryCharge, Store};
+use elastickv_sys::task;
+use http::HeaderMap;
+use http::response::Builder;
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::{DateTimeParser, DateTimePrinter};
+
+use crate::access::Caller;
+use crate::api::Operation;
+use crate::checksum::{Checksum, Hashers};
+use crate::error::{Code, Error, Result};
+use crate::payload::{ByteStream, Payload};
+use crate::service::S3Service;
+use crate::storage::{BucketId, Object, ObjectKey, VersionId};
+use crate::xml::{self, Element};
+
+const MAX_KEY_BYTES: usize = 1024;
+/// A larger document would block other async tasks.
+const QUICK_BYTES: usize = 64 << 10;
+
+#[derive(derive_more::Debug)]
+#[debug("Request({})", operation.name)]
+pub struct Request<'a> {
+    pub service: &'a S3Service,
+    pub connection: &'a Connection,
+    pub operation: &'static Operation,
+    pub id: String,
+    /// It includes the `x-amz-*` parameters of the query, which a presigned URL uses in place of headers.
+    pub headers: HeaderMap,
+    pub query: BTreeMap<String, String>,
+    /// The URL of the bucket, with a final slash.
+    pub bucket_url: String,
+    /// These are empty if the request has none.
+    pub bucket: String,
+    pub key: String,
+    pub bucket_id: BucketId,
+    /// `None` if the request has no signature.
+    pub caller: Option<Caller>,
+    /// The request has no signature, and neither the bucket nor the object has allowed it yet.
+    pub needs_public_object: AtomicBool,
+    pub payload: Payload,
+    /// The memory of the body.
+    pub charge: MemoryCharge,
+}
+
+#[derive(derive_more::Debug)]
+#[debug("Reply")]
+pub struct Reply {
+    pub head: Builder,
+    pub body: ReplyBody,
+}
+
+#[derive(derive_more::Debug)]
+pub enum ReplyBody {
+    #[debug("Complete")]
+    Complete(Bytes),
+    #[debug("Stream")]
+    Stream(ByteStream),
+}
+
+pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    // An invalid value must not look like a missing one.
+    headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}"))
+}
+
+pub fn is_bucket_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let is_label =
+        |label: &str| label.bytes().all(is_allowed) && !label.is_empty() && label.trim_matches('-') == label;
+    (3..=63).contains(&name.len())
+        && name.split('.').all(is_label)
+        && name.parse::<std::net::Ipv4Addr>().is_err()
+}
+
+pub fn check_key(key: &str) -> Result<()> {
+    if key.len() > MAX_KEY_BYTES {
+        return Err(Code::KeyTooLongError.detail("Size", key.len()).detail("MaxSizeAllowed", MAX_KEY_BYTES));
+    }
+    if key.is_empty() || key.contains('\0') {
+        return Err(Code::InvalidArgument.with("A key must not be empty or contain the character NUL."));
+    }
+    Ok(())
+}
+
+/// As on AWS, times have whole seconds.
+fn timestamp(unix_ms: u64) -> Timestamp {
+    Timestamp::from_second((unix_ms / 1000).cast_signed()).unwrap_or_default()
+}
+
+pub fn xml_time(unix_ms: u64) -> String {
+    format!("{:.3}", timestamp(unix_ms))
+}
+
+pub fn http_time(unix_ms: u64) -> String {
+    DateTimePrinter::new().timestamp_to_rfc9110_string(&timestamp(unix_ms)).unwrap_or_default()
+}
+
+/// `None` if the header is missing or invalid.
+pub fn is_modified_since(header: Option<&str>, modified_ms: u64) -> Option<bool> {
+    Some(timestamp(modified_ms) > DateTimeParser::new().relaxed_weekday(true).parse_timestamp(header?).ok()?)
+}
+
+pub fn quoted_etag(md5: &Checksum) -> String {
+    format!("\"{}\"", md5.to_etag())
+}
+
+impl Request<'_> {
+    pub fn store(&self) -> &Store {
+        &self.service.port.store
+    }
+
+    pub fn header(&self, name: &str) -> Option<&str> {
+        header(&self.headers, name)
+    }
+
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.query.get(name).map(String::as_str)
+    }
+
+    /// A parameter such as `max-keys`.
+    pub fn count(&self, name: &str) -> Result<Option<usize>> {
+        let parse = |text: &str| match text.parse::<i32>().map(usize::try_from) {
+            Ok(Ok(count)) => Ok(count),
+            Ok(_) => Err(Error::argument(
+                name,
+                text,
+                format!("Argument {name} must be an integer between 0 and {}", i32::MAX),
+            )),
+            Err(_) => Err(Error::argument(
+                name,
+                text,
+                format!("Provided {name} not an integer or within integer range"),
+            )),
+        };
+        self.parameter(name).filter(|text| !text.is_empty()).map(parse).transpose()
+    }
+
+    pub fn object(&self) -> ObjectKey {
+        ObjectKey { bucket: self.bucket_id, key: self.key.clone() }
+    }
+
+    pub fn version(&self) -> Result<Option<VersionId>> {
+        self.parameter("versionId").map(str::parse).transpose()
+    }
+
+    pub fn grace_ms(&self) -> u64 {
+        self.service.chunks.grace_ms()
+    }
+
+    pub async fn read<C: Command<Error>>(&self, command: C) -> Result<C::Output> {
+        self.service.commands.run(command, Mode::Read).await
+    }
+
+    pub async fn write<C: Command<Error>>(&self, command: C) -> Result<C::Output> {
+        self.service.commands.run(command, Mode::Write(self.connection.next_number())).await
+    }
+
+    /// Reads and verifies a small body.
+    pub async fn read_body(&mut self, limit: usize) -> Result<Vec<u8>> {
+        let mut body = Vec::new();
+        while let Some(more) = self.payload.next().await? {
+            if body.len() + more.len() > limit {
+                return Err(Code::MaxMessageLengthExceeded.into());
+            }
+            self.charge.grow(more.len())?;
+            body.extend_from_slice(&more);
+        }
+        let mut hashers = Hashers::new(self.payload.algorithms());
+        compute(&body, || hashers.update(&body));
+        self.payload.verify(&hashers.finish()).map(|()| body)
+    }
+
+    /// Returns `None` for an empty body.
+    pub async fn read_optional_xml(&mut self, root: &str, limit: usize) -> Result<Option<Element>> {
+        let body = self.read_body(limit).await?;
+        self.charge.grow(xml::parsed_size(&body))?;
+        (!body.is_empty()).then(|| compute(&body, || Element::parse(&body, root))).transpose()
+    }
+
+    pub async fn read_xml(&mut self, root: &str, limit: usize) -> Result<Element> {
+        self.read_optional_xml(root, limit).await?.ok_or_else(xml::malformed)
+    }
+}
+
+fn compute<T>(body: &[u8], work: impl FnOnce() -> T) -> T {
+    if body.len() <= QUICK_BYTES { work() } else { task::in_place(work) }
+}
+
+impl Reply {
+    pub fn new(status: u16) -> Self {
+        Self { head: Builder::new().status(status), body: ReplyBody::Complete(Bytes::new()) }
+    }
+
+    pub fn xml(document: &Element) -> Self {
+        Self::new(200).with_body("application/xml", document.to_document())
+    }
+
+    pub fn with_body(self, content_type: &str, body: String) -> Self {
+        Self { body: ReplyBody::Complete(body.into()), ..self.header("content-type", content_type) }
+    }
+
+    pub fn status(self, status: u16) -> Self {
+        Self { head: self.head.status(status), ..self }
+    }
+
+    pub fn header(self, name: &str, value: impl Display) -> Self {
+        Self { head: self.head.header(name, value.to_string()), ..self }
+    }
+
+    pub fn header_if(self, name: &str, value: Option<impl Display>) -> Self {
+        value.into_iter().fold(self, |reply, value| reply.header(name, value))
+    }
+
+    pub fn version(self, version: Option<VersionId>) -> Self {
+        self.header_if("x-amz-version-id", version)
+    }
+
+    pub fn encryption(self, is_encrypted: bool) -> Self {
+        self.header_if("x-amz-server-side-encryption", is_encrypted.then_some("AES256"))
+    }
+
+    pub fn checksum(self, checksum: &Checksum, object: &Object) -> Self {
+        self.header(&checksum.algorithm.header(), checksum)
+            .header("x-amz-checksum-type", object.checksum.kind())
+    }
+}

@@ -1,0 +1,137 @@
+//! The interface of this crate to the server.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use elastickv_aws::{Commands, Mode, Port};
+use elastickv_store::{Action, Permissions, Resource, ResourceKind};
+use elastickv_types::GroupId;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+
+use crate::chunks::Chunks;
+use crate::error::Result;
+use crate::maintenance;
+use crate::storage::{BucketCommands, BucketId, Inspect, ListBuckets, ShardId, Usage, Versioning};
+
+/// The limits for the length of a lease.
+const MIN_GRACE: Duration = Duration::from_secs(2);
+const MAX_GRACE: Duration = Duration::from_secs(60);
+const PAGE_BUCKETS: usize = 200;
+const CONCURRENT_BUCKETS: usize = 16;
+
+#[derive(Debug)]
+pub struct S3Settings {
+    /// A request for `BUCKET.DOMAIN` names its bucket in the host.
+    pub domain: Option<String>,
+    pub uses_tls: bool,
+    /// Unused chunks are kept for this long, but at most for a minute.
+    pub gc_retention: Duration,
+    pub statistics: Arc<S3Statistics>,
+}
+
+#[derive(Default, Debug)]
+pub struct S3Statistics {
+    pub received_bytes: AtomicU64,
+    pub sent_bytes: AtomicU64,
+    /// The result of the last sweep, by the ids of the buckets. It is empty on all nodes but one.
+    pub buckets: Mutex<Vec<(String, Usage)>>,
+}
+
+/// The state that the S3 connections of a node share.
+#[derive(derive_more::Debug)]
+#[debug("S3Service")]
+pub struct S3Service {
+    pub(crate) port: Arc<Port>,
+    pub(crate) settings: S3Settings,
+    pub(crate) commands: Arc<Commands<BucketCommands>>,
+    pub(crate) chunks: Arc<Chunks>,
+}
+
+#[derive(derive_more::Debug)]
+#[debug("BucketOverview({id})")]
+pub struct BucketOverview {
+    /// Metrics use the id, because the name of a bucket is user data.
+    pub id: String,
+    pub name: String,
+    pub created_ms: u64,
+    /// "off", "enabled" or "suspended".
+    pub versioning: &'static str,
+    pub is_public: bool,
+    pub has_lifecycle: bool,
+    /// `None` if a group of the bucket does not answer, or if the caller may not read the whole bucket.
+    pub usage: Option<Usage>,
+}
+
+impl S3Service {
+    /// Every node must start this service, even without a listener, because a leader executes the commands of all nodes.
+    pub fn start(port: Arc<Port>, settings: S3Settings) -> Arc<Self> {
+        let commands = Commands::start(BucketCommands, &port.store);
+        let chunks =
+            Chunks::start(&port.store, commands.clone(), settings.gc_retention.clamp(MIN_GRACE, MAX_GRACE));
+        let service = Arc::new(Self { port, settings, commands, chunks });
+        maintenance::start(service.clone());
+        service
+    }
+
+    /// Returns the next buckets in the order of their names. An empty page is the last one.
+    pub async fn list(
+        &self,
+        permissions: &Permissions,
+        prefix: String,
+        after: String,
+    ) -> Result<Vec<BucketOverview>> {
+        let request = ListBuckets {
+            permissions: permissions.clone(),
+            prefix,
+            after,
+            limit: PAGE_BUCKETS,
+            ..ListBuckets::default()
+        };
+        let overviews =
+            stream::iter(self.commands.run(request, Mode::Read).await?).map(|bucket| async move {
+                let may_read = permissions
+                    .allows(Action::Read, Resource::named(ResourceKind::Bucket, bucket.name.as_bytes()));
+                BucketOverview {
+                    id: bucket.id.to_string(),
+                    name: bucket.name,
+                    created_ms: bucket.created_ms,
+                    versioning: match bucket.versioning {
+                        Versioning::Off => "off",
+                        Versioning::Enabled => "enabled",
+                        Versioning::Suspended => "suspended",
+                    },
+                    is_public: bucket.is_public,
+                    has_lifecycle: bucket.has_lifecycle,
+                    usage: if may_read { self.measure(bucket.id).await.ok() } else { None },
+                }
+            });
+        Ok(overviews.buffered(CONCURRENT_BUCKETS).collect().await)
+    }
+
+    async fn measure(&self, bucket: BucketId) -> Result<Usage> {
+        let inspect =
+            |shards| self.commands.run(Inspect { bucket, shards, finds_garbage: false }, Mode::Read);
+        let parts = try_join_all(self.shards_by_group(bucket).into_values().map(inspect)).await?;
+        Ok(parts.into_iter().fold(Usage::default(), |total, (usage, _)| total.plus(usage)))
+    }
+
+    pub(crate) async fn bucket_id(&self, name: &str) -> Result<BucketId> {
+        let hasher = self.port.store.name_hasher().await?;
+        Ok(BucketId::new(|name| hasher.hash(name), name))
+    }
+
+    /// If the catalog is outdated, a command is only slower.
+    pub(crate) fn group_of(&self, shard: ShardId) -> GroupId {
+        self.port.store.groups().catalog().range_of(&shard.partition()).group
+    }
+
+    pub(crate) fn shards_by_group(&self, bucket: BucketId) -> BTreeMap<GroupId, Vec<u8>> {
+        let mut by_group = BTreeMap::<_, Vec<u8>>::new();
+        bucket.shards().for_each(|shard| by_group.entry(self.group_of(shard)).or_default().push(shard.1));
+        by_group
+    }
+}

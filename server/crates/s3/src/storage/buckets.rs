@@ -1,0 +1,242 @@
+//! The commands for the definitions of buckets.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use elastickv_store::{Permissions, Resource, ResourceKind, Transaction};
+use serde::{Deserialize, Serialize};
+
+use super::Command;
+use super::garbage::Garbage;
+use super::layout::{BucketId, Tag, definitions, directory, first, get, put, scan};
+use super::shard::{Settings, Usage};
+use crate::error::{Code, Error, Result};
+use crate::settings::{Policy, Setting};
+use crate::xml::Element;
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub enum Versioning {
+    #[default]
+    Off,
+    Enabled,
+    Suspended,
+}
+
+#[derive(Clone, Default, derive_more::Debug, Serialize, Deserialize)]
+#[debug("Bucket({id})")]
+pub struct Bucket {
+    pub id: BucketId,
+    pub name: String,
+    /// Random. It tells this bucket from an earlier one with the same name.
+    pub generation: u64,
+    /// Random. It changes with the definition.
+    pub revision: u64,
+    pub created_ms: u64,
+    /// The definition stays until the chunks and the uploads of the bucket are deleted.
+    pub is_deleted: bool,
+    /// Empty for `us-east-1`.
+    pub location: String,
+    pub versioning: Versioning,
+    /// The bucket has the ACL `public-read`.
+    pub is_listable: bool,
+    pub policy: Option<Policy>,
+    pub documents: BTreeMap<Setting, Element>,
+}
+
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+#[debug("BucketSummary({id})")]
+pub struct BucketSummary {
+    pub id: BucketId,
+    pub name: String,
+    pub revision: u64,
+    pub created_ms: u64,
+    pub is_deleted: bool,
+    pub region: String,
+    pub versioning: Versioning,
+    pub is_public: bool,
+    pub has_lifecycle: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CreateBucket(pub Bucket);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetBucket(pub BucketId);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ChangeBucket {
+    pub id: BucketId,
+    pub revision: u64,
+    pub change: BucketChange,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum BucketChange {
+    Versioning(Versioning),
+    Listable(bool),
+    Policy(Option<Policy>),
+    Document(Setting, Option<Element>),
+    Delete,
+}
+
+/// Returns the first buckets that the client may see, in the order of their names.
+#[derive(Clone, Default, derive_more::Debug, Serialize, Deserialize)]
+#[debug("ListBuckets")]
+pub struct ListBuckets {
+    pub permissions: Permissions,
+    pub prefix: String,
+    pub region: Option<String>,
+    pub after: String,
+    pub limit: usize,
+    pub with_deleted: bool,
+}
+
+/// Removes the definition of a deleted bucket, if nothing else is left of it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ForgetBucket(pub BucketId);
+
+impl Bucket {
+    pub fn region(&self) -> &str {
+        if self.location.is_empty() { "us-east-1" } else { &self.location }
+    }
+
+    fn save(&self, rows: &Transaction) -> Result<()> {
+        let Self { generation, revision, versioning, .. } = *self;
+        for key in self.id.shards().map(|shard| shard.key(Tag::Settings, &[])) {
+            if self.is_deleted {
+                rows.delete(key)?;
+            } else {
+                put(rows, key, &Settings { generation, revision, versioning })?;
+            }
+        }
+        put(rows, self.id.definition_key(), self)
+    }
+}
+
+impl Command<Error> for CreateBucket {
+    const NAME: &'static str = "create-bucket";
+    type Output = ();
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<()> {
+        let Self(new) = self;
+        match get::<Bucket>(rows, &new.id.definition_key())?.filter(|bucket| !bucket.is_deleted) {
+            // In this region, AWS accepts a repeated request.
+            Some(existing) if existing.location.is_empty() && new.location.is_empty() => Ok(()),
+            Some(_) => Err(Code::BucketAlreadyOwnedByYou.into()),
+            None => Bucket { created_ms: rows.now_ms(), ..new }.save(rows),
+        }
+    }
+}
+
+impl Command<Error> for GetBucket {
+    const NAME: &'static str = "get-bucket";
+    type Output = Bucket;
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Bucket> {
+        let found = get::<Bucket>(rows, &self.0.definition_key())?;
+        Ok(found.filter(|bucket| !bucket.is_deleted).ok_or(Code::NoSuchBucket)?)
+    }
+}
+
+impl Command<Error> for ChangeBucket {
+    const NAME: &'static str = "change-bucket";
+    type Output = ();
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<()> {
+        let Self { id, revision, change } = self;
+        let mut bucket = Bucket { revision, ..GetBucket(id).run(rows)? };
+        match change {
+            BucketChange::Versioning(versioning) => bucket.versioning = versioning,
+            BucketChange::Listable(is_listable) => {
+                is_listable.then(|| bucket.check_public_acl()).transpose()?;
+                bucket.is_listable = is_listable;
+            }
+            BucketChange::Policy(policy) => {
+                policy.as_ref().map(|_| bucket.check_public_policy()).transpose()?;
+                bucket.policy = policy;
+            }
+            BucketChange::Document(setting, Some(document)) => {
+                drop(bucket.documents.insert(setting, document))
+            }
+            BucketChange::Document(setting, None) => drop(bucket.documents.remove(&setting)),
+            BucketChange::Delete => {
+                let versions = id.shards().map(|shard| Ok(Usage::of(rows, shard)?.versions));
+                if versions.sum::<Result<i64>>()? > 0 {
+                    return Err(Code::BucketNotEmpty.into());
+                }
+                bucket = Bucket { id, name: bucket.name, revision, is_deleted: true, ..Bucket::default() };
+            }
+        }
+        bucket.save(rows)
+    }
+}
+
+impl Command<Error> for ListBuckets {
+    const NAME: &'static str = "list-buckets";
+    type Output = Vec<BucketSummary>;
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    /// The rows are ordered by the hashes of the names, so each page visits all of them.
+    fn run(self, rows: &Transaction) -> Result<Self::Output> {
+        let mut first = BTreeMap::new();
+        scan(rows, &definitions(), &[], |_, bucket: Bucket| {
+            if bucket.name > self.after
+                && bucket.name.starts_with(&self.prefix)
+                && (self.with_deleted || !bucket.is_deleted)
+                && self.region.as_ref().is_none_or(|region| region == bucket.region())
+                && self.permissions.shows(Resource::named(ResourceKind::Bucket, bucket.name.as_bytes()))
+            {
+                let summary = BucketSummary {
+                    id: bucket.id,
+                    name: bucket.name.clone(),
+                    revision: bucket.revision,
+                    created_ms: bucket.created_ms,
+                    is_deleted: bucket.is_deleted,
+                    region: bucket.region().to_owned(),
+                    versioning: bucket.versioning,
+                    is_public: bucket.is_public(),
+                    has_lifecycle: bucket.documents.contains_key(&Setting::Lifecycle),
+                };
+                first.insert(bucket.name, summary);
+            }
+            if first.len() > self.limit {
+                first.pop_last();
+            }
+            Ok(true)
+        })?;
+        Ok(first.into_values().collect())
+    }
+}
+
+impl Command<Error> for ForgetBucket {
+    const NAME: &'static str = "forget-bucket";
+    type Output = ();
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<()> {
+        let mut is_unused = get::<Bucket>(rows, &self.0.definition_key())?.is_some_and(|it| it.is_deleted);
+        for shard in self.0.shards() {
+            is_unused &= Usage::of(rows, shard)? == Usage::default();
+            is_unused &= first::<Garbage>(rows, &shard.key(Tag::Garbage, &[]), &[])?.is_none();
+        }
+        if is_unused { Ok(rows.delete(self.0.definition_key())?) } else { Ok(()) }
+    }
+}

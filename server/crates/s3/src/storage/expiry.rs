@@ -1,0 +1,140 @@
+//! Applies the lifecycle rules of a bucket to its rows.
+
+use std::num::NonZeroUsize;
+
+use bytes::Bytes;
+use elastickv_store::Transaction;
+use elastickv_types::Span;
+use serde::{Deserialize, Serialize};
+
+use super::Command;
+use super::layout::{ShardId, Tag, decode, get, name_in, scan};
+use super::shard::{Settings, Shard, Version};
+use super::uploads::Upload;
+use crate::error::{Error, Result};
+use crate::settings::LifecycleRule;
+
+const ROWS_PER_STEP: NonZeroUsize = NonZeroUsize::new(200).expect("it is not zero");
+
+/// One step of a pass over a shard. It also ends the uploads of a deleted bucket.
+///
+/// Returns whether it has changed a row, and the cursor of the next step.
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+#[debug("Expire({shard:?})")]
+pub struct Expire {
+    pub shard: ShardId,
+    /// The rules apply only if the bucket still has this revision.
+    pub revision: u64,
+    pub rules: Vec<LifecycleRule>,
+    pub cursor: ExpiryCursor,
+    pub grace_ms: u64,
+}
+
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+#[debug("ExpiryCursor({tag:?})")]
+pub struct ExpiryCursor {
+    tag: Tag,
+    start: Bytes,
+}
+
+impl ExpiryCursor {
+    pub fn first() -> Self {
+        Self::of(Tag::Upload)
+    }
+
+    fn of(tag: Tag) -> Self {
+        Self { tag, start: Bytes::new() }
+    }
+}
+
+impl Expire {
+    /// The noncurrent versions of a key that are newer than one of them, as far as a rule needs their number.
+    fn count_newer(&self, rows: &Transaction, key: &str, version: &Version) -> Result<u32> {
+        let limit = self.rules.iter().map(|rule| rule.kept_versions).max().unwrap_or(0);
+        let mut count = 0;
+        if limit > 0 {
+            scan(rows, &self.shard.named_key(Tag::Noncurrent, key, &[]), &[], |_, other: Version| {
+                let is_newer = other.sequence > version.sequence;
+                count += u32::from(is_newer);
+                Ok(is_newer && count < limit)
+            })?;
+        }
+        Ok(count)
+    }
+
+    /// `kept` has the key of the last noncurrent version of this step, and the number of its remaining newer versions.
+    fn expire_version(
+        &self,
+        rows: &Transaction,
+        key: &str,
+        version: &Version,
+        kept: &mut (String, u32),
+    ) -> Result<()> {
+        let shard = Shard::open_with_grace(rows, self.shard, self.grace_ms)?;
+        let now_ms = rows.wall_ms();
+        let mut rules = self.rules.iter().filter(|rule| rule.selects(key, version.object.as_ref()));
+        if self.cursor.tag == Tag::Noncurrent {
+            if kept.0 != key {
+                *kept = (key.to_owned(), self.count_newer(rows, key, version)?);
+            }
+            if rules.any(|rule| rule.expires_noncurrent(version.replaced_ms, kept.1, now_ms)) {
+                shard.remove(key, version, false)?;
+            } else {
+                kept.1 += 1;
+            }
+        } else if version.object.is_some() {
+            if rules.any(|rule| rule.expires_current(version.modified_ms, now_ms)) {
+                shard.delete(key, version.id.map(|byte| !byte))?;
+            }
+        } else if rules.any(|rule| rule.expires_marker(version.modified_ms, now_ms))
+            && shard.previous(key, version)?.is_none()
+        {
+            shard.remove(key, version, true)?;
+        }
+        Ok(())
+    }
+}
+
+impl Command<Error> for Expire {
+    const NAME: &'static str = "expire";
+    type Output = (bool, Option<ExpiryCursor>);
+
+    fn home(&self) -> Bytes {
+        self.shard.partition()
+    }
+
+    fn run(mut self, rows: &Transaction) -> Result<Self::Output> {
+        let settings: Option<Settings> = get(rows, &self.shard.key(Tag::Settings, &[]))?;
+        if settings.is_none_or(|settings| settings.revision != self.revision) {
+            self.rules.clear();
+        }
+        let tag = self.cursor.tag;
+        let next_tag = match tag {
+            Tag::Upload => Some(Tag::Noncurrent),
+            _ if !self.rules.iter().any(LifecycleRule::expires_versions) => return Ok((false, None)),
+            Tag::Noncurrent => Some(Tag::Current),
+            _ => None,
+        };
+        let Span { start: prefix, end } = Span::with_prefix(&self.shard.key(tag, &[]));
+        let page = rows.scan(&prefix.clone().max(self.cursor.start.clone()), &end, ROWS_PER_STEP)?;
+        let mut kept = Default::default();
+        for (row_key, row) in &page.rows {
+            let position = row_key.slice(prefix.len()..);
+            let key = name_in(&position)?;
+            if tag != Tag::Upload {
+                self.expire_version(rows, key, &decode(&row.value)?, &mut kept)?;
+                continue;
+            }
+            let upload: Upload = decode(&row.value)?;
+            if settings.is_none_or(|settings| settings.generation != upload.generation)
+                || self.rules.iter().any(|rule| rule.aborts(key, upload.initiated_ms, rows.wall_ms()))
+            {
+                Upload::end(rows, self.shard, key, upload.id, &[], self.grace_ms)?;
+                // An upload can have thousands of parts.
+                return Ok((true, Some(ExpiryCursor { start: row_key.clone(), ..self.cursor })));
+            }
+        }
+        let next = page.next.map(|start| ExpiryCursor { start, ..self.cursor });
+        Ok((rows.write_size().rows > 0, next.or(next_tag.map(ExpiryCursor::of))))
+    }
+}

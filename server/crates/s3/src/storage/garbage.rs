@@ -1,0 +1,194 @@
+//! The records of chunks that no object uses.
+//!
+//! Every chunk belongs to an object, to a part, or to a record. An upload writes a record before its first chunk, and
+//! its commit deletes the record. The deletion of an object writes a record too. A record is a lease: a running upload
+//! or download renews it. After its end, one transaction deletes the chunks and changes the record.
+
+use bytes::Bytes;
+use elastickv_store::Transaction;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::layout::{Blob, CHUNK_BYTES, Id, ObjectKey, ShardId, Tag, get, put, scan};
+use super::shard::{Shard, Usage};
+use super::uploads::Upload;
+use super::{BucketId, Command, Condition};
+use crate::checksum::Algorithm;
+use crate::error::{Code, Error, Result};
+
+/// A chunk may be written until the end of its lease, by the clock of another node.
+const CLOCK_MARGIN_MS: u64 = 1000;
+const CHUNKS_PER_STEP: u32 = 1024;
+const RECORDS_PER_STEP: usize = 200;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Garbage {
+    /// The end of the lease. `None` if some chunks are deleted already.
+    until_ms: Option<u64>,
+    written_at: Timestamp,
+    blobs: Vec<Blob>,
+}
+
+/// Writes the record of a new blob, whose size is an upper limit. Returns the end of the lease, and the checksum
+/// algorithm of the multipart upload. It must not run twice, because it would hand committed chunks to the deletion.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BeginBlob {
+    pub object: ObjectKey,
+    pub blob: Blob,
+    pub grace_ms: u64,
+    /// These only make a hopeless request fail before its body is sent.
+    pub upload: Option<Id>,
+    pub condition: Condition,
+}
+
+/// Extends the lease of a record, if there is one. Returns its end.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RenewBlobs {
+    pub shard: ShardId,
+    pub id: Id,
+    pub grace_ms: u64,
+}
+
+/// Returns the counts of some shards, and the first records of each whose lease has ended.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Inspect {
+    pub bucket: BucketId,
+    pub shards: Vec<u8>,
+    pub finds_garbage: bool,
+}
+
+/// Deletes some chunks of the records whose lease has ended.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DeleteGarbage {
+    pub shard: ShardId,
+    pub records: Vec<Id>,
+}
+
+impl Garbage {
+    fn is_due(&self, rows: &Transaction) -> bool {
+        self.until_ms.is_none_or(|until| until + CLOCK_MARGIN_MS <= rows.wall_ms())
+    }
+}
+
+/// Returns the end of the lease.
+pub(super) fn add(
+    rows: &Transaction,
+    shard: ShardId,
+    id: Id,
+    blobs: Vec<Blob>,
+    grace_ms: u64,
+) -> Result<u64> {
+    let until_ms = rows.wall_ms() + grace_ms;
+    put(
+        rows,
+        shard.key(Tag::Garbage, &[&id]),
+        &Garbage { until_ms: Some(until_ms), written_at: Timestamp::from_unix_ms(rows.now_ms()), blobs },
+    )?;
+    Ok(until_ms)
+}
+
+/// Deletes the record of a blob that an object or a part now uses.
+pub(super) fn adopt(rows: &Transaction, shard: ShardId, blob: Id) -> Result<()> {
+    let key = shard.key(Tag::Garbage, &[&blob]);
+    // A restore may have kept the record, but deleted the chunks that were newer than its backup.
+    let is_intact = |record: Garbage| record.until_ms.is_some() && record.written_at > rows.last_restore();
+    let is_intact = get(rows, &key)?.is_some_and(is_intact);
+    if !is_intact && !SafetyRule::UploadFence.is_disabled() {
+        return Err(Code::RequestTimeout.into());
+    }
+    Ok(rows.delete(key)?)
+}
+
+impl Command<Error> for BeginBlob {
+    const NAME: &'static str = "begin-blob";
+    type Output = (u64, Option<Algorithm>);
+
+    fn home(&self) -> Bytes {
+        self.object.shard().partition()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Self::Output> {
+        let shard = Shard::open(rows, self.object.shard())?;
+        self.condition.check(shard.current(&self.object.key)?.as_ref())?;
+        let upload = self.upload.map(|id| Upload::find(&shard, &self.object.key, id)).transpose()?;
+        let until_ms = add(rows, shard.id, self.blob.id, vec![self.blob], self.grace_ms)?;
+        Ok((until_ms, upload.and_then(|upload| upload.algorithm)))
+    }
+}
+
+impl Command<Error> for RenewBlobs {
+    const NAME: &'static str = "renew-blobs";
+    type Output = Option<u64>;
+
+    fn home(&self) -> Bytes {
+        self.shard.partition()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Option<u64>> {
+        let key = self.shard.key(Tag::Garbage, &[&self.id]);
+        let Some(record) = get::<Garbage>(rows, &key)? else { return Ok(None) };
+        // Another node may have a longer grace period.
+        let until_ms = record.until_ms.map(|until_ms| until_ms.max(rows.wall_ms() + self.grace_ms));
+        put(rows, key, &Garbage { until_ms, ..record }).map(|()| until_ms)
+    }
+}
+
+impl Command<Error> for Inspect {
+    const NAME: &'static str = "inspect";
+    type Output = (Usage, Vec<DeleteGarbage>);
+
+    fn home(&self) -> Bytes {
+        ShardId(self.bucket, self.shards.first().copied().unwrap_or_default()).partition()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Self::Output> {
+        let mut usage = Usage::default();
+        let mut work = Vec::new();
+        for shard in self.shards.iter().map(|number| ShardId(self.bucket, *number)) {
+            usage = usage.plus(Usage::of(rows, shard)?);
+            let mut records = Vec::new();
+            if self.finds_garbage {
+                scan(rows, &shard.key(Tag::Garbage, &[]), &[], |id, record: Garbage| {
+                    records.extend(id.first_chunk().filter(|_| record.is_due(rows)));
+                    Ok(records.len() < RECORDS_PER_STEP)
+                })?;
+            }
+            work.extend((!records.is_empty()).then_some(DeleteGarbage { shard, records }));
+        }
+        Ok((usage, work))
+    }
+}
+
+impl Command<Error> for DeleteGarbage {
+    const NAME: &'static str = "delete-garbage";
+    type Output = ();
+
+    fn home(&self) -> Bytes {
+        self.shard.partition()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<()> {
+        let ShardId(bucket, _) = self.shard;
+        let mut budget = CHUNKS_PER_STEP;
+        for id in self.records {
+            let key = self.shard.key(Tag::Garbage, &[&id]);
+            let Some(Garbage { mut blobs, written_at, .. }) =
+                get::<Garbage>(rows, &key)?.filter(|it| it.is_due(rows))
+            else {
+                continue;
+            };
+            while let Some(blob) = blobs.pop() {
+                let kept = blob.chunks().saturating_sub(budget);
+                (kept..blob.chunks()).try_for_each(|index| rows.delete(bucket.chunk_key(blob.id, index)))?;
+                budget -= blob.chunks() - kept;
+                if kept > 0 {
+                    blobs.push(Blob { size: u64::from(kept) * CHUNK_BYTES as u64, ..blob });
+                    return put(rows, key, &Garbage { until_ms: None, written_at, blobs });
+                }
+            }
+            rows.delete(key)?;
+        }
+        Ok(())
+    }
+}

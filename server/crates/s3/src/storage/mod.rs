@@ -1,0 +1,63 @@
+//! The rows of buckets (`docs/formats/s3.md`), and the commands that a leader runs on them.
+//!
+//! The *directory* is one partition with the definitions of all buckets. The metadata of a bucket's objects is in
+//! *shards*, each of which is a partition. The bytes of one large upload are a *blob*, which consists of *chunks*.
+
+mod buckets;
+mod expiry;
+mod garbage;
+mod layout;
+mod listing;
+mod objects;
+mod shard;
+mod uploads;
+
+use elastickv_aws::{Command, CommandEntry, CommandSet};
+use elastickv_types::key_spaces::S3_DIRECTORY;
+
+use crate::error::Error;
+pub use buckets::{
+    Bucket, BucketChange, BucketSummary, ChangeBucket, CreateBucket, ForgetBucket, GetBucket, ListBuckets,
+    Versioning,
+};
+pub use expiry::{Expire, ExpiryCursor};
+pub use garbage::{BeginBlob, DeleteGarbage, Inspect, RenewBlobs};
+pub use layout::{Blob, BucketId, CHUNK_BYTES, Id, ObjectKey, ShardId, bucket_spans, is_bookkeeping};
+pub use listing::{List, ListEntry, ListKind, ListPage, Marker};
+pub use objects::{
+    ChangeObject, Condition, DeleteObjects, Deleted, Deletion, FoundObject, GetObject, NewContent,
+    ObjectChange, PutObject, matches_etag,
+};
+pub use shard::{Attributes, Content, Object, Part, Usage, VersionId};
+pub use uploads::{AbortUpload, CreateUpload, FoundParts, ListParts, MAX_PARTS, PutPart, Upload};
+
+#[derive(Debug)]
+pub struct BucketCommands;
+
+impl CommandSet for BucketCommands {
+    const PROCEDURE: &'static str = "s3.execute";
+    const WRITER: &'static str = "s3-writer";
+    const DIRECTORY: &'static [u8] = S3_DIRECTORY;
+    const COMMANDS: &'static [CommandEntry<Error>] = &[
+        CommandEntry::of::<GetObject>(),
+        CommandEntry::of::<PutObject>(),
+        CommandEntry::of::<DeleteObjects>(),
+        CommandEntry::of::<ChangeObject>(),
+        CommandEntry::of::<List>(),
+        CommandEntry::of::<BeginBlob>(),
+        CommandEntry::of::<RenewBlobs>(),
+        CommandEntry::of::<CreateUpload>(),
+        CommandEntry::of::<PutPart>(),
+        CommandEntry::of::<ListParts>(),
+        CommandEntry::of::<AbortUpload>(),
+        CommandEntry::of::<CreateBucket>(),
+        CommandEntry::of::<GetBucket>(),
+        CommandEntry::of::<ChangeBucket>(),
+        CommandEntry::of::<ListBuckets>(),
+        CommandEntry::of::<ForgetBucket>(),
+        CommandEntry::of::<Inspect>(),
+        CommandEntry::of::<DeleteGarbage>(),
+        CommandEntry::of::<Expire>(),
+    ];
+    type Error = Error;
+}

@@ -1,0 +1,292 @@
+//! The versions of the objects in one shard.
+
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use elastickv_store::Transaction;
+use serde::{Deserialize, Serialize};
+
+use super::Versioning;
+use super::garbage;
+use super::layout::{Blob, Id, ShardId, Tag, first, get, put};
+use crate::checksum::{Checksum, Checksums};
+use crate::error::{Code, Error, Result};
+
+/// The part of a bucket's definition that each shard has a copy of.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Settings {
+    pub generation: u64,
+    pub revision: u64,
+    pub versioning: Versioning,
+}
+
+/// The counts of a shard, or their sum.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Usage {
+    /// The keys that a listing shows.
+    pub objects: i64,
+    /// All versions, including the current ones and delete markers.
+    pub versions: i64,
+    pub bytes: i64,
+    /// The multipart uploads that are not completed.
+    pub uploads: i64,
+    pub upload_bytes: i64,
+}
+
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+#[debug("Version({sequence})")]
+pub struct Version {
+    /// Higher than that of all older versions of the key.
+    pub sequence: u64,
+    /// The id of the content.
+    pub id: Id,
+    pub is_null: bool,
+    pub modified_ms: u64,
+    /// When the version became noncurrent.
+    pub replaced_ms: u64,
+    /// `None` for a delete marker.
+    pub object: Option<Object>,
+}
+
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+#[debug("Object({size} bytes)")]
+pub struct Object {
+    pub size: u64,
+    pub etag: Checksum,
+    pub checksum: Checksum,
+    pub attributes: Attributes,
+}
+
+/// What a client stores beside the bytes of an object.
+#[derive(Clone, Default, derive_more::Debug, Serialize, Deserialize)]
+#[debug("Attributes")]
+pub struct Attributes {
+    /// A download returns these unchanged.
+    pub headers: Vec<(String, Bytes)>,
+    pub tags: Vec<(String, String)>,
+    /// `None` means `STANDARD`.
+    pub storage_class: Option<String>,
+    pub is_public: bool,
+    pub is_encrypted: bool,
+}
+
+/// A row of its own, so that a listing does not read it.
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+pub enum Content {
+    #[debug("Inline")]
+    Inline(Bytes),
+    Parts(Vec<Part>),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Part {
+    pub number: u16,
+    pub blob: Blob,
+    pub modified_ms: u64,
+    pub checksums: Checksums,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum VersionId {
+    Null,
+    /// The sequence number, and some bytes of the id. A sequence number can be used again after a deletion.
+    Unique(u64, u64),
+}
+
+#[derive(derive_more::Debug)]
+#[debug("Shard({id:?})")]
+pub struct Shard<'a> {
+    pub rows: &'a Transaction,
+    pub id: ShardId,
+    pub settings: Settings,
+    /// How long the chunks of a deleted object are kept.
+    grace_ms: u64,
+}
+
+impl Usage {
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            objects: self.objects + other.objects,
+            versions: self.versions + other.versions,
+            bytes: self.bytes + other.bytes,
+            uploads: self.uploads + other.uploads,
+            upload_bytes: self.upload_bytes + other.upload_bytes,
+        }
+    }
+
+    pub(super) fn of(rows: &Transaction, shard: ShardId) -> Result<Self> {
+        Ok(get(rows, &shard.key(Tag::Usage, &[]))?.unwrap_or_default())
+    }
+
+    pub(super) fn add_to(self, rows: &Transaction, shard: ShardId) -> Result<()> {
+        let sum = Self::of(rows, shard)?.plus(self);
+        let key = shard.key(Tag::Usage, &[]);
+        if sum == Self::default() { Ok(rows.delete(key)?) } else { put(rows, key, &sum) }
+    }
+}
+
+impl Version {
+    pub fn version_id(&self) -> VersionId {
+        let random = u64::from_be_bytes(self.id.last_chunk().copied().unwrap_or_default());
+        if self.is_null { VersionId::Null } else { VersionId::Unique(self.sequence, random) }
+    }
+
+    fn size(&self) -> i64 {
+        self.object.as_ref().map_or(0, |object| object.size.cast_signed())
+    }
+}
+
+/// The end of the key of a noncurrent version. Newer versions come first.
+pub fn version_suffix(sequence: u64) -> [u8; 8] {
+    (!sequence).to_be_bytes()
+}
+
+impl fmt::Display for VersionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Null => f.write_str("null"),
+            Self::Unique(sequence, random) => write!(f, "{sequence:016x}{random:016x}"),
+        }
+    }
+}
+
+impl FromStr for VersionId {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        match u128::from_str_radix(text, 16) {
+            _ if text == "null" => Ok(Self::Null),
+            Ok(number) if text.len() == 32 => Ok(Self::Unique((number >> 64) as u64, number as u64)),
+            _ => Err(Error::argument("versionId", text, "Invalid version id specified")),
+        }
+    }
+}
+
+impl<'a> Shard<'a> {
+    pub fn open(rows: &'a Transaction, id: ShardId) -> Result<Self> {
+        let settings = get(rows, &id.key(Tag::Settings, &[]))?.ok_or(Code::NoSuchBucket)?;
+        Ok(Self { rows, id, settings, grace_ms: 0 })
+    }
+
+    /// For a command that may delete objects.
+    pub fn open_with_grace(rows: &'a Transaction, id: ShardId, grace_ms: u64) -> Result<Self> {
+        Ok(Self { grace_ms, ..Self::open(rows, id)? })
+    }
+
+    pub fn current(&self, key: &str) -> Result<Option<Version>> {
+        get(self.rows, &self.id.named_key(Tag::Current, key, &[]))
+    }
+
+    /// Returns a version, by default the current one, and whether it is current.
+    pub fn find(&self, key: &str, wanted: Option<VersionId>) -> Result<Option<(Version, bool)>> {
+        let Some(current) = self.current(key)? else { return Ok(None) };
+        let sequence = match wanted {
+            _ if wanted.is_none_or(|id| id == current.version_id()) => return Ok(Some((current, true))),
+            Some(VersionId::Unique(sequence, _)) => Some(sequence),
+            _ => get(self.rows, &self.id.named_key(Tag::NullVersion, key, &[]))?,
+        };
+        let Some(sequence) = sequence else { return Ok(None) };
+        let found: Option<Version> = get(self.rows, &self.noncurrent_key(key, sequence))?;
+        Ok(found.filter(|found| Some(found.version_id()) == wanted).map(|found| (found, false)))
+    }
+
+    pub fn content(&self, version: &Version) -> Result<Content> {
+        Ok(get(self.rows, &self.id.key(Tag::Content, &[&version.id]))?.ok_or(Code::InternalError)?)
+    }
+
+    /// The newest version below the current one.
+    pub fn previous(&self, key: &str, current: &Version) -> Result<Option<Version>> {
+        let start = version_suffix(current.sequence.saturating_sub(1));
+        first(self.rows, &self.id.named_key(Tag::Noncurrent, key, &[]), &start)
+    }
+
+    /// Adds an object or a delete marker as the current version. Without versioning, it replaces the null version.
+    pub fn push(&self, key: &str, id: Id, new: Option<(Object, Content)>) -> Result<Version> {
+        let is_null = self.settings.versioning != Versioning::Enabled;
+        let modified_ms = self.rows.now_ms();
+        let current = self.current(key)?;
+        let sequence = (modified_ms << 16).max(current.as_ref().map_or(0, |it| it.sequence + 1));
+        if is_null && let Some((null, is_current)) = self.find(key, Some(VersionId::Null))? {
+            self.discard(key, &null, is_current)?;
+        }
+        if let Some(current) = current.filter(|current| !(is_null && current.is_null)) {
+            self.unlink(key, &current, true)?;
+            self.link(key, &Version { replaced_ms: modified_ms, ..current }, false)?;
+        }
+        let (object, content) = new.unzip();
+        if let Some(content) = content {
+            put(self.rows, self.id.key(Tag::Content, &[&id]), &content)?;
+        }
+        let version = Version { sequence, id, is_null, modified_ms, replaced_ms: 0, object };
+        self.link(key, &version, true).map(|()| version)
+    }
+
+    /// Deletes a key as a request without a version does. Returns the new delete marker.
+    pub fn delete(&self, key: &str, marker: Id) -> Result<Option<Version>> {
+        if self.settings.versioning != Versioning::Off {
+            return self.push(key, marker, None).map(Some);
+        }
+        self.current(key)?.map(|current| self.discard(key, &current, true)).transpose()?;
+        Ok(None)
+    }
+
+    /// Deletes a version forever. If it was current, the previous version becomes current.
+    pub fn remove(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
+        self.discard(key, version, is_current)?;
+        if is_current && let Some(previous) = self.previous(key, version)? {
+            self.unlink(key, &previous, false)?;
+            self.link(key, &previous, true)?;
+        }
+        Ok(())
+    }
+
+    pub fn save(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
+        put(self.rows, self.version_key(key, version, is_current), version)
+    }
+
+    fn discard(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
+        if version.object.is_some() {
+            if let Content::Parts(parts) = self.content(version)? {
+                let blobs = parts.iter().map(|part| part.blob).collect();
+                garbage::add(self.rows, self.id, version.id, blobs, self.grace_ms)?;
+            }
+            self.rows.delete(self.id.key(Tag::Content, &[&version.id]))?;
+        }
+        self.unlink(key, version, is_current)
+    }
+
+    fn link(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
+        if version.is_null && !is_current {
+            put(self.rows, self.id.named_key(Tag::NullVersion, key, &[]), &version.sequence)?;
+        }
+        self.save(key, version, is_current)?;
+        self.count(version, is_current, 1)
+    }
+
+    fn unlink(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
+        if version.is_null && !is_current {
+            self.rows.delete(self.id.named_key(Tag::NullVersion, key, &[]))?;
+        }
+        self.rows.delete(self.version_key(key, version, is_current))?;
+        self.count(version, is_current, -1)
+    }
+
+    fn count(&self, version: &Version, is_current: bool, sign: i64) -> Result<()> {
+        let objects = sign * i64::from(is_current && version.object.is_some());
+        Usage { objects, versions: sign, bytes: sign * version.size(), ..Usage::default() }
+            .add_to(self.rows, self.id)
+    }
+
+    fn version_key(&self, key: &str, version: &Version, is_current: bool) -> Bytes {
+        if is_current {
+            self.id.named_key(Tag::Current, key, &[])
+        } else {
+            self.noncurrent_key(key, version.sequence)
+        }
+    }
+
+    fn noncurrent_key(&self, key: &str, sequence: u64) -> Bytes {
+        self.id.named_key(Tag::Noncurrent, key, &version_suffix(sequence))
+    }
+}

@@ -1,0 +1,45 @@
+//! `S3`: the buckets of the S3 protocol, for operators.
+
+use std::sync::Arc;
+
+use elastickv_proto::v1;
+use elastickv_proto::v1::s3_server::S3;
+use elastickv_s3::{self as s3, BucketOverview, S3Service};
+use tonic::{Code, Request, Response};
+
+use super::RpcResult;
+use crate::error_response::ErrorResponse;
+use crate::listener::Caller;
+
+#[derive(Debug)]
+pub struct BucketService(pub Arc<S3Service>);
+
+#[tonic::async_trait]
+impl S3 for BucketService {
+    async fn list_buckets(
+        &self,
+        request: Request<v1::ListBucketsRequest>,
+    ) -> RpcResult<v1::ListBucketsResponse> {
+        let (caller, request) = Caller::with_message(request);
+        let buckets = self.0.list(caller.actor.permissions(), request.prefix, request.after).await;
+        let buckets = buckets.map_err(|error| match error.code {
+            s3::Code::ServiceUnavailable | s3::Code::SlowDown => {
+                ErrorResponse::new(Code::Unavailable, "NotReady", error.message)
+            }
+            _ => ErrorResponse::new(Code::Internal, "Fault", error.message),
+        })?;
+        Ok(Response::new(v1::ListBucketsResponse { buckets: buckets.into_iter().map(bucket).collect() }))
+    }
+}
+
+fn bucket(overview: BucketOverview) -> v1::S3Bucket {
+    let BucketOverview { id, name, created_ms, versioning, is_public, has_lifecycle, usage } = overview;
+    let usage = usage.map(|usage| v1::BucketUsage {
+        objects: usage.objects.cast_unsigned(),
+        versions: usage.versions.cast_unsigned(),
+        bytes: usage.bytes.cast_unsigned(),
+        uploads: usage.uploads.cast_unsigned(),
+        upload_bytes: usage.upload_bytes.cast_unsigned(),
+    });
+    v1::S3Bucket { name, id, created_ms, versioning: versioning.to_owned(), is_public, has_lifecycle, usage }
+}
