@@ -84,18 +84,16 @@ pub type Result<T, E = EngineError> = std::result::Result<T, E>;
 pub type KeyValue = (Bytes, Bytes);
 
 /// Key-value pairs in the requested direction. The iterator ends after an error.
-pub type KeyValueIter<'v> = Box<dyn Iterator<Item = Result<KeyValue>> + Send + 'v>;
+pub type KeyValueIter<'v, V = Bytes> = Box<dyn Iterator<Item = Result<(Bytes, V)>> + Send + 'v>;
 
 /// A value, or only its beginning.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-#[debug("ValueHead({is_partial})")]
+#[debug("ValueHead({is_large})")]
 pub struct ValueHead {
     pub bytes: Bytes,
-    /// The value has a file of its own, and the checksum of that file is not verified.
-    pub is_partial: bool,
+    /// The value has a file of its own, or the next flush gives it one. `bytes` may be incomplete and unverified.
+    pub is_large: bool,
 }
-
-pub type HeadIter<'v> = Box<dyn Iterator<Item = Result<(Bytes, ValueHead)>> + Send + 'v>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Direction {
@@ -142,9 +140,14 @@ pub trait View: Send + Sync + std::fmt::Debug {
         direction: Direction,
     ) -> Result<KeyValueIter<'v>>;
     /// Like a forward [`Self::range`], but it may read only the first `length` bytes of large values.
-    fn heads<'v>(&'v self, keyspace: &KeyspaceName, range: KeyRange, _length: usize) -> Result<HeadIter<'v>> {
+    fn heads<'v>(
+        &'v self,
+        keyspace: &KeyspaceName,
+        range: KeyRange,
+        _length: usize,
+    ) -> Result<KeyValueIter<'v, ValueHead>> {
         let pairs = self.range(keyspace, range, Direction::Forward)?;
-        Ok(Box::new(pairs.map(|pair| pair.map(|(key, bytes)| (key, ValueHead { bytes, is_partial: false })))))
+        Ok(Box::new(pairs.map(|pair| pair.map(|(key, bytes)| (key, ValueHead { bytes, is_large: false })))))
     }
     /// All pairs of a keyspace, for work that may take long. The scan replaces the view, because an open view keeps all
     /// later writes in memory.

@@ -39,6 +39,7 @@ pub(super) struct BackgroundWork {
     pub(super) flusher: OnDemandThread,
     pub(super) compactor: OnDemandThread,
     pub(super) filter_builder: OnDemandThread,
+    pub(super) cleaner: OnDemandThread,
     /// Whether a flush or a compaction has failed because the disk was full.
     found_disk_full: AtomicBool,
 }
@@ -156,6 +157,11 @@ impl LsmStore {
         drop(self.run_on("filters", |work| &work.filter_builder, build));
     }
 
+    /// Removes the files that a view has kept. An idle store has no later flush that would do this.
+    pub(super) fn start_cleanup(self: &Arc<Self>) {
+        drop(self.run_on("cleanup", |work| &work.cleaner, |store| store.record_compactions()));
+    }
+
     /// Runs `work` on a thread. If the thread is already running, it repeats its work once more.
     fn run_on(
         self: &Arc<Self>,
@@ -197,6 +203,7 @@ impl LsmStore {
         self.background.flusher.join();
         self.background.compactor.join();
         self.background.filter_builder.join();
+        self.background.cleaner.join();
     }
 
     fn compact_while_needed(&self) -> Result<()> {

@@ -295,8 +295,15 @@ impl LsmStore {
     }
 
     fn remove_unused_files(&self, checkpoint: &[PinnedTree]) -> Result<()> {
-        let watermark = self.watermark();
-        self.trees().values().try_for_each(|tree| {
+        let trees = self.trees();
+        let last_replaced = trees.values().filter_map(|tree| tree.values.last_replaced()).max();
+        let watermark = {
+            let mut views = self.views.lock();
+            let watermark = views.oldest().unwrap_or_else(|| self.sequence.get());
+            views.awaited = last_replaced.filter(|replaced| *replaced >= watermark);
+            watermark
+        };
+        trees.values().try_for_each(|tree| {
             let pinned = checkpoint.iter().find(|pinned| pinned.tree.id == tree.id);
             let removed = tree.remove_unused_files(watermark, pinned);
             removed.map_err(|error| self.context.runtime_error(&error))

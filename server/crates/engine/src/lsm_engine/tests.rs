@@ -52,7 +52,8 @@ impl LsmEngine {
     /// Waits until the background work has ended or is paused.
     pub(crate) fn wait_for_background_work(&self) {
         let work = &self.store.background;
-        while (self.is_flushing() || work.compactor.is_running() || work.filter_builder.is_running())
+        while (self.is_flushing()
+            || [&work.compactor, &work.filter_builder, &work.cleaner].iter().any(|it| it.is_running()))
             && !self.has_paused_compaction()
         {
             std::thread::yield_now();

@@ -117,6 +117,11 @@ impl ValueFiles {
         ValueFileList { next: state.next, live: state.live, dead: state.dead.keys().copied().collect() }
     }
 
+    /// The sequence number of the last change whose old value still has a file.
+    pub(super) fn last_replaced(&self) -> Option<SeqNo> {
+        self.state.lock().dead.values().max().copied()
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -145,7 +150,7 @@ impl ValueFiles {
 
     pub(super) fn head(&self, key: &[u8], stored: Bytes, length: usize) -> io::Result<ValueHead> {
         let number = match StoredValue::decode(stored)? {
-            StoredValue::Inline(bytes) => return Ok(ValueHead { bytes, is_partial: false }),
+            StoredValue::Inline(bytes) => return Ok(ValueHead { bytes, is_large: false }),
             StoredValue::File(number) => number,
         };
         let mut bytes = vec![0; length];
@@ -156,7 +161,7 @@ impl ValueFiles {
             .and_then(|it| it.read_exact_at(&mut bytes, offset));
         // The complete read names the file in its error.
         let bytes = read.map(|()| bytes.into()).or_else(|_| self.read(number).map(|(_, value)| value))?;
-        Ok(ValueHead { bytes, is_partial: true })
+        Ok(ValueHead { bytes, is_large: true })
     }
 
     /// Every error names the file.

@@ -13,20 +13,24 @@ use super::gaps::Step;
 use super::store::LsmStore;
 use super::tree::{KeyspaceTree, TreesByName};
 use crate::{
-    Direction, HeadIter, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View,
+    Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, ValueHead, View,
 };
 
-/// The number of open views at each sequence number.
 #[derive(Default)]
-pub(super) struct OpenViews(BTreeMap<SeqNo, usize>);
+pub(super) struct OpenViews {
+    /// The number of open views at each sequence number.
+    counts: BTreeMap<SeqNo, usize>,
+    /// The views up to this sequence number prevent the removal of dead files.
+    pub(super) awaited: Option<SeqNo>,
+}
 
 impl OpenViews {
     fn add(&mut self, sequence: SeqNo) {
-        *self.0.entry(sequence).or_default() += 1;
+        *self.counts.entry(sequence).or_default() += 1;
     }
 
     fn remove(&mut self, sequence: SeqNo) {
-        if let Entry::Occupied(mut count) = self.0.entry(sequence) {
+        if let Entry::Occupied(mut count) = self.counts.entry(sequence) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();
@@ -35,11 +39,11 @@ impl OpenViews {
     }
 
     pub(super) fn oldest(&self) -> Option<SeqNo> {
-        self.0.keys().next().copied()
+        self.counts.keys().next().copied()
     }
 
     pub(super) fn count_before(&self, sequence: SeqNo) -> usize {
-        self.0.range(..sequence).map(|(_, count)| count).sum()
+        self.counts.range(..sequence).map(|(_, count)| count).sum()
     }
 }
 
@@ -70,7 +74,7 @@ impl LsmView {
         range: KeyRange,
         direction: Direction,
         read: impl Fn(&KeyspaceTree, &[u8], Bytes) -> io::Result<T> + Send + 'v,
-    ) -> Result<Box<dyn Iterator<Item = Result<(Bytes, T)>> + Send + 'v>> {
+    ) -> Result<KeyValueIter<'v, T>> {
         let tree = self.tree(keyspace)?;
         if range.is_empty() {
             return Ok(Box::new(std::iter::from_fn(|| None)));
@@ -106,7 +110,13 @@ impl LsmView {
 
 impl Drop for LsmView {
     fn drop(&mut self) {
-        self.store.views.lock().remove(self.sequence);
+        let mut views = self.store.views.lock();
+        views.remove(self.sequence);
+        let oldest = views.oldest();
+        if views.awaited.take_if(|awaited| oldest.is_none_or(|oldest| oldest > *awaited)).is_some() {
+            drop(views);
+            self.store.start_cleanup();
+        }
     }
 }
 
@@ -152,9 +162,17 @@ impl View for LsmView {
         self.pairs(keyspace, range, direction, |tree, _, stored| tree.values.resolve(stored))
     }
 
-    fn heads<'v>(&'v self, keyspace: &KeyspaceName, range: KeyRange, length: usize) -> Result<HeadIter<'v>> {
+    fn heads<'v>(
+        &'v self,
+        keyspace: &KeyspaceName,
+        range: KeyRange,
+        length: usize,
+    ) -> Result<KeyValueIter<'v, ValueHead>> {
         self.pairs(keyspace, range, Direction::Forward, move |tree, key, stored| {
-            tree.values.head(key, stored, length)
+            let is_large = stored.len() >= self.store.options.value_file_bytes;
+            tree.values
+                .head(key, stored, length)
+                .map(|head| ValueHead { is_large: is_large || head.is_large, ..head })
         })
     }
 

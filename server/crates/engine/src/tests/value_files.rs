@@ -48,11 +48,12 @@ fn persist_deletion(engine: &LsmEngine, key: &'static str) {
 fn a_scan_of_heads_reads_only_the_beginning_of_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let engine = store(dir.path());
-    put(&engine, "rows", "c", b"small".to_vec());
+    put(&engine, "rows", "c", b"small");
+    put(&engine, "rows", "d", large(4));
     let view = engine.view().unwrap();
     let heads = view.heads(&name("rows"), KeyRange::ALL, 2).unwrap().map(|pair| pair.unwrap().1);
-    let found = Vec::from_iter(heads.map(|head| (head.bytes.to_vec(), head.is_partial)));
-    assert_eq!(found, [(vec![1, 1], true), (vec![2, 2], true), (b"small".to_vec(), false)]);
+    let found = Vec::from_iter(heads.map(|head| (head.bytes.to_vec(), head.is_large)));
+    assert_eq!(found, [(vec![1, 1], true), (vec![2, 2], true), (b"small".to_vec(), false), (large(4), true)]);
 }
 
 #[test]
@@ -86,6 +87,18 @@ fn a_file_stays_while_a_view_or_a_scan_can_read_it() {
     engine.persist().unwrap();
     assert_eq!(Vec::from_iter(scan.map(|pair| pair.unwrap().1)), [large(1), large(2)]);
     assert_eq!(file_names(dir.path()), [""; 0]);
+}
+
+#[test]
+fn an_idle_store_removes_a_file_when_its_last_view_closes() {
+    let dir = temp_dir();
+    let engine = store(dir.path());
+    let view = engine.view().unwrap();
+    persist_deletion(&engine, "a");
+    assert_eq!(file_names(dir.path()), ["0", "1"]);
+    drop(view);
+    engine.wait_for_background_work();
+    assert_eq!(file_names(dir.path()), ["1"]);
 }
 
 #[test]

@@ -57,7 +57,7 @@ pub struct GcStep {
     pub visited: usize,
     /// The number of rows that looked removable, but were kept because they could not be decrypted.
     pub undecryptable: usize,
-    /// A deleted row has a file of its own, which only the next flush removes.
+    /// A deleted row may have a file of its own, which only the next flush removes.
     pub frees_files: bool,
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn collect_with_rules(
         let row = RawRow::new(rows, raw_key, head.bytes)?;
         let position = row.raw_key.clone();
         builder.step.visited += 1;
-        builder.take(row, head.is_partial)?;
+        builder.take(row, head.is_large)?;
         if builder.step.visited >= budget.rows.get() || builder.bytes > budget.bytes {
             builder.step.cursor = Some(GcCursor { watermark: cursor.watermark, position: Some(position) });
             return Ok(builder.step);
@@ -164,7 +164,7 @@ impl StepBuilder<'_> {
         Ok(KeyRange { start: Bound::Excluded(position.clone()), end: Bound::Unbounded })
     }
 
-    fn take(&mut self, row: RawRow, is_partial: bool) -> Result<()> {
+    fn take(&mut self, row: RawRow, is_large: bool) -> Result<()> {
         if self.key.as_ref() != Some(&row.head) {
             self.end_key();
             self.key = Some(row.head.clone());
@@ -173,12 +173,12 @@ impl StepBuilder<'_> {
             return Ok(());
         }
         if self.anchor.is_some() {
-            self.step.frees_files |= is_partial;
+            self.step.frees_files |= is_large;
             self.delete(row.raw_key);
             return Ok(());
         }
-        let hides = !self.rules.keep_anchors || self.hides(&row, is_partial)?;
-        self.step.frees_files |= hides && is_partial;
+        let hides = !self.rules.keep_anchors || self.hides(&row, is_large)?;
+        self.step.frees_files |= hides && is_large;
         if hides && !self.rules.remove_anchors_last {
             self.delete(row.raw_key.clone());
         }
@@ -201,14 +201,14 @@ impl StepBuilder<'_> {
         self.step.deletions.push(raw_key);
     }
 
-    fn hides(&mut self, row: &RawRow, is_partial: bool) -> Result<bool> {
+    fn hides(&mut self, row: &RawRow, is_large: bool) -> Result<bool> {
         // An invalid row stays, so that its readers get an error.
         let Ok((header, _)) = RowHeader::split(&row.value[..]) else { return Ok(false) };
         let header_hides = header.tombstone || expiry::is_expired(header.expire_at, self.watermark);
         if !header_hides || !self.rules.authenticate_headers {
             return Ok(header_hides);
         }
-        let complete = if is_partial { self.rows.view.get(self.rows.keyspace, &row.raw_key)? } else { None };
+        let complete = if is_large { self.rows.view.get(self.rows.keyspace, &row.raw_key)? } else { None };
         let decrypted = self.rows.cipher.decrypt(&row.raw_key, complete.unwrap_or_else(|| row.value.clone()));
         self.step.undecryptable += usize::from(decrypted.is_err());
         Ok(decrypted.is_ok_and(|decrypted| hides(&decrypted, self.watermark)))
