@@ -94,7 +94,10 @@ def run_celery():
     def start_sending(**_):
         threading.Thread(target=send_jobs, args=[job.delay]).start()
 
-    app.worker_main(["--quiet", "worker", "--pool=threads", "--concurrency=4", "--loglevel=warning"])
+    # In Celery's event loop, only a successful poll starts the next one. The blocking loop also repeats a failed poll.
+    app.Worker(
+        pool_cls="threads", concurrency=4, prefetch_multiplier=25, loglevel="warning", quiet=True, use_eventloop=False
+    ).start()
 
 
 try:
