@@ -112,17 +112,21 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
     // Each member makes a different amount of progress before the pause. At least one member has not finished.
     encryption(cluster, "rewrite --rate 1KiB/s --no-wait --reason rest", 8).await?;
     test.run("rewrite pause").await?;
-    let found = test.simulate(old).await?;
     let working = on_all_members(REWRITE_CHECK, "RewriteAtWork");
-    let others: BTreeSet<_> = found.difference(&working).cloned().collect();
-    // A member that completes its part also takes a new snapshot.
-    let missing_is_old_snapshot =
-        expected.difference(&others).all(|(_, _, problem)| problem == "SnapshotFromBefore");
-    ensure!(
-        others.is_subset(&expected) && missing_is_old_snapshot,
-        "found {found:?}, expected {expected:?} and the rewrite"
-    );
-    ensure!(found.len() > others.len(), "the rewrite is not reported");
+    // A member that completes its part also takes a new snapshot, which is a problem of its own while it is written.
+    wait::until("the members to pause or complete their parts", TIMEOUT, || async {
+        let found = test.simulate(old).await?;
+        let others: BTreeSet<_> = found.difference(&working).cloned().collect();
+        let missing_is_old_snapshot =
+            expected.difference(&others).all(|(_, _, problem)| problem == "SnapshotFromBefore");
+        ensure!(
+            others.is_subset(&expected) && missing_is_old_snapshot,
+            "found {found:?}, expected {expected:?} and the rewrite"
+        );
+        ensure!(found.len() > others.len(), "the rewrite is not reported");
+        Ok(())
+    })
+    .await?;
     Ok(snapshot_task)
 }
 
