@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 18] = [
+const FILES: [&str; 19] = [
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 18] = [
     "encryption_admin.proto",
     "elastickv/v1/backup.proto",
     "elastickv/v1/cluster.proto",
+    "elastickv/v1/data.proto",
     "elastickv/v1/dynamodb.proto",
     "elastickv/v1/encryption.proto",
     "elastickv/v1/jobs.proto",

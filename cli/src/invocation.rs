@@ -6,7 +6,7 @@ use elastickv_types::PeerAddress;
 
 use crate::args::cluster::ClusterCommand;
 use crate::args::kv::KvCommand;
-use crate::args::{AdminCommand, Cli, ContextCommand, GlobalArgs, PROGRAM};
+use crate::args::{AdminCommand, Cli, ContextCommand, GlobalArgs, PROGRAM, RedisCommand};
 use crate::client::{ClusterAccess, ClusterPin, Credentials, Deadlines, Session};
 use crate::contexts::{ContextSettings, Environment, MembersFile, SettingSource};
 use crate::error::{CliError, Code};
@@ -19,12 +19,7 @@ const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(86_400);
 const NO_DEADLINE: Duration = Duration::from_secs(30 * 86_400);
 
 pub fn prepare(cli: &Cli, environment: &Environment) -> Result<(ContextSettings, Session), CliError> {
-    let Cli { global, command, .. } = cli;
-    let deadlines = Deadlines {
-        call: global.timeout,
-        command: global.deadline.unwrap_or_else(|| default_deadline(command)),
-        all_data: global.deadline.unwrap_or(SNAPSHOT_DEADLINE),
-    };
+    let command = &cli.command;
     let settings = settings(cli, environment)?;
     let access = if command.reaches_a_cluster() {
         let members_file = environment.file.as_deref().map(MembersFile::beside).unwrap_or_default();
@@ -33,9 +28,17 @@ pub fn prepare(cli: &Cli, environment: &Environment) -> Result<(ContextSettings,
     } else {
         ClusterAccess::default()
     };
+    Ok((settings, session(cli, access)))
+}
+
+pub fn session(Cli { global, command, .. }: &Cli, access: ClusterAccess) -> Session {
+    let deadlines = Deadlines {
+        call: global.timeout,
+        command: global.deadline.unwrap_or_else(|| default_deadline(command)),
+        all_data: global.deadline.unwrap_or(SNAPSHOT_DEADLINE),
+    };
     let op_id = command.safety().and_then(|safety| safety.op_id);
-    let session = Session::new(access, deadlines, op_id).with_reason(command.reason().to_owned());
-    Ok((settings, session))
+    Session::new(access, deadlines, op_id).with_reason(command.reason().to_owned())
 }
 
 /// Resolves the settings. Commands that need no cluster do not read the context file, so an invalid file cannot break
@@ -75,6 +78,7 @@ pub fn cluster_access(settings: &ContextSettings) -> Result<ClusterAccess, CliEr
 fn default_deadline(command: &AdminCommand) -> Duration {
     match command {
         AdminCommand::Cluster(ClusterCommand::Status(args)) if args.watching.watch => NO_DEADLINE,
+        AdminCommand::HotKeys(args) if args.watching.watch => NO_DEADLINE,
         AdminCommand::Cluster(
             ClusterCommand::Wait(_)
             | ClusterCommand::Snapshot(_)
@@ -90,7 +94,7 @@ fn default_deadline(command: &AdminCommand) -> Duration {
         AdminCommand::Backup(_)
         | AdminCommand::Doctor(_)
         | AdminCommand::Recover(_)
-        | AdminCommand::Redis(_)
+        | AdminCommand::Redis(RedisCommand::Import(_))
         | AdminCommand::SupportBundle(_) => LONG_DEADLINE,
         _ => DEFAULT_DEADLINE,
     }

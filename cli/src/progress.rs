@@ -65,6 +65,11 @@ impl Progress {
         }
     }
 
+    /// The current text and bars.
+    pub fn current(&self) -> (String, Vec<MemberProgressBar>) {
+        (self.text.borrow().clone(), self.bars.borrow().clone())
+    }
+
     /// Hides the progress while the operator answers a prompt.
     pub fn hush(&self, hidden: bool) {
         self.hidden.set(hidden);

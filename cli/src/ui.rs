@@ -3,8 +3,11 @@
 //! If the reader closes the pipe early (`| head -1`), printing stops. This is not an error, and the exit status
 //! does not change.
 
+mod capture;
+
 use std::cell::Cell;
 use std::io::{self, IsTerminal, Write};
+use std::rc::Rc;
 use std::time::Duration;
 
 use anstream::stream::RawStream;
@@ -20,6 +23,8 @@ use crate::invocation::pasteable;
 use crate::model::{FinishedCommand, Report, envelope};
 use crate::output::layout::ColumnSelection;
 use crate::output::{Query, Theme, Tone, failure, human};
+
+pub use capture::{Capture, Outcome};
 
 const MIN_WIDTH: usize = 20;
 
@@ -38,6 +43,8 @@ pub struct Ui {
     closed: Cell<bool>,
     /// The cursor is at the end of a prompt.
     at_prompt: Cell<bool>,
+    /// If set, it gets the result and the questions instead of the terminal.
+    capture: Option<Rc<Capture>>,
 }
 
 impl Ui {
@@ -53,7 +60,13 @@ impl Ui {
             cli: pasteable(global),
             closed: Cell::new(false),
             at_prompt: Cell::new(false),
+            capture: None,
         }
+    }
+
+    /// For a command that the console runs.
+    pub fn capturing(global: &GlobalArgs, capture: Rc<Capture>) -> Self {
+        Self { progress: ProgressStyle::Off, capture: Some(capture), ..Self::new(global) }
     }
 
     /// The program name with its connection options. Error hints use this text to suggest a command.
@@ -83,11 +96,15 @@ impl Ui {
 
     /// Whether the operator can answer a prompt.
     pub fn can_ask(&self) -> bool {
-        io::stdin().is_terminal() && io::stderr().is_terminal()
+        self.capture.is_some() || (io::stdin().is_terminal() && io::stderr().is_terminal())
     }
 
     /// Prints the result of a command and returns the exit status.
-    pub fn finish<R: Report>(&self, finished: &FinishedCommand<R>) -> ExitStatus {
+    pub fn finish<R: Report>(&self, finished: FinishedCommand<R>) -> ExitStatus {
+        if let Some(capture) = &self.capture {
+            return capture.finish(finished);
+        }
+        let finished = &finished;
         let shown = match (self.format, &self.query) {
             (_, Some(query)) => self.print_document(envelope::parts(finished, &self.cli, query)),
             (OutputFormat::Json, None) => self.print_document(envelope::json(finished, &self.cli)),
@@ -187,7 +204,7 @@ impl Ui {
     /// Starts a new line after the terminal has echoed Ctrl-C. During a prompt, this method does nothing, because
     /// [`Ui::error`] prints the newline.
     pub fn behind_interrupt(&self) {
-        if io::stderr().is_terminal() && !self.at_prompt.get() {
+        if self.capture.is_none() && io::stderr().is_terminal() && !self.at_prompt.get() {
             self.aside("\n");
         }
     }
@@ -201,6 +218,9 @@ impl Ui {
 
     /// Asks a question on the terminal. Returns `None` at the end of the input.
     pub async fn ask(&self, question: &str) -> Option<String> {
+        if let Some(capture) = &self.capture {
+            return capture.ask(question).await;
+        }
         self.aside(&self.stderr_theme.transliterate(question));
         self.at_prompt.set(true);
         let line = task::blocking(|| {

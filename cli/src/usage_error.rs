@@ -29,7 +29,7 @@ pub fn show(line: &[OsString], error: &clap::Error) -> ExitStatus {
 /// Prints the error of a command that could not start, and returns the exit status.
 pub fn refuse(ui: &Ui, command: &str, error: CliError) -> ExitStatus {
     let result: Result<CommandOutput<NoReport>, CliError> = Err(error);
-    ui.finish(&FinishedCommand::new(command, result, CommandFacts::default(), Strictness::default()))
+    ui.finish(FinishedCommand::new(command, result, CommandFacts::default(), Strictness::default()))
 }
 
 /// A placeholder for the report of a command that did not start.

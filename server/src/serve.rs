@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_proto::v1::{dynamodb_server, s3_server, sqs_server};
+use elastickv_proto::v1::{data_server, dynamodb_server, s3_server, sqs_server};
 use elastickv_store::MemoryBudget;
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -24,9 +24,7 @@ use crate::logging::Logs;
 use crate::net;
 use crate::node::Node;
 use crate::ports::{self, AwsServer, RedisServer, http};
-use crate::rpc::dynamodb::TableService;
-use crate::rpc::s3::BucketService;
-use crate::rpc::sqs::QueueService;
+use crate::rpc::data::DataService;
 use crate::rpc::{self, Gateway};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
@@ -119,11 +117,19 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     };
     let redis = RedisServer::start(&node, redis_sockets, max_clients);
     let aws = AwsServer::start(&node).listen(&node, aws_sockets, max_clients);
-    let tables = dynamodb_server::DynamodbServer::new(TableService(aws.dynamodb.clone()));
-    let queues = sqs_server::SqsServer::new(QueueService { store: node.store.clone(), sqs: aws.sqs.clone() });
-    let buckets = s3_server::S3Server::new(BucketService(aws.s3.clone()));
-    let services = rpc::start_services(&node, logs, started_ms, stopped)?;
-    gateway.open(&node, services.with(tables).with(queues).with(buckets));
+    let data = DataService {
+        node: node.clone(),
+        redis: redis.service.clone(),
+        dynamodb: aws.dynamodb.clone(),
+        sqs: aws.sqs.clone(),
+        s3: aws.s3.clone(),
+    };
+    let services = rpc::start_services(&node, logs, started_ms, stopped)?
+        .with(dynamodb_server::DynamodbServer::new(data.clone()))
+        .with(sqs_server::SqsServer::new(data.clone()))
+        .with(s3_server::S3Server::new(data.clone()))
+        .with(data_server::DataServer::new(data));
+    gateway.open(&node, services);
     systemd::started(&node);
     tokio::select! {
         stop = run_until_failure(&node) => return Err(stop.into()),

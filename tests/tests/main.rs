@@ -13,6 +13,7 @@
 mod artifacts;
 mod backups;
 mod cluster;
+mod console;
 mod dynamodb;
 mod faults;
 mod formats;

@@ -2,6 +2,8 @@
 
 use clap::Subcommand;
 
+use super::entries::{EntryArgs, PageArgs};
+
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = "\
 To create and change tables, use any DynamoDB client, such as `aws dynamodb`.
@@ -17,4 +19,29 @@ Examples:
   elastickv-admin dynamodb tables
   elastickv-admin dynamodb tables --query '/data/tables/*/{name,items}'")]
     Tables,
+
+    /// List a page of the keys in a table
+    #[command(after_help = "\
+Examples:
+  elastickv-admin dynamodb items orders")]
+    Items {
+        /// Name of the table
+        table: String,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+
+    /// Show the attributes of an item
+    #[command(after_help = "\
+Write the key as `dynamodb items` shows it. The command shows at most 100
+attributes and 128 KiB.
+
+Examples:
+  elastickv-admin dynamodb show orders '{\"id\":{\"S\":\"17\"}}'")]
+    Show {
+        /// Name of the table
+        table: String,
+        #[command(flatten)]
+        entry: EntryArgs,
+    },
 }

@@ -6,6 +6,7 @@ pub mod backup;
 pub mod certs;
 pub mod change;
 pub mod cluster;
+pub mod console;
 mod context_name;
 pub mod contexts;
 pub mod credentials;
@@ -13,6 +14,7 @@ pub mod demo;
 pub mod doctor;
 pub mod dynamodb;
 pub mod encryption;
+pub mod entries;
 mod kek;
 pub mod kms;
 pub mod kv;
@@ -44,6 +46,7 @@ pub use backup::BackupCommand;
 pub use certs::CertsCommand;
 pub use change::{ChangeArgs, ExpectArgs, SafetyOptions};
 pub use cluster::ClusterCommand;
+pub use console::ConsoleArgs;
 pub use context_name::{ContextChoice, ContextName, NO_CONTEXT};
 pub use contexts::ContextCommand;
 pub use credentials::CredentialArgs;
@@ -51,6 +54,7 @@ pub use demo::DemoCommand;
 pub use doctor::DoctorArgs;
 pub use dynamodb::DynamodbCommand;
 pub use encryption::EncryptionCommand;
+pub use entries::HotKeysArgs;
 pub use kek::KekArgs;
 pub use kms::KmsCommand;
 pub use kv::KvCommand;
@@ -149,10 +153,12 @@ pub enum AdminCommand {
     /// List, split, merge and move ranges of keys
     #[command(subcommand)]
     Range(RangeCommand),
+    /// List the keys that get the most reads and writes
+    HotKeys(HotKeysArgs),
     /// Read and write keys
     #[command(subcommand)]
     Kv(KvCommand),
-    /// Migrate from Redis
+    /// Inspect the keys of Redis clients, and migrate from Redis
     #[command(subcommand)]
     Redis(RedisCommand),
     /// Inspect the tables of DynamoDB clients
@@ -186,6 +192,8 @@ pub enum AdminCommand {
     Context(ContextCommand),
     /// Diagnose a cluster or a stopped node, and suggest fixes; exits with 9 if there is a serious problem
     Doctor(DoctorArgs),
+    /// Serve a web console for the cluster on this machine
+    Ui(ConsoleArgs),
     /// Collect diagnostics for support into one file, without secrets
     SupportBundle(SupportArgs),
     /// Run a demo with real nodes on this machine
@@ -249,6 +257,8 @@ impl AdminCommand {
             AdminCommand::Cluster(command) => !matches!(command, ClusterCommand::Init(_)),
             AdminCommand::User(_)
             | AdminCommand::Range(_)
+            | AdminCommand::HotKeys(_)
+            | AdminCommand::Ui(_)
             | AdminCommand::Kv(_)
             | AdminCommand::Redis(_)
             | AdminCommand::Dynamodb(_)

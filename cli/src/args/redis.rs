@@ -6,14 +6,50 @@ use clap::{Args, Subcommand, ValueHint};
 use elastickv_types::PeerAddress;
 
 use super::ExpectArgs;
+use super::entries::{EntryArgs, PageArgs};
 
 const DEFAULT_PORT: u16 = 6379;
 
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = "\
 Examples:
+  elastickv-admin redis keys --match 'job:*'
+  elastickv-admin redis show job:17
   elastickv-admin redis import --from redis://10.0.0.5:6379 --to 10.0.0.11:6379")]
 pub enum RedisCommand {
+    /// List a page of keys with their types
+    #[command(after_help = "\
+This command does not use the Redis port. As with SCAN, the pages have no order.
+
+Examples:
+  elastickv-admin redis keys
+  elastickv-admin redis keys --db 2 --match 'job:*'")]
+    Keys {
+        /// Number of the database
+        #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+        db: u8,
+        /// List only the keys that match this pattern
+        #[arg(long = "match", value_name = "PATTERN")]
+        pattern: Option<String>,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+
+    /// Show the value of a key of any type
+    #[command(after_help = "\
+The command shows at most 100 elements and 128 KiB.
+
+Examples:
+  elastickv-admin redis show greeting
+  elastickv-admin redis show --db 2 job:17 -o json")]
+    Show {
+        /// Number of the database
+        #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+        db: u8,
+        #[command(flatten)]
+        entry: EntryArgs,
+    },
+
     /// Copy the keys of a running Redis or Valkey server into the cluster
     #[command(after_help = "\
 Each key keeps its database, its type and its time to live. The source is only

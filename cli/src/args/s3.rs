@@ -2,6 +2,8 @@
 
 use clap::{Args, Subcommand};
 
+use super::entries::{EntryArgs, PageArgs};
+
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = "\
 To create buckets and to transfer objects, use any S3 client, such as `aws s3`.
@@ -19,6 +21,31 @@ Examples:
   elastickv-admin s3 buckets
   elastickv-admin s3 buckets --prefix shop- -o wide")]
     Buckets(BucketsArgs),
+
+    /// List a page of the objects in a bucket
+    #[command(after_help = "\
+Examples:
+  elastickv-admin s3 objects photos --prefix 2026/")]
+    Objects {
+        /// Name of the bucket
+        bucket: String,
+        /// List only the objects whose keys begin with this text
+        #[arg(long, value_name = "TEXT")]
+        prefix: Option<String>,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+
+    /// Show the headers of an object, and its body if it has at most 64 KiB
+    #[command(after_help = "\
+Examples:
+  elastickv-admin s3 show site robots.txt")]
+    Show {
+        /// Name of the bucket
+        bucket: String,
+        #[command(flatten)]
+        entry: EntryArgs,
+    },
 }
 
 #[derive(Args, Debug, Clone)]

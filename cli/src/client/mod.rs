@@ -278,6 +278,10 @@ impl Session {
         self.facts.borrow_mut().members = members.collect();
     }
 
+    pub fn access(&self) -> &ClusterAccess {
+        &self.access
+    }
+
     pub fn credentials(&self) -> &Credentials {
         &self.access.credentials
     }

@@ -5,6 +5,7 @@ use elastickv_proto::raft_admin_client::RaftAdminClient;
 use elastickv_proto::raw_kv_client::RawKvClient;
 use elastickv_proto::v1::backup_client::BackupClient;
 use elastickv_proto::v1::cluster_client::ClusterClient;
+use elastickv_proto::v1::data_client::DataClient;
 use elastickv_proto::v1::dynamodb_client::DynamodbClient;
 use elastickv_proto::v1::encryption_client::EncryptionClient;
 use elastickv_proto::v1::jobs_client::JobsClient;
@@ -60,6 +61,9 @@ calls! {
     start_redrive: SqsClient(v1::StartRedriveRequest) -> v1::Redrive;
     list_redrives: SqsClient(v1::QueueRequest) -> v1::Redrives;
     cancel_redrive: SqsClient(v1::CancelRedriveRequest) -> v1::CancelRedriveResponse;
+    list_entries: DataClient(v1::ListEntriesRequest) -> v1::ListEntriesResponse;
+    get_entry: DataClient(v1::GetEntryRequest) -> v1::GetEntryResponse;
+    get_hot_keys: DataClient(v1::GetHotKeysRequest) -> v1::GetHotKeysResponse;
     list_users: UsersClient(v1::ListUsersRequest) -> v1::ListUsersResponse;
     change_user: UsersClient(v1::ChangeUserRequest) -> v1::ChangeUserResponse;
     check_access: UsersClient(v1::CheckAccessRequest) -> v1::CheckAccessResponse;

@@ -4,11 +4,13 @@ pub mod backup;
 pub mod certs;
 pub mod cluster;
 mod confirm;
+mod console;
 pub mod context;
 pub mod demo;
 pub mod doctor;
 mod dynamodb;
 pub mod encryption;
+mod entries;
 pub mod kms;
 pub mod kv;
 mod leader;
@@ -31,6 +33,7 @@ use std::fmt::Display;
 use std::io;
 use std::time::Duration;
 
+use elastickv_proto::v1::Protocol;
 use tonic::Streaming;
 
 use crate::args::rewrite::RateLimit;
@@ -60,7 +63,7 @@ pub struct CommandRunner<'a> {
 impl CommandRunner<'_> {
     /// Does the work and prints its result. In a protected context, this method asks for confirmation first.
     pub async fn show<R: Report>(self, work: impl Future<Output = CommandResult<R>>) -> ExitStatus {
-        self.ui.finish(&self.finished(self.perform(R::KIND, work).await))
+        self.ui.finish(self.finished(self.perform(R::KIND, work).await))
     }
 
     /// Runs `work` until it ends or a signal interrupts it. `kind` is the `Report::KIND` of the command.
@@ -117,11 +120,32 @@ pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &
         AdminCommand::Cluster(command) => cluster::run(runner, command).await,
         AdminCommand::User(command) => user::run(runner, command).await,
         AdminCommand::Range(command) => range::run(runner, command).await,
+        AdminCommand::HotKeys(args) => {
+            watch::watch(runner, &args.watching, || entries::hot_keys(session, args)).await
+        }
         AdminCommand::Kv(command) => kv::run(runner, command).await,
+        AdminCommand::Redis(RedisCommand::Keys { db, pattern, page }) => {
+            runner.show(entries::list(session, Protocol::Redis, db, pattern, page)).await
+        }
+        AdminCommand::Redis(RedisCommand::Show { db, entry }) => {
+            runner.show(entries::show(session, Protocol::Redis, db, entry)).await
+        }
         AdminCommand::Redis(RedisCommand::Import(args)) => redis::import(runner, args).await,
         AdminCommand::Dynamodb(DynamodbCommand::Tables) => runner.show(dynamodb::tables(session)).await,
+        AdminCommand::Dynamodb(DynamodbCommand::Items { table, page }) => {
+            runner.show(entries::list(session, Protocol::Dynamodb, table, &None, page)).await
+        }
+        AdminCommand::Dynamodb(DynamodbCommand::Show { table, entry }) => {
+            runner.show(entries::show(session, Protocol::Dynamodb, table, entry)).await
+        }
         AdminCommand::Sqs(command) => sqs::run(runner, command).await,
         AdminCommand::S3(S3Command::Buckets(args)) => runner.show(s3::buckets(session, args)).await,
+        AdminCommand::S3(S3Command::Objects { bucket, prefix, page }) => {
+            runner.show(entries::list(session, Protocol::S3, bucket, prefix, page)).await
+        }
+        AdminCommand::S3(S3Command::Show { bucket, entry }) => {
+            runner.show(entries::show(session, Protocol::S3, bucket, entry)).await
+        }
         AdminCommand::Encryption(command) => encryption::run(runner, command).await,
         AdminCommand::Kms(command) => kms::run(runner, command).await,
         AdminCommand::Certs(command) => certs::run(runner, command).await,
@@ -130,6 +154,7 @@ pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &
         AdminCommand::Scan(ScanCommand::Leak(args)) => runner.show(scan_leak::run(session, args)).await,
         AdminCommand::Context(command) => context::run(runner, &cli.global, command).await,
         AdminCommand::Doctor(args) => doctor::run(runner, args).await,
+        AdminCommand::Ui(args) => console::run(runner, &cli.global, args).await,
         AdminCommand::SupportBundle(args) => runner.show(support_bundle::run(session, args, ui.cli())).await,
         AdminCommand::Demo(command) => demo::run(runner, command).await,
         AdminCommand::Version => runner.show(async { Ok(tools::version()) }).await,

@@ -91,6 +91,8 @@ reasons! {
     NotPermitted: NotPermitted;
     UnknownUser: UnknownUser;
     UnknownQueue: UnknownQueue;
+    KeyNotFound: UnknownEntry;
+    BadInput: InvalidEntry;
     RedriveRefused: RedriveRefused;
     UserExists: UserExists;
     BadGrant: BadGrant;

@@ -205,7 +205,7 @@ impl KekNeed {
         [heading].into_iter().chain(needs.iter().map(|need| format!("- {}", need.line()))).collect()
     }
 
-    fn line(&self) -> String {
+    pub fn line(&self) -> String {
         let scheduled = self.needed_until.as_ref().map(|time| {
             let least = if self.is_final { "" } else { "at least " };
             format!("{least}until {time}, for {}", counted(self.managed.len() as u64, "scheduled backup"))

@@ -9,8 +9,10 @@ mod digest;
 pub mod doctor;
 mod dynamodb;
 pub mod encryption;
+mod entries;
 pub mod envelope;
 mod history;
+mod hot_keys;
 mod kms;
 mod kv;
 mod kv_watch;
@@ -46,7 +48,9 @@ pub use credential::{Credential, CredentialReport};
 pub use demo::{DemoReport, StageView, WritesView};
 pub use digest::{DigestReport, DigestRow};
 pub use dynamodb::DynamodbTablesReport;
+pub use entries::{EntriesReport, EntryReport};
 pub use history::{KeyHistoryReport, VersionRow};
+pub use hot_keys::{HotKeyView, HotKeysReport, LoadView};
 pub use kms::{
     KekCheckReport, KekMadeReport, KekPolicyReport, KekScheme, KekSchemesReport, kek_label, precise_ms,
 };
@@ -90,7 +94,7 @@ use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::output::{Table, human};
 
 /// The result of a command. It can be serialized for programs, and shown as a table to people.
-pub trait Report: Serialize + JsonSchema {
+pub trait Report: Serialize + JsonSchema + 'static {
     /// The value of the field `kind` in machine-readable output.
     const KIND: &'static str;
 

@@ -63,6 +63,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
         AccessClass::Operate,
         "ConfigurePlacement SplitRanges MergeRanges MoveRange DrainReplicas",
     ),
+    ("elastickv.v1.Data", AccessClass::Read, "ListEntries GetEntry GetHotKeys"),
     ("elastickv.v1.Dynamodb", AccessClass::Read, "ListTables"),
     ("elastickv.v1.S3", AccessClass::Read, "ListBuckets"),
     ("elastickv.v1.Sqs", AccessClass::Read, "ListQueues PeekMessages ListRedrives"),

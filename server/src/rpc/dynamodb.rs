@@ -1,39 +1,26 @@
 //! `Dynamodb`: the tables of the DynamoDB protocol, for operators.
 
-use std::sync::Arc;
-
-use elastickv_dynamodb::{
-    AttributeDescription, DynamodbService, IndexDescription, ListingError, TableDescription,
-};
+use elastickv_dynamodb::{AttributeDescription, IndexDescription, TableDescription};
 use elastickv_proto::v1;
 use elastickv_proto::v1::dynamodb_server::Dynamodb;
-use tonic::{Code, Request, Response};
+use tonic::{Request, Response};
 
 use super::RpcResult;
-use crate::error_response::ErrorResponse;
+use super::data::{DataService, refusal};
 use crate::listener::Caller;
 
-#[derive(Debug)]
-pub struct TableService(pub Arc<DynamodbService>);
-
 #[tonic::async_trait]
-impl Dynamodb for TableService {
+impl Dynamodb for DataService {
     async fn list_tables(
         &self,
         request: Request<v1::ListTablesRequest>,
     ) -> RpcResult<v1::ListTablesResponse> {
         let (caller, request) = Caller::with_message(request);
         let after = Some(request.after).filter(|after| !after.is_empty());
-        let page = self.0.list_tables(caller.actor.permissions(), after.as_deref()).await.map_err(refusal)?;
+        let page = self.dynamodb.list_tables(caller.actor.permissions(), after.as_deref()).await;
+        let page = page.map_err(refusal(&caller))?;
         let tables = page.tables.iter().map(table).collect();
         Ok(Response::new(v1::ListTablesResponse { tables, next: page.next.unwrap_or_default() }))
-    }
-}
-
-fn refusal(ListingError { is_temporary, message }: ListingError) -> ErrorResponse {
-    match is_temporary {
-        true => ErrorResponse::new(Code::Unavailable, "NotReady", message),
-        false => ErrorResponse::new(Code::Internal, "Fault", message),
     }
 }
 

@@ -1,33 +1,23 @@
 //! `S3`: the buckets of the S3 protocol, for operators.
 
-use std::sync::Arc;
-
 use elastickv_proto::v1;
 use elastickv_proto::v1::s3_server::S3;
-use elastickv_s3::{self as s3, BucketOverview, S3Service};
-use tonic::{Code, Request, Response};
+use elastickv_s3::BucketOverview;
+use tonic::{Request, Response};
 
 use super::RpcResult;
-use crate::error_response::ErrorResponse;
+use super::data::{DataService, refusal};
 use crate::listener::Caller;
 
-#[derive(Debug)]
-pub struct BucketService(pub Arc<S3Service>);
-
 #[tonic::async_trait]
-impl S3 for BucketService {
+impl S3 for DataService {
     async fn list_buckets(
         &self,
         request: Request<v1::ListBucketsRequest>,
     ) -> RpcResult<v1::ListBucketsResponse> {
         let (caller, request) = Caller::with_message(request);
-        let buckets = self.0.list(caller.actor.permissions(), request.prefix, request.after).await;
-        let buckets = buckets.map_err(|error| match error.code {
-            s3::Code::ServiceUnavailable | s3::Code::SlowDown => {
-                ErrorResponse::new(Code::Unavailable, "NotReady", error.message)
-            }
-            _ => ErrorResponse::new(Code::Internal, "Fault", error.message),
-        })?;
+        let buckets = self.s3.list(caller.actor.permissions(), request.prefix, request.after).await;
+        let buckets = buckets.map_err(refusal(&caller))?;
         Ok(Response::new(v1::ListBucketsResponse { buckets: buckets.into_iter().map(bucket).collect() }))
     }
 }

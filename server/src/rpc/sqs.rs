@@ -1,38 +1,30 @@
 //! `Sqs`: the queues of the SQS protocol, for operators.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use elastickv_proto::v1;
 use elastickv_proto::v1::sqs_server::Sqs;
-use elastickv_sqs::{self as sqs, Administration, MoveTask, QueueOverview, SqsService, StoredMessage};
-use elastickv_store::Store;
+use elastickv_sqs::{self as sqs, Administration, MoveTask, QueueOverview, StoredMessage};
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
+use super::data::DataService;
 use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
 
-#[derive(Debug)]
-pub struct QueueService {
-    pub store: Store,
-    pub sqs: Arc<SqsService>,
-}
-
-impl QueueService {
+impl DataService {
     fn admin<'a>(&'a self, caller: &'a Caller) -> Administration<'a> {
         Administration { service: &self.sqs, permissions: caller.actor.permissions() }
     }
 
     fn audit(&self, caller: &Caller) {
         if let Some(address) = caller.address {
-            self.store.audit_change(&caller.actor, address, &caller.path, &caller.request_id);
+            self.node.store.audit_change(&caller.actor, address, &caller.path, &caller.request_id);
         }
     }
 }
 
 #[tonic::async_trait]
-impl Sqs for QueueService {
+impl Sqs for DataService {
     async fn list_queues(
         &self,
         request: Request<v1::ListQueuesRequest>,

@@ -10,7 +10,7 @@ mod demonstration;
 mod encryption_stages;
 mod key_stages;
 pub(super) mod node;
-mod redis_stage;
+mod protocol_stages;
 pub(super) mod sandbox;
 mod stages;
 mod traffic;

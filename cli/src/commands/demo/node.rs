@@ -25,6 +25,9 @@ pub struct DemoNode {
     pub name: String,
     pub address: SocketAddr,
     pub redis_address: SocketAddr,
+    pub dynamodb_address: SocketAddr,
+    pub sqs_address: SocketAddr,
+    pub s3_address: SocketAddr,
     pub data_dir: PathBuf,
     log: PathBuf,
     child: Option<Child>,
@@ -36,6 +39,9 @@ impl DemoNode {
             name: name.to_owned(),
             address: sandbox.free_address()?,
             redis_address: sandbox.free_redis_address()?,
+            dynamodb_address: sandbox.free_address()?,
+            sqs_address: sandbox.free_address()?,
+            s3_address: sandbox.free_address()?,
             data_dir: sandbox.path(name),
             log: sandbox.path("logs").join(name),
             child: None,
@@ -44,13 +50,18 @@ impl DemoNode {
 
     /// Starts the node. `flags` are additional arguments for the server.
     pub fn start(&mut self, sandbox: &Sandbox, cluster: &str, flags: &[OsString]) -> Result<(), CliError> {
-        let (address, redis_address, kek) =
-            (self.address.to_string(), self.redis_address.to_string(), sandbox.kek_uri());
+        let addresses =
+            [self.address, self.redis_address, self.dynamodb_address, self.sqs_address, self.s3_address];
+        let [address, redis, dynamodb, sqs, s3] = addresses.map(|address| address.to_string());
+        let kek = sandbox.kek_uri();
         let usual = [
             ["--node-name", &self.name],
             ["--cluster-name", cluster],
             ["--listen", &address],
-            ["--redis-listen", &redis_address],
+            ["--redis-listen", &redis],
+            ["--dynamodb-listen", &dynamodb],
+            ["--sqs-listen", &sqs],
+            ["--s3-listen", &s3],
             ["--kek", &kek],
             ["--storage-reserve", "64MiB"],
         ];

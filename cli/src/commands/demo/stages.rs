@@ -43,6 +43,9 @@ macro_rules! stages {
 stages! {
     CreateCluster create_cluster "create cluster": "three nodes create a cluster without encryption, and a client starts to write";
     Redis redis "redis": "a value is written through the Redis port of one node, and read on another";
+    Dynamodb dynamodb "dynamodb": "an item is written through the DynamoDB port of one node, and read on another";
+    Sqs sqs "sqs": "a message is sent through the SQS port of one node, and received on another";
+    S3 s3 "s3": "an object is uploaded through the S3 port of one node, and downloaded from another";
     Join join "join": "a fourth node joins as a learner";
     FirstLeakScan first_leak_scan "first leak scan":
         "a node is stopped, and the written values are found in its files";

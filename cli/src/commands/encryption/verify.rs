@@ -36,11 +36,13 @@ async fn count_member(
     let response =
         session.ask(&address, TimeLimit::Work, &v1::VerifyRequest { rate }, jobs_rpc::verify).await;
     let mut updates = response.map_err(|failure| failure.brief())?.message;
+    let mut count = None;
+    // The audit log calls a request abandoned unless its stream is read to the end.
     while let Some(update) = updates.message().await.map_err(|status| status.message().to_owned())? {
         match update.count {
-            Some(count) => return Ok(count),
+            Some(last) => count = Some(last),
             None => show_progress(&member.entry.name, update.counted_rows),
         }
     }
-    Err("it returned no count".to_owned())
+    count.ok_or_else(|| "it returned no count".to_owned())
 }

@@ -23,7 +23,7 @@ pub async fn run(runner: CommandRunner<'_>, args: &LockArgs) -> ExitStatus {
     {
         finished.exit = ExitStatus::Command(report.command_exit_code);
     }
-    runner.ui.finish(&finished)
+    runner.ui.finish(finished)
 }
 
 async fn run_with_lock(runner: CommandRunner<'_>, args: &LockArgs) -> CommandResult<LockReport> {

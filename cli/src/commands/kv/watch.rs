@@ -30,7 +30,7 @@ pub async fn run(runner: CommandRunner<'_>, args: &KeyWatchArgs) -> ExitStatus {
             Ok(CommandOutput::read(report).with_problem(problem))
         }
     };
-    runner.ui.finish(&runner.finished(result))
+    runner.ui.finish(runner.finished(result))
 }
 
 /// Prints changes until the limit is reached or the output is closed.

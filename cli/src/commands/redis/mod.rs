@@ -26,7 +26,7 @@ const MAX_PASSWORD_BYTES: u64 = 4096;
 pub async fn import(runner: CommandRunner<'_>, args: &RedisImportArgs) -> ExitStatus {
     let state = RefCell::default();
     let result = run_until_stopped(runner, args, &state).await;
-    runner.ui.finish(&runner.finished(output(args, state.into_inner(), result)))
+    runner.ui.finish(runner.finished(output(args, state.into_inner(), result)))
 }
 
 /// While the import follows changes, the first Ctrl-C lets it copy the last changes. A second Ctrl-C ends it at once.

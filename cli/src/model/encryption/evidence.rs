@@ -16,7 +16,7 @@ use crate::error::{CliError, Code};
 use crate::model::{Decimal, KekNeed, Report};
 use crate::output::Table;
 
-const VISIBLE: &[&str] = &[
+pub const VISIBLE: &[&str] = &[
     "All protocols: the number, sizes, write times and expiry times of values, and how well they compress.",
     "gRPC: the whole keys, including those that are range boundaries.",
     "Redis: the database number and the 14-bit hash slot of each key, and the SHA-1 hashes of scripts, function names \

@@ -22,8 +22,11 @@ mod verification;
 
 pub use disable::DisableReport;
 pub use enable::EnableReport;
-pub use enum_names::{KekView, key_hex, kind_word, operation_text, purpose_word, stage_text};
-pub use evidence::{EvidenceReport, Gathered, LeakEvidence};
+pub use enum_names::{
+    FULLY_ENCRYPTED, KekView, NEW_DATA_ENCRYPTED, key_hex, kind_word, operation_text, purpose_word,
+    stage_text,
+};
+pub use evidence::{EvidenceReport, Gathered, LeakEvidence, VISIBLE};
 pub use forecast::{ForecastReport, GivenRates};
 pub use history::OperationHistoryReport;
 pub use job::{JobMemberView, JobReport, JobView};

@@ -158,7 +158,7 @@ impl GroupPlacementView {
 
 impl PlacementView {
     /// Adds the summary, the data of each node, and the running work to a report.
-    pub(super) fn append_to(&self, table: Table) -> Table {
+    pub fn append_to(&self, table: Table) -> Table {
         let has_zones = self.nodes.iter().any(|node| node.zone.is_some());
         let tone = |node: &NodePlacementView| if node.state == "live" { Tone::Plain } else { Tone::Warn };
         let mut nodes: Vec<_> = self.nodes.iter().collect();

@@ -154,7 +154,7 @@ impl<S: CommandSet> Procedure for Commands<S> {
         let time_limit = self.store.request_timeout();
         let command = encoded.command.clone();
         let run = move |rows: &Transaction| {
-            let output = rows.savepoint(|| run_encoded(&command, rows));
+            let output = rows.savepoint(|| rows.request(|| run_encoded(&command, rows)));
             rows.meter().release();
             output
         };

@@ -29,7 +29,7 @@ mod storage;
 mod table;
 mod value;
 
-pub use listing::{AttributeDescription, IndexDescription, ListingError, TableDescription, TablePage};
+pub use listing::{AttributeDescription, IndexDescription, TableDescription, TablePage};
 pub use service::DynamodbService;
 pub use storage::{is_bookkeeping, table_key, table_spans};
 

@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 use crate::RangesError;
 use crate::mover::Mover;
 use crate::report::{LocalNode, Reporter};
-use crate::statistics::Statistics;
+use crate::statistics::{ClusterLoad, Statistics};
 use activities::ProgressTable;
 use observer::Observer;
 use planning::Holds;
@@ -104,6 +104,10 @@ impl Balancer {
         let running = balancer.clone();
         balancer.parts.control().while_leading("balancer", move || running.clone().run());
         balancer
+    }
+
+    pub async fn cluster_load(&self) -> ClusterLoad {
+        self.parts.reporter.statistics.cluster_load(&self.parts.store).await
     }
 
     /// Fails unless this node leads the control group.

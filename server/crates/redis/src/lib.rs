@@ -13,6 +13,7 @@ mod args;
 mod commands;
 mod connection;
 mod context;
+mod entries;
 mod error;
 mod executor;
 mod glob;

@@ -14,6 +14,7 @@ mod access;
 mod api;
 mod checksum;
 mod chunks;
+mod entries;
 mod error;
 #[cfg(feature = "testing")]
 pub mod fuzz;
@@ -26,6 +27,6 @@ mod settings;
 mod storage;
 mod xml;
 
-pub use error::{Code, Error};
+pub use error::Error;
 pub use service::{BucketOverview, S3Service, S3Settings, S3Statistics};
 pub use storage::{Usage, bucket_spans, is_bookkeeping};

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use elastickv_aws::{Commands, Mode, Port};
-use elastickv_store::{Action, Permissions, Resource, ResourceKind};
+use elastickv_store::{Action, EntryError, Permissions, Resource, ResourceKind};
 use elastickv_types::GroupId;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
@@ -83,7 +83,7 @@ impl S3Service {
         permissions: &Permissions,
         prefix: String,
         after: String,
-    ) -> Result<Vec<BucketOverview>> {
+    ) -> Result<Vec<BucketOverview>, EntryError> {
         let request = ListBuckets {
             permissions: permissions.clone(),
             prefix,

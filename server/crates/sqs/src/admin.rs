@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use elastickv_store::{Action, Permissions, RequestNumber, Resource, ResourceKind};
+use elastickv_store::{Action, EntryName, Permissions, RequestNumber, Resource, ResourceKind};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 
@@ -11,8 +11,8 @@ use crate::calls::Mode;
 use crate::error::{Code, Error, Result};
 use crate::service::SqsService;
 use crate::storage::{
-    ChangeQueue, Depth, EndMove, ListMoves, ListQueues, MoveStatus, MoveTask, PeekMessages, QueueChange,
-    QueueName, SHARDS, StartMove, StoredMessage,
+    ChangeQueue, Depth, EndMove, GetQueue, ListMoves, ListQueues, MoveStatus, MoveTask, PeekMessages,
+    QueueChange, QueueId, QueueName, SHARDS, StartMove, StoredMessage,
 };
 
 const PAGE_QUEUES: usize = 200;
@@ -62,6 +62,13 @@ impl Administration<'_> {
             QueueOverview { id: id.to_string(), name, dead_letter_queue: queue.dead_letter_queue, depth }
         });
         Ok(overviews.buffered(CONCURRENT_QUEUES).collect().await)
+    }
+
+    /// `None` if the caller may not read the queue of this row.
+    pub async fn name_of(&self, row: &[u8]) -> Option<EntryName> {
+        let queue = self.service.calls.run(GetQueue(QueueId::of_row(row)?), Mode::Read).await.ok()?;
+        let container = self.queue(&queue.name.name, Action::Read).await.ok()?.name;
+        Some(EntryName { container, name: None })
     }
 
     pub async fn depth(&self, name: &str) -> Result<Depth> {

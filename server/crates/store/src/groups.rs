@@ -10,7 +10,7 @@ use elastickv_consensus::GroupHandle;
 use elastickv_fsm::{Catalog, KeySet, Mutations};
 use elastickv_sys::{periodic, random};
 use elastickv_txn::Coordinator;
-use elastickv_types::key_spaces::partition_of;
+use elastickv_types::key_spaces::{RESERVED_PREFIX, S3_CHUNKS, partition_of};
 use elastickv_types::{GroupId, KeySpan, ReplicaId, Span, StoreId, TransactionId};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ use crate::executor::Gate;
 pub const SAMPLE_EVERY: u64 = 64;
 /// Limits for the samples that wait to be taken. Longer keys are truncated.
 const MAX_SAMPLES: usize = 8192;
-const MAX_SAMPLE_KEY_BYTES: usize = 256;
+pub const MAX_SAMPLE_KEY_BYTES: usize = 256;
 
 #[derive(Debug)]
 pub struct Groups {
@@ -37,6 +37,7 @@ pub struct Group {
     coordinator: Coordinator,
     quorum: watch::Receiver<bool>,
     samples: Mutex<Vec<Sample>>,
+    accesses: Mutex<Vec<Access>>,
     /// The transactions whose records are no longer needed.
     pub(crate) settled: Mutex<Vec<TransactionId>>,
     pub(crate) gate: Arc<Gate>,
@@ -51,6 +52,14 @@ pub struct Group {
 pub struct Sample {
     pub key: Bytes,
     pub written_bytes: usize,
+}
+
+/// A sampled use of a row by one request. A batch of requests has only one [`Sample`] for a row that they all use.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Access")]
+pub struct Access {
+    pub key: Bytes,
+    pub is_write: bool,
 }
 
 /// The store id of a replica in the membership of a data group. A node may leave a group and join it again. Its new
@@ -109,6 +118,7 @@ impl Group {
             coordinator,
             quorum,
             samples: Mutex::default(),
+            accesses: Mutex::default(),
             settled: Mutex::default(),
             gate: Arc::default(),
             executed_calls: AtomicU64::new(0),
@@ -162,14 +172,22 @@ impl Group {
     }
 
     pub(crate) fn sample(&self, key: &[u8], written_bytes: usize) {
-        if random::fast_u64().is_multiple_of(SAMPLE_EVERY) {
-            let mut samples = self.samples.lock();
-            if samples.len() < MAX_SAMPLES {
-                let key = partition_of(key);
-                let key = Bytes::copy_from_slice(key.get(..MAX_SAMPLE_KEY_BYTES).unwrap_or(key));
-                samples.push(Sample { key, written_bytes });
+        if is_sampled() {
+            push_sample(&self.samples, Sample { key: shortened(partition_of(key)), written_bytes });
+            // The other rows are used in transactions, which sample each request.
+            if !key.starts_with(RESERVED_PREFIX) || key.starts_with(S3_CHUNKS) {
+                self.record_access(key, written_bytes > 0);
             }
         }
+    }
+
+    pub(crate) fn record_access(&self, key: &[u8], is_write: bool) {
+        push_sample(&self.accesses, Access { key: shortened(key), is_write });
+    }
+
+    /// The accesses since the last call.
+    pub fn take_accesses(&self) -> Vec<Access> {
+        std::mem::take(&mut self.accesses.lock())
     }
 
     /// Waits until the group loses its quorum. A quorum that is already lost does not count, because the group itself
@@ -183,6 +201,21 @@ impl Group {
             }
         }
         std::future::pending().await
+    }
+}
+
+pub(crate) fn is_sampled() -> bool {
+    random::fast_u64().is_multiple_of(SAMPLE_EVERY)
+}
+
+fn shortened(key: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(key.get(..MAX_SAMPLE_KEY_BYTES).unwrap_or(key))
+}
+
+fn push_sample<T>(samples: &Mutex<Vec<T>>, sample: T) {
+    let mut samples = samples.lock();
+    if samples.len() < MAX_SAMPLES {
+        samples.push(sample);
     }
 }
 

@@ -7,6 +7,7 @@ mod access;
 mod across_groups;
 mod client_keys;
 mod cluster_clock;
+mod entries;
 mod error;
 mod executor;
 mod grants;
@@ -53,13 +54,14 @@ pub use access::{
     AUDIT_TARGET, AccessError, AccessKey, AuditLine, AuthenticationError, Authenticator, Credentials,
     Identity, Requester, Role, Roles,
 };
+pub use entries::{EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ListedEntry, entry_of};
 pub use error::{ErrorKind, StoreError};
 pub use executor::{
     Batch, Executor, Home, Job, MAX_AWAITED_KEYS, Progress, ReadPace, RequestNumber, Wait, Work,
     WriterFailure, WriterFailures,
 };
 pub use grants::{Action, Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
-pub use groups::{Group, Groups, SAMPLE_EVERY, Sample, replica_store_id};
+pub use groups::{Access, Group, Groups, MAX_SAMPLE_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
 pub use locking::StepRejection;
 pub use meter::Meter;
 pub use names::{NameHash, NameHasher};

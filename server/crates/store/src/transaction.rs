@@ -21,10 +21,12 @@ use elastickv_fsm::{Catalog, KeySet, KeySpan, Mutation, Mutations, ReadSet};
 use elastickv_mvcc::{Gaps, ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{LimitError, Limits, ReadPoint, WriteError, WriteRequest};
+use elastickv_types::key_spaces::DYNAMODB_DATASETS;
 use elastickv_types::{GroupId, Span, Timestamp};
 
+use crate::groups::is_sampled;
 use crate::snapshot::{Obstacles, Snapshot};
-use crate::{Group, Meter, NameHash, Store, StoreError};
+use crate::{Access, Group, Meter, NameHash, Store, StoreError, entry_of};
 
 /// The maximum number of rows that the open savepoints may change together.
 const MAX_SAVEPOINT_ROWS: usize = 250_000;
@@ -34,6 +36,8 @@ const MAX_CACHED_BYTES: usize = 16 << 20;
 const MAX_RECORDED_BYTES: usize = 32 << 20;
 /// The approximate memory of a cached row, without its key and value.
 const CACHE_ENTRY_BYTES: usize = 128;
+/// The sample of a request has at most this many entries.
+const MAX_SAMPLED_ENTRIES: usize = 128;
 
 /// Which writes a new transaction sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,6 +109,8 @@ pub struct Transaction {
     records_reads: bool,
     layers: RefCell<Vec<WriteLayer>>,
     reads: RefCell<RecordedReads>,
+    /// Set while a sampled request runs.
+    accesses: RefCell<Option<Vec<Access>>>,
     meter: Meter,
 }
 
@@ -157,6 +163,7 @@ impl PendingTransaction {
             records_reads,
             layers: RefCell::new(vec![WriteLayer::default()]),
             reads: RefCell::default(),
+            accesses: RefCell::default(),
             meter,
         })
     }
@@ -228,6 +235,29 @@ impl Transaction {
         self.view.check_reads()
     }
 
+    /// Runs one request of a client. Some requests are sampled, to find the hot keys.
+    pub fn request<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.accesses.replace(is_sampled().then(Vec::new));
+        let result = work();
+        for Access { key, is_write } in
+            self.accesses.take().filter(|_| !self.is_incomplete()).unwrap_or_default()
+        {
+            self.view.group.record_access(&key, is_write);
+        }
+        result
+    }
+
+    /// A request counts once for each entry. If it reads and writes an entry, it counts as a write.
+    fn note_access(&self, key: &Bytes, is_write: bool) {
+        let Some(accesses) = &mut *self.accesses.borrow_mut() else { return };
+        let Some(entry) = entry_of(key) else { return };
+        if let Some(known) = accesses.iter_mut().find(|access| entry_of(&access.key) == Some(entry)) {
+            known.is_write |= is_write;
+        } else if accesses.len() < MAX_SAMPLED_ENTRIES {
+            accesses.push(Access { key: key.clone(), is_write });
+        }
+    }
+
     fn is_recording(&self) -> bool {
         self.records_reads && !self.is_incomplete()
     }
@@ -258,6 +288,7 @@ impl Transaction {
     /// Reads a row without adding it to the read set. This is safe if every change of this row also changes another
     /// row, and that row is in the read set.
     pub fn get_unvalidated(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
+        self.note_access(key, false);
         if let Some(row) = self.written(key) {
             return Ok(row.filter(|row| self.is_alive(row)));
         }
@@ -349,6 +380,10 @@ impl Transaction {
         if start >= end {
             return Ok(RowPage { rows: Vec::new(), next: None });
         }
+        if start.starts_with(DYNAMODB_DATASETS) {
+            // A query begins at its partition key. The start of other scans is no key of a client.
+            self.note_access(start, false);
+        }
         let span = Span { start: start.clone(), end: end.clone() };
         let (pairs, next) = self.view.scan(span, direction, limit, self.limits.page_bytes, gaps)?;
         let bytes = pairs.iter().map(|pair| CACHE_ENTRY_BYTES + pair.key.len() + pair.value.len()).sum();
@@ -414,6 +449,7 @@ impl Transaction {
     fn write(&self, key: Bytes, row: Option<Row>) -> Result<(), StoreError> {
         self.limits.check_key(&key)?;
         self.view.check_write(&key);
+        self.note_access(&key, true);
         let mut layers = self.layers.borrow_mut();
         if let Some(top) = layers.last_mut() {
             top.insert(key, row);

@@ -3,6 +3,7 @@
 
 mod dynamodb;
 mod grpc;
+mod hot_keys;
 mod redis;
 mod revocation;
 mod s3;
@@ -92,6 +93,7 @@ async fn a_team_cannot_reach_the_data_of_another_team() -> Result<()> {
         sqs::attack(&red, &blue).await?,
         s3::attack(&red, &blue).await?,
         grpc::attack(&red, &blue).await?,
+        hot_keys::attack(&red, &blue).await?,
     ];
     ensure!(breaches.iter().all(Vec::is_empty), "{breaches:#?}");
     revocation::check_limits(&Team::add(&cluster, &operator, "small")?, &operator).await?;
@@ -118,9 +120,15 @@ async fn control_missing_checks_of_grants_are_detected() -> Result<()> {
         grpc::attack(&red, &blue).await?.len(),
         sqs::attack(&red, &blue).await?.len(),
         s3::attack(&red, &blue).await?.len(),
+        hot_keys::attack(&red, &blue).await?.len(),
     ];
     ensure!(
-        counts[0] > 400 && counts[1] > 30 && counts[2] > 10 && counts[3] > 20 && counts[4] > 50,
+        counts[0] > 400
+            && counts[1] > 30
+            && counts[2] > 10
+            && counts[3] > 20
+            && counts[4] > 50
+            && counts[5] >= 5,
         "only {counts:?} breaches were detected"
     );
     // Without encryption, the search finds the secret of the access key. A token is never stored.

@@ -186,7 +186,7 @@ impl ParsedCall {
             if let Some(revision) = route.revision {
                 is_outdated = db.use_copy_in(&route.home)? != Some(revision);
             }
-            let body = self.operation.run(&db, &self.body.json);
+            let body = rows.request(|| self.operation.run(&db, &self.body.json));
             rows.meter().release();
             let body = body?;
             rows.meter().charge_result(body.len())?;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use elastickv_store::{Action, NameHash, Row};
 use elastickv_types::Span;
+use elastickv_types::key_spaces::partition_of;
 use parking_lot::RwLock;
 
 use super::layout::{BUCKETS, DEFINITION_TAG};
@@ -47,7 +48,7 @@ impl Database<'_> {
 
     /// For an operation on items: uses the copy in a bucket in place of its original. Returns its revision.
     pub fn use_copy_in(&mut self, bucket: &[u8]) -> Result<Option<u32>> {
-        self.copy = self.read_table(&[bucket, &[DEFINITION_TAG]].concat().into())?;
+        self.copy = self.read_table(&definition_copy_key(bucket))?;
         Ok(self.copy.as_ref().map(|copy| copy.revision))
     }
 
@@ -94,6 +95,11 @@ impl Database<'_> {
         let mut changed = new.into_iter().filter(|(key, value)| old.get(key) != Some(value));
         Ok(changed.try_for_each(|(key, value)| self.rows.put(key, Row { value, expire_at: None }))?)
     }
+}
+
+/// The key of the copy in the bucket that contains a row.
+pub fn definition_copy_key(row: &[u8]) -> Bytes {
+    [partition_of(row), &[DEFINITION_TAG]].concat().into()
 }
 
 /// The key of the row that defines a table.

@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 pub use backups::Backup;
-pub use definitions::{table_key, table_spans};
+pub use definitions::{definition_copy_key, table_key, table_spans};
 pub use items::{ItemRange, WrittenBytes, parse_item};
 pub use layout::{DatasetId, KeyRange, RecordKind, SortRange, TableSecret, is_bookkeeping, row_key};
 pub use streams::{Stream, StreamChange, StreamDescription, StreamViewType};
@@ -270,7 +270,7 @@ fn split_record(value: &[u8]) -> Option<(&[u8], &[u8])> {
     Some(value.split_at(memchr::memrchr(b'\n', value)?))
 }
 
-fn parse_record<T: DeserializeOwned>(value: &[u8]) -> Result<T> {
+pub fn parse_record<T: DeserializeOwned>(value: &[u8]) -> Result<T> {
     let record = split_record(value).and_then(|(_, json)| serde_json::from_slice(json).ok());
     record.ok_or_else(|| Error::damaged("a record"))
 }

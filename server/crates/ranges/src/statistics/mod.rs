@@ -3,6 +3,7 @@
 //! The write path counts nothing per range. A background task estimates load and growth from a sample of the requests.
 //! It measures sizes with a scan, which it repeats only if the range has changed (`tracked_range`).
 
+mod hot_keys;
 mod scan;
 mod tracked_range;
 
@@ -19,10 +20,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use hot_keys::HotKeys;
+pub use hot_keys::{ClusterLoad, Load};
 use scan::SizeScan;
 use tracked_range::{ScanUrgency, TrackedRange};
 
 const TICK: Duration = Duration::from_millis(400);
+/// The time constant of the moving average of the load.
+const LOAD_WINDOW: Duration = Duration::from_secs(10);
 /// The time that scans may take between two ticks.
 const SCAN_BUDGET: Duration = Duration::from_millis(100);
 /// After a scan that was not urgent, the next such scan waits this many times longer than that scan took.
@@ -54,6 +59,7 @@ pub struct Statistics(Arc<Mutex<SharedState>>);
 struct SharedState {
     ranges: BTreeMap<RangeId, TrackedRange>,
     requested_at: Option<Instant>,
+    hot_keys: HotKeys,
 }
 
 impl Statistics {
@@ -67,6 +73,7 @@ impl Statistics {
             scan: None,
             next_routine_scan: Instant::now(),
         };
+        store.register(Arc::new(statistics.clone()));
         store.supervisor().start("range statistics", collector.run());
         statistics
     }
@@ -116,13 +123,15 @@ impl Collector {
         if catalog.version != self.catalog_version || !previous.keys().eq(self.last_commits.keys()) {
             self.choose_ranges(&mut shared.ranges, &catalog);
         }
+        shared.hot_keys.decay(elapsed);
         for group in &groups {
             let id = group.id();
             for sample in group.take_samples() {
-                shared
-                    .ranges
-                    .entry(catalog.range_of(&sample.key).id)
-                    .and_modify(|range| range.add_sample(&sample));
+                let range = catalog.range_of(&sample.key).id;
+                shared.ranges.entry(range).and_modify(|range| range.add_sample(&sample));
+            }
+            for access in group.take_accesses() {
+                shared.hot_keys.add(catalog.range_of(&access.key).id, &access);
             }
             if let Some(after) = previous.get(&id).filter(|after| self.last_commits.get(&id) > Some(after)) {
                 mark_changed(&mut shared.ranges, &catalog, group, *after);

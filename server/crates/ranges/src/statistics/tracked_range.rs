@@ -8,11 +8,9 @@ use elastickv_fsm::RangeDescriptor;
 use elastickv_store::{SAMPLE_EVERY, Sample};
 use tokio::time::Instant;
 
-use super::RangeUsage;
 use super::scan::{RangeSize, SizeScan};
+use super::{LOAD_WINDOW, RangeUsage};
 
-/// The time constant of the moving average of the load.
-const LOAD_WINDOW: Duration = Duration::from_secs(10);
 /// The number of sampled keys from which a split key is chosen.
 const SAMPLED_KEYS: usize = 64;
 /// A change is sizeable if it exceeds the size of the range divided by this number.

@@ -12,7 +12,7 @@ use crate::service::RedisService;
 use crate::storage::partition;
 
 impl RedisService {
-    pub(super) async fn call_leader(
+    pub(crate) async fn call_leader(
         &self,
         mut request: Request,
         kind: CallKind,

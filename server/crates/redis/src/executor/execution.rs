@@ -105,7 +105,7 @@ impl<'t> Execution<'t> {
         };
         let (rows, answered, mut written_keys) = (self.rows, self.response.replies.len(), Vec::new());
         let result = rows.savepoint(|| {
-            self.run(&context)?;
+            rows.request(|| self.run(&context))?;
             rows.for_each_written_key(|key| written_keys.push(key.clone()));
             Ok(())
         });

@@ -65,6 +65,12 @@ impl BucketId {
         Self(hash(&[b"s3/", name.as_bytes()].concat()).first_chunk().copied().unwrap_or_default())
     }
 
+    /// The bucket and the name in the key of a current version. The name may be truncated.
+    pub fn of_object_row(key: &[u8]) -> Option<(Self, &[u8])> {
+        let (id, rest) = key.strip_prefix(S3_SHARDS)?.split_first_chunk()?;
+        Some((Self(*id), rest.get(2..)?.split(|byte| *byte == 0).next()?))
+    }
+
     pub fn definition_key(self) -> Bytes {
         [&definitions()[..], &self.0].concat().into()
     }

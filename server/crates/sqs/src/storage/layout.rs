@@ -72,6 +72,10 @@ impl QueueName {
 }
 
 impl QueueId {
+    pub fn of_row(key: &[u8]) -> Option<Self> {
+        key.strip_prefix(SQS_SHARDS)?.first_chunk().copied().map(Self)
+    }
+
     pub fn shard(self, number: u8) -> Bytes {
         [SQS_SHARDS, &self.0, &[number]].concat().into()
     }

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
+use elastickv_proto::v1::Protocol;
 use elastickv_proto::{self as pb, v1};
 use elastickv_tests::client::Client;
 use prost::Message;
@@ -31,7 +32,7 @@ fn prepare(message: impl Message + 'static) -> Call {
 }
 
 /// Returns the first response. This also works for streams.
-async fn call<M: Message + 'static, R: Message + Default + 'static>(
+pub(super) async fn call<M: Message + 'static, R: Message + Default + 'static>(
     client: Client,
     path: String,
     message: M,
@@ -96,8 +97,27 @@ fn requests(path: &str, ts: u64) -> Result<Vec<Call>> {
         "/elastickv.v1.Sqs/CancelRedrive" => {
             vec![request!(v1::CancelRedriveRequest { queue: "blue".into() })]
         }
+        "/elastickv.v1.Data/ListEntries" => [Protocol::Dynamodb, Protocol::S3]
+            .map(|it| request!(v1::ListEntriesRequest { protocol: it.into(), container: "blue".into() }))
+            .into(),
+        "/elastickv.v1.Data/GetEntry" => {
+            let entries = [
+                (Protocol::Redis, "0", "blue:string"),
+                (Protocol::Dynamodb, "blue", r#"{"pk":{"S":"a"}}"#),
+                (Protocol::S3, "blue", "a"),
+            ];
+            let get = |(it, container, name): (Protocol, &str, &'static str)| {
+                request!(v1::GetEntryRequest {
+                    protocol: it.into(),
+                    container: container.into(),
+                    name: name.into()
+                })
+            };
+            entries.map(get).into()
+        }
         // The first RPC returns only a timestamp. The listings are checked separately.
         "/elastickv.v1.Txn/Begin"
+        | "/elastickv.v1.Data/GetHotKeys"
         | "/elastickv.v1.Dynamodb/ListTables"
         | "/elastickv.v1.Sqs/ListQueues"
         | "/elastickv.v1.S3/ListBuckets" => Vec::new(),
@@ -133,6 +153,15 @@ pub async fn attack(red: &Team<'_>, blue: &Team<'_>) -> Result<Vec<String>> {
     let (path, request) = ("/elastickv.v1.S3/ListBuckets".to_owned(), v1::ListBucketsRequest::default());
     let buckets = call::<_, v1::ListBucketsResponse>(attacker.clone(), path, request).await?.buckets;
     breaches.extend(buckets.into_iter().map(|bucket| bucket.name).filter(|name| name.contains(blue.name)));
+    let request = v1::ListEntriesRequest {
+        protocol: Protocol::Redis.into(),
+        container: "0".into(),
+        ..Default::default()
+    };
+    let path = "/elastickv.v1.Data/ListEntries".to_owned();
+    let keys = call::<_, v1::ListEntriesResponse>(attacker.clone(), path, request).await?.entries;
+    let keys = keys.into_iter().map(|key| String::from_utf8_lossy(&key.name).into_owned());
+    breaches.extend(keys.filter(|name| name.starts_with(blue.name)));
     let (path, request) = ("/elastickv.v1.Dynamodb/ListTables".to_owned(), v1::ListTablesRequest::default());
     let tables = call::<_, v1::ListTablesResponse>(attacker, path, request).await?.tables;
     breaches.extend(tables.into_iter().map(|table| table.name).filter(|name| name.contains(blue.name)));

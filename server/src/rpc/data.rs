@@ -1,0 +1,172 @@
+//! `Data`: the entries and the hot keys of all protocols, for operators.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_dynamodb::DynamodbService;
+use elastickv_proto::v1::data_server::Data;
+use elastickv_proto::v1::{self, Protocol};
+use elastickv_ranges::statistics::Load;
+use elastickv_redis::RedisService;
+use elastickv_s3::S3Service;
+use elastickv_sqs::{Administration, SqsService};
+use elastickv_store::{
+    Action, EntryError, EntryName, EntryQuery, ErrorKind, ListedEntry, MAX_SAMPLE_KEY_BYTES, Permissions,
+    Resource, ResourceKind,
+};
+use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS};
+use futures_util::{StreamExt, future, stream};
+use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Request, Response, Status};
+
+use super::ranges::check_may_see;
+use super::{RpcResult, wire};
+use crate::error_response::ErrorResponse;
+use crate::listener::Caller;
+use crate::node::Node;
+
+const MAX_PAGE_ENTRIES: usize = 1000;
+const MAX_HOT_KEYS: usize = 100;
+const CONCURRENT_NAMES: usize = 16;
+/// The names of most keys are in rows. A group that is down must not delay the answer for longer than this.
+const NAMING_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug)]
+pub struct DataService {
+    pub node: Arc<Node>,
+    pub redis: Arc<RedisService>,
+    pub dynamodb: Arc<DynamodbService>,
+    pub sqs: Arc<SqsService>,
+    pub s3: Arc<S3Service>,
+}
+
+pub(super) fn refusal(caller: &Caller) -> impl Fn(EntryError) -> Status {
+    move |error| {
+        Status::from(match error {
+            EntryError::NotFound(what) => {
+                ErrorResponse::new(Code::NotFound, "UnknownEntry", format!("the {what} does not exist"))
+            }
+            EntryError::Failed(kind, message) => match kind {
+                ErrorKind::Denied => {
+                    ErrorResponse::not_permitted(&caller.actor, message).with("needs", "a grant")
+                }
+                ErrorKind::Invalid => ErrorResponse::bad_request("InvalidEntry", message),
+                ErrorKind::Damaged => ErrorResponse::new(Code::Internal, "Fault", message),
+                _ => ErrorResponse::new(Code::Unavailable, "NotReady", message),
+            },
+        })
+    }
+}
+
+fn wrong_protocol() -> EntryError {
+    EntryError::Failed(ErrorKind::Invalid, "the protocol must be Redis, DynamoDB or S3".to_owned())
+}
+
+fn load(Load { reads, writes }: Load) -> Option<v1::Load> {
+    Some(v1::Load { reads, writes })
+}
+
+fn shortened(key: &Bytes) -> Bytes {
+    key.slice(..key.len().min(MAX_SAMPLE_KEY_BYTES))
+}
+
+impl DataService {
+    /// `None` if the caller may not read this row.
+    async fn name_of(&self, permissions: &Permissions, row: &Bytes) -> Option<(Protocol, EntryName)> {
+        Some(match row.get(..RESERVED_PREFIX.len() + 1).unwrap_or_default() {
+            REDIS_KEYS => (Protocol::Redis, self.redis.name_of(permissions, row).await?),
+            DYNAMODB_DATASETS => (Protocol::Dynamodb, self.dynamodb.name_of(permissions, row).await?),
+            SQS_SHARDS => {
+                (Protocol::Sqs, Administration { service: &self.sqs, permissions }.name_of(row).await?)
+            }
+            S3_SHARDS => (Protocol::S3, self.s3.name_of(permissions, row).await?),
+            _ => {
+                permissions.check(Action::Read, Resource::named(ResourceKind::Kv, row)).ok()?;
+                (Protocol::Kv, EntryName { container: String::new(), name: Some(row.clone()) })
+            }
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl Data for DataService {
+    async fn list_entries(
+        &self,
+        request: Request<v1::ListEntriesRequest>,
+    ) -> RpcResult<v1::ListEntriesResponse> {
+        let (caller, request) = Caller::with_message(request);
+        let (permissions, protocol) = (caller.actor.permissions(), request.protocol());
+        let limit = wire::limit(request.limit).unwrap_or(MAX_PAGE_ENTRIES).min(MAX_PAGE_ENTRIES);
+        let query =
+            EntryQuery { container: request.container, filter: request.filter, after: request.after, limit };
+        let page = match protocol {
+            Protocol::Redis => self.redis.list_entries(permissions, query).await,
+            Protocol::Dynamodb => self.dynamodb.list_entries(permissions, query).await,
+            Protocol::S3 => self.s3.list_entries(permissions, query).await,
+            _ => Err(wrong_protocol()),
+        };
+        let page = page.map_err(refusal(&caller))?;
+        let entry = |ListedEntry { name, kind, bytes, modified_ms }| v1::ListedEntry {
+            name,
+            kind,
+            bytes,
+            modified_ms,
+        };
+        let entries = page.entries.into_iter().map(entry).collect();
+        Ok(Response::new(v1::ListEntriesResponse { entries, next: page.next }))
+    }
+
+    async fn get_entry(&self, request: Request<v1::GetEntryRequest>) -> RpcResult<v1::GetEntryResponse> {
+        let (caller, request) = Caller::with_message(request);
+        let (permissions, container, name) = (caller.actor.permissions(), &request.container, &request.name);
+        let content = match request.protocol() {
+            Protocol::Redis => self.redis.read_entry(permissions, container, name).await,
+            Protocol::Dynamodb => self.dynamodb.read_entry(permissions, container, name).await,
+            Protocol::S3 => self.s3.read_entry(permissions, container, name).await,
+            _ => Err(wrong_protocol()),
+        };
+        let content = content.map_err(refusal(&caller))?;
+        let fields = content.fields.into_iter().map(|(name, value)| v1::EntryField { name, value }).collect();
+        Ok(Response::new(v1::GetEntryResponse {
+            kind: content.kind,
+            fields,
+            is_truncated: content.is_truncated,
+        }))
+    }
+
+    async fn get_hot_keys(
+        &self,
+        request: Request<v1::GetHotKeysRequest>,
+    ) -> RpcResult<v1::GetHotKeysResponse> {
+        let (caller, request) = Caller::with_message(request);
+        let cluster = self.node.balancer.cluster_load().await;
+        let catalog = &self.node.store.groups().catalog();
+        let (permissions, deadline) = (caller.actor.permissions(), Instant::now() + NAMING_TIME);
+        let named = stream::iter(cluster.keys).map(|(row, rates)| async move {
+            let (protocol, entry) = timeout_at(deadline, self.name_of(permissions, &row)).await.ok()??;
+            Some(v1::HotKey {
+                protocol: protocol.into(),
+                container: entry.container,
+                name: entry.name.as_ref().map(shortened),
+                range_id: catalog.range_of(&row).id.get(),
+                load: load(rates),
+            })
+        });
+        let limit = wire::limit(request.limit).unwrap_or(MAX_HOT_KEYS).min(MAX_HOT_KEYS);
+        let keys = named.buffered(CONCURRENT_NAMES).filter_map(future::ready).take(limit).collect().await;
+        let may_see = check_may_see(&caller, catalog).is_ok();
+        let busy: HashMap<_, _> = cluster.ranges.into_iter().filter(|_| may_see).collect();
+        let ranges = catalog.ranges().filter_map(|range| {
+            let rates = *busy.get(&range.id)?;
+            Some(v1::RangeLoad {
+                range_id: range.id.get(),
+                start: shortened(&range.span.start),
+                load: load(rates),
+            })
+        });
+        let silent_members = cluster.silent_members.iter().map(ToString::to_string).collect();
+        Ok(Response::new(v1::GetHotKeysResponse { keys, ranges: ranges.collect(), silent_members }))
+    }
+}

@@ -1,0 +1,118 @@
+//! An operator uses the console in Chromium. `tests/node/console/journey.js` describes the journey.
+//!
+//! The script prints `do: TASK` if it needs a change of the cluster, and waits for a line on its input. It saves a
+//! screenshot of every page in `target/console-screenshots`. With `ELASTICKV_SCALE=full`, it takes them in all four
+//! combinations of color and width, and compares the time of each page with that of its command.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use elastickv_tests::client::Consistency;
+use elastickv_tests::cluster::Cluster;
+use elastickv_tests::node_js::NodeJs;
+use elastickv_tests::transcripts::Operator;
+use elastickv_tests::verify::verify;
+use elastickv_tests::wait::TIMEOUT;
+use elastickv_tests::workload::{WorkloadWriters, WriterConfig};
+use elastickv_tests::{debian, scale, test_slots, workspace};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::Command;
+use tokio::task::JoinSet;
+
+use super::{Console, config, fill};
+
+const RANGES: usize = 10_000;
+const HOT_KEY: &str = "flash-sale";
+const READ_PAUSE: Duration = Duration::from_millis(50);
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Chromium and Node.js"]
+async fn an_operator_encrypts_and_watches_a_cluster_in_a_browser() -> Result<()> {
+    debian::require("chromium", "chromium")?;
+    let node = NodeJs::install("node/console")?;
+    let _slot = test_slots::acquire_all().await?;
+    let cluster = config("browser").start().await?;
+    let operator = Operator::of(&cluster)?;
+    let mut console = Console::start(&operator, "ui --allow-changes")?;
+    let mut script = Command::new(&node.program)
+        .arg(workspace::root().join("tests/node/console/journey.js"))
+        .args([console.next_link()?.as_str(), scale::pick("bounded", "full")])
+        .arg(workspace::target_dir().join("console-screenshots"))
+        .envs(node.environment())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let mut answers = script.stdin.take().context("no input")?;
+    let mut lines = BufReader::new(script.stdout.take().context("no output")?).lines();
+    let (mut writers, mut readers, mut killed) = (None, JoinSet::new(), Vec::new());
+    while let Some(line) = lines.next_line().await? {
+        println!("{line}");
+        let Some(task) = line.strip_prefix("do: ") else { continue };
+        match task {
+            "start the load" => {
+                cluster.divide_adapters().await?;
+                fill(&cluster).await?;
+                let clients = Vec::from_iter(cluster.nodes().iter().map(|node| node.client()));
+                let load = WriterConfig { writers: 2, ..WriterConfig::default() };
+                let started = writers.insert(WorkloadWriters::start(&clients, load));
+                started.progress().wait_for_acknowledged(200, TIMEOUT).await?;
+            }
+            "check the writes" => {
+                let history = writers.take().context("no writers")?.finish().await;
+                let content = cluster.nodes()[0].client().scan_all(Consistency::Linearizable).await?;
+                let findings = verify(&history, &content);
+                ensure!(findings.is_clean(), "{findings}");
+                println!("{} writes were acknowledged meanwhile; {findings}", history.acknowledged());
+            }
+            "plant a hot key" => plant(&cluster, &mut readers).await?,
+            "find the hot key" => {
+                let report = operator.run_json("hot-keys")?;
+                ensure!(report["data"]["keys"][0]["key"]["text"] == HOT_KEY, "{report}");
+            }
+            "split" => {
+                let keys = Vec::from_iter((0..RANGES).map(|number| format!("user/{number:05}")));
+                for part in keys.chunks(1000) {
+                    cluster.ranges().split(part).await?;
+                }
+            }
+            "stop the load" => readers.shutdown().await,
+            "kill the leader" => {
+                let running =
+                    Vec::from_iter(cluster.node_indexes().into_iter().filter(|it| !killed.contains(it)));
+                killed.push(cluster.leader_among(&running, TIMEOUT).await?);
+                cluster.kill(&killed)?;
+            }
+            "stop the console" => ensure!(console.stop()?.status.success()),
+            _ => {
+                let (prefix, line) = task.split_once("elastickv-admin ").context("unknown task")?;
+                let output =
+                    operator.run(&line.replace("DIR", &cluster.scratch().display().to_string()), "", &[])?;
+                ensure!(output.status.success() || prefix == "time ", "{output:?}");
+            }
+        }
+        answers.write_all(b"done\n").await?;
+    }
+    ensure!(script.wait().await?.success(), "the journey has failed");
+    cluster.abandon();
+    Ok(())
+}
+
+/// One Redis key gets most of the reads. The others go to many ranges.
+async fn plant(cluster: &Cluster, readers: &mut JoinSet<Result<()>>) -> Result<()> {
+    let (mut redis, client) = (cluster.nodes()[0].redis().await?, cluster.nodes()[1].client());
+    redis.run(&format!("SET {HOT_KEY} 1")).await?;
+    readers.spawn(async move {
+        let mut ticks = tokio::time::interval(READ_PAUSE);
+        loop {
+            ticks.tick().await;
+            redis.pipeline(&[["GET", HOT_KEY]; 40]).await?;
+            for _ in 0..10 {
+                let number = rand::random_range(0.0..1.0_f64).powi(4) * RANGES as f64;
+                client.get(format!("user/{:05}", number as usize).into(), Consistency::Linearizable).await?;
+            }
+        }
+    });
+    Ok(())
+}
