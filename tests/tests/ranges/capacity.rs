@@ -146,9 +146,9 @@ impl SmallDisks {
         Ok(())
     }
 
-    /// Log segments must shrink with the disk. Only the first segment of the control group has a fixed size.
+    /// Log segments must shrink with the disk. But an entry is never divided, and that of a move can exceed 1 MiB.
     async fn check_segment_sizes(&self) -> Result<()> {
-        let limit = (scale().disk_mib * MIB / SEGMENTS_PER_DISK).max(MIB);
+        let limit = (scale().disk_mib * MIB / SEGMENTS_PER_DISK).max(MIB + MIB / 2);
         for disk in &self.disks {
             // The listing fails if the node deletes a directory meanwhile.
             let list = || async { dir_tree::list(disk.dir()).map_err(|error| anyhow!("{error:?}")) };
