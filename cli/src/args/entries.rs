@@ -12,7 +12,7 @@ pub struct PageArgs {
     #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = value_parser!(u32).range(1..=1000))]
     pub limit: u32,
     /// Show the next page; the previous page names this position
-    #[arg(long, value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION", value_parser = position, allow_hyphen_values = true)]
     pub after: Option<String>,
     /// Notation of keys
     #[arg(long, value_enum, default_value_t = Notation::Text, help_heading = "Notation")]
@@ -46,4 +46,10 @@ pub struct HotKeysArgs {
     pub keys: Notation,
     #[command(flatten)]
     pub watching: WatchArgs,
+}
+
+/// A position contains a key, so it is shown with escapes.
+fn position(text: &str) -> Result<String, &'static str> {
+    let bytes = Notation::Escaped.read(text.as_ref()).ok();
+    bytes.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or("copy the position from the previous page")
 }

@@ -6,7 +6,7 @@ use super::CommandResult;
 use super::kv::typed_bytes;
 use crate::args::entries::{EntryArgs, HotKeysArgs, PageArgs};
 use crate::client::{CallPlan, CallTarget, Session, rpc};
-use crate::error::{CliError, Code};
+use crate::error::{CliError, Code, Warning};
 use crate::model::{CommandOutput, DisplayBytes, EntriesReport, EntryReport, HotKeysReport};
 
 pub async fn list(
@@ -63,6 +63,12 @@ pub async fn hot_keys(session: &Session, args: &HotKeysArgs) -> CommandResult<Ho
     session.progress().say("asking all members for their load");
     let request = v1::GetHotKeysRequest { limit: args.limit };
     let response = session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::get_hot_keys).await?;
+    if response.message.lacks_keys {
+        session.warn(Warning::new(
+            Code::NotLookedAt,
+            "some hot keys are left out, because their groups answer too slowly",
+        ));
+    }
     let report = HotKeysReport::of(response.message, args.keys);
     let problem = report.problem();
     Ok(CommandOutput::read(report).with_problem(problem))

@@ -53,7 +53,10 @@ impl EntriesReport {
             bytes: entry.bytes.map(Decimal),
             modified_at: entry.modified_ms.map(utc),
         };
-        Self { entries: page.entries.into_iter().map(row).collect(), next: non_empty(&page.next) }
+        Self {
+            entries: page.entries.into_iter().map(row).collect(),
+            next: non_empty(&Notation::Escaped.show(page.next.as_bytes())),
+        }
     }
 
     /// The table without the hint for the next page.
@@ -76,7 +79,7 @@ impl Report for EntriesReport {
     const KIND: &'static str = "Entries";
 
     fn table(&self) -> Table {
-        let next = self.next.as_ref().map(|next| quoted(&Notation::Text.show(next.as_bytes())));
+        let next = self.next.as_deref().map(quoted);
         self.listing().lines(next.map(|next| Cell::new(Tone::Dim, format!("next page: --after {next}"))))
     }
 

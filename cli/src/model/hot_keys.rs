@@ -26,7 +26,7 @@ pub struct HotKeyView {
     pub protocol: &'static str,
     /// The number of the Redis database, or the name of the table, the queue or the bucket.
     pub container: Option<String>,
-    /// The first 256 bytes. Null for a queue, for a query, and for a Redis key or an item that does not exist.
+    /// The first 1100 bytes. Null for a queue, for a query, and for a Redis key or an item that does not exist.
     pub key: Option<DisplayBytes>,
     pub range_id: Decimal,
     #[serde(flatten)]
@@ -118,8 +118,7 @@ impl Report for HotKeysReport {
 
     fn table(&self) -> Table {
         if self.keys.is_empty() {
-            return Table::new()
-                .line("No key that you may read gets more than about 20 reads and writes per second.");
+            return Table::new().line("No hot key was found among the keys that you may read.");
         }
         let grid = Grid::of(&self.keys)
             .left("IN", Always, HotKeyView::place)

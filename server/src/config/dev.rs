@@ -75,7 +75,7 @@ In another terminal:
   {admin} kv put greeting hello
   {admin} kv get greeting
   {admin} encryption status
-  {admin} ui --allow-changes    # prints a link to the web console
+  {admin} ui   # serves the web console
   redis-cli -u redis://{redis} incr visits
 
 Press Ctrl-C to stop.

@@ -13,7 +13,7 @@ use elastickv_redis::RedisService;
 use elastickv_s3::S3Service;
 use elastickv_sqs::{Administration, SqsService};
 use elastickv_store::{
-    Action, EntryError, EntryName, EntryQuery, ErrorKind, ListedEntry, MAX_SAMPLE_KEY_BYTES, Permissions,
+    Action, EntryError, EntryName, EntryQuery, ErrorKind, ListedEntry, MAX_ACCESS_KEY_BYTES, Permissions,
     Resource, ResourceKind,
 };
 use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS};
@@ -29,6 +29,7 @@ use crate::node::Node;
 
 const MAX_PAGE_ENTRIES: usize = 1000;
 const MAX_HOT_KEYS: usize = 100;
+const MAX_START_BYTES: usize = 256;
 const CONCURRENT_NAMES: usize = 16;
 /// The names of most keys are in rows. A group that is down must not delay the answer for longer than this.
 const NAMING_TIME: Duration = Duration::from_secs(1);
@@ -68,8 +69,8 @@ fn load(Load { reads, writes }: Load) -> Option<v1::Load> {
     Some(v1::Load { reads, writes })
 }
 
-fn shortened(key: &Bytes) -> Bytes {
-    key.slice(..key.len().min(MAX_SAMPLE_KEY_BYTES))
+fn shortened(key: &Bytes, limit: usize) -> Bytes {
+    key.slice(..key.len().min(limit))
 }
 
 impl DataService {
@@ -149,24 +150,30 @@ impl Data for DataService {
             Some(v1::HotKey {
                 protocol: protocol.into(),
                 container: entry.container,
-                name: entry.name.as_ref().map(shortened),
+                name: entry.name.map(|name| shortened(&name, MAX_ACCESS_KEY_BYTES)),
                 range_id: catalog.range_of(&row).id.get(),
                 load: load(rates),
             })
         });
         let limit = wire::limit(request.limit).unwrap_or(MAX_HOT_KEYS).min(MAX_HOT_KEYS);
         let keys = named.buffered(CONCURRENT_NAMES).filter_map(future::ready).take(limit).collect().await;
+        let lacks_keys = Instant::now() >= deadline;
         let may_see = check_may_see(&caller, catalog).is_ok();
         let busy: HashMap<_, _> = cluster.ranges.into_iter().filter(|_| may_see).collect();
         let ranges = catalog.ranges().filter_map(|range| {
             let rates = *busy.get(&range.id)?;
             Some(v1::RangeLoad {
                 range_id: range.id.get(),
-                start: shortened(&range.span.start),
+                start: shortened(&range.span.start, MAX_START_BYTES),
                 load: load(rates),
             })
         });
         let silent_members = cluster.silent_members.iter().map(ToString::to_string).collect();
-        Ok(Response::new(v1::GetHotKeysResponse { keys, ranges: ranges.collect(), silent_members }))
+        Ok(Response::new(v1::GetHotKeysResponse {
+            keys,
+            ranges: ranges.collect(),
+            silent_members,
+            lacks_keys,
+        }))
     }
 }

@@ -178,6 +178,10 @@ async fn check_steps(operator: &Operator) -> Result<()> {
         visitor.wait_for(&run, result).await?;
     }
     visitor.wait_for("encryption", "reveal no values").await?;
+    // The KEK has not changed, so the page must not invite the operator to destroy it.
+    operator.run_successfully("encryption rewrap-deks")?;
+    operator.run_successfully("cluster snapshot --all --purge")?;
+    ensure!(visitor.wait_for("encryption?panel=kek", "need no other KEK").await?.contains("Keep KEK file:"));
     Ok(())
 }
 
@@ -196,9 +200,12 @@ fn crawl(visitor: &Visitor) -> Result<()> {
     }
     ensure!(values == 15, "only {values} values were found among {seen:?}");
     let query: String = HOSTILE.bytes().map(|byte| format!("%{byte:02X}")).collect();
-    for page in
-        ["data?filter=", "data?protocol=redis&in=", "data?protocol=s3&in=site&key=a", "data?protocol=sqs&in="]
-    {
+    for page in [
+        "data?filter=",
+        "data?protocol=redis&in=",
+        "data?protocol=s3&in=site&show=value&key=a",
+        "data?protocol=sqs&in=",
+    ] {
         ensure!(!visitor.load(&format!("{page}{query}"))?.contains("<img/"), "{page} reflects HTML");
     }
     Ok(())
@@ -251,10 +258,15 @@ async fn record_commands(operator: &mut Operator, cluster: &Cluster) -> Result<(
     }
 
     // The leader runs a pipeline in few batches, and each batch writes the row only once.
-    cluster.nodes()[0].redis().await?.pipeline(&[["INCR", "visits"]; 5000]).await?;
     wait::until("the hot key", TIMEOUT, || async {
+        cluster.nodes()[0].redis().await?.pipeline(&[["INCR", "visits"]; 2000]).await?;
         let key = operator.run_json("hot-keys")?["data"]["keys"].get(0).cloned().unwrap_or_default();
-        ensure!(key["key"]["text"] == "visits" && key["reads_per_second"] == 0, "{key}");
+        ensure!(
+            key["key"]["text"] == "visits"
+                && key["writes_per_second"].as_u64() > Some(100)
+                && key["reads_per_second"] == 0,
+            "{key}"
+        );
         Ok(())
     })
     .await?;

@@ -44,7 +44,8 @@ struct Console<'a> {
 
 pub async fn run(runner: CommandRunner<'_>, global: &GlobalArgs, args: &ConsoleArgs) -> ExitStatus {
     match run_interruptibly(runner.session, runner.ui, serve(runner, global, args)).await {
-        // Ctrl-C is the normal way to end the command.
+        // An interrupted step has printed its own error.
+        Err(error) if error.code() == Code::Terminated => error.exit(),
         Err(error) if error.code() != Code::Interrupted => {
             runner.ui.finish(runner.finished::<NoReport>(Err(error)))
         }

@@ -134,7 +134,6 @@ impl RedisService {
         Ok(EntryPage { entries, next: cursor })
     }
 
-    /// Each command asks for a little more than fits, so that the content is marked as truncated.
     pub async fn read_entry(
         &self,
         permissions: &Permissions,
@@ -142,8 +141,22 @@ impl RedisService {
         key: &[u8],
     ) -> Result<EntryContent, EntryError> {
         let reader = self.reader(permissions, database)?;
-        let limits = [EntryContent::MAX_BYTES, EntryContent::MAX_FIELDS, EntryContent::MAX_FIELDS + 1];
-        let limits = limits.map(|limit| limit.to_string());
+        // One element more than fits, so that the content is marked as truncated.
+        match Self::read_elements(&reader, key, EntryContent::MAX_FIELDS + 1).await {
+            // Large elements exceed the limit for a reply.
+            Err(EntryError::Failed(ErrorKind::Invalid, _)) => {
+                Ok(EntryContent { is_truncated: true, ..Self::read_elements(&reader, key, 1).await? })
+            }
+            result => result,
+        }
+    }
+
+    async fn read_elements(
+        reader: &Reader<'_>,
+        key: &[u8],
+        count: usize,
+    ) -> Result<EntryContent, EntryError> {
+        let limits = [EntryContent::MAX_BYTES, count - 1, count].map(|limit| limit.to_string());
         let [last_byte, last, count] = limits.each_ref().map(String::as_bytes);
         let kind = reader.call(&[b"type", key]).await?.string();
         let unnamed = |items: Vec<Value>| items.into_iter().map(|item| (Bytes::new(), item.text())).collect();

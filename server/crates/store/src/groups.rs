@@ -22,7 +22,9 @@ use crate::executor::Gate;
 pub const SAMPLE_EVERY: u64 = 64;
 /// Limits for the samples that wait to be taken. Longer keys are truncated.
 const MAX_SAMPLES: usize = 8192;
-pub const MAX_SAMPLE_KEY_BYTES: usize = 256;
+const MAX_SAMPLE_KEY_BYTES: usize = 256;
+/// Enough for the row of an object with the longest key, and of an item with the longest sort key.
+pub const MAX_ACCESS_KEY_BYTES: usize = 1100;
 
 #[derive(Debug)]
 pub struct Groups {
@@ -173,7 +175,10 @@ impl Group {
 
     pub(crate) fn sample(&self, key: &[u8], written_bytes: usize) {
         if is_sampled() {
-            push_sample(&self.samples, Sample { key: shortened(partition_of(key)), written_bytes });
+            push_sample(
+                &self.samples,
+                Sample { key: shortened(partition_of(key), MAX_SAMPLE_KEY_BYTES), written_bytes },
+            );
             // The other rows are used in transactions, which sample each request.
             if !key.starts_with(RESERVED_PREFIX) || key.starts_with(S3_CHUNKS) {
                 self.record_access(key, written_bytes > 0);
@@ -182,7 +187,7 @@ impl Group {
     }
 
     pub(crate) fn record_access(&self, key: &[u8], is_write: bool) {
-        push_sample(&self.accesses, Access { key: shortened(key), is_write });
+        push_sample(&self.accesses, Access { key: shortened(key, MAX_ACCESS_KEY_BYTES), is_write });
     }
 
     /// The accesses since the last call.
@@ -208,8 +213,8 @@ pub(crate) fn is_sampled() -> bool {
     random::fast_u64().is_multiple_of(SAMPLE_EVERY)
 }
 
-fn shortened(key: &[u8]) -> Bytes {
-    Bytes::copy_from_slice(key.get(..MAX_SAMPLE_KEY_BYTES).unwrap_or(key))
+fn shortened(key: &[u8], limit: usize) -> Bytes {
+    Bytes::copy_from_slice(key.get(..limit).unwrap_or(key))
 }
 
 fn push_sample<T>(samples: &Mutex<Vec<T>>, sample: T) {

@@ -61,7 +61,7 @@ pub use executor::{
     WriterFailure, WriterFailures,
 };
 pub use grants::{Action, Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
-pub use groups::{Access, Group, Groups, MAX_SAMPLE_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
+pub use groups::{Access, Group, Groups, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
 pub use locking::StepRejection;
 pub use meter::Meter;
 pub use names::{NameHash, NameHasher};

@@ -1,6 +1,6 @@
 //! The browsers for keys, Redis values, tables, queues and buckets. A list never has values.
 //!
-//! The parameter `in` names the container, and `key` asks for a value. Keys are in the notation `escaped`.
+//! The parameter `in` names the container, and `show` asks for the value of `key`. Keys are in the notation `escaped`.
 
 use elastickv_types::Span;
 use maud::{Markup, html};
@@ -21,8 +21,9 @@ const BROWSERS: [(&str, &str); 5] =
 pub fn page(parameters: &Parameters) -> Option<Page> {
     let [protocol, container, key] = ["protocol", "in", "key"].map(|name| parameters.get(name));
     let (title, _) = BROWSERS.into_iter().find(|(_, name)| *name == protocol)?;
+    let shows_value = !parameters.get("show").is_empty();
     let (panel, filter) = match protocol {
-        _ if !key.is_empty() => (panel!("value", "Value", None, value), None),
+        _ if shows_value => (panel!("value", "Value", None, value), None),
         "" => (panel!("keys", "Keys of gRPC clients", None, keys), Some("Prefix")),
         "redis" => (panel!("entries", "Keys of Redis clients", None, entries), Some("Pattern")),
         _ if container.is_empty() => (panel!("containers", title, OFTEN, containers), None),
@@ -32,13 +33,13 @@ pub fn page(parameters: &Parameters) -> Option<Page> {
     };
     let head = html! {
         (tabs("Protocol", BROWSERS.map(|(title, name)| (title, url("data", &[("protocol", name)]), name == protocol))))
-        @if !key.is_empty() || (!container.is_empty() && protocol != "redis") {
+        @if shows_value || (!container.is_empty() && protocol != "redis") {
             p.path {
                 a href=(url("data", &[("protocol", protocol)])) { (title) }
                 @if !container.is_empty() {
                     " / " a href=(url("data", &[("protocol", protocol), ("in", container)])) { (Notation::Text.show(container.as_bytes())) }
                 }
-                @if !key.is_empty() { " / " (Notation::Text.show(key.as_bytes())) }
+                @if shows_value { " / " (Notation::Text.show(key.as_bytes())) }
             }
         }
         @if let Some(filter) = filter {
@@ -58,15 +59,14 @@ pub fn page(parameters: &Parameters) -> Option<Page> {
 }
 
 impl View<'_> {
-    fn link(&self, title: &str, name: &str, value: &str) -> Markup {
-        let kept = ["protocol", "in", "filter"].into_iter().filter(|kept| *kept != name);
-        let parameters =
-            Vec::from_iter(kept.map(|name| (name, self.parameters.get(name))).chain([(name, value)]));
+    fn link(&self, title: &str, added: &[(&str, &str)]) -> Markup {
+        let kept = ["protocol", "in", "filter"].map(|name| (name, self.parameters.get(name)));
+        let parameters = [&kept, added].concat();
         html! { a href=(url("data", &parameters)) { (title) } }
     }
 
     fn value_link(&self, key: &[u8]) -> Markup {
-        self.link("Show value", "key", &Notation::Escaped.show(key))
+        self.link("Show value", &[("key", &Notation::Escaped.show(key)), ("show", "value")])
     }
 }
 
@@ -88,7 +88,7 @@ async fn keys(view: &View<'_>) -> Markup {
         .grid(Grid::of(pairs.iter().take(PAGE_KEYS)).left("KEY", Always, |pair| pair.key.shown()));
     html! {
         (html::table_with_links(&table, |row| Some(view.value_link(&pairs.get(row)?.key.bytes))))
-        @if let Some(next) = pairs.get(PAGE_KEYS) { p.line { (view.link("Next page", "after", &Notation::Escaped.show(&next.key.bytes))) } }
+        @if let Some(next) = pairs.get(PAGE_KEYS) { p.line { (view.link("Next page", &[("after", &Notation::Escaped.show(&next.key.bytes))])) } }
     }
 }
 
@@ -104,7 +104,7 @@ async fn containers(view: &View<'_>) -> Markup {
         let queue = || Some(&run.report::<QueuesReport>()?.queues.get(row)?.name);
         table().or_else(queue).or_else(|| Some(&run.report::<BucketsReport>()?.buckets.get(row)?.name))
     };
-    let link = |row| Some(view.link(title, "in", name(row)?));
+    let link = |row| Some(view.link(title, &[("in", name(row)?)]));
     html! { @if let Some(outcome) = run.outcome() { (html::table_with_links(&outcome.table, link)) } }
 }
 
@@ -120,7 +120,7 @@ async fn entries(view: &View<'_>) -> Markup {
     let Some(report) = run.report::<EntriesReport>() else { return html! {} };
     html! {
         (html::table_with_links(&report.listing(), |row| Some(view.value_link(&report.entries.get(row)?.key.bytes))))
-        @if let Some(next) = &report.next { p.line { (view.link("Next page", "after", next)) } }
+        @if let Some(next) = &report.next { p.line { (view.link("Next page", &[("after", next)])) } }
     }
 }
 

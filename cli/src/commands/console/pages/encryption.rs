@@ -1,5 +1,7 @@
 //! What is encrypted, what is still exposed, and what to do next.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::{join, join_all};
 use maud::{Markup, html};
 
@@ -21,7 +23,7 @@ const STATUS: &str = "encryption status";
 
 pub fn page() -> Page {
     let panels = [
-        panel!("stage", "", LIVE, stage),
+        panel!("stage", "", OFTEN, stage),
         panel!("rewrite", "Rewrite", LIVE, rewrite),
         panel!("kek", "Can the previous KEK be destroyed?", OFTEN, previous_kek),
         panel!("values", "Values per DEK and member", LIVE, values),
@@ -34,27 +36,32 @@ pub fn page() -> Page {
     Page::new("encryption", "Encryption", panels)
 }
 
-/// The stage, and the end of the sentence "A stolen disk would reveal".
-pub fn exposure(status: &EncryptionStatusReport) -> (Cell, &'static str) {
+/// The stage, and what a stolen disk would reveal.
+pub fn exposure(status: &EncryptionStatusReport) -> (Cell, String) {
     let (tone, stage, exposure) = match status.stage.as_deref() {
         Some("cleartext" | "bootstrapped") => {
-            (Tone::Bad, "Not encrypted", "everything: all keys and all values.")
+            (Tone::Bad, "Not encrypted", "would reveal everything: all keys and all values")
         }
         Some("storage-encrypted") => (
             Tone::Warn,
             "Partly encrypted",
-            "all recent writes in the log, and all values from before the encryption.",
+            "would reveal the recent writes in the log, and values from before the encryption",
         ),
         Some("raft-encrypted") => {
-            (Tone::Bad, "Partly encrypted", "all values. Only new log entries are encrypted.")
+            (Tone::Bad, "Partly encrypted", "would reveal all values. Only new log entries are encrypted")
         }
-        Some(NEW_DATA_ENCRYPTED) => (Tone::Warn, "Partly encrypted", "the data from before the encryption."),
+        // The cluster remembers only its last rewrite, so it also has this stage during a replacement of the keys.
+        Some(NEW_DATA_ENCRYPTED) => (
+            Tone::Warn,
+            "New data encrypted",
+            "may reveal data from before the encryption. A finished rewrite rules this out",
+        ),
         Some(FULLY_ENCRYPTED) => {
-            (Tone::Good, "Encrypted", "no values, as long as the KEK is stored elsewhere.")
+            (Tone::Good, "Encrypted", "would reveal no values, as long as the KEK is stored elsewhere")
         }
-        _ => (Tone::Bad, "Unknown", "an unknown amount, because no member has reported its stage."),
+        _ => (Tone::Bad, "Unknown", "may reveal everything. No member has reported its stage"),
     };
-    (Cell::new(tone, stage), exposure)
+    (Cell::new(tone, stage), format!("A stolen disk {exposure}."))
 }
 
 fn is_replaced(key: &KeyView) -> bool {
@@ -65,6 +72,10 @@ fn next_step(status: &EncryptionStatusReport) -> Option<&'static Step> {
     Step::find(match status.stage.as_deref()? {
         FULLY_ENCRYPTED if status.keys.iter().any(|standing| is_replaced(&standing.key)) => "retire",
         FULLY_ENCRYPTED => "replace",
+        // A rewrite that has begun has its own steps.
+        NEW_DATA_ENCRYPTED => {
+            status.next.as_ref().filter(|next| next.ends_with("rewrite")).map(|_| "rewrite")?
+        }
         _ => "enable",
     })
 }
@@ -80,10 +91,11 @@ async fn stage(view: &View<'_>) -> Markup {
     view.state.replace(format!("{:?} {:?}", status.stage, Vec::from_iter(keys)));
     let (stage, exposure) = exposure(status);
     let is_complete = status.stage.as_deref() == Some(FULLY_ENCRYPTED);
+    let older = if status.storage_index.is_some() { "not confirmed" } else { "plaintext" };
     let parts = [
-        ("New values", status.storage_index.is_some()),
-        ("New log entries", status.raft_index.is_some()),
-        ("Older data", is_complete),
+        ("New values", status.storage_index.is_some(), "plaintext"),
+        ("New log entries", status.raft_index.is_some(), "plaintext"),
+        ("Older data", is_complete, older),
     ];
     let silent = Vec::from_iter(status.members.iter().filter(|it| !it.answered).map(|it| it.name.as_str()));
     html! {
@@ -91,15 +103,15 @@ async fn stage(view: &View<'_>) -> Markup {
             div.headline {
                 div {
                     (badge(stage.tone, &stage.text))
-                    h2 { "A stolen disk would reveal " (exposure) }
+                    h2 { (exposure) }
                     @if !silent.is_empty() { p.warn { "This is not confirmed for " (silent.join(", ")) ": no answer." } }
                     @if let Some(running) = &status.running { p.warn { "Running: " (running.progress()) } }
                 }
                 @if let Some(step) = next_step(status) { a.button.primary[!is_complete] href=(step_url(step)) { (step.title) "…" } }
             }
             ol.track {
-                @for (title, is_done) in parts {
-                    li.done[is_done] { span.strong { (title) } span.dim { @if is_done { "encrypted" } @else { "plaintext" } } }
+                @for (title, is_done, otherwise) in parts {
+                    li.done[is_done] { span.strong { (title) } span.dim { @if is_done { "encrypted" } @else { (otherwise) } } }
                 }
             }
             details #visible {
@@ -137,10 +149,6 @@ async fn rewrite(view: &View<'_>) -> Markup {
 async fn values(view: &View<'_>) -> Markup {
     let runs = view.console.steps.newest_first();
     let last = runs.iter().find(|it| it.step.id == COUNT.id);
-    let is_outdated = last.is_some_and(|last| {
-        runs.iter()
-            .any(|it| it.step.id != COUNT.id && (it.number > last.number || it.run.outcome().is_none()))
-    });
     html! {
         @match last {
             None => (empty("The values were not counted yet. A count reads the header of every value on every member.")),
@@ -148,8 +156,8 @@ async fn values(view: &View<'_>) -> Markup {
                 @let counts = last.run.report::<EncryptionStatusReport>().and_then(|it| it.verification.as_ref());
                 @if let Some(counts) = counts {
                     (html::table(&count_table(counts)))
-                    p.line { span.dim { "Counted " (Millis(view.console.unix_ms().saturating_sub(last.started_ms))) " ago" } " "
-                        @if is_outdated { (badge(Tone::Warn, "before the last step")) } }
+                    @let age = Millis(view.console.unix_ms().saturating_sub(last.started_ms));
+                    p.dim { "Counted " (age) " ago. Later writes and later changes of the DEKs are not shown." }
                 }
                 @if let Some(error) = last.run.error() { (html::error(error, view.cli())) }
                 @if last.run.outcome().is_none() { (super::steps::progress(&last.run)) }
@@ -285,17 +293,20 @@ fn kek_verdict(status: &EncryptionStatusReport, backups: &BackupsReport) -> (Cel
     }
     let older = backups.keks.iter().filter(|need| !current.iter().any(|kek| kek.is_same(&need.kek)));
     reasons.extend(older.map(|need| format!("For backups, {}.", need.line())));
-    let only = |tone, verdict, reason: &str| (Cell::new(tone, verdict), vec![reason.to_owned()]);
-    match status.previous_kek {
-        _ if !reasons.is_empty() => (Cell::new(Tone::Warn, "No"), reasons),
-        None => only(Tone::Dim, "None", "The leader reports no previous KEK."),
-        Some(_) => only(
-            Tone::Good,
-            "Yes",
-            "No member needs it, and no backup that the cluster knows. Copies of data directories, and other clusters, \
-             may still need it.",
+    let (verdict, conclusion) = match status.previous_kek {
+        _ if !reasons.is_empty() => (Cell::new(Tone::Warn, "No"), None),
+        None => (Cell::new(Tone::Dim, "None"), Some("The leader reports no previous KEK.")),
+        // A rewrap may have used the same KEK again. So the answer must name the KEK that is still needed.
+        Some(_) => (
+            Cell::new(Tone::Good, "Only others"),
+            Some(
+                "The members and the known backups need no other KEK. Copies of data directories, or other clusters, may.",
+            ),
         ),
-    }
+    };
+    let in_use =
+        BTreeSet::from_iter(current.iter().map(|kek| format!("Keep KEK {kek}, because it wraps the DEKs.")));
+    (verdict, in_use.into_iter().chain(reasons).chain(conclusion.map(str::to_owned)).collect())
 }
 
 async fn preflight(view: &View<'_>) -> Markup {

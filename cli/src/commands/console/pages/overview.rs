@@ -98,7 +98,7 @@ async fn protection(view: &View<'_>) -> Markup {
         div.tiles {
             @if let Some(status) = status.report::<EncryptionStatusReport>() {
                 @let (stage, exposure) = encryption::exposure(status);
-                a href="./encryption" { (tile("Encryption", stage, &format!("A stolen disk would reveal {exposure}"))) }
+                a href="./encryption" { (tile("Encryption", stage, &exposure)) }
             }
             @if let Some(backups) = backups.report::<BackupsReport>() { a href="./backups" { (backups::age_tile(backups)) } }
         }
