@@ -22,6 +22,7 @@ pub struct PageArgs {
 #[derive(Args, Debug, Clone)]
 pub struct EntryArgs {
     /// The key
+    #[arg(id = "entry", value_name = "KEY")]
     pub key: RedactedBytes,
     #[command(flatten)]
     pub notation: NotationArgs,

@@ -161,13 +161,13 @@ pub enum AdminCommand {
     /// Inspect the keys of Redis clients, and migrate from Redis
     #[command(subcommand)]
     Redis(RedisCommand),
-    /// Inspect the tables of DynamoDB clients
+    /// Inspect the tables and items of DynamoDB clients
     #[command(subcommand)]
     Dynamodb(DynamodbCommand),
     /// Inspect, purge and redrive the queues of SQS clients
     #[command(subcommand)]
     Sqs(SqsCommand),
-    /// Inspect the buckets of S3 clients
+    /// Inspect the buckets and objects of S3 clients
     #[command(subcommand)]
     S3(S3Command),
     /// Encrypt a cluster, and manage its data encryption keys

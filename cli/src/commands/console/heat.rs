@@ -63,7 +63,12 @@ impl LoadHistory {
         let sections = [("Hot keys", key_rows(&reports, rate)), ("Ranges", span_rows(&reports, rate))];
         let rates = sections.iter().flat_map(|(_, rows)| rows).flat_map(|row| &row.rates);
         let Some(peak) = rates.max().map(|peak| *peak.max(&MIN_PEAK)) else {
-            return empty("There was no load since the console started.");
+            let is_known = reports.last().is_some_and(Option::is_some);
+            return empty(if is_known {
+                "No load was seen since the console started."
+            } else {
+                "The load is unknown."
+            });
         };
         let gaps = Vec::from_iter(reports.iter().map(|it| it.is_none_or(|it| !it.silent_members.is_empty())));
         let columns = reports.len().max(MIN_COLUMNS);

@@ -69,12 +69,13 @@ pub fn table_with_links(table: &Table, link: impl Fn(usize) -> Option<Markup>) -
     }
 }
 
+/// Like a terminal, the page drops the least important columns. A narrow window drops more of them.
 fn grid(columns: &[Column], link: &dyn Fn(usize) -> Option<Markup>) -> Markup {
-    let columns = Vec::from_iter(columns.iter().filter(|column| column.visibility != ColumnVisibility::Wide));
+    let columns =
+        Vec::from_iter(columns.iter().filter(|column| column.visibility <= ColumnVisibility::IfRoom(7)));
     let rows = columns.first().map_or(0, |column| column.cells.len());
     let has_links = rows > 0 && link(0).is_some();
     let is_right = |column: &Column| column.align == CellAlignment::Right;
-    // Like a narrow terminal, a narrow window drops the less important columns.
     let is_minor = |column: &Column| column.visibility > ColumnVisibility::IfRoom(1);
     let titles = Vec::from_iter(columns.iter().map(|column| column.title.as_str())).join(", ");
     html! {

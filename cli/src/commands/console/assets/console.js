@@ -50,6 +50,7 @@ async function refresh(panel, load) {
 
 function tick() {
   const selection = getSelection();
+  const isOffline = Boolean(loads.get("health").failed);
   for (const [id, load] of loads) {
     const panel = document.getElementById(id);
     if (panel.dataset.refresh === undefined) continue;
@@ -59,9 +60,9 @@ function tick() {
     const isDue = load.outdated || Date.now() >= due;
     if (load.since === null && isDue && !isSelected && !document.hidden) refresh(panel, load);
     const isLate = Date.now() > Math.min(due, load.since ?? due) + LATE_MS;
-    panel.classList.toggle("stale", Boolean(load.failed) || isLate);
+    panel.classList.toggle("stale", isOffline || Boolean(load.failed) || isLate);
   }
-  document.getElementById("offline").hidden = !loads.get("health").failed;
+  document.getElementById("offline").hidden = !isOffline;
 }
 
 setInterval(tick, 100);

@@ -72,8 +72,17 @@ async fn cluster(view: &View<'_>) -> Markup {
     let answering = status.members.iter().filter(|member| member.answered).count();
     let leader = status.leader.as_ref().filter(|_| status.has_quorum && has_majority(status));
     let spare = tolerated_failures(status);
-    let survives =
-        Cell::new(if spare == 0 { Tone::Warn } else { Tone::Plain }, counted(spare as u64, "failure"));
+    let survives = match verdict(status).tone {
+        Tone::Bad => tile("Survives", Cell::new(Tone::Bad, "No more"), "Data is unavailable already"),
+        _ => {
+            let tone = if spare == 0 { Tone::Warn } else { Tone::Plain };
+            tile(
+                "Survives",
+                Cell::new(tone, counted(spare as u64, "failure")),
+                "of members, with all data available",
+            )
+        }
+    };
     let term = status.term.map_or("Writes fail until there is one".to_owned(), |term| format!("Term {term}"));
     let members = Table {
         blocks: run.outcome().iter().flat_map(|it| it.table.blocks.iter().skip(1)).cloned().collect(),
@@ -82,7 +91,7 @@ async fn cluster(view: &View<'_>) -> Markup {
         div.tiles {
             (tile("Cluster", verdict(status), &format!("{answering} of {} answer", counted(status.members.len() as u64, "member"))))
             (tile("Leader", leader.map_or(Cell::new(Tone::Bad, "None"), Cell::from), &term))
-            (tile("Survives", survives, "of members, with all data available"))
+            (survives)
         }
         div.card { h2 { "Members" } (html::table(&members)) }
     }

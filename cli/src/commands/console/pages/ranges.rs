@@ -25,6 +25,9 @@ pub fn page(parameters: &Parameters) -> Page {
 }
 
 async fn heat_map(view: &View<'_>) -> Markup {
+    if let Some(last) = view.console.load.last() {
+        view.cite(last, Problems::InReport);
+    }
     view.console.load.heat_map(match view.parameters.get("load") {
         "reads" => |load: LoadView| load.reads_per_second,
         "writes" => |load: LoadView| load.writes_per_second,
