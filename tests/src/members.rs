@@ -17,7 +17,7 @@ use crate::links::NodeIndex;
 use crate::wait::{self, PermanentError, TIMEOUT};
 
 /// Temporary errors: the change may succeed later.
-const RETRYABLE_REASONS: [&str; 9] = [
+const RETRYABLE_REASONS: [&str; 10] = [
     "NotLeader",
     "NoLeader",
     "NoQuorum",
@@ -28,6 +28,8 @@ const RETRYABLE_REASONS: [&str; 9] = [
     "TransferTimedOut",
     // The new node was just started and does not listen yet.
     "Unreachable",
+    // With `--require-encryption`, a new cluster encrypts itself while members are added.
+    "OperationRunning",
 ];
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
