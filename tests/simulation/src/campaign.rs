@@ -13,8 +13,9 @@ use tokio::process::Command;
 use crate::RunOptions;
 use crate::report::{Counts, Report};
 
-/// A seed normally needs a few seconds. It can hang only if a task never waits.
-const SEED_TIMEOUT: Duration = Duration::from_secs(300);
+/// A seed can hang only if a task never waits. It needs up to a minute of CPU time, but the second tier gives it only
+/// the time that the other tests leave.
+const SEED_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
