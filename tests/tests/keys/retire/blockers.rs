@@ -77,11 +77,7 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
     let cluster = &test.cluster;
     admin(cluster, "cluster snapshot --all", 0).await?;
     test.run("status --verify").await?;
-    for file in LEFTOVER_FILES {
-        let path = cluster.node(WITH_LEFTOVERS).data_dir.join(file);
-        fs::create_dir_all(path.parent().context("the file has no parent directory")?)?;
-        fs::write(path, "old")?;
-    }
+    create_leftovers(cluster)?;
     let paused = cluster.node(PAUSED);
     paused.fault_points.pause_at(SNAPSHOT_BEGUN, 1)?;
     let client = paused.client().with_deadline(TIMEOUT * 4);
@@ -112,6 +108,16 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
     // Each member makes a different amount of progress before the pause. At least one member has not finished.
     encryption(cluster, "rewrite --rate 1KiB/s --no-wait --reason rest", 8).await?;
     test.run("rewrite pause").await?;
+    // A member that completes its part before the pause removes its leftover files.
+    wait::until("n2 to pause or complete its part", TIMEOUT, || async {
+        let status = test.run("rewrite status").await?;
+        let members = status["data"]["job"]["members"].as_array().context("no members")?;
+        let part = members.iter().find(|part| part["member"] == "n2").context("no n2")?;
+        ensure!(part["done"] == true || part["activity"] == "paused", "{part}");
+        Ok(())
+    })
+    .await?;
+    create_leftovers(cluster)?;
     let working = on_all_members(REWRITE_CHECK, "RewriteAtWork");
     // A member that completes its part also takes a new snapshot, which is a problem of its own while it is written.
     wait::until("the members to pause or complete their parts", TIMEOUT, || async {
@@ -128,6 +134,15 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
     })
     .await?;
     Ok(snapshot_task)
+}
+
+fn create_leftovers(cluster: &Cluster) -> Result<()> {
+    for file in LEFTOVER_FILES {
+        let path = cluster.node(WITH_LEFTOVERS).data_dir.join(file);
+        fs::create_dir_all(path.parent().context("the file has no parent directory")?)?;
+        fs::write(path, "old")?;
+    }
+    Ok(())
 }
 
 async fn check_text_output(cluster: &Cluster, key: u32, found: &super::RetireBlockers) -> Result<()> {
