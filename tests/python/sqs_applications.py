@@ -94,7 +94,7 @@ def run_celery():
     def start_sending(**_):
         threading.Thread(target=send_jobs, args=[job.delay]).start()
 
-    # Celery's event loop crashes after a failed poll, with any server (docs/sqs.md). The blocking loop repeats the poll.
+    # Celery's event loop crashes after a failed poll (docs/sqs.md). The blocking loop repeats the poll.
     app.Worker(
         pool_cls="threads", concurrency=4, prefetch_multiplier=25, loglevel="warning", quiet=True, use_eventloop=False
     ).start()
