@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum, ValueHint};
 use elastickv_types::NodeName;
 
+use super::keys::KeysCommand;
 use super::rewrite::{RateLimit, RewriteArgs, RewriteCommand};
 use super::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs};
 
@@ -288,24 +289,6 @@ Examples:
     ProbeNodeId(ProbeNodeIdArgs),
 }
 
-#[derive(Subcommand, Debug, Clone)]
-pub enum KeysCommand {
-    /// List the DEKs
-    #[command(after_help = "\
-Examples:
-  elastickv-admin encryption keys list
-  elastickv-admin encryption keys list --all     includes retired DEKs
-  elastickv-admin encryption keys list -o short | while read key purpose state; do ...; done")]
-    List(KeysListArgs),
-    /// Show the details of one DEK, such as its state and the nodes that may use it
-    #[command(after_help = "\
-Examples:
-  elastickv-admin encryption keys show 305419896
-  elastickv-admin encryption keys show 0x12345678
-  elastickv-admin encryption keys show 0x12        a unique prefix")]
-    Show(KeysShowArgs),
-}
-
 impl EncryptionCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
@@ -505,20 +488,6 @@ pub enum CheckedOperation {
     RotateDek,
     RewrapDeks,
     RetireDek,
-}
-
-#[derive(Args, Debug, Clone)]
-pub struct KeysListArgs {
-    /// Include retired DEKs
-    #[arg(long)]
-    pub all: bool,
-}
-
-#[derive(Args, Debug, Clone)]
-pub struct KeysShowArgs {
-    /// Id of the DEK: decimal, hexadecimal with 0x, or a unique prefix
-    #[arg(value_name = "ID")]
-    pub key: String,
 }
 
 #[derive(Args, Debug, Clone)]

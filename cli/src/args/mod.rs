@@ -16,6 +16,7 @@ pub mod dynamodb;
 pub mod encryption;
 pub mod entries;
 mod kek;
+pub mod keys;
 pub mod kms;
 pub mod kv;
 mod point_in_time;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use elastickv_proto::v1;
 
 use super::{epochs, query_members};
-use crate::args::encryption::{KeysListArgs, KeysShowArgs};
+use crate::args::keys::{KeysListArgs, KeysShowArgs};
 use crate::client::{CallPlan, Session, Survey, encryption_rpc};
 use crate::commands::CommandResult;
 use crate::commands::leader::leader_target;

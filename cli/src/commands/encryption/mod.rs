@@ -22,9 +22,9 @@ use elastickv_proto::v1::{CancelJob, PauseJob, ResumeJob, SetJobRate};
 use super::watch::watch;
 use super::{CommandRunner, leader, warn_all};
 use crate::args::encryption::{
-    CheckedOperation, EncryptionCommand, KeyPurpose, KeysCommand, OperationArgs, PreflightCheckArgs,
-    RetireArgs,
+    CheckedOperation, EncryptionCommand, KeyPurpose, OperationArgs, PreflightCheckArgs, RetireArgs,
 };
+use crate::args::keys::KeysCommand;
 use crate::args::rewrite::{RewriteArgs, RewriteCommand};
 use crate::client::{Session, Survey};
 use crate::error::{CliError, Code, ExitStatus};
