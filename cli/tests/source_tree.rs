@@ -65,7 +65,7 @@ fn all_documented_reasons_have_a_code() {
 /// The server uses the name of a rejection as the error reason.
 #[test]
 fn all_rejections_of_the_state_machine_have_a_code() {
-    let text = sources("../server/crates/fsm/src/state/rejection.rs");
+    let text = sources("../server/replication/fsm/src/state/rejection.rs");
     let variants = text.split("\npub enum Rejection {\n").nth(1).unwrap().split("\n}\n").next().unwrap();
     let names = variants.lines().filter_map(|line| line.strip_prefix("    ")?.split([' ', ',', '(']).next());
     let names = names.filter(|name| name.starts_with(char::is_uppercase));
