@@ -1,4 +1,4 @@
-"""Runs moto's DynamoDB, SQS or S3 tests against a server, and reports in the format of tests/src/conformance/runner.rs.
+"""Runs moto's DynamoDB, SQS or S3 tests against a server, and reports in the format of tests/harness/conformance/runner.rs.
 
 Usage, in the source tree of moto: python moto_suite.py URL MOTO_URL [TEST...]
 MOTO_URL is moto's own server. To test that server, pass its URL twice.

@@ -1,4 +1,4 @@
-"""Runs pytest in the current directory, and reports in the format of tests/src/conformance/runner.rs."""
+"""Runs pytest in the current directory, and reports in the format of tests/harness/conformance/runner.rs."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""Runs the tests of redis-py against a server, and reports in the format of tests/src/conformance/runner.rs.
+"""Runs the tests of redis-py against a server, and reports in the format of tests/harness/conformance/runner.rs.
 
 Usage, in the source tree of redis-py: python redis_py_suite.py PORT SKIP_FILE
 """

@@ -1,4 +1,4 @@
-"""Runs the tests of minio-py or s3fs against a server, and reports in the format of tests/src/conformance/runner.rs.
+"""Runs the tests of minio-py or s3fs against a server, and reports in the format of tests/harness/conformance/runner.rs.
 
 Usage, in the source tree of the suite: python s3_suites.py minio|s3fs URL [TEST...]
 The environment has the access key.

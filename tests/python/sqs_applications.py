@@ -1,4 +1,4 @@
-"""Applications that send jobs to a queue and process them. tests/tests/sqs/clients.rs describes their output.
+"""Applications that send jobs to a queue and process them. tests/suites/sqs/clients.rs describes their output.
 
 Usage: python sqs_applications.py json|query|celery URL STOP_FILE
 The format of botocore depends on its version.

@@ -1,7 +1,7 @@
 // An operator encrypts a cluster under load, replaces its keys, finds a hot key, and sees the cluster fail.
 //
 // Usage: node journey.js LINK bounded|full SCREENSHOT_DIRECTORY
-// tests/tests/console/browser.rs runs this script, and changes the cluster when the script asks for it.
+// tests/suites/console/browser.rs runs this script, and changes the cluster when the script asks for it.
 "use strict";
 
 const assert = require("node:assert");

@@ -1,4 +1,4 @@
-// Sends jobs to a FIFO queue with the AWS SDK, and processes them with sqs-consumer. tests/tests/sqs/clients.rs describes
+// Sends jobs to a FIFO queue with the AWS SDK, and processes them with sqs-consumer. tests/suites/sqs/clients.rs describes
 // the output. The SDK verifies the MD5 of each body.
 //
 // Usage: application.js NAME URL STOP_FILE

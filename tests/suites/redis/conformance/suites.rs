@@ -83,7 +83,7 @@ impl Suite {
         };
         match self {
             Self::Tcl(unit) => {
-                let script = "tests/tests/redis/conformance/tcl_runner.tcl";
+                let script = "tests/suites/redis/conformance/tcl_runner.tcl";
                 let tags = format!("{EXCLUDED_TAGS}{}", scale::pick(" -slow", ""));
                 runner::run(command("tclsh".as_ref(), script, &tools.redis).args([unit, &tags])).await
             }

@@ -106,5 +106,5 @@ fn checkout(variable: &str) -> Result<PathBuf> {
 }
 
 fn script(name: impl AsRef<Path>) -> PathBuf {
-    workspace::root().join("tests/tests/dynamodb/conformance").join(name)
+    workspace::root().join("tests/suites/dynamodb/conformance").join(name)
 }

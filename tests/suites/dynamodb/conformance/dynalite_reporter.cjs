@@ -1,4 +1,4 @@
-// A reporter for mocha, in the format of tests/src/conformance/runner.rs.
+// A reporter for mocha, in the format of tests/harness/conformance/runner.rs.
 //
 // With REMOTE=1, the tests of dynalite call AWS. This file redirects those calls to DYNAMODB_PORT on this machine.
 

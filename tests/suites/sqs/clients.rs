@@ -117,7 +117,7 @@ async fn opentofu_manages_a_queue_with_a_redrive_policy() -> Result<()> {
     let cluster = steady_config("sqs-terraform").with_sqs().encrypted().start().await?;
     cluster.encrypt().await?;
     let test = FailoverTest::on(cluster, |node| node.sqs_address).await?;
-    OpenTofu::install(&test, "tests/tests/sqs/main.tf")?.create_change_and_destroy(&test).await?;
+    OpenTofu::install(&test, "tests/suites/sqs/main.tf")?.create_change_and_destroy(&test).await?;
     let queues = test.cluster.node(test.follower).sqs().run("ListQueues", "", json!({})).await?;
     ensure!(queues == json!({}), "these queues are left: {queues}");
     test.cluster.finish().await

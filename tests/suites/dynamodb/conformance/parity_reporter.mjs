@@ -1,4 +1,4 @@
-// A reporter for vitest, in the format of tests/src/conformance/runner.rs.
+// A reporter for vitest, in the format of tests/harness/conformance/runner.rs.
 
 const oneLine = text => text.replace(/\s+/g, ' ').trim()
 

@@ -59,7 +59,7 @@ pub fn compare_errors(recorded: &[RecordedCommand]) -> Result<()> {
 /// Check that the stored transcripts contain exactly the documented commands and error codes. Also check that each
 /// command and each code appears in a test.
 pub fn check_completeness() -> Result<()> {
-    let sources = sources(&workspace::root().join("tests/tests"))?;
+    let sources = sources(&workspace::root().join("tests/suites"))?;
     for (file, table, quote) in [(COMMANDS, "commands", ""), (ERRORS, "codes", "\"")] {
         let expected: BTreeSet<String> = documented(table)?.into_iter().collect();
         let stored: BTreeSet<String> = read(file)?.into_keys().collect();

@@ -1,5 +1,5 @@
 # Runs one file of Redis' test suite against a running server, and reports in the format of
-# tests/src/conformance/runner.rs.
+# tests/harness/conformance/runner.rs.
 #
 # Usage, in the source tree of Redis: tclsh tcl_runner.tcl PORT SKIP_FILE UNIT TAGS
 

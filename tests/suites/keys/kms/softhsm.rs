@@ -42,7 +42,7 @@ impl SoftHsm {
         hsm.shell(&format!("pkcs11-tool --module {MODULE} --pin {PIN} {options}"))?;
         let script = workspace::root().join("tests/python/restricted_hsm_keys.py");
         run(Command::new(python).arg(script).args([MODULE, PIN]).envs([hsm.variable()]))?;
-        let source = workspace::root().join("tests/tests/keys/kms/faulty_hsm.c");
+        let source = workspace::root().join("tests/suites/keys/kms/faulty_hsm.c");
         let options = ["-shared", "-fPIC", "-I", HEADERS, &format!("-DSOFTHSM={MODULE:?}"), "-o"];
         run(Command::new("cc").args(options).args([hsm.with_faults().module, source]).arg("-ldl"))?;
         Ok(hsm)

@@ -15,7 +15,7 @@ use super::{FailoverTest, aws_environment};
 async fn opentofu_manages_a_table_although_the_leader_is_killed() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let test = FailoverTest::start("dynamodb-terraform").await?;
-    OpenTofu::install(&test, "tests/tests/dynamodb/clients/main.tf")?
+    OpenTofu::install(&test, "tests/suites/dynamodb/clients/main.tf")?
         .create_change_and_destroy(&test)
         .await?;
     let tables = test.cluster.node(test.follower).dynamodb().run("ListTables", json!({})).await?;
