@@ -41,7 +41,7 @@ use parking_lot::Mutex;
 
 pub use elastickv_engine::Direction;
 pub use elastickv_fsm::{
-    CommittedWrite, KeySpan, Mutation, Mutations, MutationsBuilder, ReadSet, serialized,
+    CommittedWrite, KeySpan, Mutation, Mutations, MutationsBuilder, ReadSet, record, serialized,
 };
 pub use elastickv_mvcc::{ChangedVersion, KeyHistory, KeyVersion, ReadValue, ScanToken, ScannedPair};
 pub use elastickv_tls::PresentedCertificate;

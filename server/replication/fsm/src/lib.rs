@@ -25,7 +25,7 @@
 //!
 //! Modules: `command` defines the commands, and `codec` puts them into log entries. `plan` decides what a command does.
 //! `state` holds the deterministic state. `perform` writes the state to the storage engine, and `snapshot`
-//! transfers the state to another replica. All of them use `encoding`.
+//! transfers the state to another replica. All of them use `encoding`, which [`record`] offers to other crates.
 
 mod codec;
 mod command;
@@ -35,6 +35,7 @@ pub mod fuzz;
 mod keyspaces;
 mod perform;
 mod plan;
+pub mod record;
 pub mod serialized;
 mod snapshot;
 mod state;
