@@ -55,7 +55,7 @@ impl<'a> AuthorizationRequest<'a> {
     fn is_allowed_for(&self, actor: &Identity) -> bool {
         match (actor, self.class) {
             (_, AccessClass::Open) => true,
-            (Identity::Anonymous, _) => false,
+            (Identity::Unidentified | Identity::Anonymous, _) => false,
             (_, AccessClass::Known | AccessClass::State) | (Identity::Node(_), AccessClass::Peer) => true,
             // Before the leader retires a key, it may have to ask a member to take a snapshot.
             (Identity::Node(_), AccessClass::Operate) => self.path == SNAPSHOT_RPC,

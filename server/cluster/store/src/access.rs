@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
+use crate::grants::NO_PERMISSIONS;
 use crate::{Action, ActiveUser, Permissions, Store, StoreError, UNRESTRICTED, Users};
 
 /// The log target of audit lines. They are written at any log level.
@@ -36,8 +37,11 @@ pub type Roles = BTreeSet<Role>;
 
 #[derive(Clone, Debug, Default, derive_more::Display)]
 pub enum Identity {
-    /// The node does not require authentication.
+    /// The credentials of the caller are not checked yet. It has no role and no grant.
     #[default]
+    #[display("unidentified")]
+    Unidentified,
+    /// The node does not require authentication.
     #[display("anonymous")]
     Anonymous,
     /// A member, or a node that is about to join.
@@ -197,7 +201,7 @@ impl Identity {
     /// `None` for an anonymous caller.
     pub fn name(&self) -> Option<&str> {
         match self {
-            Identity::Anonymous => None,
+            Identity::Unidentified | Identity::Anonymous => None,
             Identity::Node(name) => Some(name.as_str()),
             Identity::User(user) => Some(&user.name),
             Identity::Certificate(name, _) | Identity::Token(name, _) | Identity::AccessKey(name, _) => {
@@ -213,7 +217,7 @@ impl Identity {
     pub fn has(&self, role: Role) -> bool {
         match self {
             Identity::Anonymous => true,
-            Identity::Node(_) => false,
+            Identity::Unidentified | Identity::Node(_) => false,
             Identity::User(user) => match role {
                 Role::Read => user.permissions.allows_anything(),
                 Role::Write => user.permissions.allows_changes(),
@@ -239,6 +243,7 @@ impl Identity {
     pub fn permissions(&self) -> &Permissions {
         match self {
             Identity::User(user) => &user.permissions,
+            Identity::Unidentified => &NO_PERMISSIONS,
             _ => &UNRESTRICTED,
         }
     }
@@ -311,5 +316,19 @@ impl Store {
             AuditLine { actor: &identity.to_string(), result: "Accepted", ..line }.write();
         }
         Ok(identity)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_identity_may_do_nothing() {
+        let identity = Identity::default();
+        for role in [Role::Read, Role::Write, Role::Operate, Role::Admin, Role::Monitor] {
+            assert!(identity.require(role).is_err());
+        }
+        assert!(!identity.permissions().allows_anything());
     }
 }

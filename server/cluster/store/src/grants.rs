@@ -63,9 +63,17 @@ pub struct Grant {
 
 /// The grants of a client. They are sent along with its requests, so a leader need not know the user.
 ///
-/// The default allows everything. It applies to the server itself, and to callers that have roles instead of grants.
+/// The default allows nothing. Code that acts for the server itself must name [`UNRESTRICTED`].
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Permissions(Option<Arc<UserGrants>>);
+pub struct Permissions(Allowed);
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+enum Allowed {
+    #[default]
+    Nothing,
+    Granted(Arc<UserGrants>),
+    Everything,
+}
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct UserGrants {
@@ -73,7 +81,9 @@ struct UserGrants {
     grants: Vec<Grant>,
 }
 
-pub static UNRESTRICTED: Permissions = Permissions(None);
+/// The permissions of the server itself, and of callers that have roles instead of grants.
+pub static UNRESTRICTED: Permissions = Permissions(Allowed::Everything);
+pub(crate) static NO_PERMISSIONS: Permissions = Permissions(Allowed::Nothing);
 
 impl Action {
     const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Manage, Self::Drop];
@@ -291,16 +301,25 @@ impl fmt::Display for Grant {
 
 impl Permissions {
     pub(crate) fn of_user(user: String, grants: Vec<Grant>) -> Self {
-        Self(Some(Arc::new(UserGrants { user, grants })))
+        Self(Allowed::Granted(Arc::new(UserGrants { user, grants })))
     }
 
-    /// `None` if everything is allowed.
+    /// The user that has these grants. `None` for all other callers.
     pub fn user(&self) -> Option<&str> {
-        self.0.as_ref().map(|it| it.user.as_str())
+        match &self.0 {
+            Allowed::Granted(granted) => Some(&granted.user),
+            Allowed::Nothing | Allowed::Everything => None,
+        }
     }
 
     fn has_grant(&self, matches: impl Fn(&Grant) -> bool) -> bool {
-        self.0.as_ref().is_none_or(|it| it.grants.iter().any(matches) || SafetyRule::Grants.is_disabled())
+        match &self.0 {
+            Allowed::Nothing => false,
+            Allowed::Granted(granted) => {
+                granted.grants.iter().any(matches) || SafetyRule::Grants.is_disabled()
+            }
+            Allowed::Everything => true,
+        }
     }
 
     pub fn allows(&self, action: Action, resource: Resource<'_>) -> bool {
@@ -324,11 +343,12 @@ impl Permissions {
     pub fn includes(&self, earlier: &Self) -> bool {
         match &earlier.0 {
             _ if self == earlier => true,
-            Some(earlier) => earlier
+            Allowed::Nothing => true,
+            Allowed::Granted(earlier) => earlier
                 .grants
                 .iter()
                 .all(|grant| grant.actions().all(|action| self.allows(action, grant.resource()))),
-            None => false,
+            Allowed::Everything => false,
         }
     }
 
@@ -346,7 +366,7 @@ impl Permissions {
 
     pub(crate) fn refusal(&self, action: Action, what: &str) -> StoreError {
         StoreError::NotGranted {
-            user: self.user().unwrap_or_default().to_owned(),
+            user: self.user().unwrap_or("(unidentified)").to_owned(),
             action,
             what: what.to_owned(),
         }
@@ -363,6 +383,20 @@ mod tests {
 
     fn user(texts: &str) -> Permissions {
         Permissions::of_user("shop".to_owned(), grants(texts))
+    }
+
+    #[test]
+    fn the_default_allows_nothing() {
+        let nothing = Permissions::default();
+        let key = Resource::named(ResourceKind::Kv, b"a");
+        for action in Action::ALL {
+            assert!(nothing.check(action, key).is_err());
+            assert!(nothing.check_range(action, b"a", b"b").is_err());
+            assert!(UNRESTRICTED.allows(action, key));
+        }
+        assert!(!nothing.shows(key));
+        assert!(!nothing.includes(&UNRESTRICTED));
+        assert!(!nothing.includes(&user("read=kv:a")));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_aws::Mode;
-use elastickv_store::Group;
+use elastickv_store::{Group, UNRESTRICTED};
 use elastickv_types::GroupId;
 use elastickv_types::key_spaces::S3_DIRECTORY;
 use futures_util::{StreamExt, stream};
@@ -75,8 +75,13 @@ async fn all_buckets(service: &S3Service) -> Vec<BucketSummary> {
     let mut buckets = Vec::<BucketSummary>::new();
     loop {
         let after = buckets.last().map(|last| last.name.clone()).unwrap_or_default();
-        let request =
-            ListBuckets { after, limit: LISTED_BUCKETS, with_deleted: true, ..ListBuckets::default() };
+        let request = ListBuckets {
+            after,
+            limit: LISTED_BUCKETS,
+            with_deleted: true,
+            permissions: UNRESTRICTED.clone(),
+            ..ListBuckets::default()
+        };
         let Some(page) = report(service.commands.run(request, Mode::StaleRead).await) else {
             pause(service, Instant::now()).await;
             continue;

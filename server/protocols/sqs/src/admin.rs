@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use elastickv_store::{Action, EntryName, Permissions, RequestNumber, Resource, ResourceKind};
+use elastickv_store::{Action, EntryName, Permissions, RequestNumber, Resource, ResourceKind, UNRESTRICTED};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 
@@ -111,7 +111,12 @@ impl Administration<'_> {
         let depth = depth.map_err(|it| {
             if it.code == Code::QueueDoesNotExist { Error::no_resource("SourceArn") } else { it }
         })?;
-        let sources = ListQueues { sources_of: Some(source.name.clone()), limit: 1, ..ListQueues::default() };
+        let sources = ListQueues {
+            sources_of: Some(source.name.clone()),
+            limit: 1,
+            permissions: UNRESTRICTED.clone(),
+            ..ListQueues::default()
+        };
         if calls.run(sources, Mode::Read).await?.is_empty() {
             return Err(
                 Code::InvalidParameterValue.with("Source queue must be configured as a Dead Letter Queue.")

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::Group;
+use elastickv_store::{Group, UNRESTRICTED};
 use elastickv_types::GroupId;
 use elastickv_types::key_spaces::SQS_DIRECTORY;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -144,8 +144,10 @@ async fn sweep_regularly(service: &SqsService) {
 }
 
 async fn sweep(calls: &Calls) -> Result<Vec<QueueMeasurement>> {
-    let (mut queues, mut request) =
-        (Vec::new(), ListQueues { limit: LISTED_QUEUES, ..ListQueues::default() });
+    let (mut queues, mut request) = (
+        Vec::new(),
+        ListQueues { limit: LISTED_QUEUES, permissions: UNRESTRICTED.clone(), ..ListQueues::default() },
+    );
     loop {
         let page = calls.run(request.clone(), Mode::StaleRead).await?;
         let last = page.get(LISTED_QUEUES - 1).map(|last| last.name.name.clone());
