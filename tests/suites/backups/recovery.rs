@@ -71,10 +71,6 @@ async fn old_members_accept_a_write(cluster: &Cluster, lost: &[&str], key: &'sta
         let process = &cluster.node(index).process;
         process.resume().or_else(|_| process.start())?;
         wait::until("the old member to learn of its removal", TIMEOUT, || async {
-            // A member that was paused while it applied an entry reports a fault and stops.
-            if process.ended().is_some() {
-                process.start()?;
-            }
             let reasons = cluster.node(index).client().describe().await?.reasons;
             ensure!(reasons.iter().any(|reason| reason.name == "Removed"));
             Ok(())

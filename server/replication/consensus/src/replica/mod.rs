@@ -397,10 +397,9 @@ impl Replica {
         self.activity.lock().waiting
     }
 
-    /// How long the state machine has been applying entries without reporting a wait.
-    pub(crate) fn applying_for(&self) -> Option<std::time::Duration> {
+    /// Since when the state machine has been applying entries without reporting a wait.
+    pub(crate) fn applying_since(&self) -> Option<MonotonicTime> {
         let activity = self.activity.lock();
-        let since = activity.applying_since.filter(|_| activity.waiting.is_none())?;
-        Some(self.clock.now().since(since))
+        activity.applying_since.filter(|_| activity.waiting.is_none())
     }
 }
