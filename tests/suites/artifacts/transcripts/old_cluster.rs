@@ -9,13 +9,14 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_engine::Batch;
 use elastickv_fsm::{CommitPosition, RequestTable};
-use elastickv_proto::DekPurpose;
+use elastickv_proto::{DekPurpose, RotateDekRequest};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_types::{LogIndex, RequestId};
 use tokio::task::JoinSet;
+use uuid::Uuid;
 
 use super::stopped_store::while_stopped;
 use super::values::operation_id;
@@ -70,23 +71,30 @@ async fn errors_of_an_old_cluster_match_their_transcripts() -> Result<()> {
     finish(&operator, cluster).await
 }
 
-/// Pause an operation until its deadline has passed.
+/// A KEK outage delays an operation until its deadline. The node pauses before it ends the operation.
 async fn slow_operation(operator: &mut Operator, cluster: &Cluster, index: NodeIndex) -> Result<()> {
-    let points = &cluster.node(index).fault_points;
-    points.pause_at("step-due", 1)?;
-    let line =
-        format!("encryption rotate-dek --purpose storage --op-id {}", operation_id(AGE, Duration::ZERO, 5)?);
-    let mut rotation = operator.command(&line, &[]).spawn()?;
-    points.wait_for_pause("step-due", 1, TIMEOUT).await?;
+    let node = cluster.node(index);
+    node.fault_points.pause_at("step-due", 1)?;
+    cluster.set_kek_fault(index, Some("fail 0"))?;
+    let id = operation_id(AGE, Duration::ZERO, 5)?;
+    let request = RotateDekRequest {
+        purpose: DekPurpose::Storage.into(),
+        operation_id: Bytes::copy_from_slice(Uuid::parse_str(&id)?.as_bytes()),
+        limit_ms: 1000,
+        detach: true,
+        ..Default::default()
+    };
+    node.client().rotate_dek(request).await?;
+    node.fault_points.wait_for_pause("step-due", 1, TIMEOUT).await?;
+    cluster.set_kek_fault(index, None)?;
     operator.expect_error("EK-2014", "doctor", 0)?;
+    node.fault_points.release("step-due")?;
+    operator.expect_error("EK-1241", &format!("encryption rotate-dek --purpose storage --op-id {id}"), 7)?;
+
     cluster.kill(&[index])?;
-    rotation.kill()?;
-    rotation.wait()?;
-    points.release("step-due")?;
     cluster.set_clock_offset(index, 0)?;
     cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
-    operator.expect_error("EK-1241", &line, 7).map(drop)
+    cluster.settle(TIMEOUT).await.map(drop)
 }
 
 fn old_keys_and_backups(operator: &mut Operator) -> Result<()> {

@@ -22,16 +22,16 @@ pub async fn wrong_clocks_do_not_block_rotations(cluster: &Cluster) -> Result<()
     let rejected = expect(cluster, &format!("{ROTATE} --op-id {}", Uuid::now_v7()), 2, "EK-1242").await?;
     ensure!(text(&rejected["error"]["message"]).contains("ahead of the leader's clock"), "{rejected}");
 
-    // Only the leader's clock stays an hour behind, so it hands over. An operation that began before that would miss
-    // its deadline.
-    let skewed = cluster.leader(TIMEOUT).await?;
-    for index in cluster.others(skewed) {
-        cluster.set_clock_offset(index, 0)?;
+    // One server's clock is an hour behind. This server is first the leader, and then a follower.
+    let leader = cluster.leader(TIMEOUT).await?;
+    for skewed in [leader, cluster.others(leader)[0]] {
+        for index in cluster.node_indexes() {
+            cluster.set_clock_offset(index, if index == skewed { -HOUR_MS } else { 0 })?;
+        }
+        let rotated = succeed(cluster, ROTATE).await?;
+        ensure!(rotated["changed"] == true, "{rotated}");
+        ensure!(rotated["warnings"].to_string().contains("clock"), "no warning: {rotated}");
     }
-    cluster.leader_among(&cluster.others(skewed), TIMEOUT).await?;
-    let rotated = succeed(cluster, ROTATE).await?;
-    ensure!(rotated["changed"] == true, "{rotated}");
-    ensure!(rotated["warnings"].to_string().contains("clock"), "no warning: {rotated}");
     for index in cluster.node_indexes() {
         cluster.set_clock_offset(index, 0)?;
     }

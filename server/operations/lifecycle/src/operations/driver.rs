@@ -88,6 +88,8 @@ impl From<ProposeError> for Halt {
 #[derive(Default)]
 struct LeaderMemory {
     operation: Option<OperationId>,
+    /// When this node began to work on the operation.
+    since: MonotonicTime,
     gate: Option<(NextStep, MonotonicTime)>,
     unreachable: UnreachableMembers,
 }
@@ -150,7 +152,8 @@ impl Operations {
             let Some(running) = view.control.running.clone() else { return };
             let operation = running.origin.operation;
             if memory.operation != Some(operation) {
-                *memory = LeaderMemory { operation: Some(operation), ..LeaderMemory::default() };
+                let since = self.parts.clock.now();
+                *memory = LeaderMemory { operation: Some(operation), since, ..LeaderMemory::default() };
                 let started =
                     OperationProgress { operation: Some(operation), ..OperationProgress::default() };
                 self.update_progress(|progress| *progress = started);
@@ -173,6 +176,12 @@ impl Operations {
         }
     }
 
+    /// The deadline may come from a wrong clock. So each leader also measures the time limit on its monotonic clock.
+    fn has_timed_out(&self, running: &RunningOperation, memory: &LeaderMemory) -> bool {
+        let limit = Duration::from_millis(running.deadline.get().saturating_sub(running.since.get()));
+        self.now() >= running.deadline && self.parts.clock.now().since(memory.since) >= limit
+    }
+
     async fn run_step(
         &self,
         view: &ClusterView,
@@ -180,9 +189,10 @@ impl Operations {
         memory: &mut LeaderMemory,
     ) -> Result<(), Halt> {
         let operation = running.origin.operation;
-        let next = match self.now() >= running.deadline {
-            true => NextStep::End(OperationEnd::DeadlinePassed),
-            false => next_step(view, running, self.begun_here.find(operation).as_ref()),
+        let next = if self.has_timed_out(running, memory) {
+            NextStep::End(OperationEnd::DeadlinePassed)
+        } else {
+            next_step(view, running, self.begun_here.find(operation).as_ref())
         };
         let origin = || self.origin(running);
         let mut gate = GateAttempt { operation, view, memory, next: next.clone() };

@@ -179,6 +179,18 @@ async fn rewrapping_does_not_change_the_keys() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deadline_from_a_slow_clock_does_not_end_an_operation() {
+    let sim = Sim::after(OperationKind::Bootstrap, 3).await;
+    sim.set_kek_outage(true);
+    let request = sim.rotation(Purpose::Storage, 2);
+    sim.ops[0].begin(request.clone()).await.unwrap();
+    sim.clock.offset_ms.store(3_600_000, std::sync::atomic::Ordering::SeqCst);
+    sleep_secs(30).await;
+    sim.set_kek_outage(false);
+    sim.ask(request).await.unwrap().outcome.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_kek_outage_delays_an_operation_until_its_deadline() {
     let sim = Sim::start(3);
     sim.set_kek_outage(true);

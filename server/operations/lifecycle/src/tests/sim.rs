@@ -1,7 +1,7 @@
 //! A simulated cluster in memory, with one log, a state per node, and fault injection.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use elastickv_consensus::{GroupError, Member, Membership, ProposalAnswer, ProposeError};
 use elastickv_crypto::{KeyMaterial, WrapContext, WrappingKey};
@@ -11,7 +11,7 @@ use elastickv_fsm::{
     plan,
 };
 use elastickv_kek::{Kek, KekError, KekProvider, WrappedDataKey};
-use elastickv_sys::clock::{Clock, MonotonicTime, SharedClock};
+use elastickv_sys::clock::{Clock, MonotonicTime};
 use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
 use futures_util::future::{BoxFuture, ready};
@@ -24,15 +24,19 @@ pub const START_MS: u64 = 1_700_000_000_000;
 
 /// A clock that follows the paused time of the tokio runtime.
 #[derive(Debug)]
-pub struct TestClock(tokio::time::Instant);
+pub struct TestClock {
+    start: tokio::time::Instant,
+    /// Shifts only the wall clock.
+    pub offset_ms: AtomicU64,
+}
 
 impl Clock for TestClock {
     fn now(&self) -> MonotonicTime {
-        MonotonicTime::default().after(self.0.elapsed())
+        MonotonicTime::default().after(self.start.elapsed())
     }
 
     fn unix_ms(&self) -> u64 {
-        START_MS + self.0.elapsed().as_millis() as u64
+        START_MS + self.start.elapsed().as_millis() as u64 + self.offset_ms.load(Ordering::SeqCst)
     }
 }
 
@@ -145,7 +149,7 @@ pub struct SimState {
 #[derive(Clone)]
 pub struct Sim {
     pub inner: Arc<Mutex<SimState>>,
-    pub clock: SharedClock,
+    pub clock: Arc<TestClock>,
     pub kek_outage: Arc<AtomicBool>,
     pub ops: Vec<Arc<Operations>>,
     /// The failed checks of all refused operations.
@@ -206,7 +210,7 @@ impl Sim {
             rotate_older_than: None,
         };
         let inner = SimState { nodes: (0..nodes).map(node).collect(), ..SimState::default() };
-        let clock = Arc::new(TestClock(tokio::time::Instant::now()));
+        let clock = Arc::new(TestClock { start: tokio::time::Instant::now(), offset_ms: AtomicU64::new(0) });
         let inner = Arc::new(Mutex::new(inner));
         let mut sim = Self { inner, clock, kek_outage, ops: Vec::new(), refused: Arc::default() };
         sim.ops = (0..nodes).map(|position| sim.operations(position)).collect();
