@@ -1,8 +1,10 @@
-//! Four uses of C libraries that have no safe interface. This is the only unsafe code of the project.
+//! Uses of C libraries that have no safe interface. This is the only unsafe code of the project.
 
 #![expect(unsafe_code, reason = "see the reason at each block")]
 
-use std::ffi::{CString, c_int, c_void};
+use std::ffi::CString;
+#[cfg(target_os = "linux")]
+use std::ffi::{c_int, c_void};
 
 /// Replaces `madvise` of the C library, so that the allocator can return freed pages while all memory is locked.
 ///
@@ -12,6 +14,7 @@ use std::ffi::{CString, c_int, c_void};
 /// # Safety
 ///
 /// The contract is that of `madvise(2)`.
+#[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn madvise(address: *mut c_void, length: usize, advice: c_int) -> c_int {
     // SAFETY: The caller's arguments are passed on. `MADV_DONTNEED_LOCKED` discards the same pages as `MADV_DONTNEED`.
@@ -29,6 +32,13 @@ pub fn return_free_memory() {
     }
     // SAFETY: The function has no preconditions, and any thread may call it.
     unsafe { mi_collect(true) }
+}
+
+/// The RAM of the machine in bytes. `None` if the system does not report it.
+pub fn physical_memory() -> Option<u64> {
+    // SAFETY: `sysconf` has no preconditions.
+    let value = |name| u64::try_from(unsafe { libc::sysconf(name) }).ok();
+    value(libc::_SC_PHYS_PAGES)?.checked_mul(value(libc::_SC_PAGESIZE)?)
 }
 
 /// Overwrites the value of an environment variable with zeros. Unlike `unsetenv`, this also removes the value from
@@ -53,6 +63,7 @@ pub fn exit_without_handlers(status: u8) -> ! {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     #[repr(align(65536))]
     struct Pages([u8; 65536]);

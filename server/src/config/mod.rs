@@ -198,9 +198,8 @@ impl Config {
             gc_rate: NonZeroU32::new(settings.parse(SettingName::GcRate)?),
             request_timeout: duration(SettingName::RequestTimeout)?,
             max_connections: settings.parse::<NonZeroUsize>(SettingName::MaxConnections)?.get(),
-            memory: settings.parse_as(SettingName::Memory, |text| {
-                MemoryShares::parse(text, elastickv_sys::process::memory_limit())
-            })?,
+            memory: settings
+                .parse_as(SettingName::Memory, |text| MemoryShares::parse(text, size::available_memory()))?,
             worker_threads: settings.optional(SettingName::WorkerThreads)?,
             encryption: EncryptionConfig::new(settings)?,
             dev_dir: None,

@@ -31,7 +31,11 @@ impl MemoryShares {
     /// Accepts a size, or a percentage of `available`.
     pub fn parse(text: &str, available: Option<u64>) -> Result<Self, String> {
         let total = match text.strip_suffix('%').map(str::parse::<u64>) {
-            Some(Ok(percent @ 1..=100)) => Self::MIN_TOTAL.max(available.unwrap_or(0) / 100 * percent),
+            Some(Ok(percent @ 1..=100)) => {
+                let available =
+                    available.ok_or("the memory of this machine is unknown; give a size, such as 4GiB")?;
+                Self::MIN_TOTAL.max(available / 100 * percent)
+            }
             Some(_) => return Err("expected 1% to 100%".to_owned()),
             None => parse(text)?,
         };
@@ -42,6 +46,11 @@ impl MemoryShares {
         let caches = total / 2 - Self::FIXED_BYTES;
         Ok(Self { total, budget, block_cache: caches / 3, row_cache: caches - caches / 3 })
     }
+}
+
+/// The memory of the machine, or the limit of the container if that is lower.
+pub fn available_memory() -> Option<u64> {
+    crate::ffi::physical_memory().into_iter().chain(elastickv_sys::process::memory_limit()).min()
 }
 
 #[cfg(test)]
@@ -57,6 +66,7 @@ mod tests {
         assert_eq!(shares("4GiB", None), Ok((4096, 1024, 1920)));
         assert_eq!(shares("50%", Some(8000 << 20)), Ok((4000, 1000, 1872)));
         assert_eq!(shares("50%", Some(600 << 20)), Ok((512, 256, 128)));
+        assert!(shares("50%", None).is_err());
         assert!(["511MiB", "0%", "101%", "x%"].iter().all(|text| shares(text, Some(1 << 40)).is_err()));
     }
 

@@ -13,7 +13,6 @@ pub mod dir_tree;
 pub mod failpoints;
 pub mod files;
 pub mod latency;
-#[cfg(target_os = "linux")]
 pub mod memory_protection;
 #[cfg(not(feature = "testing"))]
 mod no_failpoints;

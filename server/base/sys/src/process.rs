@@ -41,15 +41,12 @@ pub fn resident_bytes() -> Option<u64> {
     line.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The memory of the machine, or the lowest limit of the control groups of this process. `None` if the system reports
-/// neither.
+/// The lowest memory limit of the control groups of this process, if it has any.
 pub fn memory_limit() -> Option<u64> {
-    let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
-    let (machine, groups) = (read("/proc/meminfo".as_ref()), read("/proc/self/cgroup".as_ref()));
-    let total = machine.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
-    let total = total.and_then(|kib| kib.trim().parse::<u64>().ok()?.checked_mul(1024));
-    let limits = memory_limit_files(&groups).filter_map(|file| read(&file).trim().parse().ok());
-    limits.chain(total).min()
+    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+    memory_limit_files(&groups)
+        .filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse().ok())
+        .min()
 }
 
 /// The files with the limits of a control group and of its parents, in version 1 and version 2 of cgroups.

@@ -38,14 +38,9 @@ impl SystemRandom {
 
 impl Random for SystemRandom {
     fn fill(&self, bytes: &mut [u8]) {
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            match rustix::rand::getrandom(&mut *rest, rustix::rand::GetRandomFlags::empty()) {
-                Ok(drawn) => rest = rest.split_at_mut(drawn).1,
-                Err(rustix::io::Errno::INTR) => {}
-                // Continuing with predictable ids would be worse than stopping.
-                Err(error) => panic!("cannot get random numbers from the kernel: {error}"),
-            }
+        if let Err(error) = getrandom::fill(bytes) {
+            // Continuing with predictable ids would be worse than stopping.
+            panic!("cannot get random numbers from the kernel: {error}");
         }
     }
 }
