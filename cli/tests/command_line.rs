@@ -261,6 +261,7 @@ fn a_closed_pipe_is_no_error() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_full_disk_is_an_error() {
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
     let output = std::process::Command::new(PROGRAM).args(["explain", "1003"]).stdout(full).output().unwrap();

@@ -1,7 +1,9 @@
 //! All tests that start real processes. They share one executable, because each executable links most of the workspace.
 //!
-//! `cargo test --workspace --test processes keys::` runs one suite. CONTRIBUTING.md describes the two tiers.
+//! `cargo test --workspace --test processes keys::` runs one suite. CONTRIBUTING.md describes the tiers.
 
+// The harness finds processes and their sockets in /proc.
+#![cfg(target_os = "linux")]
 #![allow(
     clippy::disallowed_methods,
     clippy::indexing_slicing,

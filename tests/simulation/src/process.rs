@@ -3,7 +3,8 @@
 //! Libraries get both from the C library, for example for the order of a `HashMap`, the branch of a `select!`, or a
 //! request id. This program defines these two C functions itself, so no library needs to know about the simulation.
 
-#![expect(unsafe_code, reason = "the C library has no other way to replace its functions")]
+#![cfg_attr(not(target_os = "linux"), allow(unused, reason = "the replacements need Linux"))]
+#![allow(unsafe_code, reason = "the C library has no other way to replace its functions")]
 
 use std::ffi::{c_int, c_uint, c_void};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::{fmt, io, panic, thread};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use elastickv_sys::task;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
@@ -32,6 +33,7 @@ static RUNNING_HOST: AtomicUsize = AtomicUsize::new(0);
 
 /// Runs `work` on simulated time. A process can do this only once. A panic of any task ends the process.
 pub fn simulate<T: Send>(seed: u64, log: Option<&str>, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    ensure!(cfg!(target_os = "linux"), "the simulation needs Linux");
     if let Some(filter) = log {
         let prefix: fn(&mut Writer<'_>) -> fmt::Result = |line| write!(line, "{}", time_and_host());
         let lines =
@@ -78,6 +80,7 @@ pub fn advance_one_ms() {
 /// # Safety
 ///
 /// The contract is that of `clock_gettime(2)`.
+#[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     if !task::is_simulated() {
@@ -99,6 +102,7 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
 /// # Safety
 ///
 /// The contract is that of `getrandom(2)`.
+#[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
     if !task::is_simulated() {

@@ -2,6 +2,7 @@
 //!
 //! `cargo test --release -p elastickv-engine --test idle_groups -- --ignored --nocapture` prints the measurements.
 
+#![cfg(target_os = "linux")]
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, reason = "a measurement")]
 #![allow(clippy::disallowed_methods, reason = "it looks into /proc itself")]
 

@@ -5,7 +5,6 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use elastickv_sys::private_files::{FileMetadata, FileType};
-use rustix::fs::{CWD, Mode, mknodat};
 use tempfile::{TempDir, tempdir};
 
 use super::*;
@@ -38,7 +37,10 @@ fn a_valid_key_file_is_accepted() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn special_files_are_refused_without_blocking() {
+    use rustix::fs::{CWD, Mode, mknodat};
+
     let dir = tempdir().unwrap();
     let pipe = dir.path().join("pipe");
     mknodat(CWD, &pipe, rustix::fs::FileType::Fifo, Mode::from_raw_mode(0o600), 0).unwrap();
@@ -63,6 +65,7 @@ fn a_wrong_length_is_refused_without_reading_more() {
     fs::File::options().write(true).open(&huge).unwrap().set_len(1 << 40).unwrap();
     assert_eq!(reason(&huge), InvalidKeyFile::Length { len: 1 << 40 });
     // Files in `/proc` report a length of zero, although they have content.
+    #[cfg(target_os = "linux")]
     assert!(matches!(open(Path::new("/proc/self/environ")), Err(KekError::File { .. })));
 }
 

@@ -68,6 +68,7 @@ fn reads_per_call(prefixes: &[u32], call: impl Fn(u32)) -> f64 {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_lookup_reads_about_one_block_and_a_seek_reads_one_per_run() {
     const KEYS: u32 = 3_000;
     let dir = temp_dir();
