@@ -2,6 +2,7 @@
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "testing", derive(clap::ValueEnum))]
+#[repr(u8)]
 pub enum SafetyRule {
     /// A new leader proposes only after it has applied the entries of its predecessors.
     LeaderReadiness,
@@ -130,19 +131,25 @@ pub enum SafetyRule {
 #[cfg(feature = "testing")]
 mod disabled {
     use std::cell::Cell;
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::SafetyRule;
 
-    static DISABLED: AtomicU64 = AtomicU64::new(0);
+    /// One flag for each value of a `u8`.
+    static DISABLED: [AtomicBool; 256] = [const { AtomicBool::new(false) }; _];
 
     thread_local! {
         static DISABLED_IN_THREAD: Cell<Option<SafetyRule>> = const { Cell::new(None) };
     }
 
     impl SafetyRule {
+        #[expect(clippy::indexing_slicing, reason = "a rule is a `u8`")]
+        fn flag(self) -> &'static AtomicBool {
+            &DISABLED[self as usize]
+        }
+
         pub fn disable(self) {
-            DISABLED.fetch_or(1 << self as u64, Ordering::SeqCst);
+            self.flag().store(true, Ordering::SeqCst);
         }
 
         /// For tests with a single-threaded runtime. Other tests in the same process keep the rule.
@@ -151,8 +158,7 @@ mod disabled {
         }
 
         pub fn is_disabled(self) -> bool {
-            DISABLED.load(Ordering::SeqCst) & (1 << self as u64) != 0
-                || DISABLED_IN_THREAD.get() == Some(self)
+            self.flag().load(Ordering::SeqCst) || DISABLED_IN_THREAD.get() == Some(self)
         }
     }
 }
