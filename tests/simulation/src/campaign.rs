@@ -13,9 +13,6 @@ use tokio::process::Command;
 use crate::RunOptions;
 use crate::report::{Counts, Report};
 
-/// A seed can hang only if a task never waits. It needs up to a minute of CPU time, but the second tier gives it only
-/// the time that the other tests leave.
-const SEED_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
@@ -91,8 +88,7 @@ impl Campaign {
     async fn run_process(&self, seed: u64) -> Result<Report> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(self.arguments(seed)).arg("--json").stdin(Stdio::null()).kill_on_drop(true);
-        let output =
-            tokio::time::timeout(SEED_TIMEOUT, command.output()).await.context("the run hangs")??;
+        let output = command.output().await?;
         let last_line =
             output.stdout.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
         serde_json::from_slice(last_line)

@@ -14,6 +14,7 @@ use std::{fmt, io, panic, thread};
 
 use anyhow::{Result, anyhow, ensure};
 use elastickv_sys::task;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
@@ -25,6 +26,9 @@ const START_UNIX_MS: u64 = 1_893_456_000_000;
 const NANOS_PER_MS: u64 = 1_000_000;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 const STACK_BYTES: usize = 64 << 20;
+/// A run needs up to a minute. The kernel ends an endless one with SIGXCPU. Unlike a limit on real time, this does not
+/// depend on the load of the machine.
+const MAX_CPU_SECONDS: u64 = 300;
 
 static ELAPSED_NANOS: AtomicU64 = AtomicU64::new(0);
 static SEED: AtomicU64 = AtomicU64::new(0);
@@ -34,6 +38,7 @@ static RUNNING_HOST: AtomicUsize = AtomicUsize::new(0);
 /// Runs `work` on simulated time. A process can do this only once. A panic of any task ends the process.
 pub fn simulate<T: Send>(seed: u64, log: Option<&str>, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     ensure!(cfg!(target_os = "linux"), "the simulation needs Linux");
+    setrlimit(Resource::Cpu, Rlimit { current: Some(MAX_CPU_SECONDS), ..getrlimit(Resource::Cpu) })?;
     if let Some(filter) = log {
         let prefix: fn(&mut Writer<'_>) -> fmt::Result = |line| write!(line, "{}", time_and_host());
         let lines =
