@@ -5,5 +5,10 @@ const SCALE_VARIABLE: &str = "ELASTICKV_SCALE";
 
 /// Returns `full` if the long version was requested, and `short` otherwise.
 pub fn pick<T>(short: T, full: T) -> T {
-    if std::env::var(SCALE_VARIABLE).is_ok_and(|scale| scale == "full") { full } else { short }
+    if is_full() { full } else { short }
+}
+
+/// True in the release tier.
+pub fn is_full() -> bool {
+    std::env::var(SCALE_VARIABLE).is_ok_and(|scale| scale == "full")
 }

@@ -11,6 +11,7 @@ use elastickv_tests::client::Consistency::Stale;
 use elastickv_tests::client::{CallError, Client, ErrorOutcome};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::{LinkState, NodeIndex};
+use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 
 use crate::cluster::common::{get, put, rejected};
@@ -23,12 +24,12 @@ const GRACE: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_leader_rejects_requests_and_rejoins_as_a_follower() -> Result<()> {
-    partition_and_heal("cut-off", LinkState::Silent).await
+    partition_and_heal("cut-off", LinkState::Silent).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_connections_are_reset_rejects_requests() -> Result<()> {
-    partition_and_heal("reset", LinkState::Reset).await
+    partition_and_heal("reset", LinkState::Reset).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,14 +68,26 @@ async fn sidecar_state_errors(client: &Client) -> Result<[Option<CallError>; 2]>
     Ok([state, resync].map(|status| status.map(CallError::from)))
 }
 
-async fn partition_and_heal(label: &str, state: LinkState) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: measures time"]
+async fn an_isolated_leader_rejects_requests_within_two_election_timeouts() -> Result<()> {
+    let _slots = test_slots::acquire_all().await?;
+    for state in [LinkState::Silent, LinkState::Reset] {
+        let took = partition_and_heal("isolation-time", state).await?;
+        ensure!(took <= 2 * ELECTION_TIMEOUT + GRACE, "{state:?}: a rejection came only after {took:?}");
+    }
+    Ok(())
+}
+
+/// Returns the longest wait for a rejection.
+async fn partition_and_heal(label: &str, state: LinkState) -> Result<Duration> {
     let cluster = ClusterConfig::new(label).with_links().election_timeout(ELECTION_TIMEOUT).start().await?;
     let old_leader = cluster.leader(TIMEOUT).await?;
     put(&cluster.node(old_leader).client(), "before", "value").await?;
 
     let others = cluster.others(old_leader);
     cluster.links()?.set_between(&[old_leader], &others, state);
-    check_rejects_within_two_timeouts(&cluster, old_leader).await?;
+    let took = check_rejects(&cluster, old_leader).await?;
     let link_stats = cluster.links()?.stats();
     ensure!(link_stats.held + link_stats.reset > 0, "the partition had no effect");
 
@@ -88,21 +101,21 @@ async fn partition_and_heal(label: &str, state: LinkState) -> Result<()> {
     let found = get(&cluster.node(old_leader).client(), "meanwhile").await?;
     ensure!(found.is_some(), "the old leader does not return a value that was written during the partition");
     cluster.check_digests().await?;
-    cluster.finish().await
+    cluster.finish().await?;
+    Ok(took)
 }
 
-/// Send writes and reads until the leader rejects both. The leader must reject them soon and with a specific error.
-/// `status` and `/readyz` must also report the problem.
-async fn check_rejects_within_two_timeouts(cluster: &Cluster, leader: NodeIndex) -> Result<()> {
+/// Send writes and reads until the leader rejects both. The leader must reject them with a specific error.
+/// `status` and `/readyz` must also report the problem. Returns the longest wait for a rejection.
+async fn check_rejects(cluster: &Cluster, leader: NodeIndex) -> Result<Duration> {
     let partitioned_at = Instant::now();
     let node = cluster.node(leader);
-    let limit = 2 * ELECTION_TIMEOUT + GRACE;
     let client = node.client();
     let writes = async { while put(&client, "during", "value").await.is_ok() {} };
     let reads = async { while get(&client, "before").await.is_ok() {} };
-    tokio::join!(writes, reads);
+    let both = async { tokio::join!(writes, reads) };
+    tokio::time::timeout(TIMEOUT, both).await.context("the leader still serves requests")?;
     let took = partitioned_at.elapsed();
-    ensure!(took <= limit, "both were rejected only after {took:?}");
 
     let status = client.status().await?;
     ensure!(!status.has_quorum, "the isolated leader reports a quorum");
@@ -113,8 +126,7 @@ async fn check_rejects_within_two_timeouts(cluster: &Cluster, leader: NodeIndex)
     let retried_at = Instant::now();
     let error = put(&client, "again", "").await.err().context("a later write was accepted")?;
     ensure!(error.outcome() == ErrorOutcome::NotProposed, "a later write: {error}");
-    ensure!(retried_at.elapsed() <= limit, "a later write waited {:?}", retried_at.elapsed());
-    Ok(())
+    Ok(took.max(retried_at.elapsed()))
 }
 
 /// Check that the leader and the term stay the same for several election timeouts.

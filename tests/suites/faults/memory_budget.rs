@@ -87,7 +87,7 @@ async fn readers_cannot_exhaust_memory_or_block_other_clients() -> Result<()> {
             println!("  {}: peak memory {} MiB", node.name, peak >> 20);
             ensure!(peak < MEMORY_LIMIT, "{} used too much memory", node.name);
         }
-        if scale::pick(false, true) {
+        if scale::is_full() {
             cluster.transfer_leadership(NodeIndex((leader.index.0 + 1) % 3), TIMEOUT).await?;
         }
     }

@@ -58,7 +58,7 @@ const PLAINTEXT_ENTRIES: usize = 5;
 async fn cutovers_and_rotations_survive_a_leader_change_at_every_point() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let seed = nemesis::seed();
-    let failures = if scale::pick(false, true) { all_failures().await? } else { default_failures() };
+    let failures = if scale::is_full() { all_failures().await? } else { default_failures() };
     let (mut remaining, mut hits) = (failures.clone(), 0);
     while !remaining.is_empty() {
         let mut running = ClusterUnderLoad::start_with_transactions("leaders", seed).await?;

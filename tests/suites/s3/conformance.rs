@@ -83,7 +83,7 @@ async fn compare(name: &str, differences: &'static str, tests: impl Fn(SocketAdd
         runner::run(tests(server).envs(key).env("no_proxy", "*")).await
     };
     let theirs = async {
-        if scale::pick(true, false) {
+        if !scale::is_full() {
             return anyhow::Ok(None);
         }
         let seaweedfs = ObjectStore::seaweedfs().await?;

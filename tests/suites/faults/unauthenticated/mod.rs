@@ -96,7 +96,7 @@ async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
     println!("p99 under attack: {slowdown:.2} times its usual value; {} KiB of log", log_growth >> 10);
     ensure!(log_growth < MAX_LOG_GROWTH, "the log grew too much");
     // The short run has too few calls for a p99 latency. It also does not wait for the allocator to release memory.
-    if scale::pick(false, true) {
+    if scale::is_full() {
         ensure!(slowdown <= MAX_SLOWDOWN, "other callers were too slow");
         ensure!(memory < twin_memory + MAX_MEMORY_KEPT, "the memory was not released");
     }

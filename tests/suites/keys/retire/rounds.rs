@@ -46,8 +46,11 @@ pub async fn run(test: &mut RetirementTest) -> Result<()> {
     let (early, late) = starts.split_at(starts.len() / 2);
     let (early, late) = (median(early), median(late));
     println!("starts took {early:.2?} in the first half of the rounds, and {late:.2?} in the second");
-    let limit = early.map(|early| early * 2 + START_TIME_TOLERANCE);
-    ensure!(scale::pick(true, late <= limit), "the start time grows with the number of retired keys");
+    // Only the long version has enough rounds for a trend.
+    if scale::is_full() {
+        let limit = early.map(|early| early * 2 + START_TIME_TOLERANCE);
+        ensure!(late <= limit, "the start time grows with the number of retired keys");
+    }
     check_key_list(test, rounds).await
 }
 
