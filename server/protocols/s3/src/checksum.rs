@@ -32,6 +32,7 @@ pub enum Algorithm {
 #[debug("Checksum({algorithm})")]
 pub struct Checksum {
     pub algorithm: Algorithm,
+    #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
     /// If not zero, this is a checksum of so many checksums.
     pub parts: u16,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Error, Result};
 
-const MAX_DEPTH: usize = 8;
+pub const MAX_DEPTH: usize = 8;
 /// A list of 10,000 parts has less than half as many.
 const MAX_ELEMENTS: usize = 100_000;
 /// The memory of a parsed element, including the unused capacity of its parent.

@@ -119,6 +119,15 @@ fn definitions(queue: &str) -> impl Iterator<Item = Definition> {
     COMMON.into_iter().chain(ONLY_FIFO.into_iter().take(if is_fifo(queue) { usize::MAX } else { 0 }))
 }
 
+impl RedrivePolicy {
+    fn from_normal_form(policy: &Json) -> Option<Self> {
+        Some(Self {
+            queue: queue_of_arn(policy.get("deadLetterTargetArn")?.as_str()?)?.to_owned(),
+            max_receives: policy.get("maxReceiveCount")?.as_u64()?.try_into().ok()?,
+        })
+    }
+}
+
 impl QueueAttributes {
     pub fn defaults(queue: &str) -> Self {
         let present = definitions(queue).filter(|(.., default)| !default.is_empty());
@@ -179,8 +188,8 @@ impl QueueAttributes {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    pub fn number(&self, name: &str) -> u32 {
-        self.get(name).parse().unwrap_or_default()
+    pub fn number(&self, name: &str) -> Result<u32> {
+        self.get(name).parse().map_err(|_| Error::damaged())
     }
 
     pub fn is_true(&self, name: &str) -> bool {
@@ -191,16 +200,17 @@ impl QueueAttributes {
         self.get(SCOPE) == "messageGroup"
     }
 
-    pub fn document(&self, name: &str) -> Option<Json> {
-        serde_json::from_str(self.0.get(name)?).ok()
+    /// Returns `None` if the attribute is absent.
+    pub fn document(&self, name: &str) -> Result<Option<Json>> {
+        match self.get(name) {
+            "" => Ok(None),
+            text => serde_json::from_str(text).map(Some).map_err(|_| Error::damaged()),
+        }
     }
 
-    pub fn redrive_policy(&self) -> Option<RedrivePolicy> {
-        let policy = self.document(REDRIVE)?;
-        Some(RedrivePolicy {
-            queue: queue_of_arn(policy.get("deadLetterTargetArn")?.as_str()?)?.to_owned(),
-            max_receives: policy.get("maxReceiveCount")?.as_u64()?.try_into().ok()?,
-        })
+    pub fn redrive_policy(&self) -> Result<Option<RedrivePolicy>> {
+        let Some(policy) = self.document(REDRIVE)? else { return Ok(None) };
+        RedrivePolicy::from_normal_form(&policy).map(Some).ok_or_else(Error::damaged)
     }
 
     pub fn refuse_redrive_policy(&self, reason: &str) -> Error {
@@ -208,13 +218,14 @@ impl QueueAttributes {
     }
 
     /// Whether another queue may use this one as its dead-letter queue.
-    pub fn accepts_dead_letters_of(&self, source: &str) -> bool {
-        let policy = self.document(REDRIVE_ALLOW).unwrap_or_default();
+    pub fn accepts_dead_letters_of(&self, source: &str) -> Result<bool> {
+        let Some(policy) = self.document(REDRIVE_ALLOW)? else { return Ok(true) };
         let mut sources = policy.get("sourceQueueArns").and_then(Json::as_array).into_iter().flatten();
         match policy.get("redrivePermission").and_then(Json::as_str) {
-            Some("denyAll") => false,
-            Some("byQueue") => sources.any(|arn| arn.as_str().and_then(queue_of_arn) == Some(source)),
-            _ => true,
+            Some("allowAll") => Ok(true),
+            Some("denyAll") => Ok(false),
+            Some("byQueue") => Ok(sources.any(|arn| arn.as_str().and_then(queue_of_arn) == Some(source))),
+            _ => Err(Error::damaged()),
         }
     }
 
@@ -241,7 +252,7 @@ fn normal_form(kind: &Kind, value: &str) -> Option<String> {
 
 fn normal_redrive_policy(source: &str, text: &str) -> Result<String> {
     let refuse = |reason: &str| Error::invalid(REDRIVE, text, reason);
-    let policy: Json = serde_json::from_str(text).unwrap_or_default();
+    let policy: Json = serde_json::from_str(text).map_err(|_| invalid(REDRIVE, ""))?;
     let member = |name| {
         policy
             .get(name)
@@ -261,7 +272,7 @@ fn normal_redrive_policy(source: &str, text: &str) -> Result<String> {
 }
 
 fn check_allow_policy(text: &str) -> Result<()> {
-    let policy: Json = serde_json::from_str(text).unwrap_or_default();
+    let policy: Json = serde_json::from_str(text).map_err(|_| invalid(REDRIVE_ALLOW, ""))?;
     let sources = policy.get("sourceQueueArns").and_then(Json::as_array).map_or(0, Vec::len);
     match (policy.get("redrivePermission").and_then(Json::as_str), sources) {
         (Some("allowAll" | "denyAll"), 0) | (Some("byQueue"), 1..=10) => Ok(()),

@@ -1,6 +1,6 @@
 //! The entry point for fuzz tests. It panics if a decoder gives an inconsistent result.
 
-use elastickv_store::serialized;
+use elastickv_store::record;
 
 use crate::api::{Parameters, new_message};
 use crate::attributes::QueueAttributes;
@@ -22,10 +22,7 @@ pub fn request(input: &[u8]) {
     for entry in std::mem::take(&mut parameters.entries).into_iter().chain([parameters]) {
         let xml = match new_message(entry, input.len().is_multiple_of(2)) {
             Ok((new, digests)) => {
-                assert_eq!(
-                    serialized::decode::<Message>(&serialized::encode(&new.message)),
-                    Some(new.message)
-                );
+                assert_eq!(record::decode::<Message>(&record::encode(&new.message)), Ok(new.message));
                 query::response("SendMessage", &digests, "")
             }
             Err(error) => query::error_response(&error, ""),

@@ -22,6 +22,7 @@ pub type Attributes = BTreeMap<String, (String, AttributeValue)>;
 #[derive(Clone, PartialEq, Eq, Default, derive_more::Debug, Serialize, Deserialize)]
 #[debug("Message")]
 pub struct Message {
+    #[serde(with = "serde_bytes")]
     pub id: [u8; 16],
     pub body: String,
     /// The data type and the value, by name.
@@ -181,7 +182,30 @@ pub fn md5_of_attributes(attributes: &Attributes) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use elastickv_store::record::assert_format;
+
     use super::*;
+
+    #[test]
+    fn a_message_keeps_its_format() {
+        let text = ("String".to_owned(), AttributeValue::Text("x".into()));
+        let binary = ("Binary".to_owned(), AttributeValue::Binary("y".into()));
+        let message = Message {
+            id: *b"0123456789abcdef",
+            body: "body".into(),
+            attributes: [("a".into(), text), ("b".into(), binary)].into(),
+            trace_header: Some("trace".into()),
+            sender: "sender".into(),
+            group_id: Some("group".into()),
+            deduplication_id: Some("once".into()),
+            source_queue: None,
+        };
+        assert_format(
+            &message,
+            b"\x98\xc4\x100123456789abcdef\xa4body\x82\xa1a\x92\xa6String\x81\xa4Text\xa1x\xa1b\
+              \x92\xa6Binary\x81\xa6Binary\xc4\x01y\xa5trace\xa6sender\xa5group\xa4once\xc0",
+        );
+    }
 
     #[test]
     fn the_digests_are_those_that_aws_returns() {

@@ -240,3 +240,46 @@ impl Command<Error> for ForgetBucket {
         if is_unused { Ok(rows.delete(self.0.definition_key())?) } else { Ok(()) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use elastickv_store::record;
+
+    use super::*;
+    use crate::xml::{MAX_DEPTH, element};
+
+    #[test]
+    fn a_bucket_keeps_its_format() {
+        let text = br#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+            "Resource": "arn:aws:s3:::photos/*"}}"#;
+        let mut policy = Policy::parse(text, "photos").unwrap();
+        policy.text = "text".into();
+        let bucket = Bucket {
+            id: BucketId::new(|_| *b"BUCKETID________", "photos"),
+            name: "photos".into(),
+            generation: 1,
+            revision: 2,
+            created_ms: 3,
+            is_deleted: false,
+            location: "eu".into(),
+            versioning: Versioning::Enabled,
+            is_listable: true,
+            policy: Some(policy),
+            documents: [(Setting::Tags, element("A").with("B", "text"))].into(),
+        };
+        record::assert_format(
+            &bucket,
+            b"\x9b\xc4\x08BUCKETID\xa6photos\x01\x02\x03\xc2\xa2eu\xa7Enabled\xc3\x92\xa4text\
+              \x91\x92\x91\xacs3:GetObject\x91\xa1*\x81\xa4Tags\x93\xa1A\xa0\x91\x93\xa1B\xa4text\
+              \x90",
+        );
+    }
+
+    /// The decoder of records limits the depth too. No client must be able to make its bucket unreadable.
+    #[test]
+    fn a_bucket_with_the_deepest_document_can_be_read() {
+        let document = (0..MAX_DEPTH).fold(element("A"), |inner, _| element("A").child(inner));
+        let bucket = Bucket { documents: [(Setting::Ownership, document)].into(), ..Bucket::default() };
+        record::decode::<Bucket>(&record::encode(&bucket)).unwrap();
+    }
+}

@@ -150,7 +150,9 @@ impl Command<Error> for Inspect {
             let mut records = Vec::new();
             if self.finds_garbage {
                 scan(rows, &shard.key(Tag::Garbage, &[]), &[], |id, record: Garbage| {
-                    records.extend(id.first_chunk().filter(|_| record.is_due(rows)));
+                    if record.is_due(rows) {
+                        records.push(Id::try_from(&*id).map_err(|_| Code::InternalError)?);
+                    }
                     Ok(records.len() < RECORDS_PER_STEP)
                 })?;
             }
@@ -190,5 +192,19 @@ impl Command<Error> for DeleteGarbage {
             rows.delete(key)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_store::record::assert_format;
+
+    use super::*;
+
+    #[test]
+    fn a_garbage_record_keeps_its_format() {
+        let blobs = vec![Blob { id: *b"0123456789abcdef", size: 2 }];
+        let garbage = Garbage { until_ms: Some(1), written_at: Timestamp::ZERO, blobs };
+        assert_format(&garbage, b"\x93\x01\x00\x91\x92\xc4\x100123456789abcdef\x02");
     }
 }

@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
-use elastickv_store::{NameHash, Row, Transaction, serialized};
+use elastickv_store::{NameHash, Row, Transaction, record};
 use elastickv_types::Span;
 use elastickv_types::key_spaces::{S3_CHUNKS, S3_DIRECTORY, S3_SHARDS, tag_of};
 use serde::de::DeserializeOwned;
@@ -41,7 +41,7 @@ pub enum Tag {
 /// A keyed hash of the name. So any node can find the shards of a bucket without reading its definition.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, derive_more::Display, Serialize, Deserialize)]
 #[display("{}", hex::encode(_0))]
-pub struct BucketId([u8; 8]);
+pub struct BucketId(#[serde(with = "serde_bytes")] [u8; 8]);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShardId(pub BucketId, pub u8);
@@ -56,6 +56,7 @@ pub struct ObjectKey {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Blob {
+    #[serde(with = "serde_bytes")]
     pub id: Id,
     pub size: u64,
 }
@@ -104,7 +105,8 @@ impl ShardId {
 
 /// The name in a key of [`ShardId::named_key`], without the prefix of its shard and tag.
 pub fn name_in(position: &[u8]) -> Result<&str> {
-    let name = position.split(|byte| *byte == 0).next().unwrap_or_default();
+    let end = memchr::memchr(0, position).ok_or(Code::InternalError)?;
+    let (name, _suffix) = position.split_at(end);
     str::from_utf8(name).map_err(|_| Code::InternalError.into())
 }
 
@@ -146,20 +148,21 @@ pub fn is_bookkeeping(key: &[u8]) -> bool {
     key.starts_with(S3_DIRECTORY) || (key.starts_with(S3_SHARDS) && !adds_data)
 }
 
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    serialized::decode(bytes).ok_or_else(|| Code::InternalError.into())
+pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    record::decode(bytes).map_err(|_| Code::InternalError.into())
 }
 
-pub fn get<T: DeserializeOwned>(rows: &Transaction, key: &Bytes) -> Result<Option<T>> {
+/// Returns `None` only if the row does not exist. A row that cannot be decoded is an error.
+pub fn get<T: Serialize + DeserializeOwned>(rows: &Transaction, key: &Bytes) -> Result<Option<T>> {
     rows.get(key)?.map(|row| decode(&row.value)).transpose()
 }
 
 pub fn put(rows: &Transaction, key: Bytes, value: &impl Serialize) -> Result<()> {
-    Ok(rows.put(key, Row { value: serialized::encode(value), expire_at: None })?)
+    Ok(rows.put(key, Row { value: record::encode(value), expire_at: None })?)
 }
 
 /// Visits the rows with a prefix, from the suffix `start` on, until `visit` returns false. It gets their suffixes.
-pub fn scan<T: DeserializeOwned>(
+pub fn scan<T: Serialize + DeserializeOwned>(
     rows: &Transaction,
     prefix: &[u8],
     start: &[u8],
@@ -182,7 +185,11 @@ pub fn scan<T: DeserializeOwned>(
     Ok(())
 }
 
-pub fn first<T: DeserializeOwned>(rows: &Transaction, prefix: &[u8], start: &[u8]) -> Result<Option<T>> {
+pub fn first<T: Serialize + DeserializeOwned>(
+    rows: &Transaction,
+    prefix: &[u8],
+    start: &[u8],
+) -> Result<Option<T>> {
     let mut first = None;
     scan(rows, prefix, start, |_, value| {
         first = Some(value);
@@ -197,6 +204,13 @@ mod tests {
     use elastickv_types::key_spaces::partition_of;
 
     use super::*;
+
+    #[test]
+    fn a_damaged_row_is_an_internal_error() {
+        assert_eq!(decode::<Blob>(b"\x92"), Err(Code::InternalError.into()));
+        assert_eq!(name_in(b"name\0suffix"), Ok("name"));
+        assert_eq!(name_in(b"name"), Err(Code::InternalError.into()));
+    }
 
     #[test]
     fn keys_match_the_examples_of_the_format() {

@@ -40,6 +40,7 @@ pub struct Version {
     /// Higher than that of all older versions of the key.
     pub sequence: u64,
     /// The id of the content.
+    #[serde(with = "serde_bytes")]
     pub id: Id,
     pub is_null: bool,
     pub modified_ms: u64,
@@ -71,7 +72,19 @@ pub struct Attributes {
     pub is_encrypted: bool,
 }
 
+/// Points to the version with the id `null` while that version is noncurrent.
+#[derive(Serialize, Deserialize)]
+struct NullVersion {
+    sequence: u64,
+}
+
 /// A row of its own, so that a listing does not read it.
+#[derive(Serialize, Deserialize)]
+struct ContentRecord {
+    content: Content,
+}
+
+/// The bytes of a small object, or the parts of a large one.
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
 pub enum Content {
     #[debug("Inline")]
@@ -181,18 +194,23 @@ impl<'a> Shard<'a> {
     /// Returns a version, by default the current one, and whether it is current.
     pub fn find(&self, key: &str, wanted: Option<VersionId>) -> Result<Option<(Version, bool)>> {
         let Some(current) = self.current(key)? else { return Ok(None) };
+        if wanted.is_none_or(|id| id == current.version_id()) {
+            return Ok(Some((current, true)));
+        }
         let sequence = match wanted {
-            _ if wanted.is_none_or(|id| id == current.version_id()) => return Ok(Some((current, true))),
-            Some(VersionId::Unique(sequence, _)) => Some(sequence),
-            _ => get(self.rows, &self.id.named_key(Tag::NullVersion, key, &[]))?,
+            Some(VersionId::Unique(sequence, _)) => sequence,
+            _ => match get(self.rows, &self.id.named_key(Tag::NullVersion, key, &[]))? {
+                Some(NullVersion { sequence }) => sequence,
+                None => return Ok(None),
+            },
         };
-        let Some(sequence) = sequence else { return Ok(None) };
         let found: Option<Version> = get(self.rows, &self.noncurrent_key(key, sequence))?;
         Ok(found.filter(|found| Some(found.version_id()) == wanted).map(|found| (found, false)))
     }
 
     pub fn content(&self, version: &Version) -> Result<Content> {
-        Ok(get(self.rows, &self.id.key(Tag::Content, &[&version.id]))?.ok_or(Code::InternalError)?)
+        let record = get::<ContentRecord>(self.rows, &self.id.key(Tag::Content, &[&version.id]))?;
+        Ok(record.ok_or(Code::InternalError)?.content)
     }
 
     /// The newest version below the current one.
@@ -216,7 +234,7 @@ impl<'a> Shard<'a> {
         }
         let (object, content) = new.unzip();
         if let Some(content) = content {
-            put(self.rows, self.id.key(Tag::Content, &[&id]), &content)?;
+            put(self.rows, self.id.key(Tag::Content, &[&id]), &ContentRecord { content })?;
         }
         let version = Version { sequence, id, is_null, modified_ms, replaced_ms: 0, object };
         self.link(key, &version, true).map(|()| version)
@@ -258,7 +276,8 @@ impl<'a> Shard<'a> {
 
     fn link(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
         if version.is_null && !is_current {
-            put(self.rows, self.id.named_key(Tag::NullVersion, key, &[]), &version.sequence)?;
+            let pointer = NullVersion { sequence: version.sequence };
+            put(self.rows, self.id.named_key(Tag::NullVersion, key, &[]), &pointer)?;
         }
         self.save(key, version, is_current)?;
         self.count(version, is_current, 1)
@@ -288,5 +307,70 @@ impl<'a> Shard<'a> {
 
     fn noncurrent_key(&self, key: &str, sequence: u64) -> Bytes {
         self.id.named_key(Tag::Noncurrent, key, &version_suffix(sequence))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_store::record::assert_format;
+
+    use super::*;
+    use crate::checksum::{Algorithm, Hashers};
+
+    const ID: Id = *b"0123456789abcdef";
+
+    #[test]
+    fn the_settings_and_the_counts_keep_their_format() {
+        let settings = Settings { generation: 1, revision: 2, versioning: Versioning::Suspended };
+        assert_format(&settings, b"\x93\x01\x02\xa9Suspended");
+        let usage = Usage { objects: 1, versions: 2, bytes: 3, uploads: 4, upload_bytes: 5 };
+        assert_format(&usage, b"\x95\x01\x02\x03\x04\x05");
+    }
+
+    #[test]
+    fn a_version_keeps_its_format() {
+        let checksum = |algorithm| Checksum { algorithm, bytes: b"sum".to_vec(), parts: 5 };
+        let attributes = Attributes {
+            headers: vec![("expires".into(), "0".into())],
+            tags: vec![("team".into(), "web".into())],
+            storage_class: None,
+            is_public: false,
+            is_encrypted: true,
+        };
+        let object = Object {
+            size: 4,
+            etag: checksum(Algorithm::Md5),
+            checksum: checksum(Algorithm::Sha1),
+            attributes,
+        };
+        let version = Version {
+            sequence: 1,
+            id: ID,
+            is_null: true,
+            modified_ms: 2,
+            replaced_ms: 3,
+            object: Some(object),
+        };
+        assert_format(
+            &version,
+            b"\x96\x01\xc4\x100123456789abcdef\xc3\x02\x03\x94\x04\x93\xa3Md5\xc4\x03sum\x05\x93\
+              \xa4Sha1\xc4\x03sum\x05\x95\x91\x92\xa7expires\xc4\x010\x91\x92\xa4team\xa3web\xc0\
+              \xc2\xc3",
+        );
+        assert_format(&NullVersion { sequence: 1 }, b"\x91\x01");
+    }
+
+    #[test]
+    fn parts_and_contents_keep_their_format() {
+        let checksums = Hashers::new([Algorithm::Crc32]).finish();
+        let part = Part { number: 1, blob: Blob { id: ID, size: 2 }, modified_ms: 3, checksums };
+        let pinned: &[u8] =
+            b"\x94\x01\x92\xc4\x100123456789abcdef\x02\x03\x91\x93\xa5Crc32\xc4\x04\x00\x00\x00\
+              \x00\x00";
+        assert_format(&part, pinned);
+        let large = ContentRecord { content: Content::Parts(vec![part]) };
+        assert_format(&large, &[b"\x91\x81\xa5Parts\x91", pinned].concat());
+        let small = ContentRecord { content: Content::Inline("body".into()) };
+        assert_format(&small, b"\x91\x81\xa6Inline\xc4\x04body");
     }
 }

@@ -17,6 +17,7 @@ pub const MAX_PARTS: u16 = 10_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Upload {
     /// It begins with the time, so the uploads of a key are listed in their order.
+    #[serde(with = "serde_bytes")]
     pub id: Id,
     /// An upload is invisible if its bucket was deleted, even if a new bucket has the same name.
     pub generation: u64,
@@ -185,5 +186,25 @@ impl Command<Error> for AbortUpload {
         let shard = Shard::open(rows, self.object.shard())?;
         Upload::find(&shard, &self.object.key, self.upload)?;
         Upload::end(rows, shard.id, &self.object.key, self.upload, &[], self.grace_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_store::record::assert_format;
+
+    use super::*;
+
+    #[test]
+    fn an_upload_keeps_its_format() {
+        let upload = Upload {
+            id: *b"0123456789abcdef",
+            generation: 1,
+            initiated_ms: 2,
+            attributes: Attributes::default(),
+            algorithm: Some(Algorithm::Sha256),
+            is_composite: true,
+        };
+        assert_format(&upload, b"\x96\xc4\x100123456789abcdef\x01\x02\x95\x90\x90\xc0\xc2\xc2\xa6Sha256\xc3");
     }
 }

@@ -20,7 +20,7 @@ use crate::message::{
     md5_of_body, uuid_text,
 };
 use crate::storage::{
-    Claim, NewMessage, QueueId, QueueName, Receive, SHARDS, Send, StoredMessage, UpdateMessages,
+    Claim, NewMessage, QueueId, QueueName, Receive, SHARDS, Send, SentMessage, StoredMessage, UpdateMessages,
 };
 
 const MAX_ENTRIES: usize = 10;
@@ -178,7 +178,7 @@ impl Client<'_> {
         let mut results = sent.results.into_iter();
         let complete = |digests: Result<Json>| {
             let Json::Object(mut members) = digests? else { return Err(Error::damaged()) };
-            let (id, sequence) = results.next().ok_or_else(Error::damaged)??;
+            let SentMessage { id, sequence } = results.next().ok_or_else(Error::damaged)??;
             members.insert("MessageId".to_owned(), uuid_text(id).into());
             members.insert(
                 "SequenceNumber".to_owned(),

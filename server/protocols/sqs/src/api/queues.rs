@@ -46,7 +46,7 @@ impl Client<'_> {
         given: BTreeMap<String, String>,
     ) -> Result<QueueAttributes> {
         let parsed = QueueAttributes::parse(queue, given)?;
-        if let Some(policy) = parsed.redrive_policy() {
+        if let Some(policy) = parsed.redrive_policy()? {
             self.admin.queue(queue, Action::Write).await?;
             self.admin.queue(&policy.queue, Action::Write).await?;
         }

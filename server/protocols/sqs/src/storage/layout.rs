@@ -3,14 +3,13 @@
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
-use elastickv_store::{NameHash, Row, Transaction, serialized};
+use elastickv_store::{NameHash, Row, Transaction, record};
 use elastickv_types::Span;
 use elastickv_types::key_spaces::{SQS_DIRECTORY, SQS_SHARDS, partition_of};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::decode;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 pub const SHARDS: u8 = 8;
 
@@ -44,7 +43,7 @@ pub enum Tag {
 /// A keyed hash of the name. So any node can find the shards of a queue without reading its definition.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, derive_more::Display, Serialize, Deserialize)]
 #[display("{}", hex::encode(_0))]
-pub struct QueueId([u8; 8]);
+pub struct QueueId(#[serde(with = "serde_bytes")] [u8; 8]);
 
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
 #[debug("Queue({id})")]
@@ -139,26 +138,31 @@ pub fn is_bookkeeping(key: &[u8]) -> bool {
     key.starts_with(SQS_DIRECTORY) || (key.starts_with(SQS_SHARDS) && tag != Some(&(Tag::Body as u8)))
 }
 
-pub fn get<T: DeserializeOwned>(rows: &Transaction, key: &Bytes) -> Result<Option<T>> {
+pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    record::decode(bytes).map_err(|_| Error::damaged())
+}
+
+/// Returns `None` only if the row does not exist. A row that cannot be decoded is an error.
+pub fn get<T: Serialize + DeserializeOwned>(rows: &Transaction, key: &Bytes) -> Result<Option<T>> {
     rows.get(key)?.map(|row| decode(&row.value)).transpose()
 }
 
 pub fn put(rows: &Transaction, key: Bytes, value: &impl Serialize) -> Result<()> {
-    Ok(rows.put(key, Row { value: serialized::encode(value), expire_at: None })?)
+    Ok(rows.put(key, Row { value: record::encode(value), expire_at: None })?)
 }
 
 /// Visits the directory's rows of one kind, until `visit` returns false. Later changes cause no conflict.
-pub fn scan_records<T: DeserializeOwned>(
+pub fn scan_records<T: Serialize + DeserializeOwned>(
     rows: &Transaction,
     kind: Record,
-    mut visit: impl FnMut(T) -> bool,
+    mut visit: impl FnMut(T) -> Result<bool>,
 ) -> Result<()> {
     let Span { start, end } = Span::with_prefix(&[SQS_DIRECTORY, &[kind as u8]].concat());
     let mut next = Some(start);
     while let Some(start) = next {
         let page = rows.scan_unvalidated(&start, &end, PAGE_ROWS)?;
         for (_, row) in page.rows {
-            if !visit(decode(&row.value)?) {
+            if !visit(decode(&row.value)?)? {
                 return Ok(());
             }
         }
@@ -168,8 +172,21 @@ pub fn scan_records<T: DeserializeOwned>(
 }
 
 #[cfg(test)]
+impl QueueName {
+    pub fn example() -> Self {
+        Self { id: QueueId(*b"QUEUE_ID"), name: "jobs".to_owned() }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_index_entry_keeps_its_format() {
+        record::assert_format(&Position { unix_ms: 1, sequence: 2 }, b"\x92\x01\x02");
+        assert_eq!(decode::<Position>(b"\x92\x01"), Err(Error::damaged()));
+    }
 
     #[test]
     fn keys_match_the_examples_of_the_format() {

@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
-use elastickv_store::{Row, Transaction, serialized};
+use elastickv_store::{Row, Transaction, record};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -42,8 +42,22 @@ pub struct Send {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Sent {
     pub shards: u8,
-    /// The id and the sequence number of each message. For a duplicate, these are the ones of the original.
-    pub results: Vec<Result<([u8; 16], u64)>>,
+    /// One result for each message. A duplicate gets the result of the original.
+    pub results: Vec<Result<SentMessage>>,
+}
+
+/// What the sender learns about a message. A FIFO queue stores it under the deduplication id.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SentMessage {
+    #[serde(with = "serde_bytes")]
+    pub id: [u8; 16],
+    pub sequence: u64,
+}
+
+/// The result of a receive with an attempt id. It is stored, so that a retry gets the same messages.
+#[derive(Serialize, Deserialize)]
+struct ReceiveAttempt {
+    claims: Vec<Claim>,
 }
 
 /// One receive of one message. Its receipt handle contains this value.
@@ -128,7 +142,7 @@ fn after(rows: &Transaction, seconds: u32) -> u64 {
 
 fn remember(rows: &Transaction, key: Bytes, value: &impl Serialize) -> Result<()> {
     let expire_at = Some(rows.ttl_start_ms() + DEDUPLICATION_MS);
-    Ok(rows.put(key, Row { value: serialized::encode(value), expire_at })?)
+    Ok(rows.put(key, Row { value: record::encode(value), expire_at })?)
 }
 
 /// The state of a message that arrives now.
@@ -180,7 +194,8 @@ impl Command<Error> for Send {
             }
             let delivery =
                 Delivery { group, ..arrival(rows, delay_seconds.unwrap_or(settings.delay_seconds)) };
-            let sent = (message.id, queue.shard(shard)?.insert(&message, delivery)?);
+            let sequence = queue.shard(shard)?.insert(&message, delivery)?;
+            let sent = SentMessage { id: message.id, sequence };
             key.map(|key| remember(rows, key, &sent)).transpose()?;
             results.push(Ok(sent));
         }
@@ -211,15 +226,10 @@ impl Command<Error> for Receive {
         let timeout = self.visibility_seconds.unwrap_or(queue.settings.visibility_seconds);
         let timeout = if SafetyRule::QueueVisibility.is_disabled() { 0 } else { timeout };
         let due_ms = after(rows, timeout);
-        let attempt = self.attempt_id.as_deref().map(|id| queue.hash(&[id]));
-        let attempt =
-            attempt.map(|hash| queue.shard(0).map(|shard| shard.key(Tag::Attempt, &hash))).transpose()?;
-        let earlier = attempt.as_ref().map(|key| get(rows, key)).transpose()?.flatten();
-        let mut claims = repeat(&mut queue, earlier.unwrap_or_default(), due_ms)?;
-        if claims.is_empty() {
-            claims = self.claim(rows, &mut queue, due_ms)?;
-            attempt.filter(|_| !claims.is_empty()).map(|key| remember(rows, key, &claims)).transpose()?;
-        }
+        let claims = match &self.attempt_id {
+            Some(attempt_id) => self.claim_once(rows, &mut queue, attempt_id, due_ms)?,
+            None => self.claim(rows, &mut queue, due_ms)?,
+        };
         let next = queue
             .shards
             .values()
@@ -239,22 +249,46 @@ impl Command<Error> for Receive {
     }
 }
 
-/// Returns the claims of an earlier attempt with a new timeout, if all of them are still valid.
-fn repeat(queue: &mut OpenQueue<'_>, claims: Vec<Claim>, due_ms: u64) -> Result<Vec<Claim>> {
+/// Extends the visibility timeout of all claims. If one is no longer valid, it changes nothing and returns false.
+fn renew_claims(queue: &mut OpenQueue<'_>, claims: &[Claim], due_ms: u64) -> Result<bool> {
     let mut deliveries = Vec::new();
-    for claim in &claims {
+    for claim in claims {
         let found = queue.shard(claim.shard)?.find(claim.position)?;
-        let Some(delivery) = found.filter(|it| it.receipt == claim.receipt) else { return Ok(Vec::new()) };
+        let Some(delivery) = found.filter(|it| it.receipt == claim.receipt) else { return Ok(false) };
         deliveries.push(delivery);
     }
     for (claim, old) in claims.iter().zip(deliveries) {
         let new = Delivery { visibility: Visibility::InFlight, due_ms: due_ms.max(old.due_ms), ..old };
         queue.shard(claim.shard)?.update(&old, &new)?;
     }
-    Ok(claims)
+    Ok(true)
 }
 
 impl Receive {
+    /// Like [`Self::claim`], but a retry of the attempt gets the same claims while all of them are valid.
+    fn claim_once(
+        &self,
+        rows: &Transaction,
+        queue: &mut OpenQueue<'_>,
+        attempt_id: &str,
+        due_ms: u64,
+    ) -> Result<Vec<Claim>> {
+        let hash = queue.hash(&[attempt_id]);
+        let key = queue.shard(0)?.key(Tag::Attempt, &hash);
+        if let Some(ReceiveAttempt { claims }) = get(rows, &key)?
+            && renew_claims(queue, &claims, due_ms)?
+        {
+            return Ok(claims);
+        }
+        let attempt = ReceiveAttempt { claims: self.claim(rows, queue, due_ms)? };
+        if !attempt.claims.is_empty() {
+            remember(rows, key, &attempt)?;
+        }
+        Ok(attempt.claims)
+    }
+
+    /// Claims the oldest ready messages, and hides them until `due_ms`. On the way, it deletes expired messages and
+    /// moves dead letters. It may stop early, because its steps are limited.
     fn claim(&self, rows: &Transaction, queue: &mut OpenQueue<'_>, due_ms: u64) -> Result<Vec<Claim>> {
         queue.shards.values_mut().try_for_each(|shard| shard.release_due(RELEASE_STEPS).map(drop))?;
         let (mut claims, mut steps) = (Vec::new(), 0);
@@ -459,4 +493,17 @@ fn update(
         }
     }
     Ok(Ok(()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_records_for_retries_keep_their_format() {
+        let sent = SentMessage { id: *b"0123456789abcdef", sequence: 1 };
+        record::assert_format(&sent, b"\x92\xc4\x100123456789abcdef\x01");
+        let claim = Claim { shard: 1, position: Position { unix_ms: 2, sequence: 3 }, receipt: 4 };
+        record::assert_format(&ReceiveAttempt { claims: vec![claim] }, b"\x91\x91\x93\x01\x92\x02\x03\x04");
+    }
 }

@@ -11,14 +11,13 @@ mod shard;
 mod upkeep;
 
 use elastickv_aws::{Command, CommandEntry, CommandSet};
-use elastickv_store::serialized;
 use elastickv_types::key_spaces::SQS_DIRECTORY;
-use serde::de::DeserializeOwned;
 
-use crate::error::{Error, Result};
+use crate::error::Error;
 pub use layout::{QueueId, QueueName, SHARDS, is_bookkeeping, queue_spans};
 pub use messages::{
-    Claim, LoadMessages, NewMessage, PeekMessages, Receive, Received, Send, StoredMessage, UpdateMessages,
+    Claim, LoadMessages, NewMessage, PeekMessages, Receive, Received, Send, SentMessage, StoredMessage,
+    UpdateMessages,
 };
 pub use queues::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange};
 pub use redrive::{EndMove, ListMoves, MoveStatus, MoveStep, MoveTask, StartMove};
@@ -50,8 +49,4 @@ impl CommandSet for QueueCommands {
         CommandEntry::of::<DeleteGarbage>(),
     ];
     type Error = Error;
-}
-
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    serialized::decode(bytes).ok_or_else(Error::damaged)
 }

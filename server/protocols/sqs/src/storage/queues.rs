@@ -92,26 +92,26 @@ impl Queue {
         get(rows, &id.record(Record::Queue, &[]))
     }
 
-    fn settings(&self) -> Settings {
-        let Self { attributes: values, generation, shards, .. } = self;
-        Settings {
-            generation: *generation,
-            shards: *shards,
+    fn settings(&self) -> Result<Settings> {
+        let values = &self.attributes;
+        Ok(Settings {
+            generation: self.generation,
+            shards: self.shards,
             is_fifo: is_fifo(&self.name.name),
-            delay_seconds: values.number(attributes::DELAY),
-            max_bytes: values.number(attributes::MAX_SIZE),
-            retention_seconds: values.number(attributes::RETENTION),
-            wait_seconds: values.number(attributes::WAIT),
-            visibility_seconds: values.number(attributes::VISIBILITY),
+            delay_seconds: values.number(attributes::DELAY)?,
+            max_bytes: values.number(attributes::MAX_SIZE)?,
+            retention_seconds: values.number(attributes::RETENTION)?,
+            wait_seconds: values.number(attributes::WAIT)?,
+            visibility_seconds: values.number(attributes::VISIBILITY)?,
             deduplicates_by_content: values.is_true(attributes::CONTENT_DEDUPLICATION),
             deduplicates_per_group: values.deduplicates_per_group(),
             // AWS accepts a queue as its own dead-letter queue.
-            redrive: values.redrive_policy().filter(|policy| policy.queue != self.name.name),
-        }
+            redrive: values.redrive_policy()?.filter(|policy| policy.queue != self.name.name),
+        })
     }
 
     fn save(&self, rows: &Transaction, earlier: Option<Settings>) -> Result<()> {
-        let (id, settings) = (self.name.id, self.settings());
+        let (id, settings) = (self.name.id, self.settings()?);
         if self.tags.len() > MAX_TAGS {
             return Err(Code::InvalidParameterValue
                 .with(format!("Too many tags added for queue {}.", self.name.name)));
@@ -123,11 +123,11 @@ impl Queue {
     }
 
     fn change_attributes(&mut self, rows: &Transaction, change: &QueueAttributes) -> Result<()> {
-        if let Some(policy) = change.redrive_policy() {
+        if let Some(policy) = change.redrive_policy()? {
             let target = Self::find(rows, QueueName::of(rows, &policy.queue).id)?;
             let target =
                 target.ok_or_else(|| change.refuse_redrive_policy("Dead letter target does not exist."))?;
-            if !target.attributes.accepts_dead_letters_of(&self.name.name) {
+            if !target.attributes.accepts_dead_letters_of(&self.name.name)? {
                 return Err(
                     change.refuse_redrive_policy("The RedriveAllowPolicy of the target excludes this queue.")
                 );
@@ -140,7 +140,7 @@ impl Queue {
     /// Replaces the statement with a label. Returns whether there was one.
     fn replace_statement(&mut self, label: &str, new: Option<Json>, arn: &str) -> Result<bool> {
         let default = || json!({"Version": "2008-10-17", "Id": format!("{arn}/SQSDefaultPolicy")});
-        let Json::Object(mut policy) = self.attributes.document(POLICY).unwrap_or_else(default) else {
+        let Json::Object(mut policy) = self.attributes.document(POLICY)?.unwrap_or_else(default) else {
             return Err(Error::damaged());
         };
         let mut statements = match policy.remove("Statement") {
@@ -213,13 +213,14 @@ impl Command<Error> for ChangeQueue {
     fn run(self, rows: &Transaction) -> Result<()> {
         let Self(id, change) = self;
         let mut queue = GetQueue(id).run(rows)?;
-        let earlier = queue.settings();
+        let earlier = queue.settings()?;
         match change {
             QueueChange::Attributes(change) => queue.change_attributes(rows, &change)?,
             QueueChange::Tag(tags) => queue.tags.extend(tags),
             QueueChange::Untag(keys) => queue.tags.retain(|key, _| !keys.contains(key)),
             QueueChange::AddPermission { label, statement, arn } => {
-                if queue.replace_statement(&label, serde_json::from_str(&statement).ok(), &arn)? {
+                let statement = serde_json::from_str(&statement).map_err(|_| Error::damaged())?;
+                if queue.replace_statement(&label, Some(statement), &arn)? {
                     return Err(Error::invalid("Label", label, "Already exists."));
                 }
             }
@@ -265,7 +266,7 @@ impl Command<Error> for ListQueues {
     fn run(self, rows: &Transaction) -> Result<Vec<QueueSummary>> {
         let mut first = BTreeMap::new();
         scan_records(rows, Record::Queue, |Queue { name, attributes, .. }| {
-            let dead_letter_queue = attributes.redrive_policy().map(|policy| policy.queue);
+            let dead_letter_queue = attributes.redrive_policy()?.map(|policy| policy.queue);
             if name.name > self.after
                 && name.name.starts_with(&self.prefix)
                 && (self.sources_of.is_none() || self.sources_of == dead_letter_queue)
@@ -276,8 +277,50 @@ impl Command<Error> for ListQueues {
             if first.len() > self.limit {
                 first.pop_last();
             }
-            true
+            Ok(true)
         })?;
         Ok(first.into_values().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_store::record::assert_format;
+
+    use super::*;
+
+    fn queue(attributes: QueueAttributes) -> Queue {
+        Queue {
+            name: QueueName::example(),
+            generation: 1,
+            shards: 2,
+            created_ms: 3,
+            modified_ms: 4,
+            purged_ms: 5,
+            attributes,
+            tags: [("team".into(), "web".into())].into(),
+        }
+    }
+
+    #[test]
+    fn the_records_of_a_queue_keep_their_format() {
+        let queue = queue(QueueAttributes([(attributes::DELAY.into(), "0".into())].into()));
+        assert_format(
+            &queue,
+            b"\x98\x92\xc4\x08QUEUE_ID\xa4jobs\x01\x02\x03\x04\x05\x81\xacDelaySeconds\xa10\x81\
+              \xa4team\xa3web",
+        );
+        assert_format(&Garbage { queue: queue.name.id, generation: 1 }, b"\x92\xc4\x08QUEUE_ID\x01");
+    }
+
+    /// With a retention of zero in place of the error, the queue would delete all messages.
+    #[test]
+    fn a_damaged_attribute_is_an_error() {
+        for name in [attributes::RETENTION, "RedrivePolicy"] {
+            let mut queue = queue(QueueAttributes::defaults("jobs"));
+            assert!(queue.settings().is_ok());
+            queue.attributes.0.insert(name.into(), "?".into());
+            assert_eq!(queue.settings(), Err(Error::damaged()), "{name}");
+        }
     }
 }

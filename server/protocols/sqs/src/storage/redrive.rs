@@ -29,6 +29,7 @@ pub enum MoveStatus {
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
 #[debug("MoveTask({source:?}, {status})")]
 pub struct MoveTask {
+    #[serde(with = "serde_bytes")]
     pub id: [u8; 16],
     pub(crate) source: QueueName,
     /// By default, each message returns to the queue that it came from.
@@ -43,6 +44,12 @@ pub struct MoveTask {
     pub moved: u64,
     /// The task moves no more than this, because failing consumers may refill the queue.
     pub to_move: u64,
+}
+
+/// The latest tasks of one source queue, newest first. Only the first one can be running.
+#[derive(Serialize, Deserialize)]
+pub struct MoveHistory {
+    pub tasks: Vec<MoveTask>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,8 +72,13 @@ pub struct MoveStep {
     pub max_messages: u64,
 }
 
-fn key(queue: QueueId) -> Bytes {
-    queue.record(Record::MoveTasks, &[])
+fn load_tasks(rows: &Transaction, queue: QueueId) -> Result<Vec<MoveTask>> {
+    let history = get::<MoveHistory>(rows, &queue.record(Record::MoveTasks, &[]))?;
+    Ok(history.map_or_else(Vec::new, |history| history.tasks))
+}
+
+fn save_tasks(rows: &Transaction, queue: QueueId, tasks: Vec<MoveTask>) -> Result<()> {
+    put(rows, queue.record(Record::MoveTasks, &[]), &MoveHistory { tasks })
 }
 
 fn running(tasks: &mut [MoveTask]) -> Option<&mut MoveTask> {
@@ -83,7 +95,7 @@ impl Command<Error> for ListMoves {
 
     fn run(self, rows: &Transaction) -> Result<Vec<MoveTask>> {
         Queue::find(rows, self.0)?.ok_or_else(|| Error::no_resource("SourceArn"))?;
-        Ok(get(rows, &key(self.0))?.unwrap_or_default())
+        load_tasks(rows, self.0)
     }
 }
 
@@ -109,7 +121,7 @@ impl Command<Error> for StartMove {
         }
         tasks.insert(0, MoveTask { started_ms: rows.now_ms(), ..self.0 });
         tasks.truncate(KEPT_TASKS);
-        put(rows, key(id), &tasks)
+        save_tasks(rows, id, tasks)
     }
 }
 
@@ -127,7 +139,7 @@ impl Command<Error> for EndMove {
         let task = task.ok_or_else(|| Code::ResourceNotFoundException.with("Task does not exist."))?;
         task.status = self.2;
         let moved = task.moved;
-        put(rows, key(self.0), &tasks).map(|()| moved)
+        save_tasks(rows, self.0, tasks).map(|()| moved)
     }
 }
 
@@ -141,7 +153,7 @@ impl Command<Error> for MoveStep {
     }
 
     fn run(self, rows: &Transaction) -> Result<(u64, bool)> {
-        let mut tasks: Vec<MoveTask> = get(rows, &key(self.queue))?.unwrap_or_default();
+        let mut tasks = load_tasks(rows, self.queue)?;
         let Some(task) = running(&mut tasks).filter(|task| task.id == self.task) else {
             return Ok((0, false));
         };
@@ -153,7 +165,7 @@ impl Command<Error> for MoveStep {
             task.status = MoveStatus::Completed;
         }
         let output = (task.moved - before, has_more && task.status == MoveStatus::Running);
-        put(rows, key(self.queue), &tasks).map(|()| output)
+        save_tasks(rows, self.queue, tasks).map(|()| output)
     }
 }
 
@@ -212,5 +224,34 @@ impl MoveTask {
         let delivery = Delivery { group, ..arrival(rows, target.settings.delay_seconds) };
         target.shard(place)?.insert(&message, delivery)?;
         target.save().map(Ok)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_store::UNRESTRICTED;
+    use elastickv_store::record::assert_format;
+
+    use super::*;
+
+    #[test]
+    fn move_tasks_keep_their_format() {
+        let task = MoveTask {
+            id: *b"0123456789abcdef",
+            source: QueueName::example(),
+            destination: Some("to".into()),
+            rate: Some(1),
+            permissions: UNRESTRICTED.clone(),
+            started_ms: 2,
+            status: MoveStatus::Failed,
+            failure: Some("why".into()),
+            moved: 3,
+            to_move: 4,
+        };
+        let pinned: &[u8] =
+            b"\x9a\xc4\x100123456789abcdef\x92\xc4\x08QUEUE_ID\xa4jobs\xa2to\x01\xaaEverything\x02\xa6Failed\
+              \xa3why\x03\x04";
+        assert_format(&task, pinned);
+        assert_format(&MoveHistory { tasks: vec![task] }, &[b"\x91\x91", pinned].concat());
     }
 }

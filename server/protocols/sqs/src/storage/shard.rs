@@ -21,8 +21,8 @@ use elastickv_types::Span;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Position, Tag, get, put};
-use super::{QueueId, decode};
+use super::QueueId;
+use super::layout::{Position, Tag, decode, get, put};
 use crate::attributes::RedrivePolicy;
 use crate::error::{Error, Result};
 use crate::message::Message;
@@ -79,6 +79,7 @@ pub struct Delivery {
     /// The time of the message in the index `Timer` or `Ready`.
     pub due_ms: u64,
     /// Set in a FIFO queue.
+    #[serde(with = "serde_bytes")]
     pub group: Option<NameHash>,
     pub is_first_of_group: bool,
     pub receives: u32,
@@ -88,6 +89,12 @@ pub struct Delivery {
     pub last_received_ms: u64,
     /// Identifies the last receive.
     pub receipt: u64,
+}
+
+/// A message group of a FIFO queue. An empty group has no row.
+#[derive(Serialize, Deserialize)]
+struct MessageGroup {
+    size: u64,
 }
 
 /// The shards of a queue that a command has used. [`Self::save`] completes its changes.
@@ -205,7 +212,7 @@ impl Shard<'_> {
         self.counters.last_sequence
     }
 
-    fn read<T: DeserializeOwned>(&self, tag: Tag, suffix: &[u8]) -> Result<Option<T>> {
+    fn read<T: Serialize + DeserializeOwned>(&self, tag: Tag, suffix: &[u8]) -> Result<Option<T>> {
         self.rows.get_unvalidated(&self.key(tag, suffix))?.map(|row| decode(&row.value)).transpose()
     }
 
@@ -271,7 +278,8 @@ impl Shard<'_> {
     fn unlink(&mut self, delivery: &Delivery) -> Result<()> {
         self.next_sequence();
         let was_delayed = delivery.visibility == Visibility::Delayed;
-        self.counters.delayed = self.counters.delayed.saturating_sub(was_delayed.into());
+        self.counters.delayed =
+            self.counters.delayed.checked_sub(was_delayed.into()).ok_or_else(Error::damaged)?;
         delivery.index_entry().map_or(Ok(()), |(tag, at)| self.remove_entry(tag, at))
     }
 
@@ -287,12 +295,13 @@ impl Shard<'_> {
 
     /// Returns the new number of messages in the group.
     fn resize_group(&self, group: &NameHash, change: i64) -> Result<u64> {
-        let size = self.read::<u64>(Tag::Group, group)?.unwrap_or_default().saturating_add_signed(change);
+        let old_size = self.read::<MessageGroup>(Tag::Group, group)?.map_or(0, |group| group.size);
+        let size = old_size.checked_add_signed(change).ok_or_else(Error::damaged)?;
         let key = self.key(Tag::Group, group);
         if size == 0 {
-            self.rows.delete(key)?
+            self.rows.delete(key)?;
         } else {
-            put(self.rows, key, &size)?
+            put(self.rows, key, &MessageGroup { size })?;
         }
         Ok(size)
     }
@@ -384,5 +393,59 @@ impl Shard<'_> {
             next = page.next;
         }
         Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_store::record::assert_format;
+
+    use super::*;
+
+    #[test]
+    fn the_settings_keep_their_format() {
+        let settings = Settings {
+            generation: 1,
+            shards: 2,
+            is_fifo: true,
+            delay_seconds: 3,
+            max_bytes: 4,
+            retention_seconds: 5,
+            wait_seconds: 6,
+            visibility_seconds: 7,
+            deduplicates_by_content: false,
+            deduplicates_per_group: true,
+            redrive: Some(RedrivePolicy { queue: "dead".into(), max_receives: 8 }),
+        };
+        assert_format(&settings, b"\x9b\x01\x02\xc3\x03\x04\x05\x06\x07\xc2\xc3\x92\xa4dead\x08");
+    }
+
+    #[test]
+    fn the_counters_keep_their_format() {
+        let index = |count| Index { count, cursor: Position { unix_ms: 8, sequence: 9 } };
+        let counters =
+            Counters { last_sequence: 1, messages: index(2), ready: index(3), timers: index(4), delayed: 5 };
+        assert_format(&counters, b"\x95\x01\x92\x02\x92\x08\x09\x92\x03\x92\x08\x09\x92\x04\x92\x08\x09\x05");
+        assert_format(&MessageGroup { size: 1 }, b"\x91\x01");
+    }
+
+    #[test]
+    fn a_delivery_keeps_its_format() {
+        let delivery = Delivery {
+            position: Position { unix_ms: 1, sequence: 2 },
+            visibility: Visibility::InFlight,
+            due_ms: 3,
+            group: Some(*b"0123456789abcdef"),
+            is_first_of_group: true,
+            receives: 4,
+            earlier_receives: 5,
+            first_received_ms: 6,
+            last_received_ms: 7,
+            receipt: 8,
+        };
+        assert_format(
+            &delivery,
+            b"\x9a\x92\x01\x02\xa8InFlight\x03\xc4\x100123456789abcdef\xc3\x04\x05\x06\x07\x08",
+        );
     }
 }

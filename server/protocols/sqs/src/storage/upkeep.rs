@@ -8,7 +8,8 @@ use elastickv_types::Span;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{Record, Tag, directory, scan_records};
-use super::shard::OpenQueue;
+use super::redrive::MoveHistory;
+use super::shard::{Counters, OpenQueue};
 use super::{Command, MoveStatus, MoveTask, QueueId, SHARDS};
 use crate::error::{Error, Result};
 
@@ -93,11 +94,10 @@ impl Command<Error> for Tidy {
         for number in Vec::from_iter(queue.shards.keys().copied()) {
             let is_complete = expire(&mut queue, number)? & queue.shard(number)?.release_due(TIDY_STEPS)?;
             let shard = queue.shard(number)?;
-            let (messages, timers, delayed) =
-                (shard.counters.messages, shard.counters.timers, shard.counters.delayed);
+            let Counters { messages, timers, delayed, .. } = shard.counters;
             depth = depth.plus(Depth {
-                visible: messages.count.saturating_sub(timers.count),
-                in_flight: timers.count.saturating_sub(delayed),
+                visible: messages.count.checked_sub(timers.count).ok_or_else(Error::damaged)?,
+                in_flight: timers.count.checked_sub(delayed).ok_or_else(Error::damaged)?,
                 delayed,
                 oldest_ms: (messages.count > 0)
                     .then(|| rows.now_ms().saturating_sub(messages.cursor.unix_ms)),
@@ -137,13 +137,13 @@ impl Command<Error> for FindWork {
 
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
         let (mut running, mut garbage) = (Vec::new(), Vec::new());
-        scan_records(rows, Record::MoveTasks, |tasks: Vec<MoveTask>| {
+        scan_records(rows, Record::MoveTasks, |MoveHistory { tasks }| {
             running.extend(tasks.into_iter().filter(|task| task.status == MoveStatus::Running));
-            running.len() < MAX_WORK
+            Ok(running.len() < MAX_WORK)
         })?;
         scan_records(rows, Record::Garbage, |found| {
             garbage.push(found);
-            garbage.len() < MAX_WORK
+            Ok(garbage.len() < MAX_WORK)
         })?;
         Ok((running, garbage))
     }
