@@ -38,6 +38,7 @@ pub struct QueueOverview {
 }
 
 impl Administration<'_> {
+    /// Checks the name and the grant, but not whether the queue exists.
     pub(crate) async fn queue(&self, name: &str, action: Action) -> Result<QueueName> {
         if !is_queue_name(name) {
             return Err(Error::no_queue());
@@ -46,8 +47,8 @@ impl Administration<'_> {
         self.service.calls.queue(name).await
     }
 
-    /// For a rare write, which needs no session.
-    pub(crate) fn write(&self) -> Mode {
+    /// The mode for a rare write, which has a session of its own.
+    fn write_mode(&self) -> Mode {
         Mode::Write(RequestNumber { session: self.service.port.random.bytes16(), sequence: 1 })
     }
 
@@ -72,17 +73,17 @@ impl Administration<'_> {
     }
 
     pub async fn depth(&self, name: &str) -> Result<Depth> {
-        self.service.calls.measure(self.queue(name, Action::Read).await?.id).await
+        let queue = self.queue(name, Action::Read).await?;
+        self.service.calls.measure(queue.id).await
     }
 
     /// Returns up to ten of the oldest messages, without receiving them.
     pub async fn peek(&self, name: &str, limit: usize) -> Result<Vec<StoredMessage>> {
-        let (queue, calls) = (self.queue(name, Action::Read).await?.id, &self.service.calls);
+        let queue = self.queue(name, Action::Read).await?.id;
+        let calls = &self.service.calls;
         let limit = NonZeroUsize::new(limit.min(MAX_PEEKED_MESSAGES)).unwrap_or(NonZeroUsize::MIN);
-        let parts = calls.shards_by_group(queue, SHARDS).into_iter();
-        let parts =
-            try_join_all(parts.map(|shards| calls.run(PeekMessages { queue, shards, limit }, Mode::Read)))
-                .await?;
+        let peek = |shards| calls.run(PeekMessages { queue, shards, limit }, Mode::Read);
+        let parts = try_join_all(calls.shards_by_group(queue, SHARDS).into_iter().map(peek)).await?;
         let mut messages = Vec::from_iter(parts.into_iter().flatten());
         messages.sort_by_key(|message| (message.sent_ms, message.sequence));
         messages.truncate(limit.get());
@@ -93,23 +94,26 @@ impl Administration<'_> {
     pub async fn purge(&self, name: &str, is_limited: bool) -> Result<()> {
         let queue = self.queue(name, Action::Drop).await?.id;
         let purge = QueueChange::Purge { generation: self.service.port.random.u64(), is_limited };
-        self.service.calls.run(ChangeQueue(queue, purge), self.write()).await
+        self.service.calls.run(ChangeQueue(queue, purge), self.write_mode()).await
     }
 
-    /// Starts to move the messages of a dead-letter queue.
+    /// Starts to move the messages of a dead-letter queue, at most `rate` per second. Without a destination, each
+    /// message returns to the queue that it came from.
     pub async fn start_move(
         &self,
         source: &str,
         destination: Option<&str>,
         rate: Option<i64>,
     ) -> Result<MoveTask> {
-        let (calls, source) = (&self.service.calls, self.queue(source, Action::Write).await?);
+        let calls = &self.service.calls;
+        let source = self.queue(source, Action::Write).await?;
         if let Some(rate) = rate.filter(|rate| !(1..=MAX_MOVE_RATE).contains(rate)) {
             return Err(Error::invalid("MaxNumberOfMessagesPerSecond", rate, "Must be between 1 and 500."));
         }
         let depth = calls.measure(source.id).await;
-        let depth = depth.map_err(|it| {
-            if it.code == Code::QueueDoesNotExist { Error::no_resource("SourceArn") } else { it }
+        let depth = depth.map_err(|error| match error.code {
+            Code::QueueDoesNotExist => Error::no_resource("SourceArn"),
+            _ => error,
         })?;
         let sources = ListQueues {
             sources_of: Some(source.name.clone()),
@@ -141,22 +145,19 @@ impl Administration<'_> {
             moved: 0,
             to_move: depth.messages(),
         };
-        calls.run(StartMove(task.clone()), self.write()).await.map(|()| task)
+        calls.run(StartMove(task.clone()), self.write_mode()).await?;
+        Ok(task)
     }
 
     /// Returns the latest tasks, newest first.
     pub async fn moves(&self, source: &str) -> Result<Vec<MoveTask>> {
-        self.service.calls.run(ListMoves(self.queue(source, Action::Read).await?.id), Mode::Read).await
+        let source = self.queue(source, Action::Read).await?;
+        self.service.calls.run(ListMoves(source.id), Mode::Read).await
     }
 
     /// Returns the number of messages that the task has moved.
     pub async fn cancel_move(&self, source: &str, task: [u8; 16]) -> Result<u64> {
-        self.service
-            .calls
-            .run(
-                EndMove(self.queue(source, Action::Write).await?.id, task, MoveStatus::Cancelled),
-                self.write(),
-            )
-            .await
+        let source = self.queue(source, Action::Write).await?;
+        self.service.calls.run(EndMove(source.id, task, MoveStatus::Cancelled), self.write_mode()).await
     }
 }

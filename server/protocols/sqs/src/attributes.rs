@@ -1,4 +1,8 @@
 //! The attributes of a queue: their defaults, their limits, and their stored form.
+//!
+//! In the protocol, every attribute is a string. [`QueueAttributes::parse`] validates the strings of a client, and
+//! converts them to a *normal form*, so that `CreateQueue` can compare them. Only normal forms are stored. If a stored
+//! value cannot be parsed, the row is damaged.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -70,6 +74,7 @@ const ONLY_FIFO: [Definition; 4] = [
 #[debug("QueueAttributes")]
 pub struct QueueAttributes(pub BTreeMap<String, String>);
 
+/// After `max_receives` receives without a deletion, a message moves to the dead-letter queue `queue`.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
 #[debug("RedrivePolicy")]
 pub struct RedrivePolicy {
@@ -116,7 +121,8 @@ fn invalid(name: &str, reason: &str) -> Error {
 }
 
 fn definitions(queue: &str) -> impl Iterator<Item = Definition> {
-    COMMON.into_iter().chain(ONLY_FIFO.into_iter().take(if is_fifo(queue) { usize::MAX } else { 0 }))
+    let only_fifo = is_fifo(queue).then_some(ONLY_FIFO);
+    COMMON.into_iter().chain(only_fifo.into_iter().flatten())
 }
 
 impl RedrivePolicy {
@@ -134,6 +140,7 @@ impl QueueAttributes {
         Self(present.map(|(name, _, default)| (name.to_owned(), default.to_owned())).collect())
     }
 
+    /// Validates a change for the queue with this name. An empty value removes its attribute.
     pub fn parse(queue: &str, given: BTreeMap<String, String>) -> Result<Self> {
         let mut parsed = Self::default();
         for (name, value) in given {
@@ -164,6 +171,8 @@ impl QueueAttributes {
         Ok(parsed)
     }
 
+    /// Merges a change, and checks the rules that involve several attributes. After an error, `self` must be
+    /// discarded.
     pub fn apply(&mut self, change: &Self) -> Result<()> {
         self.0.extend(change.0.clone());
         if change.is_true(MANAGED_SSE) {
@@ -184,6 +193,7 @@ impl QueueAttributes {
         Ok(())
     }
 
+    /// Returns an empty string if the attribute is absent.
     pub fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
@@ -236,11 +246,19 @@ impl QueueAttributes {
     }
 }
 
+/// Returns `None` for an invalid value.
 fn normal_form(kind: &Kind, value: &str) -> Option<String> {
+    if value.len() > MAX_VALUE_BYTES || !value.chars().all(crate::message::is_allowed) {
+        return None;
+    }
     match kind {
-        _ if value.len() > MAX_VALUE_BYTES || !value.chars().all(crate::message::is_allowed) => None,
-        Kind::Number(range) => value.parse().ok().filter(|it| range.contains(it)).map(|it| it.to_string()),
-        Kind::Choice(all) => all.iter().find(|it| it.eq_ignore_ascii_case(value)).map(|it| (*it).to_owned()),
+        Kind::Number(range) => {
+            let number: u32 = value.parse().ok()?;
+            range.contains(&number).then(|| number.to_string())
+        }
+        Kind::Choice(choices) => {
+            choices.iter().copied().find(|choice| choice.eq_ignore_ascii_case(value)).map(str::to_owned)
+        }
         Kind::Document if !value.is_empty() => {
             let document = serde_json::from_str::<Json>(value).ok().filter(Json::is_object)?;
             let has_no_statement = document.get("Statement") == Some(&json!([]));
@@ -258,10 +276,12 @@ fn normal_redrive_policy(source: &str, text: &str) -> Result<String> {
             .get(name)
             .ok_or_else(|| refuse(&format!("Redrive policy does not contain mandatory attribute: {name}.")))
     };
-    let (arn, count) = (member("deadLetterTargetArn")?, member("maxReceiveCount")?);
-    let count = count.as_u64().or_else(|| count.as_str()?.parse().ok()).filter(|it| (1..=1000).contains(it));
-    let count =
-        count.ok_or_else(|| refuse("Invalid value for maxReceiveCount: valid values are from 1 to 1000."))?;
+    let arn = member("deadLetterTargetArn")?;
+    let count = member("maxReceiveCount")?;
+    let count = count.as_u64().or_else(|| count.as_str()?.parse().ok());
+    let count = count
+        .filter(|count| (1..=1000).contains(count))
+        .ok_or_else(|| refuse("Invalid value for maxReceiveCount: valid values are from 1 to 1000."))?;
     match arn.as_str().and_then(queue_of_arn) {
         None => Err(refuse("Invalid value for deadLetterTargetArn.")),
         Some(target) if is_fifo(target) != is_fifo(source) => {

@@ -1,4 +1,7 @@
 //! Runs the commands of `storage` on the leaders of their homes.
+//!
+//! The shards of a queue can be in different groups. An operation on the whole queue sends one command to each group,
+//! which avoids a transaction across groups. The routes can be outdated. That makes a command slower, but never wrong.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -37,6 +40,7 @@ impl Calls {
         calls
     }
 
+    /// Computes the id for a name. The queue need not exist.
     pub async fn queue(&self, name: &str) -> Result<QueueName> {
         let hasher = self.store.name_hasher().await?;
         Ok(QueueName::new(|name| hasher.hash(name), name))
@@ -46,12 +50,14 @@ impl Calls {
         self.commands.run(command, mode).await
     }
 
+    /// Claims and reads messages in one call. There are fewer messages than claims if a claim ends before the read.
     pub async fn receive(
         self: &Arc<Self>,
         receive: Receive,
         number: RequestNumber,
     ) -> Result<(Received, Vec<StoredMessage>)> {
-        let (procedure, home) = (ReceiveAndLoad(self.clone()), receive.home());
+        let procedure = ReceiveAndLoad(self.clone());
+        let home = receive.home();
         self.store.call_home(&procedure, &home, &(receive, number), CallKind::RepeatableWrite).await?
     }
 
@@ -60,6 +66,7 @@ impl Calls {
         if self.single_shard.read().contains(&queue) { 1 } else { SHARDS }
     }
 
+    /// Caches the count that a leader has reported.
     pub fn learn_shard_count(&self, queue: QueueId, count: u8) {
         if self.shard_count(queue) == count {
             return;
@@ -69,10 +76,10 @@ impl Calls {
             known.clear();
         }
         if count == 1 {
-            known.insert(queue)
+            known.insert(queue);
         } else {
-            known.remove(&queue)
-        };
+            known.remove(&queue);
+        }
     }
 
     pub fn group_of(&self, queue: QueueId, shard: u8) -> GroupId {
@@ -81,13 +88,16 @@ impl Calls {
 
     /// The first `count` shards, with one list for each group. If the catalog is outdated, a command is only slower.
     pub fn shards_by_group(&self, queue: QueueId, count: u8) -> Vec<Vec<u8>> {
-        let (catalog, mut by_group) = (self.store.groups().catalog(), BTreeMap::<_, Vec<u8>>::new());
-        (0..count).for_each(|shard| {
-            by_group.entry(catalog.range_of(&queue.shard(shard)).group).or_default().push(shard)
-        });
+        let catalog = self.store.groups().catalog();
+        let mut by_group = BTreeMap::<_, Vec<u8>>::new();
+        for shard in 0..count {
+            let group = catalog.range_of(&queue.shard(shard)).group;
+            by_group.entry(group).or_default().push(shard);
+        }
         by_group.into_values().collect()
     }
 
+    /// Counts the messages of a queue. Each group counts at its own time, so the sum is approximate.
     pub async fn measure(&self, queue: QueueId) -> Result<Depth> {
         let parts = self
             .shards_by_group(queue, SHARDS)
@@ -120,9 +130,12 @@ impl Procedure for ReceiveAndLoad {
             result => result?,
         };
         let received = match claimed {
-            Ok(received) if !received.claims.is_empty() => received,
-            other => return Ok(other.map(|received| (received, Vec::new()))),
+            Ok(received) => received,
+            Err(error) => return Ok(Err(error)),
         };
+        if received.claims.is_empty() {
+            return Ok(Ok((received, Vec::new())));
+        }
         // The range may have moved since the commit. So this read is routed again, and never repeats the claim.
         let load = LoadMessages {
             queue: receive.queue.id,

@@ -1,4 +1,7 @@
 //! Turns an HTTP request in the JSON or Query format into a call of an operation.
+//!
+//! A request with the header `X-Amz-Target` is JSON. Any other request is a form, and gets its response in XML. The
+//! operations see only JSON. The node checks the signature and the roles before it parses the body.
 
 use std::sync::Arc;
 
@@ -25,6 +28,7 @@ const QUERY_SERVICE: Service = Service { name: "sqs", signed_headers: &["Host"] 
 /// A larger request would block other async tasks.
 const QUICK_BYTES: usize = 256 << 10;
 
+/// One request and its response.
 struct Exchange<'a> {
     service: &'a SqsService,
     connection: &'a Connection,
@@ -46,8 +50,7 @@ impl Handler for SqsService {
         request: Request<Incoming>,
     ) -> http::Result<Response<Full<Bytes>>> {
         let (request, body) = request.into_parts();
-        let request_id =
-            uuid_text((u128::from(random::fast_u64()) << 64 | u128::from(random::fast_u64())).to_be_bytes());
+        let request_id = new_request_id();
         let target = aws::header(&request, "x-amz-target");
         let exchange = Exchange {
             service: self,
@@ -66,7 +69,8 @@ impl Handler for SqsService {
         if body.is_ok() && (action.is_none() || ![Method::GET, Method::POST].contains(&request.method)) {
             return response.status(StatusCode::NOT_FOUND).body("<UnknownOperationException/>\n".into());
         }
-        let (operation, started) = (action.and_then(api::find), self.port.clock.now());
+        let operation = action.and_then(api::find);
+        let started = self.port.clock.now();
         let result = match (&body, operation) {
             (Err(error), _) => Err(error.clone()),
             (Ok(_), None) => Err(query::unknown_action(action.unwrap_or_default())),
@@ -77,7 +81,8 @@ impl Handler for SqsService {
             operation: name,
             result: result.as_ref().map_or_else(|error| format!("{:?}", error.code), |_| "Ok".to_owned()),
             took: self.port.clock.now().since(started),
-            reflects_load: result.is_ok() && operation.is_some_and(|it| it.access == Access::Write),
+            reflects_load: result.is_ok()
+                && operation.is_some_and(|operation| operation.access == Access::Write),
         });
         let response = match &result {
             Ok(_) => response,
@@ -85,13 +90,15 @@ impl Handler for SqsService {
                 .status(code.status())
                 .header("x-amzn-query-error", format!("{};{}", code.query_code(), code.fault())),
         };
-        response
-            .header(
-                header::CONTENT_TYPE,
-                if exchange.is_json { "application/x-amz-json-1.0" } else { "text/xml" },
-            )
-            .body(Full::new(connection.charge_response(exchange.encode(name, result).into())))
+        let content_type = if exchange.is_json { "application/x-amz-json-1.0" } else { "text/xml" };
+        let encoded = connection.charge_response(exchange.encode(name, result).into());
+        response.header(header::CONTENT_TYPE, content_type).body(Full::new(encoded))
     }
+}
+
+fn new_request_id() -> String {
+    let random = u128::from(random::fast_u64()) << 64 | u128::from(random::fast_u64());
+    uuid_text(random.to_be_bytes())
 }
 
 fn unreadable_body(status: StatusCode) -> Error {
@@ -115,8 +122,10 @@ impl Exchange<'_> {
         // It must exist before the grants are read, so that no revocation is missed.
         let interruption = connection.interruption();
         let signature = Signature::parse(if self.is_json { JSON_SERVICE } else { QUERY_SERVICE }, request)?;
-        let identity =
-            self.authorize(connection.authenticate(&signature, body, operation.name)?, operation)?;
+        let identity = connection.authenticate(&signature, body, operation.name)?;
+        let identity = self.authorize(identity, operation)?;
+
+        // This value holds the memory charge of the JSON until the request ends.
         let mut parsed = self.is_json.then(|| aws::parse_json(body, store.memory())).transpose()?;
         let json = match &mut parsed {
             Some(parsed) => parsed.json.take(),
@@ -147,8 +156,10 @@ impl Exchange<'_> {
         result
     }
 
+    /// Checks the roles. The operation checks the grants, because they depend on its parameters.
     fn authorize(&self, identity: Identity, Operation { name, access, .. }: &Operation) -> Result<Identity> {
-        let (store, address) = (&self.service.port.store, self.connection.address);
+        let store = &self.service.port.store;
+        let address = self.connection.address;
         let roles: &[Role] = if *access == Access::Read { &[Role::Read] } else { &[Role::Read, Role::Write] };
         let identity = store.authorize_identified(Ok(identity), roles, name, address);
         let identity = identity.map_err(|reason| {

@@ -62,6 +62,7 @@ impl Message {
         self.body.len() + sizes.sum::<usize>()
     }
 
+    /// Checks all limits but the size, which depends on the queue.
     pub(crate) fn check(&self) -> Result<()> {
         if self.body.is_empty() {
             return Err(Error::missing("MessageBody"));
@@ -73,7 +74,10 @@ impl Message {
                 "Number of message attributes [{count}] exceeds the allowed maximum [{MAX_ATTRIBUTES}]."
             ));
         }
-        self.attributes.iter().try_for_each(|(name, (kind, value))| check_attribute(name, kind, value))?;
+        for (name, (kind, value)) in &self.attributes {
+            check_attribute_name(name)?;
+            check_attribute_value(name, kind, value)?;
+        }
         if let Some(header) = &self.trace_header {
             check_characters(header)?;
             if header.is_empty() || header.len() > MAX_TRACE_HEADER_BYTES {
@@ -107,21 +111,23 @@ fn check_characters(text: &str) -> Result<()> {
     )))
 }
 
+/// Checks the id of a message group, of a deduplication, or of a receive attempt.
 pub fn check_token(parameter: &str, token: Option<&str>) -> Result<()> {
-    let is_valid = |token: &&str| {
-        (1..=MAX_TOKEN_BYTES).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic())
-    };
-    let Some(token) = token.filter(|token| !is_valid(token)) else { return Ok(()) };
+    let Some(token) = token else { return Ok(()) };
+    if (1..=MAX_TOKEN_BYTES).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Ok(());
+    }
     let reason =
         format!("{parameter} can only include alphanumeric and punctuation characters. 1 to 128 in length.");
     Err(Error::invalid(parameter, token, reason))
 }
 
-fn check_attribute(name: &str, kind: &str, value: &AttributeValue) -> Result<()> {
+fn check_attribute_name(name: &str) -> Result<()> {
     let is_reserved =
         |prefix: &&str| name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix));
-    let is_part =
-        |part: &str| !part.is_empty() && part.chars().all(|it| it.is_alphanumeric() || "_-".contains(it));
+    let is_part = |part: &str| {
+        !part.is_empty() && part.chars().all(|letter| letter.is_alphanumeric() || "_-".contains(letter))
+    };
     if name.chars().count() > MAX_NAME_CHARACTERS || !name.split('.').all(is_part) {
         return refuse(format!(
             "The message attribute name '{}' is invalid. Attribute name can contain A-Z, a-z, 0-9, underscore (_), \
@@ -134,7 +140,12 @@ fn check_attribute(name: &str, kind: &str, value: &AttributeValue) -> Result<()>
             "The message attribute name '{name}' begins with the reserved 'AWS.' or 'Amazon.'."
         ));
     }
-    let base = kind.split('.').next().unwrap_or_default();
+    Ok(())
+}
+
+/// The data type is a base type with an optional label, such as `Number.float`.
+fn check_attribute_value(name: &str, kind: &str, value: &AttributeValue) -> Result<()> {
+    let base = kind.split_once('.').map_or(kind, |(base, _label)| base);
     if !["String", "Number", "Binary"].contains(&base)
         || kind.chars().count() > MAX_NAME_CHARACTERS
         || !kind.chars().all(is_allowed)

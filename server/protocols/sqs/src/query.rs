@@ -1,4 +1,12 @@
 //! The Query format of older SDKs. A form becomes the JSON request, and the JSON response becomes XML.
+//!
+//! A form is flat, and the dots in its names describe a tree:
+//!
+//! ```text
+//! Tag.1.Key=team&Tag.1.Value=web&DelaySeconds=5    becomes    {"Tags": {"team": "web"}, "DelaySeconds": 5}
+//! ```
+//!
+//! A form has no types. The tables of this module say which names are numbers, lists and maps.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -103,7 +111,7 @@ impl Node {
             if let Some((_, whole, key)) = MAPS.iter().find(|(element, whole, _)| is_named(element, whole)) {
                 members.insert((*whole).to_owned(), node.into_map(key)?);
             } else if let Some((_, whole)) =
-                LISTS.iter().find(|it| is_named(it.0, it.1) && name != "QueueUrl")
+                LISTS.iter().find(|(element, whole)| is_named(element, whole) && name != "QueueUrl")
             {
                 let elements = node.into_elements().map(Self::into_json);
                 members.insert((*whole).to_owned(), elements.collect::<Result<_>>()?);
@@ -123,7 +131,8 @@ impl Node {
     fn into_elements(mut self) -> impl Iterator<Item = Self> {
         let numbered = self.children.extract_if(.., |part, _| part.parse::<u32>().is_ok());
         let numbered = BTreeMap::from_iter(numbered.map(|(part, node)| (part.parse::<u32>().ok(), node)));
-        let is_element = !self.children.is_empty() || self.value.as_ref().is_some_and(|it| !it.is_empty());
+        let is_element =
+            !self.children.is_empty() || self.value.as_ref().is_some_and(|value| !value.is_empty());
         is_element.then_some(self).into_iter().chain(numbered.into_values())
     }
 
@@ -154,11 +163,11 @@ pub fn error_response(Error { code, message }: &Error, request_id: &str) -> Stri
         code.fault(),
         code.query_code()
     );
-    let is_no_queue = *code == Code::QueueDoesNotExist;
-    escape(
-        &mut xml,
-        if is_no_queue { "The specified queue does not exist for this wsdl version." } else { message },
-    );
+    let message = match code {
+        Code::QueueDoesNotExist => "The specified queue does not exist for this wsdl version.",
+        _ => message,
+    };
+    escape(&mut xml, message);
     xml + &format!("</Message><Detail/></Error><RequestId>{request_id}</RequestId></ErrorResponse>")
 }
 
@@ -170,7 +179,9 @@ fn write_element(xml: &mut String, operation: &str, name: &str, value: &Json) {
     _ = write!(xml, "<{name}>");
     match value {
         Json::Object(members) => {
-            members.iter().for_each(|(name, value)| write_member(xml, operation, name, value))
+            for (name, value) in members {
+                write_member(xml, operation, name, value);
+            }
         }
         Json::String(text) => escape(xml, text),
         other => _ = write!(xml, "{other}"),
@@ -178,6 +189,7 @@ fn write_element(xml: &mut String, operation: &str, name: &str, value: &Json) {
     _ = write!(xml, "</{name}>");
 }
 
+/// Lists and maps have no enclosing element: each item repeats the name.
 fn write_member(xml: &mut String, operation: &str, name: &str, value: &Json) {
     match (value, MAPS.iter().find(|(_, whole, _)| *whole == name)) {
         (Json::Object(entries), Some((element, _, key))) => {
@@ -191,8 +203,11 @@ fn write_member(xml: &mut String, operation: &str, name: &str, value: &Json) {
         }
         (Json::Array(elements), _) => {
             let known = LISTS.iter().find(|(_, whole)| *whole == name);
-            let element = known.map_or_else(|| format!("{operation}ResultEntry"), |(it, _)| (*it).to_owned());
-            elements.iter().for_each(|value| write_element(xml, operation, &element, value));
+            let element =
+                known.map_or_else(|| format!("{operation}ResultEntry"), |(name, _)| (*name).to_owned());
+            for value in elements {
+                write_element(xml, operation, &element, value);
+            }
         }
         _ => write_element(xml, operation, name, value),
     }

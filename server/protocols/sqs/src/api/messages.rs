@@ -1,4 +1,8 @@
 //! The operations on messages. A single operation is a batch with one entry.
+//!
+//! The entries of a batch succeed or fail independently. In a `Result<Vec<Result<_>>>`, the outer error fails the
+//! request, and an inner error fails one entry. Only the valid entries go to the leader. Afterwards, its results are
+//! merged with the errors of the other entries, in the order of the request.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +24,8 @@ use crate::message::{
     md5_of_body, uuid_text,
 };
 use crate::storage::{
-    Claim, NewMessage, QueueId, QueueName, Receive, SHARDS, Send, SentMessage, StoredMessage, UpdateMessages,
+    Claim, MessageUpdate, NewMessage, QueueId, QueueName, Receive, SHARDS, Send, SentMessage, StoredMessage,
+    UpdateMessages,
 };
 
 const MAX_ENTRIES: usize = 10;
@@ -28,7 +33,13 @@ const MAX_ENTRIES: usize = 10;
 const SHARD_PERIOD_MS: u64 = 250;
 const WRONG_QUEUE_TYPE: &str = "The request include parameter that is not valid for this queue type.";
 
-/// Returns the ids of the entries.
+#[derive(Clone, Copy)]
+enum UpdateKind {
+    Delete,
+    ChangeVisibility,
+}
+
+/// Checks the number of entries and their ids. Returns the ids.
 fn check_batch(kind: &str, entries: &[Parameters]) -> Result<Vec<String>> {
     if entries.is_empty() {
         let message = format!("There should be at least one {kind}BatchRequestEntry in the request.");
@@ -56,7 +67,8 @@ fn check_batch(kind: &str, entries: &[Parameters]) -> Result<Vec<String>> {
 }
 
 fn batch_result(ids: Vec<String>, results: Vec<Result<Json>>) -> Json {
-    let (mut successful, mut failed) = (Vec::new(), Vec::new());
+    let mut successful = Vec::new();
+    let mut failed = Vec::new();
     for (id, result) in ids.into_iter().zip(results) {
         match result {
             Ok(Json::Object(mut members)) => {
@@ -71,8 +83,11 @@ fn batch_result(ids: Vec<String>, results: Vec<Result<Json>>) -> Json {
             }
         }
     }
-    let failed = (!failed.is_empty()).then_some(("Failed", failed));
-    [("Successful", successful)].into_iter().chain(failed).collect()
+    let mut members = vec![("Successful", successful)];
+    if !failed.is_empty() {
+        members.push(("Failed", failed));
+    }
+    Json::from_iter(members)
 }
 
 fn single_result(results: Vec<Result<Json>>) -> Result<Json> {
@@ -80,40 +95,47 @@ fn single_result(results: Vec<Result<Json>>) -> Result<Json> {
 }
 
 fn parse_attributes(given: BTreeMap<String, AttributeParameters>) -> Result<Attributes> {
-    let parse = |(name, AttributeParameters { data_type, string_value, binary_value })| {
-        let value = match binary_value.filter(|_| data_type.starts_with("Binary") || string_value.is_none()) {
-            Some(encoded) => {
-                BASE64_STANDARD.decode(encoded).map(|bytes| AttributeValue::Binary(bytes.into()))
+    let mut attributes = Attributes::new();
+    for (name, AttributeParameters { data_type, string_value, binary_value }) in given {
+        let is_binary = data_type.starts_with("Binary") || string_value.is_none();
+        let value = match binary_value {
+            Some(encoded) if is_binary => {
+                let invalid = |_| Code::MalformedInput.with("A BinaryValue is not valid Base64.");
+                AttributeValue::Binary(BASE64_STANDARD.decode(encoded).map_err(invalid)?.into())
             }
-            None => Ok(AttributeValue::Text(string_value.unwrap_or_default())),
+            // `Message::check` has one error for a missing value and an empty value.
+            _ => AttributeValue::Text(string_value.unwrap_or_default()),
         };
-        Ok((
-            name,
-            (data_type, value.map_err(|_| Code::MalformedInput.with("A BinaryValue is not valid Base64."))?),
-        ))
-    };
-    given.into_iter().map(parse).collect()
+        attributes.insert(name, (data_type, value));
+    }
+    Ok(attributes)
 }
 
-/// Also returns the digests for the result. The message has no id and no sender yet.
-pub fn new_message(entry: Parameters, is_fifo: bool) -> Result<(NewMessage, Json)> {
+/// In a FIFO queue, all messages have the delay of the queue.
+fn parse_delay(given: Option<i64>, is_fifo: bool) -> Result<Option<u32>> {
     let reason = "DelaySeconds must be >= 0 and <= 900.";
-    let mut delay_seconds = in_range("DelaySeconds", entry.delay_seconds, 0..=MAX_DELAY_SECONDS, reason)?;
-    if let Some(seconds) = delay_seconds.take_if(|_| is_fifo).filter(|seconds| *seconds > 0) {
-        return Err(Error::invalid("DelaySeconds", seconds, WRONG_QUEUE_TYPE));
+    match in_range("DelaySeconds", given, 0..=MAX_DELAY_SECONDS, reason)? {
+        Some(0) if is_fifo => Ok(None),
+        Some(seconds) if is_fifo => Err(Error::invalid("DelaySeconds", seconds, WRONG_QUEUE_TYPE)),
+        seconds => Ok(seconds),
     }
-    let system = parse_attributes(entry.message_system_attributes)?;
-    let trace_header = match Vec::from_iter(&system)[..] {
-        [] => None,
+}
+
+fn parse_trace_header(system: &Attributes) -> Result<Option<String>> {
+    match Vec::from_iter(system)[..] {
+        [] => Ok(None),
         [(name, (kind, AttributeValue::Text(text)))] if name == TRACE_HEADER && kind == "String" => {
-            Some(text.clone())
+            Ok(Some(text.clone()))
         }
-        _ => {
-            return Err(
-                Code::InvalidParameterValue.with("The only system attribute is the string AWSTraceHeader.")
-            );
-        }
-    };
+        _ => Err(Code::InvalidParameterValue.with("The only system attribute is the string AWSTraceHeader.")),
+    }
+}
+
+/// Validates an entry, and also returns the digests for its result. The message has no id and no sender yet.
+pub fn new_message(entry: Parameters, is_fifo: bool) -> Result<(NewMessage, Json)> {
+    let delay_seconds = parse_delay(entry.delay_seconds, is_fifo)?;
+    let system = parse_attributes(entry.message_system_attributes)?;
+    let trace_header = parse_trace_header(&system)?;
     let mut message = Message {
         body: entry.message_body,
         attributes: parse_attributes(entry.message_attributes)?,
@@ -123,7 +145,7 @@ pub fn new_message(entry: Parameters, is_fifo: bool) -> Result<(NewMessage, Json
         ..Message::default()
     };
     message.check()?;
-    if let Some(id) = message.deduplication_id.as_ref().filter(|_| !is_fifo) {
+    if !is_fifo && let Some(id) = &message.deduplication_id {
         return Err(Error::invalid("MessageDeduplicationId", id, WRONG_QUEUE_TYPE));
     }
     if is_fifo && message.group_id.is_none() {
@@ -142,10 +164,12 @@ pub fn new_message(entry: Parameters, is_fifo: bool) -> Result<(NewMessage, Json
 }
 
 impl Client<'_> {
+    /// Chooses the home of a send. In a FIFO queue, the first message decides. In a standard queue, a random shard
+    /// selects the Raft group, and the time selects a shard of that group.
     async fn shard_for(&self, queue: &QueueName, first: Option<&NewMessage>) -> Result<u8> {
         let calls = self.calls();
-        if let Some(group) =
-            first.and_then(|first| first.message.group_id.as_deref()).filter(|_| is_fifo(&queue.name))
+        if is_fifo(&queue.name)
+            && let Some(group) = first.and_then(|first| first.message.group_id.as_deref())
         {
             let hasher = calls.store.name_hasher().await?;
             let [first, ..] = queue.id.hash(|name| hasher.hash(name), &[group]);
@@ -162,7 +186,8 @@ impl Client<'_> {
         queue: &QueueName,
         entries: Vec<Result<(NewMessage, Json)>>,
     ) -> Result<Vec<Result<Json>>> {
-        let (mut messages, mut digests) = (Vec::new(), Vec::new());
+        let mut messages = Vec::new();
+        let mut digests = Vec::new();
         for entry in entries {
             digests.push(entry.map(|(mut new, digests)| {
                 new.message.id = self.admin.service.port.random.bytes16();
@@ -173,7 +198,7 @@ impl Client<'_> {
             }));
         }
         let shard = self.shard_for(queue, messages.first()).await?;
-        let sent = self.calls().run(Send { queue: queue.id, shard, messages }, self.write()).await?;
+        let sent = self.calls().run(Send { queue: queue.id, shard, messages }, self.write_mode()).await?;
         self.calls().learn_shard_count(queue.id, sent.shards);
         let mut results = sent.results.into_iter();
         let complete = |digests: Result<Json>| {
@@ -194,32 +219,52 @@ impl Client<'_> {
         &self,
         queue: QueueId,
         entries: &[Parameters],
-        deletes: bool,
+        kind: UpdateKind,
     ) -> Result<Vec<Result<Json>>> {
-        let parse = |entry: &Parameters| {
-            let handle = entry.receipt_handle.as_deref().filter(|it| !it.is_empty());
-            let claim = parse_handle(queue, handle.ok_or_else(|| Error::missing("ReceiptHandle"))?)?;
-            let timeout = || visibility_timeout(entry)?.ok_or_else(|| Error::missing("VisibilityTimeout"));
-            Ok((claim, (!deletes).then(timeout).transpose()?))
-        };
-        let parsed: Vec<Result<_>> = entries.iter().map(parse).collect();
+        let parsed: Vec<_> = entries.iter().map(|entry| parse_update(queue, entry, kind)).collect();
         let claims = parsed.iter().flatten().copied().collect();
-        let mut results = self.calls().run(UpdateMessages { queue, claims }, self.write()).await?.into_iter();
+        let results = self.calls().run(UpdateMessages { queue, claims }, self.write_mode()).await?;
+        let mut results = results.into_iter();
         let complete = |(entry, parsed): (&Parameters, Result<_>)| {
-            let result = parsed.and_then(|_| results.next().ok_or_else(Error::damaged))?;
-            let handle = entry.receipt_handle.as_deref().unwrap_or_default();
-            result.map(|()| Json::Null).map_err(|reason| Error::invalid("ReceiptHandle", handle, reason))
+            parsed?;
+            match results.next().ok_or_else(Error::damaged)? {
+                Ok(()) => Ok(Json::Null),
+                Err(reason) => Err(Error::invalid("ReceiptHandle", receipt_handle(entry)?, reason)),
+            }
         };
         Ok(entries.iter().zip(parsed).map(complete).collect())
     }
 }
 
+fn parse_update(queue: QueueId, entry: &Parameters, kind: UpdateKind) -> Result<(Claim, MessageUpdate)> {
+    let claim = parse_handle(queue, receipt_handle(entry)?)?;
+    let update = match kind {
+        UpdateKind::Delete => MessageUpdate::Delete,
+        UpdateKind::ChangeVisibility => {
+            let seconds = visibility_timeout(entry)?.ok_or_else(|| Error::missing("VisibilityTimeout"))?;
+            MessageUpdate::Hide { seconds }
+        }
+    };
+    Ok((claim, update))
+}
+
+fn receipt_handle(entry: &Parameters) -> Result<&str> {
+    match entry.receipt_handle.as_deref() {
+        None | Some("") => Err(Error::missing("ReceiptHandle")),
+        Some(handle) => Ok(handle),
+    }
+}
+
+/// A client can forge a handle. So the handle must name the queue whose grant was checked.
 fn parse_handle(queue: QueueId, handle: &str) -> Result<Claim> {
-    let decoded =
-        decode_token::<(QueueId, Claim)>(handle).filter(|(id, claim)| *id == queue && claim.shard < SHARDS);
-    let message =
-        || format!(r#"The input receipt handle "{}" is not a valid receipt handle."#, quoted(handle));
-    decoded.map(|(_, claim)| claim).ok_or_else(|| Code::ReceiptHandleIsInvalid.with(message()))
+    if let Some((id, claim)) = decode_token::<(QueueId, Claim)>(handle)
+        && id == queue
+        && claim.shard < SHARDS
+    {
+        return Ok(claim);
+    }
+    let message = format!(r#"The input receipt handle "{}" is not a valid receipt handle."#, quoted(handle));
+    Err(Code::ReceiptHandleIsInvalid.with(message))
 }
 
 fn visibility_timeout(parameters: &Parameters) -> Result<Option<u32>> {
@@ -235,7 +280,8 @@ pub async fn send(client: Client<'_>, parameters: Parameters) -> Result<Json> {
 
 pub async fn send_batch(client: Client<'_>, parameters: Parameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
-    let (ids, is_fifo) = (check_batch("SendMessage", &parameters.entries)?, is_fifo(&queue.name));
+    let ids = check_batch("SendMessage", &parameters.entries)?;
+    let is_fifo = is_fifo(&queue.name);
     if is_fifo && parameters.entries.iter().any(|entry| entry.message_group_id.is_none()) {
         return Err(Error { code: Code::InvalidParameterValue, ..Error::missing("MessageGroupId") });
     }
@@ -252,29 +298,31 @@ pub async fn send_batch(client: Client<'_>, parameters: Parameters) -> Result<Js
 
 pub async fn delete(client: Client<'_>, parameters: Parameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
-    single_result(client.update(queue.id, &[parameters], true).await?)
+    single_result(client.update(queue.id, &[parameters], UpdateKind::Delete).await?)
 }
 
 pub async fn delete_batch(client: Client<'_>, parameters: Parameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let ids = check_batch("DeleteMessage", &parameters.entries)?;
-    Ok(batch_result(ids, client.update(queue.id, &parameters.entries, true).await?))
+    Ok(batch_result(ids, client.update(queue.id, &parameters.entries, UpdateKind::Delete).await?))
 }
 
 pub async fn change_visibility(client: Client<'_>, parameters: Parameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
-    single_result(client.update(queue.id, &[parameters], false).await?)
+    single_result(client.update(queue.id, &[parameters], UpdateKind::ChangeVisibility).await?)
 }
 
 pub async fn change_visibility_batch(client: Client<'_>, parameters: Parameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let ids = check_batch("ChangeMessageVisibility", &parameters.entries)?;
-    Ok(batch_result(ids, client.update(queue.id, &parameters.entries, false).await?))
+    Ok(batch_result(ids, client.update(queue.id, &parameters.entries, UpdateKind::ChangeVisibility).await?))
 }
 
+/// A receive hides messages from other consumers, so it needs the grant `write`.
 pub async fn receive(client: Client<'_>, mut parameters: Parameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
-    let (count, wait) = (parameters.max_number_of_messages, parameters.wait_time_seconds);
+    let count = parameters.max_number_of_messages;
+    let wait = parameters.wait_time_seconds;
     let count = in_range("MaxNumberOfMessages", count, 1..=10, "Must be between 1 and 10, if provided.")?;
     let wait =
         in_range("WaitTimeSeconds", wait, 0..=MAX_WAIT_SECONDS, "Must be >= 0 and <= 20, if provided.")?;
@@ -289,7 +337,8 @@ pub async fn receive(client: Client<'_>, mut parameters: Parameters) -> Result<J
         postpones_dead_letters: false,
     };
     let Client { admin, connection, interruption, region, .. } = client;
-    let (polls, calls) = (&admin.service.polls, &admin.service.calls);
+    let polls = &admin.service.polls;
+    let calls = &admin.service.calls;
     let messages =
         polls.receive(calls, &request, wait, || connection.next_number(), interruption.wait()).await?;
     let messages = messages.into_iter().map(|message| describe(message, &request.queue, region, &parameters));
@@ -300,10 +349,11 @@ pub async fn receive(client: Client<'_>, mut parameters: Parameters) -> Result<J
 fn is_selected(name: &str, patterns: &[String]) -> bool {
     patterns.iter().any(|pattern| {
         ["All", "*", name].contains(&&**pattern)
-            || pattern.strip_suffix(".*").is_some_and(|it| name.starts_with(it))
+            || pattern.strip_suffix(".*").is_some_and(|prefix| name.starts_with(prefix))
     })
 }
 
+/// A message in the response to a receive. The digest covers only the attributes that the client has asked for.
 fn describe(stored: StoredMessage, queue: &QueueName, region: &str, wanted: &Parameters) -> Json {
     let message_id = stored.message.id_text();
     let Message {

@@ -1,4 +1,7 @@
 //! The operations of SQS. Each one checks its parameters and grants, runs commands, and returns a JSON result.
+//!
+//! This code runs on the node of the client. A check that needs the state of a queue belongs to a command of `storage`,
+//! because only a transaction can rely on that state. The texts of errors follow AWS, because clients compare them.
 
 mod messages;
 mod moves;
@@ -26,6 +29,7 @@ pub use messages::new_message;
 /// The largest valid request, a batch of messages with attributes, has half as many.
 const MAX_VALUES: usize = 1000;
 
+/// Decides which roles an operation needs, and how it is audited and measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
     Read,
@@ -163,7 +167,8 @@ impl Parameters {
     /// Only the last part of the URL counts. So a client can reach a queue through any node or proxy.
     fn queue(&self) -> Result<&str> {
         let url = self.queue_url.as_deref().ok_or_else(|| Error::missing("QueueUrl"))?;
-        Ok(url.trim_end_matches('/').rsplit('/').next().unwrap_or_default())
+        let url = url.trim_end_matches('/');
+        Ok(url.rsplit_once('/').map_or(url, |(_, name)| name))
     }
 }
 
@@ -172,7 +177,8 @@ impl Client<'_> {
         &self.admin.service.calls
     }
 
-    fn write(&self) -> Mode {
+    /// Takes the next request number, with which the leader detects a retry.
+    fn write_mode(&self) -> Mode {
         Mode::Write(self.connection.next_number())
     }
 
@@ -190,14 +196,13 @@ fn count_values(json: &Json) -> usize {
     1 + members.chain(json.as_array().into_iter().flatten()).take(MAX_VALUES).map(count_values).sum::<usize>()
 }
 
+/// Checks an optional parameter. `reason` is the text of the error.
 fn in_range(name: &str, value: Option<i64>, range: RangeInclusive<u32>, reason: &str) -> Result<Option<u32>> {
-    let check = |value| {
-        u32::try_from(value)
-            .ok()
-            .filter(|it| range.contains(it))
-            .ok_or_else(|| Error::invalid(name, value, reason))
-    };
-    value.map(check).transpose()
+    let Some(value) = value else { return Ok(None) };
+    match u32::try_from(value) {
+        Ok(number) if range.contains(&number) => Ok(Some(number)),
+        _ => Err(Error::invalid(name, value, reason)),
+    }
 }
 
 /// Receipt handles, task handles and the tokens of listings.
@@ -209,13 +214,16 @@ fn decode_token<T: DeserializeOwned>(token: &str) -> Option<T> {
     serialized::decode(&BASE64_URL_SAFE_NO_PAD.decode(token).ok()?)
 }
 
-/// SDKs treat an absent member differently from an empty one.
+/// Removes the null and empty members of an object, because SDKs treat an absent member differently from an empty
+/// one.
 fn without_empty(mut json: Json) -> Json {
-    let is_empty = |value: &Json| {
-        value.is_null()
-            || value.as_array().is_some_and(Vec::is_empty)
-            || value.as_object().is_some_and(|it| it.is_empty())
-    };
-    json.as_object_mut().into_iter().for_each(|members| members.retain(|_, value| !is_empty(value)));
+    if let Json::Object(members) = &mut json {
+        members.retain(|_, value| match value {
+            Json::Null => false,
+            Json::Array(items) => !items.is_empty(),
+            Json::Object(inner) => !inner.is_empty(),
+            _ => true,
+        });
+    }
     json
 }

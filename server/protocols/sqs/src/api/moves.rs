@@ -18,8 +18,8 @@ fn source(parameters: &Parameters) -> Result<&str> {
 
 pub async fn start(client: Client<'_>, parameters: Parameters) -> Result<Json> {
     let destination = parameters.destination_arn.as_deref().filter(|arn| !arn.is_empty());
-    let (source, destination) =
-        (source(&parameters)?, destination.map(|arn| queue("DestinationArn", arn)).transpose()?);
+    let source = source(&parameters)?;
+    let destination = destination.map(|arn| queue("DestinationArn", arn)).transpose()?;
     let task =
         client.admin.start_move(source, destination, parameters.max_number_of_messages_per_second).await?;
     Ok(json!({"TaskHandle": encode_token(&(task.id, source))}))

@@ -15,12 +15,14 @@ use crate::storage::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange
 
 const MAX_LISTED_QUEUES: u32 = 1000;
 const MAX_ACTIONS: usize = 7;
+/// These attributes need a call to each group of the queue.
 const COUNTS: [&str; 3] = [
     "ApproximateNumberOfMessages",
     "ApproximateNumberOfMessagesNotVisible",
     "ApproximateNumberOfMessagesDelayed",
 ];
-const FACTS: [&str; 3] = ["CreatedTimestamp", "LastModifiedTimestamp", "QueueArn"];
+const READ_ONLY: [&str; 3] = ["CreatedTimestamp", "LastModifiedTimestamp", "QueueArn"];
+/// The actions that `AddPermission` accepts.
 const SHARED_ACTIONS: [&str; 9] = [
     "*",
     "ChangeMessageVisibility",
@@ -36,7 +38,8 @@ const SHARED_ACTIONS: [&str; 9] = [
 impl Client<'_> {
     async fn change(&self, parameters: &Parameters, action: Action, change: QueueChange) -> Result<Json> {
         let queue = self.queue(parameters, action).await?;
-        self.calls().run(ChangeQueue(queue.id, change), self.write()).await.map(|()| Json::Null)
+        self.calls().run(ChangeQueue(queue.id, change), self.write_mode()).await?;
+        Ok(Json::Null)
     }
 
     /// A redrive policy makes the cluster move messages between two queues for this client.
@@ -62,12 +65,16 @@ impl Client<'_> {
         let Parameters { max_results, next_token, queue_name_prefix: prefix, .. } = parameters;
         let reason = "MaxResults must be an integer between 1 and 1000.";
         let page_size = in_range("MaxResults", max_results, 1..=MAX_LISTED_QUEUES, reason)?;
-        let after = next_token.map_or(Some(String::new()), |token| decode_token(&token));
-        let after = after.ok_or_else(|| Code::InvalidParameterValue.with("Invalid NextToken value."))?;
-        let (permissions, limit) =
-            (self.admin.permissions.clone(), page_size.unwrap_or(MAX_LISTED_QUEUES) as usize);
+        let after = match next_token {
+            Some(token) => decode_token(&token)
+                .ok_or_else(|| Code::InvalidParameterValue.with("Invalid NextToken value."))?,
+            None => String::new(),
+        };
+        let permissions = self.admin.permissions.clone();
+        let limit = page_size.unwrap_or(MAX_LISTED_QUEUES) as usize;
         let request = ListQueues { permissions, prefix, sources_of, after, limit: limit + 1 };
         let mut queues = self.calls().run(request, Mode::Read).await?;
+        // As on AWS, only a request with `MaxResults` gets a token.
         let has_more = queues.len() > limit && page_size.is_some();
         queues.truncate(limit);
         let token = queues.last().filter(|_| has_more).map(|last| encode_token(&last.name.name));
@@ -110,7 +117,7 @@ pub async fn create(client: Client<'_>, parameters: Parameters) -> Result<Json> 
         attributes: client.parse_attributes(&name, given).await?,
         tags,
     };
-    client.calls().run(request, client.write()).await?;
+    client.calls().run(request, client.write_mode()).await?;
     Ok(json!({"QueueUrl": client.url(&name)}))
 }
 
@@ -119,12 +126,14 @@ pub async fn delete(client: Client<'_>, parameters: Parameters) -> Result<Json> 
 }
 
 pub async fn purge(client: Client<'_>, parameters: Parameters) -> Result<Json> {
-    client.admin.purge(parameters.queue()?, true).await.map(|()| Json::Null)
+    client.admin.purge(parameters.queue()?, true).await?;
+    Ok(Json::Null)
 }
 
 pub async fn get_url(client: Client<'_>, parameters: Parameters) -> Result<Json> {
     let name = parameters.queue_name.ok_or_else(|| Error::missing("QueueName"))?;
-    client.calls().run(GetQueue(client.admin.queue(&name, Action::Read).await?.id), Mode::Read).await?;
+    let queue = client.admin.queue(&name, Action::Read).await?;
+    client.calls().run(GetQueue(queue.id), Mode::Read).await?;
     Ok(json!({"QueueUrl": client.url(&name)}))
 }
 
@@ -133,17 +142,17 @@ pub async fn get_attributes(client: Client<'_>, parameters: Parameters) -> Resul
     let is_wanted =
         |name: &str| parameters.attribute_names.iter().any(|wanted| wanted == "All" || wanted == name);
     let is_known = |name: &str| {
-        name == "All" || COUNTS.contains(&name) || FACTS.contains(&name) || attributes::is_known(name)
+        name == "All" || COUNTS.contains(&name) || READ_ONLY.contains(&name) || attributes::is_known(name)
     };
     if let Some(unknown) = parameters.attribute_names.iter().find(|name| !is_known(name)) {
         return Err(attributes::unknown(unknown));
     }
     let queue = client.calls().run(GetQueue(name.id), Mode::Read).await?;
     let seconds = |unix_ms: u64| (unix_ms / 1000).to_string();
-    let facts =
+    let read_only =
         [seconds(queue.created_ms), seconds(queue.modified_ms), attributes::arn(client.region, &name.name)];
     let mut all = queue.attributes.0;
-    all.extend(FACTS.map(str::to_owned).into_iter().zip(facts));
+    all.extend(READ_ONLY.map(str::to_owned).into_iter().zip(read_only));
     if COUNTS.into_iter().any(is_wanted) {
         let depth = client.calls().measure(name.id).await?;
         let counts = [depth.visible, depth.in_flight, depth.delayed].map(|count| count.to_string());
@@ -172,15 +181,15 @@ pub async fn list_sources(client: Client<'_>, parameters: Parameters) -> Result<
     client.calls().run(GetQueue(queue.id), Mode::Read).await?;
     let (urls, token) = client.list(parameters, Some(queue.name)).await?;
     // The list is a required member.
-    Ok([("queueUrls", Json::from(urls))]
-        .into_iter()
-        .chain(token.map(|token| ("NextToken", token.into())))
-        .collect())
+    Ok(match token {
+        Some(token) => json!({"queueUrls": urls, "NextToken": token}),
+        None => json!({"queueUrls": urls}),
+    })
 }
 
 pub async fn list_tags(client: Client<'_>, parameters: Parameters) -> Result<Json> {
-    let queue =
-        client.calls().run(GetQueue(client.queue(&parameters, Action::Read).await?.id), Mode::Read).await?;
+    let name = client.queue(&parameters, Action::Read).await?;
+    let queue = client.calls().run(GetQueue(name.id), Mode::Read).await?;
     Ok(without_empty(json!({"Tags": queue.tags})))
 }
 
@@ -207,7 +216,8 @@ fn label(parameters: &Parameters) -> Result<String> {
 
 /// The statement is stored for tools that read it. Only grants decide what a client may do.
 pub async fn add_permission(client: Client<'_>, parameters: Parameters) -> Result<Json> {
-    let (Parameters { actions, account_ids, .. }, label) = (&parameters, label(&parameters)?);
+    let Parameters { actions, account_ids, .. } = &parameters;
+    let label = label(&parameters)?;
     if actions.is_empty() {
         return Err(Error::missing("Actions"));
     }
@@ -238,7 +248,6 @@ pub async fn add_permission(client: Client<'_>, parameters: Parameters) -> Resul
 }
 
 pub async fn remove_permission(client: Client<'_>, parameters: Parameters) -> Result<Json> {
-    client
-        .change(&parameters, Action::Manage, QueueChange::RemovePermission { label: label(&parameters)? })
-        .await
+    let change = QueueChange::RemovePermission { label: label(&parameters)? };
+    client.change(&parameters, Action::Manage, change).await
 }

@@ -62,7 +62,8 @@ pub struct Position {
 impl QueueName {
     pub fn new(hash: impl FnOnce(&[u8]) -> NameHash, name: &str) -> Self {
         let hash = hash(&[b"sqs/", name.as_bytes()].concat());
-        Self { id: QueueId(hash.first_chunk().copied().unwrap_or_default()), name: name.to_owned() }
+        let id = QueueId(*hash.first_chunk().expect("a hash is longer than an id"));
+        Self { id, name: name.to_owned() }
     }
 
     pub fn of(rows: &Transaction, name: &str) -> Self {
@@ -71,10 +72,12 @@ impl QueueName {
 }
 
 impl QueueId {
+    /// Returns `None` unless the key belongs to a shard.
     pub fn of_row(key: &[u8]) -> Option<Self> {
         key.strip_prefix(SQS_SHARDS)?.first_chunk().copied().map(Self)
     }
 
+    /// The partition of a shard, which is the prefix of all its keys.
     pub fn shard(self, number: u8) -> Bytes {
         [SQS_SHARDS, &self.0, &[number]].concat().into()
     }
@@ -88,6 +91,7 @@ impl QueueId {
         [SQS_SHARDS, &self.0, &[shard, GENERATION_TAG], &generation.to_be_bytes()].concat().into()
     }
 
+    /// The key of a row in the directory.
     pub fn record(self, kind: Record, suffix: &[u8]) -> Bytes {
         [SQS_DIRECTORY, &[kind as u8], &self.0, suffix].concat().into()
     }
@@ -99,6 +103,7 @@ impl QueueId {
 }
 
 impl Position {
+    /// The bytes have the same order as the positions.
     pub fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.unix_ms) << 64 | u128::from(self.sequence)).to_be_bytes()
     }
@@ -115,6 +120,11 @@ impl Position {
     pub fn next(self) -> Self {
         Self { sequence: self.sequence.saturating_add(1), ..self }
     }
+}
+
+/// The home of a command on some shards. A command without shards still checks in shard 0 that its queue exists.
+pub fn home_shard(shards: impl IntoIterator<Item = u8>) -> u8 {
+    shards.into_iter().next().unwrap_or(0)
 }
 
 pub fn directory() -> Bytes {
@@ -134,6 +144,7 @@ pub fn queue_spans(hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> Vec<Span> {
 
 /// Whether a request may write this row while the disk is nearly full. Consumers must still be able to empty a queue.
 pub fn is_bookkeeping(key: &[u8]) -> bool {
+    // The tag follows the partition, `GENERATION_TAG` and the generation.
     let tag = key.get(partition_of(key).len() + 1 + size_of::<u64>());
     key.starts_with(SQS_DIRECTORY) || (key.starts_with(SQS_SHARDS) && tag != Some(&(Tag::Body as u8)))
 }

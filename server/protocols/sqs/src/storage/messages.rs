@@ -1,4 +1,11 @@
 //! The commands that send, receive and delete messages.
+//!
+//! A receive has two phases. [`Receive`] is a write: it hides messages, and returns a [`Claim`] for each.
+//! [`LoadMessages`] is a read: it fetches the bodies of the claims. This keeps large bodies out of the lane of the
+//! writer. If a node fails between the phases, the messages become visible again when their timeout ends.
+//!
+//! Nothing runs at the moment when a timer ends. The next receive finds the timers that are due, and releases their
+//! messages. It also moves dead letters, in the same transaction, so a message is always in exactly one queue.
 
 use std::num::NonZeroUsize;
 
@@ -8,8 +15,8 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Position, Tag, get};
-use super::shard::{Delivery, OpenQueue, Visibility, millis};
+use super::layout::{Position, Tag, get, home_shard};
+use super::shard::{Delivery, OpenQueue, ReadySearch, Shard, Visibility, millis};
 use super::{Command, QueueId, QueueName, SHARDS};
 use crate::attributes::MAX_VISIBILITY_SECONDS;
 use crate::error::{Code, Error, Result};
@@ -32,6 +39,8 @@ pub struct NewMessage {
     pub has_default_id: bool,
 }
 
+/// Appends messages to a queue. A standard queue stores them in `shard`. A FIFO queue stores each message in the
+/// shard of its message group.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Send {
     pub queue: QueueId,
@@ -41,6 +50,7 @@ pub struct Send {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Sent {
+    /// The number of shards that the queue uses.
     pub shards: u8,
     /// One result for each message. A duplicate gets the result of the original.
     pub results: Vec<Result<SentMessage>>,
@@ -65,6 +75,7 @@ struct ReceiveAttempt {
 pub struct Claim {
     pub shard: u8,
     position: Position,
+    /// Tells this receive from other receives of the same message.
     receipt: u64,
 }
 
@@ -86,12 +97,15 @@ pub struct Received {
     pub claims: Vec<Claim>,
     /// False if the visibility timeout is zero.
     pub is_exclusive: bool,
+    /// The number of shards that the queue uses.
     pub shards: u8,
+    /// The default wait of the queue.
     pub wait_seconds: u32,
     /// The time until a message may be available without a change of the queue.
     pub next_in_ms: Option<u64>,
-    /// Without claims: a later change of one of these keys may make a message available.
-    pub watched: (Vec<Bytes>, Timestamp),
+    /// Without claims: a change of one of these keys after `read_at` may make a message available.
+    pub watched_keys: Vec<Bytes>,
+    pub read_at: Timestamp,
 }
 
 /// Reads the messages of claims. Omits a message that was deleted in the meantime.
@@ -111,6 +125,7 @@ pub struct PeekMessages {
     pub limit: NonZeroUsize,
 }
 
+/// A message with the state of its delivery.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StoredMessage {
     pub message: Message,
@@ -128,18 +143,24 @@ pub struct StoredMessage {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct UpdateMessages {
     pub queue: QueueId,
-    pub claims: Vec<(Claim, Option<u32>)>,
+    pub claims: Vec<(Claim, MessageUpdate)>,
 }
 
-fn first_shard(queue: QueueId, shards: impl IntoIterator<Item = u8>) -> Bytes {
-    queue.shard(shards.into_iter().next().unwrap_or_default())
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum MessageUpdate {
+    Delete,
+    /// Sets the visibility timeout, counted from now. Zero makes the message visible.
+    Hide {
+        seconds: u32,
+    },
 }
 
 /// The end of a period must never come early, even if the clock of this leader lags. So it is compared with wall time.
-fn after(rows: &Transaction, seconds: u32) -> u64 {
+fn deadline_ms(rows: &Transaction, seconds: u32) -> u64 {
     if seconds == 0 { rows.wall_ms() } else { rows.ttl_start_ms() + millis(seconds) }
 }
 
+/// Writes a record that expires after the deduplication interval.
 fn remember(rows: &Transaction, key: Bytes, value: &impl Serialize) -> Result<()> {
     let expire_at = Some(rows.ttl_start_ms() + DEDUPLICATION_MS);
     Ok(rows.put(key, Row { value: record::encode(value), expire_at })?)
@@ -150,7 +171,7 @@ pub fn arrival(rows: &Transaction, delay_seconds: u32) -> Delivery {
     Delivery {
         position: Position { unix_ms: rows.now_ms(), sequence: 0 },
         visibility: if delay_seconds > 0 { Visibility::Delayed } else { Visibility::Visible },
-        due_ms: if delay_seconds > 0 { after(rows, delay_seconds) } else { rows.now_ms() },
+        due_ms: if delay_seconds > 0 { deadline_ms(rows, delay_seconds) } else { rows.now_ms() },
         ..Delivery::default()
     }
 }
@@ -171,7 +192,8 @@ impl Command<Error> for Send {
 
     fn run(self, rows: &Transaction) -> Result<Sent> {
         let mut queue = OpenQueue::open(rows, self.queue, self.shard)?;
-        let (settings, mut results) = (queue.settings.clone(), Vec::new());
+        let settings = queue.settings.clone();
+        let mut results = Vec::new();
         for NewMessage { message, delay_seconds, has_default_id } in self.messages {
             if has_default_id && !settings.deduplicates_by_content {
                 return Err(Code::InvalidParameterValue.with(
@@ -188,7 +210,9 @@ impl Command<Error> for Send {
             }
             let (shard, group) = queue.place_of(&message, self.shard);
             let key = deduplication_key(&mut queue, &message, shard)?;
-            if let Some(original) = key.as_ref().map(|key| get(rows, key)).transpose()?.flatten() {
+            if let Some(key) = &key
+                && let Some(original) = get::<SentMessage>(rows, key)?
+            {
                 results.push(Ok(original));
                 continue;
             }
@@ -196,13 +220,17 @@ impl Command<Error> for Send {
                 Delivery { group, ..arrival(rows, delay_seconds.unwrap_or(settings.delay_seconds)) };
             let sequence = queue.shard(shard)?.insert(&message, delivery)?;
             let sent = SentMessage { id: message.id, sequence };
-            key.map(|key| remember(rows, key, &sent)).transpose()?;
+            if let Some(key) = key {
+                remember(rows, key, &sent)?;
+            }
             results.push(Ok(sent));
         }
-        queue.save().map(|()| Sent { shards: settings.shards, results })
+        queue.save()?;
+        Ok(Sent { shards: settings.shards, results })
     }
 }
 
+/// Returns `None` for a message of a standard queue. If the ids apply to the whole queue, shard 0 stores all of them.
 fn deduplication_key(queue: &mut OpenQueue<'_>, message: &Message, shard: u8) -> Result<Option<Bytes>> {
     let (Some(group), Some(id)) = (&message.group_id, &message.deduplication_id) else { return Ok(None) };
     if SafetyRule::QueueDeduplication.is_disabled() {
@@ -218,34 +246,36 @@ impl Command<Error> for Receive {
     type Output = Received;
 
     fn home(&self) -> Bytes {
-        first_shard(self.queue.id, self.shards.iter().copied())
+        self.queue.id.shard(home_shard(self.shards.iter().copied()))
     }
 
     fn run(self, rows: &Transaction) -> Result<Received> {
         let mut queue = OpenQueue::with_shards(rows, self.queue.id, &self.shards)?;
         let timeout = self.visibility_seconds.unwrap_or(queue.settings.visibility_seconds);
         let timeout = if SafetyRule::QueueVisibility.is_disabled() { 0 } else { timeout };
-        let due_ms = after(rows, timeout);
+        let due_ms = deadline_ms(rows, timeout);
         let claims = match &self.attempt_id {
             Some(attempt_id) => self.claim_once(rows, &mut queue, attempt_id, due_ms)?,
             None => self.claim(rows, &mut queue, due_ms)?,
         };
-        let next = queue
-            .shards
-            .values()
-            .filter_map(|it| if it.counters.ready.count > 0 { Some(0) } else { it.next_due_ms() });
-        let counters = queue.shards.values().map(|shard| shard.key(Tag::Counters, &[]));
-        let settings = self.shards.first().map(|shard| queue.id.settings_key(*shard));
-        let watched = if claims.is_empty() { counters.chain(settings).collect() } else { Vec::new() };
+        let next_ms = queue.shards.values().filter_map(Shard::next_available_ms).min();
+        let mut watched_keys = Vec::new();
+        if claims.is_empty() {
+            watched_keys.extend(queue.shards.values().map(|shard| shard.key(Tag::Counters, &[])));
+            // A purge or a deletion changes only the settings.
+            watched_keys.extend(self.shards.first().map(|shard| queue.id.settings_key(*shard)));
+        }
         let received = Received {
             claims,
             is_exclusive: timeout > 0,
             shards: queue.settings.shards,
             wait_seconds: queue.settings.wait_seconds,
-            next_in_ms: next.min().map(|due| due.saturating_sub(rows.wall_ms())),
-            watched: (watched, rows.timestamp()),
+            next_in_ms: next_ms.map(|due| due.saturating_sub(rows.wall_ms())),
+            watched_keys,
+            read_at: rows.timestamp(),
         };
-        queue.save().map(|()| received)
+        queue.save()?;
+        Ok(received)
     }
 }
 
@@ -254,7 +284,9 @@ fn renew_claims(queue: &mut OpenQueue<'_>, claims: &[Claim], due_ms: u64) -> Res
     let mut deliveries = Vec::new();
     for claim in claims {
         let found = queue.shard(claim.shard)?.find(claim.position)?;
-        let Some(delivery) = found.filter(|it| it.receipt == claim.receipt) else { return Ok(false) };
+        let Some(delivery) = found.filter(|delivery| delivery.receipt == claim.receipt) else {
+            return Ok(false);
+        };
         deliveries.push(delivery);
     }
     for (claim, old) in claims.iter().zip(deliveries) {
@@ -290,20 +322,26 @@ impl Receive {
     /// Claims the oldest ready messages, and hides them until `due_ms`. On the way, it deletes expired messages and
     /// moves dead letters. It may stop early, because its steps are limited.
     fn claim(&self, rows: &Transaction, queue: &mut OpenQueue<'_>, due_ms: u64) -> Result<Vec<Claim>> {
-        queue.shards.values_mut().try_for_each(|shard| shard.release_due(RELEASE_STEPS).map(drop))?;
-        let (mut claims, mut steps) = (Vec::new(), 0);
+        for shard in queue.shards.values_mut() {
+            shard.release_due(RELEASE_STEPS)?;
+        }
+        let mut claims = Vec::new();
+        let mut steps = 0;
         // The last message that was claimed, if the next message of its group may follow.
         let mut previous: Option<(u8, Delivery)> = None;
         while claims.len() < self.max_messages && steps < RECEIVE_STEPS {
             steps += 1;
             let (number, found) = match previous {
                 Some((number, previous)) => (number, queue.shard(number)?.next_of_group(&previous)?),
-                None => {
-                    let Some((number, position)) = queue.find_ready()? else { break };
-                    (number, position.map(|position| queue.shard(number)?.delivery(position)).transpose()?)
-                }
+                None => match queue.find_ready()? {
+                    ReadySearch::Found { shard, position } => {
+                        (shard, Some(queue.shard(shard)?.delivery(position)?))
+                    }
+                    ReadySearch::Unfinished => continue,
+                    ReadySearch::Empty => break,
+                },
             };
-            let Some(old) = found.filter(|it| it.visibility == Visibility::Visible) else {
+            let Some(old) = found.filter(|delivery| delivery.visibility == Visibility::Visible) else {
                 previous = None;
                 continue;
             };
@@ -330,7 +368,8 @@ impl Receive {
         Ok(claims)
     }
 
-    /// Returns false if the message may be received again, or if its dead-letter queue no longer exists.
+    /// Moves a message that was received too often, or postpones that. Returns false if the message may be received
+    /// again, or if its dead-letter queue no longer exists.
     fn move_dead_letter(
         &self,
         rows: &Transaction,
@@ -338,7 +377,7 @@ impl Receive {
         number: u8,
         old: &Delivery,
     ) -> Result<bool> {
-        let receives = old.receives - old.earlier_receives;
+        let receives = old.receives.checked_sub(old.earlier_receives).ok_or_else(Error::damaged)?;
         let Some(policy) = queue.settings.redrive.as_ref().filter(|policy| receives >= policy.max_receives)
         else {
             return Ok(false);
@@ -346,10 +385,11 @@ impl Receive {
         if self.postpones_dead_letters {
             let new = Delivery {
                 visibility: Visibility::Delayed,
-                due_ms: after(rows, POSTPONEMENT_SECONDS),
+                due_ms: deadline_ms(rows, POSTPONEMENT_SECONDS),
                 ..*old
             };
-            return queue.shard(number)?.update(old, &new).map(|()| true);
+            queue.shard(number)?.update(old, &new)?;
+            return Ok(true);
         }
         let id = QueueName::of(rows, &policy.queue).id;
         let preferred = nearby_shard(rows, id, number);
@@ -365,12 +405,14 @@ impl Receive {
         if target.settings.is_fifo {
             message.deduplication_id = Some(message.id_text());
         } else {
+            // As on AWS, the retention period still counts from the original send.
             new.position = old.position;
         }
         if !SafetyRule::QueueDeadLetters.is_disabled() {
             target.shard(place)?.insert(&message, new)?;
         }
-        target.save().map(|()| true)
+        target.save()?;
+        Ok(true)
     }
 }
 
@@ -400,15 +442,16 @@ impl Command<Error> for LoadMessages {
     type Output = Vec<StoredMessage>;
 
     fn home(&self) -> Bytes {
-        first_shard(self.queue, self.claims.iter().map(|claim| claim.shard))
+        self.queue.shard(home_shard(self.claims.iter().map(|claim| claim.shard)))
     }
 
     fn run(self, rows: &Transaction) -> Result<Vec<StoredMessage>> {
-        let mut queue =
-            OpenQueue::open(rows, self.queue, self.claims.first().map_or(0, |claim| claim.shard))?;
+        let home = home_shard(self.claims.iter().map(|claim| claim.shard));
+        let mut queue = OpenQueue::open(rows, self.queue, home)?;
         let mut messages = Vec::new();
         for Claim { shard, position, receipt } in self.claims {
-            let is_valid = |it: &Delivery| !self.is_exclusive || it.is_held_by(receipt, rows.wall_ms());
+            let is_valid =
+                |delivery: &Delivery| !self.is_exclusive || delivery.is_held_by(receipt, rows.wall_ms());
             match queue.shard(shard)?.find(position)?.filter(is_valid) {
                 Some(delivery) => {
                     messages.push(load(rows, &mut queue, shard, Delivery { receipt, ..delivery })?)
@@ -427,11 +470,12 @@ impl Command<Error> for PeekMessages {
     type Output = Vec<StoredMessage>;
 
     fn home(&self) -> Bytes {
-        first_shard(self.queue, self.shards.iter().copied())
+        self.queue.shard(home_shard(self.shards.iter().copied()))
     }
 
     fn run(self, rows: &Transaction) -> Result<Vec<StoredMessage>> {
-        let (mut queue, mut found) = (OpenQueue::with_shards(rows, self.queue, &self.shards)?, Vec::new());
+        let mut queue = OpenQueue::with_shards(rows, self.queue, &self.shards)?;
+        let mut found = Vec::new();
         for (number, shard) in &queue.shards {
             found.extend(shard.oldest(self.limit)?.into_iter().map(|delivery| (*number, delivery)));
         }
@@ -447,40 +491,46 @@ impl Command<Error> for UpdateMessages {
     type Output = Vec<Result<(), String>>;
 
     fn home(&self) -> Bytes {
-        first_shard(self.queue, self.claims.iter().map(|(claim, _)| claim.shard))
+        self.queue.shard(home_shard(self.claims.iter().map(|(claim, _)| claim.shard)))
     }
 
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
-        let mut queue =
-            OpenQueue::open(rows, self.queue, self.claims.first().map_or(0, |(claim, _)| claim.shard))?;
+        let home = home_shard(self.claims.iter().map(|(claim, _)| claim.shard));
+        let mut queue = OpenQueue::open(rows, self.queue, home)?;
         let mut results = Vec::new();
-        for (claim, timeout) in self.claims {
-            results.push(update(rows, &mut queue, claim, timeout)?.map_err(str::to_owned));
+        for (claim, change) in self.claims {
+            results.push(update(rows, &mut queue, claim, change)?.map_err(str::to_owned));
         }
-        queue.save().map(|()| results)
+        queue.save()?;
+        Ok(results)
     }
 }
 
+/// The inner error refuses only this claim. The outer error fails the whole command.
 fn update(
     rows: &Transaction,
     queue: &mut OpenQueue<'_>,
     claim: Claim,
-    timeout: Option<u32>,
+    change: MessageUpdate,
 ) -> Result<Result<(), &'static str>> {
     // In a standard queue, the handles of earlier receives work too, as on AWS.
     let is_fifo = queue.settings.is_fifo;
     let shard = queue.shard(claim.shard)?;
-    let Some(old) = shard.find(claim.position)?.filter(|it| it.receipt != 0) else {
+    let Some(old) = shard.find(claim.position)?.filter(|delivery| delivery.receipt != 0) else {
         let reason = "Message does not exist or is not available for visibility timeout change.";
-        return Ok(if timeout.is_none() { Ok(()) } else { Err(reason) });
+        return Ok(match change {
+            // A deletion is idempotent.
+            MessageUpdate::Delete => Ok(()),
+            MessageUpdate::Hide { .. } => Err(reason),
+        });
     };
     if is_fifo && !old.is_held_by(claim.receipt, rows.wall_ms()) {
         return Ok(Err("The receipt handle has expired."));
     }
-    match timeout {
-        None if SafetyRule::QueueDeletes.is_disabled() => {}
-        None => shard.remove(&old)?,
-        Some(seconds) => {
+    match change {
+        MessageUpdate::Delete if SafetyRule::QueueDeletes.is_disabled() => {}
+        MessageUpdate::Delete => shard.remove(&old)?,
+        MessageUpdate::Hide { seconds } => {
             // A client cannot know the exact time of its receive, so whole seconds count.
             let elapsed = rows.now_ms().saturating_sub(old.last_received_ms) / 1000;
             if elapsed + u64::from(seconds) > MAX_VISIBILITY_SECONDS.into() {
@@ -489,7 +539,7 @@ fn update(
                 ));
             }
             let visibility = if seconds == 0 { Visibility::Visible } else { Visibility::InFlight };
-            shard.update(&old, &Delivery { visibility, due_ms: after(rows, seconds), ..old })?;
+            shard.update(&old, &Delivery { visibility, due_ms: deadline_ms(rows, seconds), ..old })?;
         }
     }
     Ok(Ok(()))

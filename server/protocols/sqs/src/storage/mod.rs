@@ -2,6 +2,13 @@
 //!
 //! The *directory* is one partition with the definitions of all queues. The messages of a queue are in *shards*. Each
 //! shard is a partition, so the shards of one queue can be in different groups.
+//!
+//! A command is a struct with its arguments. The leader of its *home* partition runs it in one transaction. After a
+//! conflict, the command runs again, so it must have no effect outside of the transaction. Other writes wait while a
+//! command runs. Long work is therefore divided into commands with a limited number of steps.
+//!
+//! Modules: `layout` defines the keys, and `shard` keeps the indexes of messages consistent. The other modules define
+//! the commands.
 
 mod layout;
 mod messages;
@@ -16,8 +23,8 @@ use elastickv_types::key_spaces::SQS_DIRECTORY;
 use crate::error::Error;
 pub use layout::{QueueId, QueueName, SHARDS, is_bookkeeping, queue_spans};
 pub use messages::{
-    Claim, LoadMessages, NewMessage, PeekMessages, Receive, Received, Send, SentMessage, StoredMessage,
-    UpdateMessages,
+    Claim, LoadMessages, MessageUpdate, NewMessage, PeekMessages, Receive, Received, Send, SentMessage,
+    StoredMessage, UpdateMessages,
 };
 pub use queues::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange};
 pub use redrive::{EndMove, ListMoves, MoveStatus, MoveStep, MoveTask, StartMove};

@@ -1,4 +1,10 @@
 //! The commands for the definitions of queues.
+//!
+//! The directory has the definition, and each shard has a copy of the settings that messages need. One transaction
+//! changes all of them. This makes the rare changes expensive, but a send or a receive needs only one group.
+//!
+//! A queue can have more messages than one transaction can delete. The keys of messages therefore contain a
+//! *generation*. A purge starts a new generation, and records the old one as [`Garbage`] for the background work.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +23,7 @@ use crate::error::{Code, Error, Result};
 const MAX_TAGS: usize = 50;
 const PURGE_INTERVAL_MS: u64 = 60_000;
 
+/// The definition of a queue.
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
 #[debug("{name:?}")]
 pub struct Queue {
@@ -30,6 +37,7 @@ pub struct Queue {
     pub tags: BTreeMap<String, String>,
 }
 
+/// If the queue exists with the same attributes, the command succeeds and changes nothing.
 #[derive(derive_more::Debug, Serialize, Deserialize)]
 #[debug("CreateQueue({name:?})")]
 pub struct CreateQueue {
@@ -110,14 +118,18 @@ impl Queue {
         })
     }
 
+    /// Writes the definition. If the settings differ from `earlier`, it also writes their copies.
     fn save(&self, rows: &Transaction, earlier: Option<Settings>) -> Result<()> {
-        let (id, settings) = (self.name.id, self.settings()?);
+        let id = self.name.id;
+        let settings = self.settings()?;
         if self.tags.len() > MAX_TAGS {
             return Err(Code::InvalidParameterValue
                 .with(format!("Too many tags added for queue {}.", self.name.name)));
         }
         if earlier.as_ref() != Some(&settings) {
-            (0..SHARDS).try_for_each(|shard| put(rows, id.settings_key(shard), &settings))?;
+            for shard in 0..SHARDS {
+                put(rows, id.settings_key(shard), &settings)?;
+            }
         }
         put(rows, id.record(Record::Queue, &[]), self)
     }
@@ -147,10 +159,36 @@ impl Queue {
             Some(Json::Array(all)) => all,
             single => Vec::from_iter(single),
         };
-        let existed =
-            statements.extract_if(.., |it| it.get("Sid").is_some_and(|sid| sid == label)).count() > 0;
+        let existed = statements
+            .extract_if(.., |statement| statement.get("Sid").is_some_and(|sid| sid == label))
+            .count()
+            > 0;
         policy.insert("Statement".to_owned(), statements.into_iter().chain(new).collect());
-        self.attributes.set_policy(&policy.into()).map(|()| existed)
+        self.attributes.set_policy(&policy.into())?;
+        Ok(existed)
+    }
+
+    fn purge(&mut self, rows: &Transaction, new_generation: u64, is_limited: bool) -> Result<()> {
+        if is_limited && rows.now_ms() < self.purged_ms + PURGE_INTERVAL_MS {
+            let message =
+                format!("Only one PurgeQueue operation on {} is allowed every 60 seconds.", self.name.name);
+            return Err(Code::PurgeQueueInProgress.with(message));
+        }
+        self.discard_messages(rows)?;
+        self.generation = new_generation;
+        self.purged_ms = rows.now_ms();
+        Ok(())
+    }
+
+    fn delete(self, rows: &Transaction) -> Result<()> {
+        let id = self.name.id;
+        self.discard_messages(rows)?;
+        for shard in 0..SHARDS {
+            rows.delete(id.settings_key(shard))?;
+        }
+        rows.delete(id.record(Record::Queue, &[]))?;
+        rows.delete(id.record(Record::MoveTasks, &[]))?;
+        Ok(())
     }
 
     fn discard_messages(&self, rows: &Transaction) -> Result<()> {
@@ -179,9 +217,11 @@ impl Command<Error> for CreateQueue {
                 "A queue already exists with the same name and a different value for attribute {name}"
             )));
         }
-        // Otherwise, most sends would need two shards: that of their group, and that of the deduplication ids.
+        // A queue-wide deduplication uses one shard. Otherwise, most sends would need two shards: that of their
+        // message group, and that of the deduplication ids.
         let shards = if is_fifo(&name.name) && !given.deduplicates_per_group() { 1 } else { SHARDS };
-        let (attributes, created_ms) = (QueueAttributes::defaults(&name.name), rows.now_ms());
+        let attributes = QueueAttributes::defaults(&name.name);
+        let created_ms = rows.now_ms();
         let mut queue =
             Queue { name, generation, shards, created_ms, modified_ms: 0, purged_ms: 0, attributes, tags };
         queue.change_attributes(rows, &given)?;
@@ -229,26 +269,8 @@ impl Command<Error> for ChangeQueue {
                     return Err(Error::invalid("Label", label, "can't find label."));
                 }
             }
-            QueueChange::Purge { is_limited: true, .. }
-                if rows.now_ms() < queue.purged_ms + PURGE_INTERVAL_MS =>
-            {
-                let message = format!(
-                    "Only one PurgeQueue operation on {} is allowed every 60 seconds.",
-                    queue.name.name
-                );
-                return Err(Code::PurgeQueueInProgress.with(message));
-            }
-            QueueChange::Purge { generation, .. } => {
-                queue.discard_messages(rows)?;
-                queue.generation = generation;
-                queue.purged_ms = rows.now_ms();
-            }
-            QueueChange::Delete => {
-                queue.discard_messages(rows)?;
-                let records = [Record::Queue, Record::MoveTasks].map(|kind| id.record(kind, &[]));
-                let mut keys = (0..SHARDS).map(|shard| id.settings_key(shard)).chain(records);
-                return Ok(keys.try_for_each(|key| rows.delete(key))?);
-            }
+            QueueChange::Purge { generation, is_limited } => queue.purge(rows, generation, is_limited)?,
+            QueueChange::Delete => return queue.delete(rows),
         }
         queue.save(rows, Some(earlier))
     }

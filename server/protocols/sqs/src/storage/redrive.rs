@@ -5,10 +5,10 @@ use bytes::Bytes;
 use elastickv_store::{Action, Permissions, Resource, ResourceKind, Transaction};
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Record, directory, get, put};
+use super::layout::{Record, directory, get, home_shard, put};
 use super::messages::{arrival, nearby_shard};
 use super::queues::Queue;
-use super::shard::{Delivery, OpenQueue};
+use super::shard::{Delivery, OpenQueue, ReadySearch};
 use super::{Command, QueueId, QueueName};
 use crate::error::{Code, Error, Result};
 use crate::message::Message;
@@ -52,6 +52,7 @@ pub struct MoveHistory {
     pub tasks: Vec<MoveTask>,
 }
 
+/// Records a task, which the background work then runs. Fails if the source already has a running task.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StartMove(pub MoveTask);
 
@@ -108,8 +109,10 @@ impl Command<Error> for StartMove {
     }
 
     fn run(self, rows: &Transaction) -> Result<()> {
-        let (id, mut tasks) = (self.0.source.id, ListMoves(self.0.source.id).run(rows)?);
-        if let Some(name) = &self.0.destination {
+        let Self(task) = self;
+        let id = task.source.id;
+        let mut tasks = ListMoves(id).run(rows)?;
+        if let Some(name) = &task.destination {
             Queue::find(rows, QueueName::of(rows, name).id)?
                 .ok_or_else(|| Error::no_resource("DestinationArn"))?;
         }
@@ -119,7 +122,7 @@ impl Command<Error> for StartMove {
                  time.",
             ));
         }
-        tasks.insert(0, MoveTask { started_ms: rows.now_ms(), ..self.0 });
+        tasks.insert(0, MoveTask { started_ms: rows.now_ms(), ..task });
         tasks.truncate(KEPT_TASKS);
         save_tasks(rows, id, tasks)
     }
@@ -134,12 +137,14 @@ impl Command<Error> for EndMove {
     }
 
     fn run(self, rows: &Transaction) -> Result<u64> {
-        let mut tasks = ListMoves(self.0).run(rows)?;
-        let task = running(&mut tasks).filter(|task| task.id == self.1);
+        let Self(queue, id, status) = self;
+        let mut tasks = ListMoves(queue).run(rows)?;
+        let task = running(&mut tasks).filter(|task| task.id == id);
         let task = task.ok_or_else(|| Code::ResourceNotFoundException.with("Task does not exist."))?;
-        task.status = self.2;
+        task.status = status;
         let moved = task.moved;
-        save_tasks(rows, self.0, tasks).map(|()| moved)
+        save_tasks(rows, queue, tasks)?;
+        Ok(moved)
     }
 }
 
@@ -149,7 +154,7 @@ impl Command<Error> for MoveStep {
 
     /// Most reads are in the source, so its leader runs the step.
     fn home(&self) -> Bytes {
-        self.queue.shard(self.shards.first().copied().unwrap_or_default())
+        self.queue.shard(home_shard(self.shards.iter().copied()))
     }
 
     fn run(self, rows: &Transaction) -> Result<(u64, bool)> {
@@ -165,7 +170,8 @@ impl Command<Error> for MoveStep {
             task.status = MoveStatus::Completed;
         }
         let output = (task.moved - before, has_more && task.status == MoveStatus::Running);
-        save_tasks(rows, self.queue, tasks).map(|()| output)
+        save_tasks(rows, self.queue, tasks)?;
+        Ok(output)
     }
 }
 
@@ -173,31 +179,42 @@ impl MoveTask {
     /// Returns whether the shards may have more visible messages.
     fn advance(&mut self, rows: &Transaction, shards: &[u8], limit: u64) -> Result<bool> {
         let mut source = OpenQueue::with_shards(rows, self.source.id, shards)?;
-        let mut is_current = true;
+        let mut has_due_timers = false;
         for shard in source.shards.values_mut() {
-            is_current &= shard.release_due(STEPS)?;
+            if !shard.release_due(STEPS)? {
+                has_due_timers = true;
+            }
         }
-        let (mut bytes, mut is_empty) = (0, false);
+        let may_have_ready = self.move_ready(rows, &mut source, limit)?;
+        source.save()?;
+        Ok(may_have_ready || has_due_timers)
+    }
+
+    /// Moves ready messages until the task has moved `limit` in total. Returns false if no ready message is left.
+    fn move_ready(&mut self, rows: &Transaction, source: &mut OpenQueue<'_>, limit: u64) -> Result<bool> {
+        let mut bytes = 0;
         for _ in 0..STEPS {
-            if self.moved >= limit || bytes >= STEP_BYTES || is_empty || self.failure.is_some() {
+            if self.moved >= limit || bytes >= STEP_BYTES {
                 break;
             }
-            let found = source.find_ready()?;
-            is_empty = found.is_none();
-            let Some((number, Some(position))) = found else { continue };
-            let is_expired = source.is_expired(position);
-            let shard = source.shard(number)?;
-            if !is_expired {
-                let message = shard.message(position)?;
+            let (number, position) = match source.find_ready()? {
+                ReadySearch::Found { shard, position } => (shard, position),
+                ReadySearch::Unfinished => continue,
+                ReadySearch::Empty => return Ok(false),
+            };
+            if !source.is_expired(position) {
+                let message = source.shard(number)?.message(position)?;
                 bytes += message.size();
-                self.failure = self.deliver(rows, message, number)?.err().map(str::to_owned);
+                if let Err(reason) = self.deliver(rows, message, number)? {
+                    self.failure = Some(reason.to_owned());
+                    break;
+                }
+                self.moved += 1;
             }
-            if self.failure.is_none() {
-                shard.remove(&shard.delivery(position)?)?;
-                self.moved += u64::from(!is_expired);
-            }
+            let shard = source.shard(number)?;
+            shard.remove(&shard.delivery(position)?)?;
         }
-        source.save().map(|()| !(is_empty && is_current))
+        Ok(true)
     }
 
     /// The destination gets a new message with the same content. The inner error ends the task.
@@ -218,6 +235,7 @@ impl MoveTask {
         let Some(mut target) = OpenQueue::find(rows, id, preferred)? else {
             return Ok(Err("AWS.SimpleQueueService.NonExistentQueue"));
         };
+        // A command has no random numbers, so the new id is a hash.
         message.id = rows.hash_name(&[self.id, message.id].concat());
         message.source_queue = None;
         let (place, group) = target.place_of(&message, preferred);

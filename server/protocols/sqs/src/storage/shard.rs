@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::QueueId;
-use super::layout::{Position, Tag, decode, get, put};
+use super::layout::{Position, Tag, decode, get, home_shard, put};
 use crate::attributes::RedrivePolicy;
 use crate::error::{Error, Result};
 use crate::message::Message;
@@ -45,6 +45,7 @@ pub struct Settings {
     pub redrive: Option<RedrivePolicy>,
 }
 
+/// The size and the start of one index.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Index {
     pub count: u64,
@@ -52,6 +53,7 @@ pub struct Index {
     pub cursor: Position,
 }
 
+/// The summary of a shard. Two transactions that change the same shard conflict on this row.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Counters {
     last_sequence: u64,
@@ -81,13 +83,14 @@ pub struct Delivery {
     /// Set in a FIFO queue.
     #[serde(with = "serde_bytes")]
     pub group: Option<NameHash>,
+    /// Only the first message of a group can be ready. While it is in flight, it blocks the others.
     pub is_first_of_group: bool,
     pub receives: u32,
     /// The receives before the message became a dead letter.
     pub earlier_receives: u32,
     pub first_received_ms: u64,
     pub last_received_ms: u64,
-    /// Identifies the last receive.
+    /// Identifies the last receive. It is zero before the first one.
     pub receipt: u64,
 }
 
@@ -106,12 +109,27 @@ pub struct OpenQueue<'a> {
     pub shards: BTreeMap<u8, Shard<'a>>,
 }
 
+/// One generation of a shard, within a transaction.
 #[derive(Debug)]
 pub struct Shard<'a> {
     rows: &'a Transaction,
     prefix: Bytes,
+    /// The counters at the start of the command.
     stored: Counters,
     pub counters: Counters,
+}
+
+/// The result of one step of the search for the oldest ready message.
+#[derive(Debug)]
+pub enum ReadySearch {
+    Found {
+        shard: u8,
+        position: Position,
+    },
+    /// A cursor has advanced. The search needs another step.
+    Unfinished,
+    /// No open shard has a ready message.
+    Empty,
 }
 
 pub fn millis(seconds: u32) -> u64 {
@@ -129,18 +147,24 @@ impl<'a> OpenQueue<'a> {
         Self::find(rows, id, shard)?.ok_or_else(Error::no_queue)
     }
 
+    /// Also opens those of the shards that the queue uses.
     pub fn with_shards(rows: &'a Transaction, id: QueueId, shards: &[u8]) -> Result<Self> {
-        let mut queue = Self::open(rows, id, shards.first().copied().unwrap_or_default())?;
-        let used = queue.settings.shards;
-        shards.iter().filter(|shard| **shard < used).try_for_each(|shard| queue.shard(*shard).map(drop))?;
+        let mut queue = Self::open(rows, id, home_shard(shards.iter().copied()))?;
+        for &number in shards {
+            if number < queue.settings.shards {
+                queue.shard(number)?;
+            }
+        }
         Ok(queue)
     }
 
+    /// Opens the shard at its first use.
     pub fn shard(&mut self, number: u8) -> Result<&mut Shard<'a>> {
         Ok(match self.shards.entry(number) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(place) => {
                 let prefix = self.id.generation(number, self.settings.generation);
+                // A generation has no counters before its first message.
                 let stored = get(self.rows, &key(&prefix, Tag::Counters, &[]))?.unwrap_or_default();
                 place.insert(Shard { rows: self.rows, prefix, stored, counters: stored })
             }
@@ -161,20 +185,26 @@ impl<'a> OpenQueue<'a> {
         position.unix_ms + millis(self.settings.retention_seconds) <= self.rows.now_ms()
     }
 
-    /// Takes one step towards the oldest ready message of the open shards. `None` if they have no ready message.
-    pub fn find_ready(&mut self) -> Result<Option<(u8, Option<Position>)>> {
+    /// Takes one step towards the oldest ready message of the open shards.
+    pub fn find_ready(&mut self) -> Result<ReadySearch> {
         let oldest = |shards: &BTreeMap<u8, Shard<'_>>| {
             let candidates = shards.iter().filter(|(_, shard)| shard.counters.ready.count > 0);
             candidates.min_by_key(|(_, shard)| shard.counters.ready.cursor).map(|(number, _)| *number)
         };
-        let Some(number) = oldest(&self.shards) else { return Ok(None) };
-        let found = self.shard(number)?.first(Tag::Ready)?;
-        Ok(Some((number, found.filter(|_| oldest(&self.shards) == Some(number)))))
+        let Some(shard) = oldest(&self.shards) else { return Ok(ReadySearch::Empty) };
+        Ok(match self.shard(shard)?.first(Tag::Ready)? {
+            // A cursor is only a lower bound. After it has advanced, another shard may have an older message.
+            Some(position) if oldest(&self.shards) == Some(shard) => ReadySearch::Found { shard, position },
+            _ => ReadySearch::Unfinished,
+        })
     }
 
+    /// Writes the changed counters. A command that changes messages must call this last.
     pub fn save(self) -> Result<()> {
-        let mut changed = self.shards.into_values().filter(Shard::has_changed);
-        changed.try_for_each(|shard| put(shard.rows, shard.key(Tag::Counters, &[]), &shard.counters))
+        for shard in self.shards.into_values().filter(Shard::has_changed) {
+            put(shard.rows, shard.key(Tag::Counters, &[]), &shard.counters)?;
+        }
+        Ok(())
     }
 }
 
@@ -183,6 +213,7 @@ fn key(prefix: &[u8], tag: Tag, suffix: &[u8]) -> Bytes {
 }
 
 impl Delivery {
+    /// Whether the receive with this receipt still hides the message.
     pub fn is_held_by(&self, receipt: u64, now_ms: u64) -> bool {
         self.receipt == receipt && self.visibility == Visibility::InFlight && self.due_ms > now_ms
     }
@@ -212,6 +243,7 @@ impl Shard<'_> {
         self.counters.last_sequence
     }
 
+    /// The row does not enter the read set, because the counters are in it.
     fn read<T: Serialize + DeserializeOwned>(&self, tag: Tag, suffix: &[u8]) -> Result<Option<T>> {
         self.rows.get_unvalidated(&self.key(tag, suffix))?.map(|row| decode(&row.value)).transpose()
     }
@@ -220,6 +252,7 @@ impl Shard<'_> {
         self.read(Tag::Delivery, &position.to_bytes())
     }
 
+    /// For a position from an index. A missing row means that the shard is damaged.
     pub fn delivery(&self, position: Position) -> Result<Delivery> {
         self.find(position)?.ok_or_else(Error::damaged)
     }
@@ -232,7 +265,8 @@ impl Shard<'_> {
         match tag {
             Tag::Ready => &mut self.counters.ready,
             Tag::Timer => &mut self.counters.timers,
-            _ => &mut self.counters.messages,
+            Tag::Delivery => &mut self.counters.messages,
+            _ => unreachable!("{tag:?} is not an index"),
         }
     }
 
@@ -240,7 +274,8 @@ impl Shard<'_> {
     /// a limited number of deleted rows, so `None` does not mean that the index is empty.
     pub fn first(&mut self, tag: Tag) -> Result<Option<Position>> {
         let cursor = self.index(tag).cursor;
-        let (start, end) = (self.key(tag, &cursor.to_bytes()), Span::with_prefix(&self.key(tag, &[])).end);
+        let start = self.key(tag, &cursor.to_bytes());
+        let end = Span::with_prefix(&self.key(tag, &[])).end;
         // A scan would also step over the deleted rows after the entry.
         let page = match self.rows.get_unvalidated(&start)? {
             Some(row) => RowPage { rows: vec![(start, row)], next: None },
@@ -270,20 +305,31 @@ impl Shard<'_> {
         Ok(self.rows.delete(self.key(tag, &position.to_bytes()))?)
     }
 
+    /// Adds a message to the index `Timer` or `Ready`, as its state requires.
     fn link(&mut self, delivery: &Delivery) -> Result<()> {
         self.counters.delayed += u64::from(delivery.visibility == Visibility::Delayed);
-        delivery.index_entry().map_or(Ok(()), |(tag, at)| self.add_entry(tag, at, &delivery.position))
+        if let Some((tag, position)) = delivery.index_entry() {
+            self.add_entry(tag, position, &delivery.position)?;
+        }
+        Ok(())
     }
 
+    /// Reverts [`Self::link`].
     fn unlink(&mut self, delivery: &Delivery) -> Result<()> {
+        // The counters must change even if the counts stay the same, because only their row detects conflicts.
         self.next_sequence();
         let was_delayed = delivery.visibility == Visibility::Delayed;
         self.counters.delayed =
             self.counters.delayed.checked_sub(was_delayed.into()).ok_or_else(Error::damaged)?;
-        delivery.index_entry().map_or(Ok(()), |(tag, at)| self.remove_entry(tag, at))
+        if let Some((tag, position)) = delivery.index_entry() {
+            self.remove_entry(tag, position)?;
+        }
+        Ok(())
     }
 
+    /// Changes the state of a message. `old` must be its stored state.
     pub fn update(&mut self, old: &Delivery, new: &Delivery) -> Result<()> {
+        debug_assert_eq!(old.position, new.position, "a message keeps its position");
         self.unlink(old)?;
         self.link(new)?;
         put(self.rows, self.key(Tag::Delivery, &new.position.to_bytes()), new)
@@ -306,7 +352,7 @@ impl Shard<'_> {
         Ok(size)
     }
 
-    /// Assigns the sequence number, and returns it.
+    /// Adds a message at the end of its group. Assigns the sequence number, and returns it.
     pub fn insert(&mut self, message: &Message, mut delivery: Delivery) -> Result<u64> {
         let sequence = self.next_sequence();
         delivery.position.sequence = sequence;
@@ -318,9 +364,11 @@ impl Shard<'_> {
         }
         put(self.rows, self.key(Tag::Body, &delivery.position.to_bytes()), message)?;
         self.add_entry(Tag::Delivery, delivery.position, &delivery)?;
-        self.link(&delivery).map(|()| sequence)
+        self.link(&delivery)?;
+        Ok(sequence)
     }
 
+    /// Deletes a message, and unblocks the next one of its group. `delivery` must be its stored state.
     pub fn remove(&mut self, delivery: &Delivery) -> Result<()> {
         self.unlink(delivery)?;
         self.remove_entry(Tag::Delivery, delivery.position)?;
@@ -353,8 +401,13 @@ impl Shard<'_> {
         Ok(None)
     }
 
+    /// The time from which a receive may find a message, if the shard does not change.
+    pub fn next_available_ms(&self) -> Option<u64> {
+        if self.counters.ready.count > 0 { Some(0) } else { self.next_due_ms() }
+    }
+
     /// The time from which [`Self::release_due`] may have work.
-    pub fn next_due_ms(&self) -> Option<u64> {
+    fn next_due_ms(&self) -> Option<u64> {
         (self.counters.timers.count > 0).then_some(self.counters.timers.cursor.unix_ms)
     }
 
@@ -365,7 +418,9 @@ impl Shard<'_> {
             if !is_due(self) {
                 return Ok(true);
             }
-            if let Some(position) = self.first(Tag::Timer)?.filter(|_| is_due(self)) {
+            if let Some(position) = self.first(Tag::Timer)?
+                && is_due(self)
+            {
                 let old = self.delivery(position)?;
                 // After a timeout, a message of a standard queue must not wait behind the whole backlog again.
                 let has_timed_out =
@@ -385,11 +440,17 @@ impl Shard<'_> {
     pub fn oldest(&self, limit: NonZeroUsize) -> Result<Vec<Delivery>> {
         let Index { count, cursor } = self.counters.messages;
         let end = Span::with_prefix(&self.key(Tag::Delivery, &[])).end;
-        let (mut found, mut next) = (Vec::new(), Some(self.key(Tag::Delivery, &cursor.to_bytes())));
-        while let Some(start) = next.filter(|_| found.len() < limit.get() && (found.len() as u64) < count) {
+        let mut found = Vec::new();
+        let mut next = Some(self.key(Tag::Delivery, &cursor.to_bytes()));
+        while let Some(start) = next
+            && found.len() < limit.get()
+            && (found.len() as u64) < count
+        {
             self.rows.meter().check(1 << 20)?;
             let page = self.rows.scan_unvalidated(&start, &end, limit)?;
-            page.rows.iter().try_for_each(|(_, row)| decode(&row.value).map(|it| found.push(it)))?;
+            for (_, row) in &page.rows {
+                found.push(decode(&row.value)?);
+            }
             next = page.next;
         }
         Ok(found)

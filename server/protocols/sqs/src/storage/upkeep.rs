@@ -1,4 +1,7 @@
 //! The commands that measure queues, and that delete expired and purged messages.
+//!
+//! A receive cleans up only the messages that it meets. These commands do the rest, also for queues without consumers.
+//! Each one does a limited amount of work, and is safe to repeat.
 
 use std::num::NonZeroUsize;
 
@@ -7,7 +10,7 @@ use elastickv_store::Transaction;
 use elastickv_types::Span;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Record, Tag, directory, scan_records};
+use super::layout::{Record, Tag, directory, home_shard, scan_records};
 use super::redrive::MoveHistory;
 use super::shard::{Counters, OpenQueue};
 use super::{Command, MoveStatus, MoveTask, QueueId, SHARDS};
@@ -18,6 +21,7 @@ const GARBAGE_ROWS: NonZeroUsize = NonZeroUsize::new(1000).expect("it is not zer
 /// The most tasks and generations that one search returns.
 const MAX_WORK: usize = 2000;
 
+/// The number of messages in each state, for a queue or for some of its shards.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Depth {
     pub visible: u64,
@@ -85,15 +89,16 @@ impl Command<Error> for Tidy {
     type Output = Depth;
 
     fn home(&self) -> Bytes {
-        self.queue.shard(self.shards.first().copied().unwrap_or_default())
+        self.queue.shard(home_shard(self.shards.iter().copied()))
     }
 
     fn run(self, rows: &Transaction) -> Result<Depth> {
-        let (mut queue, mut depth) =
-            (OpenQueue::with_shards(rows, self.queue, &self.shards)?, Depth::default());
+        let mut queue = OpenQueue::with_shards(rows, self.queue, &self.shards)?;
+        let mut depth = Depth::default();
         for number in Vec::from_iter(queue.shards.keys().copied()) {
-            let is_complete = expire(&mut queue, number)? & queue.shard(number)?.release_due(TIDY_STEPS)?;
+            let has_expired_all = expire(&mut queue, number)?;
             let shard = queue.shard(number)?;
+            let has_released_all = shard.release_due(TIDY_STEPS)?;
             let Counters { messages, timers, delayed, .. } = shard.counters;
             depth = depth.plus(Depth {
                 visible: messages.count.checked_sub(timers.count).ok_or_else(Error::damaged)?,
@@ -102,14 +107,15 @@ impl Command<Error> for Tidy {
                 oldest_ms: (messages.count > 0)
                     .then(|| rows.now_ms().saturating_sub(messages.cursor.unix_ms)),
                 needs_commit: shard.has_changed(),
-                is_incomplete: !is_complete,
+                is_incomplete: !has_expired_all || !has_released_all,
             });
         }
-        queue.save().map(|()| depth)
+        queue.save()?;
+        Ok(depth)
     }
 }
 
-/// Returns whether the cursor has reached a message that has not expired.
+/// Deletes messages that are older than the retention period. Returns whether none of them is left.
 fn expire(queue: &mut OpenQueue<'_>, number: u8) -> Result<bool> {
     for _ in 0..TIDY_STEPS {
         let shard = queue.shard(number)?;
@@ -136,7 +142,8 @@ impl Command<Error> for FindWork {
     }
 
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
-        let (mut running, mut garbage) = (Vec::new(), Vec::new());
+        let mut running = Vec::new();
+        let mut garbage = Vec::new();
         scan_records(rows, Record::MoveTasks, |MoveHistory { tasks }| {
             running.extend(tasks.into_iter().filter(|task| task.status == MoveStatus::Running));
             Ok(running.len() < MAX_WORK)
@@ -160,7 +167,8 @@ impl Command<Error> for DeleteGarbage {
     fn run(self, rows: &Transaction) -> Result<Option<Bytes>> {
         let Garbage { queue, generation } = self.garbage;
         if self.shard >= SHARDS {
-            return Ok(rows.delete(self.garbage.key()).map(|()| None)?);
+            rows.delete(self.garbage.key())?;
+            return Ok(None);
         }
         // A restore may have brought the generation back.
         if OpenQueue::find(rows, queue, self.shard)?
@@ -170,7 +178,9 @@ impl Command<Error> for DeleteGarbage {
         }
         let Span { start, end } = Span::with_prefix(&queue.generation(self.shard, generation));
         let page = rows.scan_unvalidated(&start.max(self.start), &end, GARBAGE_ROWS)?;
-        page.rows.into_iter().try_for_each(|(key, _)| rows.delete(key))?;
+        for (key, _) in page.rows {
+            rows.delete(key)?;
+        }
         Ok(page.next)
     }
 }
