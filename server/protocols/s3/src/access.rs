@@ -1,4 +1,8 @@
 //! Who sends a request, and what it may do.
+//!
+//! A signed request needs the roles for its operation, and a grant for its bucket or object. Policies and ACLs do not
+//! apply to it. A request without a signature is *anonymous*. It can only read, and only if the policy of the bucket or
+//! an ACL allows that for everyone.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -42,30 +46,25 @@ impl Caller {
     /// A long transfer ends if its access key is replaced, or if its user loses a privilege.
     pub fn check_still_allowed(&self, store: &Store) -> Result<()> {
         let Some((id, earlier)) = &self.key else { return Ok(()) };
-        let includes_earlier = |now: AccessKey| {
-            now.secret == earlier.secret
-                && now.identity.permissions().includes(earlier.identity.permissions())
-                && [Role::Read, Role::Write]
-                    .into_iter()
-                    .all(|role| now.identity.has(role) || !earlier.identity.has(role))
-        };
-        if store.access_key(id).is_some_and(includes_earlier) {
-            Ok(())
-        } else {
-            Err(Code::AccessDenied.into())
+        let current = store.access_key(id).ok_or(Code::AccessDenied)?;
+        let has_lost = |role| earlier.identity.has(role) && !current.identity.has(role);
+        let keeps_grants = current.identity.permissions().includes(earlier.identity.permissions());
+        if current.secret != earlier.secret || !keeps_grants || has_lost(Role::Read) || has_lost(Role::Write)
+        {
+            return Err(Code::AccessDenied.into());
         }
+        Ok(())
     }
 
     /// `name` is a bucket, or `BUCKET/KEY`.
     pub fn check(&self, action: Action, name: &str) -> Result<()> {
-        Ok(self
-            .identity
-            .permissions()
-            .check(action, Resource::named(ResourceKind::Bucket, name.as_bytes()))?)
+        let resource = Resource::named(ResourceKind::Bucket, name.as_bytes());
+        Ok(self.identity.permissions().check(action, resource)?)
     }
 }
 
 impl Request<'_> {
+    /// Verifies the signature of the head. The returned verifier checks the signatures in a chunked body.
     pub fn authenticate(&self, signature: &S3Signature<'_>) -> Result<(Caller, Option<ChunkVerifier>)> {
         let key = self.store().access_key(&signature.key_id).map(|key| (signature.key_id.clone(), key));
         let verify = |secret: Option<&[u8]>, now_ms| signature.verify(secret, now_ms);
@@ -74,6 +73,7 @@ impl Request<'_> {
         Ok((Caller { identity, key }, verifier))
     }
 
+    /// Denies an anonymous request.
     pub fn caller(&self) -> Result<&Caller> {
         Ok(self.caller.as_ref().ok_or(Code::AccessDenied)?)
     }
@@ -85,7 +85,8 @@ impl Request<'_> {
     /// Checks the roles and the grants of a signed request.
     pub fn authorize(&self, access: Access) -> Result<()> {
         let caller = self.caller()?;
-        let (call, address) = (self.operation.name, self.connection.address);
+        let call = self.operation.name;
+        let address = self.connection.address;
         let is_write = matches!(access, Access::Batch | Access::Write | Access::Manage | Access::Drop);
         let roles: &[Role] = if is_write { &[Role::Read, Role::Write] } else { &[Role::Read] };
         let has_roles = self.store().authorize_identified(Ok(caller.identity.clone()), roles, call, address);
@@ -99,16 +100,14 @@ impl Request<'_> {
             Access::Describe | Access::Inspect => caller.check(Action::Read, &self.bucket),
             Access::List => {
                 let prefix = format!("{}/{}", self.bucket, self.parameter("prefix").unwrap_or_default());
-                Ok(permissions
-                    .check(Action::Read, Resource::with_prefix(ResourceKind::Bucket, prefix.as_bytes()))?)
+                let objects = Resource::with_prefix(ResourceKind::Bucket, prefix.as_bytes());
+                Ok(permissions.check(Action::Read, objects)?)
             }
             Access::Read => self.check_object(Action::Read, &self.key),
             Access::Write => self.check_object(Action::Write, &self.key),
             Access::Manage | Access::Drop => {
-                caller.check(
-                    if access == Access::Drop { Action::Drop } else { Action::Manage },
-                    &self.bucket,
-                )?;
+                let action = if access == Access::Drop { Action::Drop } else { Action::Manage };
+                caller.check(action, &self.bucket)?;
                 self.store().audit_change(&caller.identity, address, call, &self.id);
                 Ok(())
             }
@@ -136,6 +135,7 @@ impl Request<'_> {
         if key.is_none() || !bucket.honors_acls() {
             return Err(Code::AccessDenied.into());
         }
+        // Only the ACL of the object can still allow the request. `find_object` checks it.
         self.needs_public_object.store(true, Relaxed);
         Ok(())
     }

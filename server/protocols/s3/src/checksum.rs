@@ -1,4 +1,10 @@
 //! The checksums of bodies and of multipart objects.
+//!
+//! Each object has two checksums: the ETag, which uses MD5, and one whose algorithm the client chooses. No node sees
+//! all bytes of a multipart object, so its checksum is derived from those of its parts, in one of two ways:
+//!
+//! - A *composite* checksum is the checksum of the checksums. Its text ends with the number of parts.
+//! - A *full object* checksum equals the checksum of all bytes. Only CRCs can be combined like this.
 
 use std::fmt;
 
@@ -84,7 +90,9 @@ impl Algorithm {
     }
 
     fn length(self) -> usize {
-        Self::ALL.iter().find(|(algorithm, _)| *algorithm == self).map_or(0, |(_, length)| *length)
+        let known = Self::ALL.into_iter().find(|(algorithm, _)| *algorithm == self);
+        let (_, length) = known.expect("the table has every algorithm");
+        length
     }
 
     /// Only a CRC of a whole object can be computed from the checksums of its parts.
@@ -125,7 +133,9 @@ impl Algorithm {
     pub fn compose<'a>(self, parts: impl ExactSizeIterator<Item = &'a Checksum>) -> Checksum {
         let count = parts.len().try_into().unwrap_or(u16::MAX);
         let mut hasher = self.hasher();
-        parts.for_each(|part| hasher.update(&part.bytes));
+        for part in parts {
+            hasher.update(&part.bytes);
+        }
         Checksum { parts: count, ..hasher.finish(self) }
     }
 
@@ -206,7 +216,9 @@ impl Hashers {
     }
 
     pub fn update(&mut self, bytes: &[u8]) {
-        self.0.iter_mut().for_each(|(_, hasher)| hasher.update(bytes));
+        for (_, hasher) in &mut self.0 {
+            hasher.update(bytes);
+        }
     }
 
     pub fn finish(self) -> Checksums {
@@ -223,6 +235,7 @@ impl Checksums {
         self.0.iter().find(|checksum| checksum.algorithm == algorithm)
     }
 
+    /// For an algorithm that must have been computed.
     pub fn get(&self, algorithm: Algorithm) -> Result<&Checksum> {
         self.find(algorithm).ok_or_else(|| Code::InternalError.into())
     }

@@ -1,4 +1,10 @@
-//! Streams the bytes of large objects to and from their chunks. A chunk is a plain write to one group.
+//! Streams the bytes of large objects to and from their chunks.
+//!
+//! A chunk is a plain write to one group. It needs no transaction, because its key is unique and its value never
+//! changes. For the same reason, a retry is always safe, and any replica that has the chunk can serve a read.
+//!
+//! A transfer has a window of a few chunks in flight. The window hides the latency of replication, limits the memory,
+//! and applies backpressure to the client. A [`Lease`] protects the chunks from garbage collection meanwhile.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -16,6 +22,7 @@ use elastickv_sys::task::{self, JoinHandle};
 use elastickv_types::{GroupId, Timestamp, millis};
 use futures_util::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,9 +37,9 @@ const WINDOW: usize = 4;
 const CHUNKS_PER_GROUP: usize = 2;
 const RENEWALS_PER_LEASE: u32 = 4;
 /// A transfer outlasts a failure of this many request timeouts, because a client could only start again.
-const PATIENCE: u32 = 4;
+const RETRY_TIMEOUTS: u32 = 4;
 /// The end of a lease that has no record.
-const LOST: u64 = 0;
+pub const NO_RECORD: u64 = 0;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(derive_more::Debug)]
@@ -62,6 +69,16 @@ pub struct Destination {
     pub after: Timestamp,
 }
 
+#[derive(derive_more::Debug, Serialize, Deserialize)]
+#[debug("WriteChunk")]
+pub struct WriteChunk {
+    key: Bytes,
+    value: Bytes,
+    after: Timestamp,
+    /// The end of the lease.
+    until_ms: u64,
+}
+
 impl Drop for Lease {
     fn drop(&mut self) {
         self.renewal.abort();
@@ -72,13 +89,13 @@ impl Drop for Lease {
 /// the lease, because the deletion of the upload's chunks may have ended.
 impl Procedure for Chunks {
     const NAME: &'static str = "s3.write-chunk";
-    type Request = (Bytes, Bytes, Timestamp, u64);
+    type Request = WriteChunk;
     type Response = Option<Timestamp>;
 
     async fn execute(
         &self,
         Call { store, group, .. }: Call<'_>,
-        (key, value, after, until_ms): &Self::Request,
+        WriteChunk { key, value, after, until_ms }: &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         group.wait_for_leadership().await?;
         let new = || Arc::new(Semaphore::new(CHUNKS_PER_GROUP));
@@ -105,32 +122,35 @@ impl Chunks {
         millis(self.grace)
     }
 
-    /// A download needs no record at first. If its object is deleted, the next renewal finds the new record.
+    /// Renews the garbage record `id` in the background. A download starts with [`NO_RECORD`]. If its object is
+    /// deleted, the next renewal finds the new record.
     pub fn lease(self: &Arc<Self>, shard: ShardId, id: Id, until_ms: u64) -> Lease {
         let until_ms = Arc::new(AtomicU64::new(until_ms));
-        let (chunks, renewed) = (self.clone(), until_ms.clone());
+        let chunks = self.clone();
+        let renewed = until_ms.clone();
         let renewal = task::spawn(async move {
             while !SafetyRule::ChunkLeases.is_disabled() {
                 sleep(chunks.grace / RENEWALS_PER_LEASE).await;
                 let renew = RenewBlobs { shard, id, grace_ms: chunks.grace_ms() };
                 if let Ok(until_ms) = chunks.commands.run(renew, Mode::IdempotentWrite).await {
-                    renewed.store(until_ms.unwrap_or(LOST), Ordering::Relaxed);
+                    renewed.store(until_ms.unwrap_or(NO_RECORD), Ordering::Relaxed);
                 }
             }
         });
         Lease { until_ms, renewal }
     }
 
-    /// Repeats an attempt after a temporary error or a result of `None`.
-    async fn persist<T, F>(&self, attempt: impl Fn() -> F) -> Result<Option<T>>
+    /// Repeats an attempt after a temporary error, or if `is_pending` is true for its output. At the deadline, it
+    /// returns the last result.
+    async fn retry<T, F>(&self, attempt: impl Fn() -> F, is_pending: impl Fn(&T) -> bool) -> Result<T>
     where
-        F: Future<Output = Result<Option<T>, StoreError>>,
+        F: Future<Output = Result<T, StoreError>>,
     {
-        let deadline = Instant::now() + self.store.request_timeout() * PATIENCE;
+        let deadline = Instant::now() + self.store.request_timeout() * RETRY_TIMEOUTS;
         loop {
             let result = attempt().await;
             let is_temporary = match &result {
-                Ok(output) => output.is_none(),
+                Ok(output) => is_pending(output),
                 Err(error) => matches!(
                     error.kind(),
                     ErrorKind::Unavailable | ErrorKind::OutcomeUnknown | ErrorKind::Busy
@@ -187,13 +207,16 @@ impl Chunks {
     ) -> Result<Timestamp> {
         let attempt = || async {
             let until_ms = until_ms.load(Ordering::Relaxed);
-            if until_ms == LOST {
-                return Ok(Some(None));
+            if until_ms == NO_RECORD {
+                return Ok(None);
             }
-            let request = (key.clone(), value.clone(), after, until_ms);
-            Ok(self.store.call_home(&*self, &key, &request, CallKind::RepeatableWrite).await?.map(Some))
+            let request = WriteChunk { key: key.clone(), value: value.clone(), after, until_ms };
+            self.store.call_home(&*self, &key, &request, CallKind::RepeatableWrite).await
         };
-        Ok(self.persist(attempt).await?.flatten().ok_or(Code::RequestTimeout)?)
+        // The leader refuses a chunk after the end of the lease. While the record exists, a renewal can extend it.
+        let awaits_renewal =
+            |written: &Option<Timestamp>| written.is_none() && until_ms.load(Ordering::Relaxed) != NO_RECORD;
+        Ok(self.retry(attempt, awaits_renewal).await?.ok_or(Code::RequestTimeout)?)
     }
 
     /// The bytes `range` of the concatenated blobs. The stream reads ahead, and keeps the lease.
@@ -207,8 +230,10 @@ impl Chunks {
     ) -> impl Stream<Item = Result<Bytes>> + use<> {
         let chunks = self.clone();
         let reads = pieces(blobs, range).map(move |Piece { blob, index, length, wanted }| {
+            // This moves the lease into the closure, which lives as long as the stream.
             let _lease = &lease;
-            let (chunks, transfer) = (chunks.clone(), transfer.clone());
+            let chunks = chunks.clone();
+            let transfer = transfer.clone();
             task::spawn(async move {
                 let chunk = chunks.read_one(bucket.chunk_key(blob, index)).await?;
                 let chunk = chunk.filter(|chunk| chunk.len() == length);
@@ -230,7 +255,7 @@ impl Chunks {
         if let Ok(Some(chunk)) = get(Consistency::Stale).await {
             return Ok(Some(chunk));
         }
-        Ok(self.persist(|| async { get(Consistency::Linearizable).await.map(Some) }).await?.flatten())
+        self.retry(|| async { get(Consistency::Linearizable).await }, |_| false).await
     }
 }
 
@@ -252,15 +277,18 @@ async fn read_chunk(payload: &mut Payload, rest: &mut Bytes) -> Result<Bytes> {
 struct Piece {
     blob: Id,
     index: u32,
+    /// The length that the whole chunk must have.
     length: usize,
     wanted: Range<usize>,
 }
 
+/// Maps a range of the concatenated blobs to their chunks.
 fn pieces(blobs: Vec<Blob>, range: Range<u64>) -> impl Iterator<Item = Piece> {
     const SIZE: u64 = CHUNK_BYTES as u64;
-    let with_offsets =
-        blobs.into_iter().scan(0, |end, blob| Some((blob, std::mem::replace(end, *end + blob.size))));
-    with_offsets.flat_map(move |(blob, offset)| {
+    let mut next_offset = 0;
+    blobs.into_iter().flat_map(move |blob| {
+        let offset = next_offset;
+        next_offset += blob.size;
         let [start, end] = [range.start, range.end].map(|bound| bound.saturating_sub(offset).min(blob.size));
         let indexes = if start < end { start / SIZE..end.div_ceil(SIZE) } else { 0..0 };
         indexes.map(move |index| {

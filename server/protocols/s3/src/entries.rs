@@ -37,7 +37,11 @@ impl S3Service {
     ) -> Result<EntryPage, EntryError> {
         let path = path(&container, prefix.as_bytes());
         permissions.check(Action::Read, Resource::with_prefix(ResourceKind::Bucket, &path))?;
-        [&prefix, &after].into_iter().filter(|key| !key.is_empty()).try_for_each(|key| check_key(key))?;
+        for key in [&prefix, &after] {
+            if !key.is_empty() {
+                check_key(key)?;
+            }
+        }
         let list = List {
             bucket: self.bucket_id(&container).await?,
             kind: ListKind::Objects,

@@ -1,4 +1,8 @@
 //! Turns an HTTP request into a call of an operation.
+//!
+//! A request passes these steps in order: the address, the route, CORS, authentication, authorization, and the
+//! operation. Only the operation reads the body. So a client that sends `Expect: 100-continue` learns of a refusal
+//! before it uploads its data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,9 +88,11 @@ impl Handler for S3Service {
             connection.transfer().record_progress();
         }
         request.record(&result, began);
-        let reply = result.unwrap_or_else(|error| request.error_reply(&parts.method, error));
-        let reply = cors.iter().fold(reply, |reply, (name, value)| reply.header(name, value));
-        let mut reply = reply.header("x-amz-request-id", &request.id);
+        let mut reply = result.unwrap_or_else(|error| request.error_reply(&parts.method, error));
+        for (name, value) in cors {
+            reply = reply.header(name, value);
+        }
+        reply = reply.header("x-amz-request-id", &request.id);
         if parts.headers.contains_key("expect") && (length == Some(0) || !request.payload.has_begun()) {
             // The client has got no "100 Continue". botocore would misread the next response on this connection.
             reply = reply.header("connection", "close");
@@ -103,17 +109,21 @@ impl Handler for S3Service {
     }
 }
 
+/// The bucket in a host name of the form `BUCKET.DOMAIN` or `BUCKET.localhost`.
+fn bucket_in_host<'a>(host: &'a str, domain: Option<&str>) -> Option<&'a str> {
+    if Some(host) == domain {
+        return None;
+    }
+    let mut suffixes = domain.into_iter().chain(["localhost"]);
+    let bucket = suffixes.find_map(|suffix| host.strip_suffix(suffix)?.strip_suffix('.'))?;
+    is_bucket_name(bucket).then_some(bucket)
+}
+
 impl Request<'_> {
+    /// Sets `cors` as early as possible, because an error response needs these headers too.
     async fn run(&mut self, parts: &Parts, cors: &mut Vec<(&'static str, String)>) -> Result<Reply> {
         let is_virtual_host = self.read_address(parts)?;
-        // As in the signature, the last of several equal parameters counts, and a header comes before all of them.
-        let parameters = aws::query_parameters(parts).map(|(name, value)| (name.to_ascii_lowercase(), value));
-        for (name, value) in BTreeMap::from_iter(parameters.filter(|(name, _)| name.starts_with("x-amz-"))) {
-            // The SDK for JavaScript presigns uploads with the checksum of an empty body.
-            if (name.as_str(), &*value) != ("x-amz-checksum-crc32", "AAAAAA==") {
-                self.add_header(&name, &value)?;
-            }
-        }
+        self.add_query_headers(parts)?;
         self.operation = api::route(&parts.method, self)?;
         *cors = self.check_origin(parts).await?;
         let access = self.operation.access;
@@ -133,17 +143,31 @@ impl Request<'_> {
         (self.operation.run)(self).await
     }
 
+    /// A presigned URL has its `x-amz-*` headers in the query. As in the signature, the last of several equal
+    /// parameters counts, and a header comes before all of them.
+    fn add_query_headers(&mut self, parts: &Parts) -> Result<()> {
+        let parameters = aws::query_parameters(parts).map(|(name, value)| (name.to_ascii_lowercase(), value));
+        for (name, value) in BTreeMap::from_iter(parameters.filter(|(name, _)| name.starts_with("x-amz-"))) {
+            // The SDK for JavaScript presigns uploads with the checksum of an empty body.
+            let is_placeholder = name == "x-amz-checksum-crc32" && value == "AAAAAA==";
+            if !is_placeholder {
+                self.add_header(&name, &value)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Sets the bucket and the key. Returns whether the bucket is in the name of the host.
     fn read_address(&mut self, parts: &Parts) -> Result<bool> {
         let host = aws::header(parts, "host").unwrap_or("localhost");
-        let name = host.split(':').next().unwrap_or_default().to_ascii_lowercase();
+        let name = host.split_once(':').map_or(host, |(name, _port)| name).to_ascii_lowercase();
         let domain = self.service.settings.domain.as_deref();
-        let in_host =
-            domain.into_iter().chain(["localhost"]).find_map(|it| name.strip_suffix(it)?.strip_suffix('.'));
-        let in_host = in_host.filter(|bucket| is_bucket_name(bucket) && Some(name.as_str()) != domain);
+        let in_host = bucket_in_host(&name, domain);
         let path = parts.uri.path().strip_prefix('/').unwrap_or_default();
-        let (bucket, key) =
-            in_host.map(|bucket| (bucket, path)).or(path.split_once('/')).unwrap_or((path, ""));
+        let (bucket, key) = match in_host {
+            Some(bucket) => (bucket, path),
+            None => path.split_once('/').unwrap_or((path, "")),
+        };
         self.key = percent_decode_str(key).decode_utf8().map_err(|_| Code::InvalidURI)?.into_owned();
         self.bucket = bucket.to_owned();
         if !path.is_empty() && !is_bucket_name(bucket) {
@@ -204,7 +228,8 @@ impl Request<'_> {
         }
     }
 
-    /// The last step before an authorized request runs.
+    /// The last step before an authorized request runs. It refuses unsupported headers, and sets the id of the
+    /// bucket.
     pub async fn prepare(&mut self) -> Result<()> {
         for name in self.headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with("x-amz-")) {
             if let Some((_, feature)) =
@@ -224,6 +249,7 @@ impl Request<'_> {
         Ok(())
     }
 
+    /// Updates the metrics, and audits a refusal.
     fn record(&self, result: &Result<Reply>, began: MonotonicTime) {
         let Port { clock, statistics, store, .. } = &*self.service.port;
         let operation = self.operation.name;

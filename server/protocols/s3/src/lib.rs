@@ -1,5 +1,14 @@
 //! The S3 protocol, on top of the [`Store`](elastickv_store::Store) (ADR 87).
 //!
+//! A bucket maps keys to objects. A write replaces an object atomically: a reader gets the old bytes or the new bytes,
+//! never a mix. But an object can be much larger than a transaction. Data and metadata are therefore separate:
+//!
+//! - The bytes of a large upload are a *blob*. A blob has a random id, and consists of immutable *chunks*.
+//! - The metadata of an object is a *version*, which refers to blobs. One small transaction publishes the version.
+//!   Before that, no reader can find the blobs.
+//!
+//! A small object needs no blob, because its bytes fit into the transaction of its metadata.
+//!
 //! ```text
 //! the node of the client                               leaders
 //! elastickv-aws ──▶ http ──▶ api ──┬─────────────────▶ storage: the metadata, in the group of a shard

@@ -1,5 +1,14 @@
 //! Decodes and checks the body of a request while it arrives. It buffers only a few kilobytes.
 //!
+//! A body has one of three framings: plain bytes, the file of an HTML form, or `aws-chunked`. The last one lets a client
+//! sign and hash its data while it sends. Its chunks are not related to the stored chunks of a blob.
+//!
+//! ```text
+//! SIZE[;chunk-signature=SIGNATURE] CRLF DATA CRLF     repeated; each signature also covers the previous one
+//! 0[;chunk-signature=SIGNATURE] CRLF
+//! [x-amz-checksum-ALGORITHM:VALUE CRLF]               the trailer
+//! ```
+//!
 //! The bytes are trustworthy only after [`Payload::verify`]. So nothing may be published before.
 
 use std::collections::BTreeMap;
@@ -24,6 +33,7 @@ const MAX_BOUNDARY_BYTES: usize = 70;
 
 pub type ByteStream = Pin<Box<dyn Stream<Item = Result<Bytes>> + Send + Sync>>;
 
+/// The body of a request, and what the client has declared about it.
 #[derive(derive_more::Debug)]
 #[debug("Payload")]
 pub struct Payload {
@@ -45,6 +55,7 @@ pub struct Payload {
     is_copy: bool,
 }
 
+/// A buffered reader for the bytes from the network.
 struct Input {
     /// `None` after the end.
     stream: Option<ByteStream>,
@@ -100,16 +111,18 @@ impl Input {
             if self.buffer.is_empty() && !self.read_more().await? {
                 break;
             }
-            let searched = taken.len().saturating_sub(delimiter.len());
-            let count = self.buffer.len().min(MAX_LINE_BYTES);
-            taken.extend_from_slice(self.buffer.get(..count).unwrap_or_default());
-            let end =
-                taken.get(searched..).and_then(|new| memmem::find(new, delimiter)).map(|at| searched + at);
-            self.buffer.advance(count - end.map_or(0, |end| taken.len() - end - delimiter.len()));
-            if let Some(end) = end {
+            // The delimiter may begin in the bytes that were already searched.
+            let old_len = taken.len();
+            let start = old_len.saturating_sub(delimiter.len());
+            taken.extend(self.buffer.iter().take(MAX_LINE_BYTES));
+            let (_, unsearched) = taken.split_at(start);
+            if let Some(offset) = memmem::find(unsearched, delimiter) {
+                let end = start + offset;
+                self.buffer.advance(end + delimiter.len() - old_len);
                 taken.truncate(end);
                 return Ok((end <= limit).then(|| taken.into()));
             }
+            self.buffer.advance(taken.len() - old_len);
         }
         Ok(None)
     }
@@ -129,7 +142,8 @@ impl Chunked {
             self.remaining = u64::from_str_radix(size, 16).map_err(|_| Code::IncompleteBody)?;
             extension.trim_start_matches("chunk-signature=").clone_into(&mut self.signature);
             if self.remaining == 0 {
-                return self.verify().map(|()| None);
+                self.verify()?;
+                return Ok(None);
             }
         }
         let data = input.take(self.remaining).await?.ok_or(Code::IncompleteBody)?;
@@ -240,8 +254,9 @@ impl Payload {
         let boundary =
             content_type.strip_prefix("multipart/form-data").and_then(|rest| parameter(rest, "boundary"));
         let boundary =
-            boundary.filter(|it| it.len() <= MAX_BOUNDARY_BYTES).ok_or(Code::MalformedPOSTRequest)?;
+            boundary.filter(|text| text.len() <= MAX_BOUNDARY_BYTES).ok_or(Code::MalformedPOSTRequest)?;
         let delimiter = format!("\r\n--{boundary}").into_bytes();
+        // With this line break, the first boundary looks like all others.
         self.input.buffer = Bytes::from_static(b"\r\n");
         let mut budget = MAX_FORM_BYTES;
         let mut take_until = async |delimiter: &[u8]| {
@@ -261,7 +276,7 @@ impl Payload {
             let head = take_until(b"\r\n\r\n").await?;
             let disposition =
                 head.lines().find(|line| line.to_ascii_lowercase().starts_with("content-disposition"));
-            let disposition = disposition.unwrap_or_default();
+            let disposition = disposition.ok_or(Code::MalformedPOSTRequest)?;
             let name = parameter(disposition, "name").ok_or(Code::MalformedPOSTRequest)?.to_ascii_lowercase();
             if name == "file" {
                 let file =
@@ -278,38 +293,50 @@ impl Payload {
 
     /// Returns some decoded bytes, or `None` after all of them.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
-        let (data, is_exact) = match &mut self.framing {
+        let data = match &mut self.framing {
             Framing::Ended => return Ok(None),
-            Framing::Plain => (self.input.take(u64::MAX).await?, true),
-            Framing::Chunked(chunked) => {
-                let data = chunked.next(&mut self.input).await?;
-                if data.is_none() {
-                    let algorithm = self.algorithm.filter(|_| self.awaits_trailer);
-                    self.checksum =
-                        chunked.finish(&mut self.input, algorithm).await?.or(self.checksum.take());
-                }
-                (data, true)
-            }
-            Framing::File(delimiter) => (next_of_file(&mut self.input, delimiter).await?, false),
+            Framing::Plain => self.input.take(u64::MAX).await?,
+            Framing::Chunked(chunked) => chunked.next(&mut self.input).await?,
+            Framing::File(delimiter) => next_of_file(&mut self.input, delimiter).await?,
         };
-        self.position += data.as_ref().map_or(0, |data| data.len() as u64);
-        let is_complete = data.is_none();
-        if self.length.is_some_and(|length| {
-            self.position > length || (is_complete && is_exact && self.position < length)
-        }) {
+        match &data {
+            Some(data) => self.advance(data.len())?,
+            None => self.finish().await?,
+        }
+        Ok(data)
+    }
+
+    /// Counts decoded bytes, and checks that the body is not too long.
+    fn advance(&mut self, bytes: usize) -> Result<()> {
+        self.position += bytes as u64;
+        if self.length.is_some_and(|length| self.position > length) {
             return Err(Code::IncompleteBody.into());
         }
-        let (min, max) = self.size_limits;
+        let (_, max) = self.size_limits;
         if self.position > max {
             return Err(Code::EntityTooLarge.detail("MaxSizeAllowed", max));
         }
-        if is_complete && self.position < min {
+        Ok(())
+    }
+
+    /// Reads the trailer, and checks that the body is not too short.
+    async fn finish(&mut self) -> Result<()> {
+        if let Framing::Chunked(chunked) = &mut self.framing {
+            let algorithm = if self.awaits_trailer { self.algorithm } else { None };
+            if let Some(checksum) = chunked.finish(&mut self.input, algorithm).await? {
+                self.checksum = Some(checksum);
+            }
+        }
+        let is_form = matches!(self.framing, Framing::File(_));
+        if !is_form && self.length.is_some_and(|length| self.position < length) {
+            return Err(Code::IncompleteBody.into());
+        }
+        let (min, _) = self.size_limits;
+        if self.position < min {
             return Err(Code::EntityTooSmall.detail("MinSizeAllowed", min));
         }
-        if is_complete {
-            self.framing = Framing::Ended;
-        }
-        Ok(data)
+        self.framing = Framing::Ended;
+        Ok(())
     }
 
     /// The checksums that [`Self::verify`] needs.
@@ -378,7 +405,9 @@ pub fn checksum_header(headers: &HeaderMap) -> Result<Option<(Algorithm, &str)>>
     let mut found = named.filter(|(name, _)| !["algorithm", "mode", "type"].contains(name));
     match (found.next(), found.next()) {
         (Some((name, value)), None) => {
-            Ok(Some((Algorithm::parse(name)?, value.to_str().unwrap_or_default())))
+            let algorithm = Algorithm::parse(name)?;
+            let text = value.to_str().map_err(|_| invalid_value(&algorithm.header()))?;
+            Ok(Some((algorithm, text)))
         }
         (None, _) => Ok(None),
         _ => Err(several_checksums()),
@@ -418,7 +447,8 @@ mod tests {
         }
         let mut hashers = Hashers::new(payload.algorithms());
         hashers.update(&bytes);
-        payload.verify(&hashers.finish()).map(|()| bytes)
+        payload.verify(&hashers.finish())?;
+        Ok(bytes)
     }
 
     #[test]

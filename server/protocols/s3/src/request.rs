@@ -71,6 +71,7 @@ pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}"))
 }
 
+/// The name of a bucket must be valid in a host name.
 pub fn is_bucket_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let is_label =
@@ -105,7 +106,8 @@ pub fn http_time(unix_ms: u64) -> String {
 
 /// `None` if the header is missing or invalid.
 pub fn is_modified_since(header: Option<&str>, modified_ms: u64) -> Option<bool> {
-    Some(timestamp(modified_ms) > DateTimeParser::new().relaxed_weekday(true).parse_timestamp(header?).ok()?)
+    let since = DateTimeParser::new().relaxed_weekday(true).parse_timestamp(header?).ok()?;
+    Some(timestamp(modified_ms) > since)
 }
 
 pub fn quoted_etag(md5: &Checksum) -> String {
@@ -127,20 +129,13 @@ impl Request<'_> {
 
     /// A parameter such as `max-keys`.
     pub fn count(&self, name: &str) -> Result<Option<usize>> {
-        let parse = |text: &str| match text.parse::<i32>().map(usize::try_from) {
-            Ok(Ok(count)) => Ok(count),
-            Ok(_) => Err(Error::argument(
-                name,
-                text,
-                format!("Argument {name} must be an integer between 0 and {}", i32::MAX),
-            )),
-            Err(_) => Err(Error::argument(
-                name,
-                text,
-                format!("Provided {name} not an integer or within integer range"),
-            )),
+        let Some(text) = self.parameter(name).filter(|text| !text.is_empty()) else { return Ok(None) };
+        let problem = match text.parse::<i32>().map(usize::try_from) {
+            Ok(Ok(count)) => return Ok(Some(count)),
+            Ok(Err(_)) => format!("Argument {name} must be an integer between 0 and {}", i32::MAX),
+            Err(_) => format!("Provided {name} not an integer or within integer range"),
         };
-        self.parameter(name).filter(|text| !text.is_empty()).map(parse).transpose()
+        Err(Error::argument(name, text, problem))
     }
 
     pub fn object(&self) -> ObjectKey {
@@ -151,14 +146,17 @@ impl Request<'_> {
         self.parameter("versionId").map(str::parse).transpose()
     }
 
+    /// How long unused chunks are kept. It is also the length of a lease.
     pub fn grace_ms(&self) -> u64 {
         self.service.chunks.grace_ms()
     }
 
+    /// Runs a command that sees all acknowledged writes.
     pub async fn read<C: Command<Error>>(&self, command: C) -> Result<C::Output> {
         self.service.commands.run(command, Mode::Read).await
     }
 
+    /// Runs a command at most once, even if the call to the leader is retried.
     pub async fn write<C: Command<Error>>(&self, command: C) -> Result<C::Output> {
         self.service.commands.run(command, Mode::Write(self.connection.next_number())).await
     }
@@ -175,14 +173,18 @@ impl Request<'_> {
         }
         let mut hashers = Hashers::new(self.payload.algorithms());
         compute(&body, || hashers.update(&body));
-        self.payload.verify(&hashers.finish()).map(|()| body)
+        self.payload.verify(&hashers.finish())?;
+        Ok(body)
     }
 
     /// Returns `None` for an empty body.
     pub async fn read_optional_xml(&mut self, root: &str, limit: usize) -> Result<Option<Element>> {
         let body = self.read_body(limit).await?;
         self.charge.grow(xml::parsed_size(&body))?;
-        (!body.is_empty()).then(|| compute(&body, || Element::parse(&body, root))).transpose()
+        if body.is_empty() {
+            return Ok(None);
+        }
+        compute(&body, || Element::parse(&body, root)).map(Some)
     }
 
     pub async fn read_xml(&mut self, root: &str, limit: usize) -> Result<Element> {
@@ -216,7 +218,10 @@ impl Reply {
     }
 
     pub fn header_if(self, name: &str, value: Option<impl Display>) -> Self {
-        value.into_iter().fold(self, |reply, value| reply.header(name, value))
+        match value {
+            Some(value) => self.header(name, value),
+            None => self,
+        }
     }
 
     pub fn version(self, version: Option<VersionId>) -> Self {

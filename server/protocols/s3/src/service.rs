@@ -119,6 +119,7 @@ impl S3Service {
         Ok(parts.into_iter().fold(Usage::default(), |total, (usage, _)| total.plus(usage)))
     }
 
+    /// Computes the id for a name. The bucket need not exist.
     pub(crate) async fn bucket_id(&self, name: &str) -> Result<BucketId> {
         let hasher = self.port.store.name_hasher().await?;
         Ok(BucketId::new(|name| hasher.hash(name), name))
@@ -131,7 +132,9 @@ impl S3Service {
 
     pub(crate) fn shards_by_group(&self, bucket: BucketId) -> BTreeMap<GroupId, Vec<u8>> {
         let mut by_group = BTreeMap::<_, Vec<u8>>::new();
-        bucket.shards().for_each(|shard| by_group.entry(self.group_of(shard)).or_default().push(shard.1));
+        for shard in bucket.shards() {
+            by_group.entry(self.group_of(shard)).or_default().push(shard.number);
+        }
         by_group
     }
 }

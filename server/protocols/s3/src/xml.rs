@@ -1,4 +1,7 @@
 //! The XML documents of requests and responses, as trees.
+//!
+//! S3 needs only a part of XML: an element has either text or children. The parser limits the depth and the number of
+//! elements, because its input comes from clients.
 
 use std::borrow::Cow;
 use std::fmt::{Display, Write};
@@ -45,6 +48,7 @@ impl Element {
     fn parse_text(text: &str) -> Option<Self> {
         let mut reader = Reader::from_str(text);
         reader.config_mut().expand_empty_elements = true;
+        // The stack of unclosed elements. Its bottom is a placeholder, whose only child will be the root.
         let mut open = vec![Self::default()];
         let mut count = 0;
         loop {
@@ -94,6 +98,7 @@ impl Element {
         self.text_of(name).ok_or_else(malformed)
     }
 
+    /// Returns `None` if the child is absent, and an error if its text is invalid.
     pub fn value_of<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         self.text_of(name).map(|text| text.trim().parse().map_err(|_| malformed())).transpose()
     }
@@ -113,6 +118,7 @@ impl Element {
         self
     }
 
+    /// Appends a child that has only text.
     pub fn with(self, name: impl Into<Cow<'static, str>>, value: impl Display) -> Self {
         self.child(Self { text: value.to_string(), ..element(name) })
     }
@@ -139,8 +145,11 @@ impl Element {
                 _ => out.push(character),
             }
         }
-        self.children.iter().for_each(|child| child.write("", out));
-        out.extend(["</", self.name.split(' ').next().unwrap_or_default(), ">"]);
+        for child in &self.children {
+            child.write("", out);
+        }
+        let name = self.name.split_once(' ').map_or(&*self.name, |(name, _attributes)| name);
+        out.extend(["</", name, ">"]);
     }
 }
 

@@ -42,7 +42,8 @@ pub async fn check_publication(request: &Request<'_>) -> Result<()> {
     request.find_bucket().await?.check_public_acl()
 }
 
-async fn read(request: &mut Request<'_>) -> Result<bool> {
+/// Reads the new ACL from the body, or else from the header `x-amz-acl`.
+async fn asks_for_public_reads(request: &mut Request<'_>) -> Result<bool> {
     let Some(policy) = request.read_optional_xml("AccessControlPolicy", SETTING_BYTES).await? else {
         request.header("x-amz-acl").ok_or_else(malformed)?;
         return is_public(request);
@@ -75,8 +76,10 @@ pub async fn get_of_bucket(request: &mut Request<'_>) -> Result<Reply> {
 }
 
 pub async fn put_of_bucket(request: &mut Request<'_>) -> Result<Reply> {
-    let is_public = read(request).await?;
-    is_public.then(|| request.caller()?.check(Action::Read, &request.bucket)).transpose()?;
+    let is_public = asks_for_public_reads(request).await?;
+    if is_public {
+        request.caller()?.check(Action::Read, &request.bucket)?;
+    }
     request.change_bucket(BucketChange::Listable(is_public), 200).await
 }
 
@@ -86,7 +89,7 @@ pub async fn get_of_object(request: &mut Request<'_>) -> Result<Reply> {
 }
 
 pub async fn put_of_object(request: &mut Request<'_>) -> Result<Reply> {
-    let is_public = read(request).await?;
+    let is_public = asks_for_public_reads(request).await?;
     if is_public {
         check_publication(request).await?;
     }

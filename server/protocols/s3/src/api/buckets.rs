@@ -21,8 +21,8 @@ impl Request<'_> {
     }
 
     pub(super) async fn change_bucket(&self, change: BucketChange, status: u16) -> Result<Reply> {
-        self.write(ChangeBucket { id: self.bucket_id, revision: self.service.port.random.u64(), change })
-            .await?;
+        let revision = self.service.port.random.u64();
+        self.write(ChangeBucket { id: self.bucket_id, revision, change }).await?;
         Ok(Reply::new(status))
     }
 }
@@ -81,13 +81,11 @@ pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
         is_listable: acl::is_public(request)?,
         ..Bucket::default()
     };
-    let tags = configuration
-        .find("Tags")
-        .map(|tags| (Setting::Tags, element("TagSet").children(tags.children.clone())));
-    let ownership = request.header("x-amz-object-ownership");
-    let ownership = ownership.map(|name| (Setting::Ownership, element("Rule").with("ObjectOwnership", name)));
-    for (setting, content) in tags.into_iter().chain(ownership) {
-        bucket.documents.insert(setting, setting.validate(element(setting.names().0).child(content))?);
+    if let Some(tags) = configuration.find("Tags") {
+        add_setting(&mut bucket, Setting::Tags, element("TagSet").children(tags.children.clone()))?;
+    }
+    if let Some(ownership) = request.header("x-amz-object-ownership") {
+        add_setting(&mut bucket, Setting::Ownership, element("Rule").with("ObjectOwnership", ownership))?;
     }
     if bucket.is_listable {
         request.caller()?.check(Action::Read, &request.bucket)?;
@@ -95,6 +93,12 @@ pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
     }
     request.write(CreateBucket(bucket)).await?;
     Ok(Reply::new(200).header("location", format!("/{}", request.bucket)))
+}
+
+fn add_setting(bucket: &mut Bucket, setting: Setting, content: Element) -> Result<()> {
+    let document = setting.validate(element(setting.root()).child(content))?;
+    bucket.documents.insert(setting, document);
+    Ok(())
 }
 
 pub async fn head(request: &mut Request<'_>) -> Result<Reply> {
@@ -138,6 +142,7 @@ pub async fn get_policy(request: &mut Request<'_>) -> Result<Reply> {
     Ok(Reply::new(200).with_body("application/json", policy.text))
 }
 
+/// Each accepted policy allows something for everyone, so it is public.
 pub async fn get_policy_status(request: &mut Request<'_>) -> Result<Reply> {
     request.find_bucket().await?.policy.ok_or(Code::NoSuchBucketPolicy)?;
     Ok(Reply::xml(&element("PolicyStatus").with("IsPublic", true)))
@@ -155,12 +160,12 @@ pub async fn delete_policy(request: &mut Request<'_>) -> Result<Reply> {
 }
 
 pub async fn get_setting(request: &mut Request<'_>, setting: Setting) -> Result<Reply> {
-    let (root, absent) = setting.names();
     let default = (setting == Setting::Encryption && request.store().encrypts_new_data()).then(|| {
         let cipher = element("ApplyServerSideEncryptionByDefault").with("SSEAlgorithm", "AES256");
-        element(root).child(element("Rule").child(cipher).with("BucketKeyEnabled", false))
+        element(setting.root()).child(element("Rule").child(cipher).with("BucketKeyEnabled", false))
     });
-    let document = request.find_bucket().await?.documents.remove(&setting).or(default).ok_or(absent)?;
+    let stored = request.find_bucket().await?.documents.remove(&setting);
+    let document = stored.or(default).ok_or(setting.not_found())?;
     let (name, value) = TRANSITION_HEADER;
     Ok(Reply::xml(&document).header_if(name, (setting == Setting::Lifecycle).then_some(value)))
 }
@@ -178,8 +183,10 @@ fn check_grants(request: &Request<'_>, setting: Setting, is_removal: bool) -> Re
 
 pub async fn put_setting(request: &mut Request<'_>, setting: Setting) -> Result<Reply> {
     check_grants(request, setting, false)?;
-    (setting == Setting::Encryption).then(|| writes::require_encryption(request)).transpose()?;
-    let document = setting.validate(request.read_xml(setting.names().0, setting.max_bytes()).await?)?;
+    if setting == Setting::Encryption {
+        writes::require_encryption(request)?;
+    }
+    let document = setting.validate(request.read_xml(setting.root(), setting.max_bytes()).await?)?;
     let is_empty = setting == Setting::Tags && document.children.iter().all(|set| set.children.is_empty());
     let change = BucketChange::Document(setting, (!is_empty).then_some(document));
     let reply = request.change_bucket(change, if setting == Setting::Tags { 204 } else { 200 }).await?;
@@ -192,21 +199,24 @@ pub async fn delete_setting(request: &mut Request<'_>, setting: Setting) -> Resu
     request.change_bucket(BucketChange::Document(setting, None), 204).await
 }
 
+/// For an unsupported setting whose default on AWS is an empty document.
 pub async fn get_empty(request: &mut Request<'_>, root: &'static str) -> Result<Reply> {
-    request.find_bucket().await.map(|_| Reply::xml(&element(root)))
+    request.find_bucket().await?;
+    Ok(Reply::xml(&element(root)))
 }
 
 pub async fn get_payer(request: &mut Request<'_>) -> Result<Reply> {
-    request
-        .find_bucket()
-        .await
-        .map(|_| Reply::xml(&element("RequestPaymentConfiguration").with("Payer", "BucketOwner")))
+    request.find_bucket().await?;
+    Ok(Reply::xml(&element("RequestPaymentConfiguration").with("Payer", "BucketOwner")))
 }
 
+/// For an unsupported setting whose default on AWS is an error.
 pub async fn get_absent(request: &mut Request<'_>, code: Code) -> Result<Reply> {
-    request.find_bucket().await.and(Err(code.into()))
+    request.find_bucket().await?;
+    Err(code.into())
 }
 
 pub async fn delete_absent(request: &mut Request<'_>) -> Result<Reply> {
-    request.find_bucket().await.map(|_| Reply::new(204))
+    request.find_bucket().await?;
+    Ok(Reply::new(204))
 }

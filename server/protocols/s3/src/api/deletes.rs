@@ -1,4 +1,6 @@
 //! Deletes objects and versions.
+//!
+//! `DeleteObjects` is not atomic. Each key has its own check of the grants, and its own result.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +60,9 @@ pub async fn delete_many(request: &mut Request<'_>) -> Result<Reply> {
         let key = object.allow_only(&["Key", "VersionId", "ETag"])?.required("Key")?;
         let version = object.text_of("VersionId").filter(|id| !id.is_empty());
         match check(request, key, version, object.text_of("ETag")) {
-            Err(error) => drop(results.insert(index, Err(error))),
+            Err(error) => {
+                results.insert(index, Err(error));
+            }
             Ok(deletion) => {
                 let shard = ObjectKey { bucket: request.bucket_id, key: key.to_owned() }.shard();
                 let (indexes, deletions) = by_group.entry(request.service.group_of(shard)).or_default();
@@ -76,15 +80,8 @@ pub async fn delete_many(request: &mut Request<'_>) -> Result<Reply> {
     }
     let (indexes, deletions): (Vec<_>, Vec<_>) = by_group.into_values().unzip();
     let outcomes = join_all(deletions.into_iter().map(|deletions| run(request, deletions))).await;
-    // The SDKs repeat a request only if it has failed as a whole.
-    if let [Err(first), ..] = &outcomes[..]
-        && outcomes.iter().all(Result::is_err)
-    {
-        let is_unknown = outcomes.iter().any(|it| matches!(it, Err(Error { code: Code::InternalError, .. })));
-        return Err(Error {
-            code: if is_unknown { Code::InternalError } else { first.code },
-            ..first.clone()
-        });
+    if let Some(error) = total_failure(&outcomes) {
+        return Err(error);
     }
     for (indexes, outcome) in indexes.into_iter().zip(outcomes) {
         let outcome = outcome.unwrap_or_else(|error| vec![Err(error); indexes.len()]);
@@ -93,6 +90,17 @@ pub async fn delete_many(request: &mut Request<'_>) -> Result<Reply> {
     let shown =
         objects.into_iter().zip(results.into_values()).filter(|(_, result)| !is_quiet || result.is_err());
     Ok(Reply::xml(&element("DeleteResult").children(shown.map(|(object, result)| entry(object, result)))))
+}
+
+/// Returns one error if all commands have failed, because the SDKs retry only a request that has failed as a whole.
+fn total_failure<T>(outcomes: &[Result<T>]) -> Option<Error> {
+    let errors: Vec<&Error> = outcomes.iter().map(|outcome| outcome.as_ref().err()).collect::<Option<_>>()?;
+    let mut total = Error::clone(errors.first()?);
+    // If the outcome of one command is unknown, the outcome of the request is unknown.
+    if errors.iter().any(|error| error.code == Code::InternalError) {
+        total.code = Code::InternalError;
+    }
+    Some(total)
 }
 
 fn entry(object: &Element, result: Result<Deleted>) -> Element {

@@ -1,4 +1,7 @@
 //! Uploads from HTML forms. The owner of an access key signs a policy, which limits what the form may upload.
+//!
+//! The signature covers only the policy. So each field of the form must match a condition of the policy. The fields
+//! precede the file, which lets the node authorize the request before it stores any data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,28 +18,39 @@ use crate::access::Access;
 use crate::error::{Code, Error, Result};
 use crate::request::{Reply, Request, check_key, quoted_etag};
 use crate::settings::{MAX_OBJECT_TAGS, parse_tags};
+use crate::storage::FoundObject;
 use crate::xml::{Element, element};
 
 /// A policy need not name these fields.
 const FREE_FIELDS: [&str; 5] = ["awsaccesskeyid", "bucket", "policy", "signature", "x-amz-signature"];
 
+/// The names are in lower case.
+type FormFields = BTreeMap<String, String>;
+
 pub async fn post(request: &mut Request<'_>) -> Result<Reply> {
-    let content_type = request.header("content-type").unwrap_or_default().to_owned();
+    let content_type = request.header("content-type").ok_or(Code::MalformedPOSTRequest)?.to_owned();
     let mut fields = request.payload.read_form(&content_type).await?;
     request.key = fields
         .get("key")
         .cloned()
         .ok_or_else(|| Error::argument("key", "", "Bucket POST must contain a field named 'key'."))?;
     check_key(&request.key)?;
-    fields.get("policy").ok_or(Code::AccessDenied)?;
     fields.insert("bucket".to_owned(), request.bucket.clone());
     request.payload.size_limits = check_policy(&fields, request.service.port.clock.unix_ms())?;
-    request.caller = Some(request.authenticate(&S3Signature::of_form(&fields)?)?.0);
+    let (caller, _) = request.authenticate(&S3Signature::of_form(&fields)?)?;
+    request.caller = Some(caller);
     request.authorize(Access::Write)?;
 
-    // The policy does not cover the headers and the query of the request, so only the fields count.
+    replace_headers(request, &fields)?;
+    request.prepare().await?;
+    let stored = writes::put_body(request).await?;
+    Ok(success_reply(request, &fields, &stored))
+}
+
+/// The policy does not cover the headers and the query of the request, so only the fields count.
+fn replace_headers(request: &mut Request<'_>, fields: &FormFields) -> Result<()> {
     request.headers = HeaderMap::new();
-    for (name, value) in &fields {
+    for (name, value) in fields {
         match name.as_str() {
             "acl" => request.add_header("x-amz-acl", value)?,
             "tagging" => {
@@ -50,9 +64,11 @@ pub async fn post(request: &mut Request<'_>) -> Result<Reply> {
             _ => {}
         }
     }
-    request.prepare().await?;
-    let stored = writes::put_body(request).await?;
+    Ok(())
+}
 
+/// The form chooses between a redirect and a status.
+fn success_reply(request: &Request<'_>, fields: &FormFields, stored: &FoundObject) -> Reply {
     let etag = quoted_etag(&stored.object.etag);
     let key = url_encoded(&request.key);
     let location = format!("{}{key}", request.bucket_url);
@@ -61,7 +77,7 @@ pub async fn post(request: &mut Request<'_>) -> Result<Reply> {
         let separator = if url.contains('?') { '&' } else { '?' };
         let target =
             format!("{url}{separator}bucket={}&key={key}&etag={}", request.bucket, url_encoded(&etag));
-        return Ok(writes::describe(Reply::new(303), &stored).header("location", target));
+        return writes::describe(Reply::new(303), stored).header("location", target);
     }
     let reply = match fields.get("success_action_status").map(String::as_str) {
         Some("200") => Reply::new(200),
@@ -71,20 +87,21 @@ pub async fn post(request: &mut Request<'_>) -> Result<Reply> {
         }
         _ => Reply::new(204),
     };
-    Ok(writes::describe(reply, &stored).header("location", location))
+    writes::describe(reply, stored).header("location", location)
 }
 
-/// Returns the least and the greatest size of the file.
-fn check_policy(fields: &BTreeMap<String, String>, now_ms: u64) -> Result<(u64, u64)> {
+/// Checks the fields against the policy. Returns the least and the greatest size of the file.
+fn check_policy(fields: &FormFields, now_ms: u64) -> Result<(u64, u64)> {
     let denied = |reason: String| Code::AccessDenied.with(format!("Invalid according to Policy: {reason}"));
-    let text =
-        fields.get("policy").and_then(|policy| BASE64_STANDARD.decode(policy).ok()).unwrap_or_default();
+    let encoded = fields.get("policy").ok_or(Code::AccessDenied)?;
+    let text = BASE64_STANDARD.decode(encoded).map_err(|_| Code::InvalidPolicyDocument)?;
     let policy: Json = serde_json::from_slice(&text).map_err(|_| Code::InvalidPolicyDocument)?;
     let expiration = policy.get("expiration").and_then(|time| time.as_str()?.parse::<Timestamp>().ok());
     if expiration.ok_or(Code::InvalidPolicyDocument)?.as_millisecond() < now_ms.cast_signed() {
         return Err(denied("Policy expired.".to_owned()));
     }
-    let mut limits = (0, u64::MAX);
+    let mut min_size = 0;
+    let mut max_size = u64::MAX;
     let mut named = BTreeSet::from(FREE_FIELDS.map(str::to_owned));
     for condition in policy.get("conditions").and_then(Json::as_array).ok_or(Code::InvalidPolicyDocument)? {
         let mut comparisons = Vec::new();
@@ -93,10 +110,8 @@ fn check_policy(fields: &BTreeMap<String, String>, now_ms: u64) -> Result<(u64, 
                 comparisons.extend(members.iter().map(|(name, value)| ("eq", name.as_str(), value)))
             }
             (_, Some([kind, min, max])) if kind == "content-length-range" => {
-                let size = |it: &Json| {
-                    it.as_u64().or_else(|| it.as_str()?.parse().ok()).ok_or(Code::InvalidPolicyDocument)
-                };
-                limits = (size(min)?.max(limits.0), size(max)?.min(limits.1));
+                min_size = parse_size(min)?.max(min_size);
+                max_size = parse_size(max)?.min(max_size);
             }
             (_, Some([Json::String(kind), Json::String(name), value])) => {
                 comparisons.push((kind, name, value))
@@ -105,17 +120,7 @@ fn check_policy(fields: &BTreeMap<String, String>, now_ms: u64) -> Result<(u64, 
         }
         for (kind, name, expected) in comparisons {
             let name = name.trim_start_matches('$').to_ascii_lowercase();
-            let found = fields.get(&name).map_or("", String::as_str);
-            let holds = match (kind.to_ascii_lowercase().as_str(), expected.as_str()) {
-                ("eq", Some(expected)) => found == expected,
-                // A browser uses the last type of a list.
-                ("starts-with", Some(prefix)) if name == "content-type" => {
-                    found.split(',').all(|it| it.trim().starts_with(prefix))
-                }
-                ("starts-with", Some(prefix)) => found.starts_with(prefix),
-                _ => return Err(Code::InvalidPolicyDocument.into()),
-            };
-            if !holds {
+            if !field_matches(fields, &name, kind, expected)? {
                 return Err(denied(format!("Policy Condition failed: {condition}")));
             }
             named.insert(name);
@@ -123,6 +128,26 @@ fn check_policy(fields: &BTreeMap<String, String>, now_ms: u64) -> Result<(u64, 
     }
     match fields.keys().find(|name| !named.contains(*name) && !name.starts_with("x-ignore-")) {
         Some(name) => Err(denied(format!("Extra input fields: {name}"))),
-        None => Ok(limits),
+        None => Ok((min_size, max_size)),
+    }
+}
+
+fn parse_size(json: &Json) -> Result<u64> {
+    let size = json.as_u64().or_else(|| json.as_str()?.parse().ok());
+    Ok(size.ok_or(Code::InvalidPolicyDocument)?)
+}
+
+/// A missing field counts as empty.
+fn field_matches(fields: &FormFields, name: &str, operator: &str, expected: &Json) -> Result<bool> {
+    let found = fields.get(name).map_or("", String::as_str);
+    let expected = expected.as_str().ok_or(Code::InvalidPolicyDocument)?;
+    match operator.to_ascii_lowercase().as_str() {
+        "eq" => Ok(found == expected),
+        // A browser uses the last type of a list.
+        "starts-with" if name == "content-type" => {
+            Ok(found.split(',').all(|item| item.trim().starts_with(expected)))
+        }
+        "starts-with" => Ok(found.starts_with(expected)),
+        _ => Err(Code::InvalidPolicyDocument.into()),
     }
 }

@@ -1,4 +1,7 @@
 //! Lists the objects, the versions or the multipart uploads of a bucket.
+//!
+//! The four operations run the same command. They differ in the names of their parameters and elements. The server
+//! keeps no state between pages: the client sends a *marker*, which names the last entry that it has seen.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -27,6 +30,7 @@ struct Listing<'a> {
     request: &'a Request<'a>,
     kind: ListKind,
     is_version2: bool,
+    /// The client wants URL-encoded keys, because XML 1.0 cannot represent all characters.
     is_encoded: bool,
 }
 
@@ -44,9 +48,8 @@ pub async fn list(request: &mut Request<'_>, kind: ListKind) -> Result<Reply> {
     };
     let listing =
         Listing { request, kind, is_version2: request.operation.name == "ListObjectsV2", is_encoded };
-    let max_entries = request
-        .count(if kind == ListKind::Uploads { "max-uploads" } else { "max-keys" })?
-        .unwrap_or(MAX_ENTRIES);
+    let limit_name = if kind == ListKind::Uploads { "max-uploads" } else { "max-keys" };
+    let max_entries = request.count(limit_name)?.unwrap_or(MAX_ENTRIES);
     let list = List {
         bucket: request.bucket_id,
         kind,
@@ -72,7 +75,18 @@ pub async fn list(request: &mut Request<'_>, kind: ListKind) -> Result<Reply> {
     Ok(Reply::xml(&result))
 }
 
+/// A continuation token is the last key of the previous page, in Base64.
+fn parse_token(token: &str) -> Result<Marker> {
+    match BASE64_URL_SAFE_NO_PAD.decode(token).map(String::from_utf8) {
+        Ok(Ok(key)) if !key.is_empty() => Ok(Marker { key, ..Marker::default() }),
+        _ => {
+            Err(Error::argument("continuation-token", token, "The continuation token provided is incorrect"))
+        }
+    }
+}
+
 impl Listing<'_> {
+    /// An empty parameter counts as absent.
     fn parameter(&self, name: &str) -> Option<&str> {
         self.request.parameter(name).filter(|value| !value.is_empty())
     }
@@ -81,6 +95,7 @@ impl Listing<'_> {
         if self.is_encoded { url_encoded(text) } else { text.to_owned() }
     }
 
+    /// A parameter in the form in which the response repeats it.
     fn echo(&self, name: &str) -> Option<String> {
         self.parameter(name).map(|value| self.encode(value))
     }
@@ -89,18 +104,7 @@ impl Listing<'_> {
         let key =
             |name| Marker { key: self.parameter(name).unwrap_or_default().to_owned(), ..Marker::default() };
         Ok(match (self.kind, self.request.parameter("continuation-token")) {
-            (ListKind::Objects, Some(token)) if self.is_version2 => {
-                let key =
-                    BASE64_URL_SAFE_NO_PAD.decode(token).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-                let invalid = || {
-                    Error::argument(
-                        "continuation-token",
-                        token,
-                        "The continuation token provided is incorrect",
-                    )
-                };
-                Marker { key: key.filter(|key| !key.is_empty()).ok_or_else(invalid)?, ..Marker::default() }
-            }
+            (ListKind::Objects, Some(token)) if self.is_version2 => parse_token(token)?,
             (ListKind::Objects, _) => key(if self.is_version2 { "start-after" } else { "marker" }),
             (ListKind::Versions, _) => {
                 let version = self.parameter("version-id-marker");
@@ -117,6 +121,7 @@ impl Listing<'_> {
         })
     }
 
+    /// The root element, with the markers of this page and of the next one.
     fn head(&self, page: &ListPage, max_entries: usize) -> Element {
         let next = page.next.as_ref();
         let next_key = next.map(|next| self.encode(&next.key));
@@ -181,7 +186,7 @@ impl Listing<'_> {
             _ => element("Contents").with("Key", self.encode(key)),
         };
         let has_owner = !self.is_version2
-            || self.parameter("fetch-owner").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+            || self.parameter("fetch-owner").is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let entry = entry
             .with("LastModified", xml_time(version.modified_ms))
             .children(has_owner.then(|| owner("Owner")));

@@ -1,4 +1,7 @@
 //! The operations of S3. Each one checks its parameters, runs commands, and returns a reply.
+//!
+//! A request does not name its operation. [`route`] derives it from the method, from the path, and from a parameter
+//! such as `?acl`, which S3 calls a *subresource*. The texts of errors follow AWS, because clients compare them.
 
 mod acl;
 mod buckets;
@@ -152,33 +155,37 @@ pub fn is_signed_parameter(name: &str) -> bool {
     is_subresource(name) || name.starts_with("response-") || ["partNumber", "versionId"].contains(&name)
 }
 
+fn may_be_subresource(name: &str, value: &str) -> bool {
+    value.is_empty() && !name.to_ascii_lowercase().starts_with("x-") && !is_signed_parameter(name)
+}
+
+/// Finds the operation of a request. A request with an unknown subresource, or with several, has none.
 pub fn route(method: &Method, request: &Request<'_>) -> Result<&'static Operation> {
-    let target = match (request.bucket.is_empty(), request.key.is_empty()) {
-        (true, _) => Target::Service,
-        (_, true) => Target::Bucket,
-        _ => Target::Object,
+    let target = if request.bucket.is_empty() {
+        Target::Service
+    } else if request.key.is_empty() {
+        Target::Bucket
+    } else {
+        Target::Object
     };
     // A future operation such as `PUT /bucket/key?new` must not overwrite the object.
     let is_write = !method.is_safe();
-    let selects = |(name, value): &(&String, &String)| {
-        is_subresource(name)
-            || (is_write
-                && value.is_empty()
-                && !name.to_ascii_lowercase().starts_with("x-")
-                && !is_signed_parameter(name))
-    };
-    let mut selectors = request.query.iter().filter(selects).filter(|_| method != Method::OPTIONS);
+    let selects =
+        |name: &str, value: &str| is_subresource(name) || (is_write && may_be_subresource(name, value));
+    let mut selectors =
+        request.query.iter().filter(|(name, value)| method != Method::OPTIONS && selects(name, value));
     let subresource = selectors.next().map_or("", |(name, _)| name);
     let mut found = OPERATIONS
         .iter()
-        .filter(|it| it.target == target && it.subresource == subresource && it.method == method);
+        .filter(|known| known.target == target && known.subresource == subresource && known.method == method);
     let is_variant = if is_write {
         request.header("x-amz-copy-source").is_some()
     } else {
         request.parameter("list-type") == Some("2")
     };
     let first = found.next();
-    match found.next().filter(|_| is_variant).or(first) {
+    let operation = if is_variant { found.next().or(first) } else { first };
+    match operation {
         Some(operation) if selectors.next().is_none() => Ok(operation),
         _ if subresource.is_empty() => Err(Code::MethodNotAllowed.into()),
         _ => Err(Error::unsupported(format!("{method} with the parameter {subresource}"))),

@@ -1,4 +1,7 @@
-//! Multipart uploads. Their completion copies no data.
+//! Multipart uploads: a client uploads parts in any order, and then names the parts that form the object.
+//!
+//! Each part is a blob. The completion neither copies nor reads their data. It stores the list of parts as the content
+//! of the object, and derives the checksum of the object from the checksums of the parts.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +9,7 @@ use elastickv_sys::task;
 
 use super::acl::owner;
 use super::listings::{storage_class, url_encoded};
+use super::writes::CopySource;
 use super::{LIST_BYTES, reads, writes};
 use crate::checksum::{Algorithm, Checksum, kind_name};
 use crate::error::{Code, Error, Result};
@@ -22,11 +26,11 @@ const MIN_PART_BYTES: u64 = 5 << 20;
 const MAX_LISTED_PARTS: usize = 1000;
 
 pub fn parse_upload_id(text: &str) -> Result<Id> {
-    Ok(hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()).ok_or(Code::NoSuchUpload)?)
+    hex::FromHex::from_hex(text).map_err(|_| Code::NoSuchUpload.into())
 }
 
 fn upload_id(request: &Request<'_>) -> Result<Id> {
-    parse_upload_id(request.parameter("uploadId").unwrap_or_default())
+    parse_upload_id(request.parameter("uploadId").ok_or(Code::NoSuchUpload)?)
 }
 
 pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
@@ -59,7 +63,9 @@ pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
 async fn store_part(request: &mut Request<'_>) -> Result<(Part, Option<Checksum>)> {
     let number = reads::part_number(request)?
         .ok_or_else(|| Error::argument("partNumber", "", "The part number is missing."))?;
-    let (object, upload, grace_ms) = (request.object(), upload_id(request)?, request.grace_ms());
+    let object = request.object();
+    let upload = upload_id(request)?;
+    let grace_ms = request.grace_ms();
     let commit = |part| Ok(PutPart { object, upload, part: Part { number, ..part }, grace_ms });
     let (part, algorithm) =
         writes::store_blob(request, Some(upload), request.payload.algorithm, commit).await?;
@@ -73,14 +79,18 @@ fn part_etag(part: &Part) -> Result<String> {
 
 pub async fn put_part(request: &mut Request<'_>) -> Result<Reply> {
     let (part, checksum) = store_part(request).await?;
-    let reply =
+    let mut reply =
         Reply::new(200).header("etag", part_etag(&part)?).encryption(request.store().encrypts_new_data());
-    Ok(checksum.iter().fold(reply, |reply, checksum| reply.header(&checksum.algorithm.header(), checksum)))
+    if let Some(checksum) = checksum {
+        reply = reply.header(&checksum.algorithm.header(), checksum);
+    }
+    Ok(reply)
 }
 
 pub async fn copy_part(request: &mut Request<'_>) -> Result<Reply> {
-    let (source, found, _) = writes::find_source(request).await?;
-    let (source_version, size) = (found.version, found.object.size);
+    let CopySource { key: source, found, .. } = writes::find_source(request).await?;
+    let source_version = found.version;
+    let size = found.object.size;
     let mut range = 0..size;
     if let Some(header) = request.header("x-amz-copy-source-range") {
         let invalid = |text: String| Error::argument("x-amz-copy-source-range", header, text);
@@ -94,22 +104,18 @@ pub async fn copy_part(request: &mut Request<'_>) -> Result<Reply> {
     }
     writes::read_from(request, &source, found, range).await?;
     let (part, checksum) = store_part(request).await?;
-    let result = element("CopyPartResult")
+    let mut result = element("CopyPartResult")
         .with("LastModified", xml_time(part.modified_ms))
         .with("ETag", part_etag(&part)?);
-    let result =
-        checksum.iter().fold(result, |result, checksum| result.with(checksum.algorithm.element(), checksum));
+    if let Some(checksum) = checksum {
+        result = result.with(checksum.algorithm.element(), checksum);
+    }
     Ok(Reply::xml(&result).header_if("x-amz-copy-source-version-id", source_version))
 }
 
 pub async fn abort(request: &mut Request<'_>) -> Result<Reply> {
-    request
-        .write(AbortUpload {
-            object: request.object(),
-            upload: upload_id(request)?,
-            grace_ms: request.grace_ms(),
-        })
-        .await?;
+    let upload = upload_id(request)?;
+    request.write(AbortUpload { object: request.object(), upload, grace_ms: request.grace_ms() }).await?;
     Ok(Reply::new(204))
 }
 
@@ -122,10 +128,10 @@ pub async fn list_parts(request: &mut Request<'_>) -> Result<Reply> {
         let entry =
             element("Part").with("PartNumber", part.number).with("LastModified", xml_time(part.modified_ms));
         let entry = entry.with("ETag", part_etag(part)?).with("Size", part.blob.size);
-        Ok(upload
-            .algorithm
-            .iter()
-            .fold(entry, |entry, it| entry.with_some(it.element(), part.checksums.find(*it))))
+        Ok(match upload.algorithm {
+            Some(algorithm) => entry.with_some(algorithm.element(), part.checksums.find(algorithm)),
+            None => entry,
+        })
     };
     let result = element("ListPartsResult")
         .with("Bucket", &request.bucket)
@@ -179,6 +185,19 @@ async fn complete_upload(request: &Request<'_>, id: Id, document: &Element) -> R
             choose_parts(document, parts).map_err(|error| error.detail("UploadId", hex::encode(id)))?;
         Ok::<_, Error>((assemble(upload, &parts)?, parts))
     })?;
+    check_expectations(request, &object)?;
+    let put = PutObject {
+        key: request.object(),
+        object,
+        content: NewContent::Upload(id, parts),
+        condition: writes::condition(request)?,
+        grace_ms: request.grace_ms(),
+    };
+    request.write(put).await
+}
+
+/// Compares the assembled object with the checksum and the size in the headers.
+fn check_expectations(request: &Request<'_>, object: &Object) -> Result<()> {
     if let Some((algorithm, text)) = checksum_header(&request.headers)?
         && (algorithm != object.checksum.algorithm
             || ![object.checksum.to_base64(), object.checksum.to_string()].contains(&text.to_owned()))
@@ -193,12 +212,10 @@ async fn complete_upload(request: &Request<'_>, id: Id, document: &Element) -> R
         return Err(Code::InvalidRequest
             .with(format!("The size of the object is {}, not x-amz-mp-object-size.", object.size)));
     }
-    let (content, condition) = (NewContent::Upload(id, parts), writes::condition(request)?);
-    request
-        .write(PutObject { key: request.object(), object, content, condition, grace_ms: request.grace_ms() })
-        .await
+    Ok(())
 }
 
+/// Returns the stored parts that the document names. Checks their order, their checksums and their sizes.
 fn choose_parts(document: &Element, stored: Vec<Part>) -> Result<Vec<Part>> {
     let number = |entry: &Element| entry.value_of::<i64>("PartNumber")?.ok_or_else(malformed);
     let numbers = document.allow_only(&["Part"])?.children.iter().map(number).collect::<Result<Vec<_>>>()?;
@@ -211,16 +228,7 @@ fn choose_parts(document: &Element, stored: Vec<Part>) -> Result<Vec<Part>> {
         let etag = entry.required("ETag")?.trim_matches('"');
         let invalid = || Code::InvalidPart.detail("PartNumber", number).detail("ETag", etag);
         let part = stored.remove(&number).ok_or_else(invalid)?;
-        for (name, given) in
-            entry.children.iter().filter_map(|it| Some((it.name.strip_prefix("Checksum")?, &it.text)))
-        {
-            if !given.is_empty()
-                && part.checksums.find(Algorithm::parse(name)?).is_none_or(|it| it.to_base64() != *given)
-            {
-                return Err(invalid());
-            }
-        }
-        if part.checksums.get(Algorithm::Md5)?.to_etag() != etag {
+        if !has_checksums(&part, entry)? || part.checksums.get(Algorithm::Md5)?.to_etag() != etag {
             return Err(invalid());
         }
         parts.push(part);
@@ -235,6 +243,19 @@ fn choose_parts(document: &Element, stored: Vec<Part>) -> Result<Vec<Part>> {
     }
 }
 
+/// Whether a part has each checksum that the client has listed for it.
+fn has_checksums(part: &Part, entry: &Element) -> Result<bool> {
+    for given in entry.children.iter().filter(|child| !child.text.is_empty()) {
+        let Some(name) = given.name.strip_prefix("Checksum") else { continue };
+        let stored = part.checksums.find(Algorithm::parse(name)?);
+        if stored.is_none_or(|stored| stored.to_base64() != given.text) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Computes the metadata of the object from that of its parts.
 fn assemble(upload: Upload, parts: &[Part]) -> Result<Object> {
     let all = |algorithm| parts.iter().map(|part| part.checksums.get(algorithm)).collect::<Result<Vec<_>>>();
     let sizes = || parts.iter().map(|part| part.blob.size);

@@ -1,4 +1,8 @@
 //! Reads objects and their metadata.
+//!
+//! A download reads the version and its list of blobs in one transaction. It then streams the chunks outside of any
+//! transaction. This is safe because chunks never change, and a lease keeps them if the object is deleted meanwhile.
+//! Conditions and ranges follow RFC 9110.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -10,6 +14,7 @@ use http::HeaderValue;
 use super::listings::storage_class;
 use super::writes::STORED_HEADERS;
 use crate::checksum::Checksum;
+use crate::chunks::NO_RECORD;
 use crate::error::{Code, Error, Result};
 use crate::payload::ByteStream;
 use crate::request::{Reply, ReplyBody, Request, http_time, is_modified_since, quoted_etag};
@@ -20,7 +25,9 @@ use crate::xml::element;
 /// The bytes that a request asks for.
 struct Selection {
     range: Range<u64>,
+    /// The response has the status 206, even if the range covers the whole object.
     is_partial: bool,
+    /// Set if a stored checksum covers exactly the range.
     checksum: Option<Checksum>,
 }
 
@@ -49,17 +56,12 @@ pub fn check_conditions(request: &Request<'_>, prefix: &str, found: &FoundObject
 }
 
 pub fn part_number(request: &Request<'_>) -> Result<Option<u16>> {
-    let parse = |text: &str| {
-        let invalid = || {
-            Error::argument(
-                "partNumber",
-                text,
-                "Part number must be an integer between 1 and 10000, inclusive",
-            )
-        };
-        text.parse().ok().filter(|number| (1..=MAX_PARTS).contains(number)).ok_or_else(invalid)
-    };
-    request.parameter("partNumber").map(parse).transpose()
+    let Some(text) = request.parameter("partNumber") else { return Ok(None) };
+    let message = "Part number must be an integer between 1 and 10000, inclusive";
+    match text.parse() {
+        Ok(number @ 1..=MAX_PARTS) => Ok(Some(number)),
+        _ => Err(Error::argument("partNumber", text, message)),
+    }
 }
 
 /// Returns `None` unless the header is one valid range. The result may be empty, or end after the object.
@@ -68,46 +70,55 @@ pub fn parse_range(header: &str, size: u64) -> Option<Range<u64>> {
         ("", suffix) => Some(size.saturating_sub(suffix.parse().ok()?)..size),
         (first, "") => Some(first.parse().ok()?..size),
         (first, last) => {
-            Some(first.parse().ok()?..last.parse::<u64>().ok()?.saturating_add(1)).filter(|it| !it.is_empty())
+            let start: u64 = first.parse().ok()?;
+            let end = last.parse::<u64>().ok()?.saturating_add(1);
+            (start < end).then_some(start..end)
         }
     }
 }
 
-fn select(request: &Request<'_>, found: &FoundObject) -> Result<Selection> {
-    let size = found.object.size;
-    let whole =
-        Selection { range: 0..size, is_partial: false, checksum: Some(found.object.checksum.clone()) };
-    if let Some(number) = part_number(request)? {
-        if request.header("range").is_some() {
-            return Err(
-                Code::InvalidRequest.with("Cannot specify both Range header and partNumber query parameter")
-            );
-        }
-        let Some((part, earlier)) = found.parts().get(..number.into()).and_then(<[Part]>::split_last) else {
-            let count = found.parts().len().max(1);
-            let missing = || {
-                Code::InvalidPartNumber.detail("PartNumberRequested", number).detail("ActualPartCount", count)
-            };
-            return if number == 1 {
-                Ok(Selection { is_partial: size > 0, ..whole })
-            } else {
-                Err(missing())
-            };
-        };
-        let start = earlier.iter().map(|part| part.blob.size).sum();
-        let Checksum { algorithm, parts, .. } = found.object.checksum;
-        let checksum = part.checksums.find(algorithm).filter(|_| parts > 0).cloned();
-        return Ok(Selection {
-            range: start..start + part.blob.size,
-            is_partial: part.blob.size > 0,
-            checksum,
-        });
+impl Selection {
+    fn whole(found: &FoundObject) -> Self {
+        Self { range: 0..found.object.size, is_partial: false, checksum: Some(found.object.checksum.clone()) }
     }
-    let is_same = |it: &str| matches_etag(it, &found.object) || it == http_time(found.modified_ms);
-    let header = request
-        .header("range")
-        .filter(|_| request.header("if-range").is_none_or(is_same))
-        .unwrap_or_default();
+}
+
+fn select(request: &Request<'_>, found: &FoundObject) -> Result<Selection> {
+    let is_unchanged =
+        |validator: &str| matches_etag(validator, &found.object) || validator == http_time(found.modified_ms);
+    match (part_number(request)?, request.header("range")) {
+        (Some(_), Some(_)) => {
+            Err(Code::InvalidRequest.with("Cannot specify both Range header and partNumber query parameter"))
+        }
+        (Some(number), None) => select_part(found, number),
+        (None, Some(header)) if request.header("if-range").is_none_or(is_unchanged) => {
+            select_range(found, header)
+        }
+        (None, _) => Ok(Selection::whole(found)),
+    }
+}
+
+/// An object from a single upload counts as one part.
+fn select_part(found: &FoundObject, number: u16) -> Result<Selection> {
+    let parts = found.parts();
+    if parts.is_empty() && number == 1 {
+        return Ok(Selection { is_partial: found.object.size > 0, ..Selection::whole(found) });
+    }
+    let Some([earlier @ .., part]) = parts.get(..usize::from(number)) else {
+        return Err(Code::InvalidPartNumber
+            .detail("PartNumberRequested", number)
+            .detail("ActualPartCount", parts.len().max(1)));
+    };
+    let start = earlier.iter().map(|part| part.blob.size).sum();
+    let total = &found.object.checksum;
+    let checksum = if total.parts > 0 { part.checksums.find(total.algorithm).cloned() } else { None };
+    Ok(Selection { range: start..start + part.blob.size, is_partial: part.blob.size > 0, checksum })
+}
+
+/// A malformed header is ignored, but a range outside of the object is an error.
+fn select_range(found: &FoundObject, header: &str) -> Result<Selection> {
+    let size = found.object.size;
+    let whole = Selection::whole(found);
     match parse_range(header, size).map(|range| range.start..range.end.min(size)) {
         None => Ok(whole),
         Some(range) if range.is_empty() => Err(Code::InvalidRange
@@ -137,13 +148,16 @@ pub fn open(
     };
     let chunks = &request.service.chunks;
     let blobs = parts.into_iter().map(|part| part.blob).collect();
-    let lease = chunks.lease(key.shard(), found.id, 0);
-    let (caller, store) = (request.caller.clone(), request.store().clone());
+    let lease = chunks.lease(key.shard(), found.id, NO_RECORD);
+    let caller = request.caller.clone();
+    let store = request.store().clone();
     let stream = chunks.read(key.bucket, blobs, range, lease, request.connection.transfer());
-    Ok(Box::pin(
-        stream
-            .map(move |bytes| caller.as_ref().map_or(Ok(()), |it| it.check_still_allowed(&store)).and(bytes)),
-    ))
+    Ok(Box::pin(stream.map(move |bytes| {
+        if let Some(caller) = &caller {
+            caller.check_still_allowed(&store)?;
+        }
+        bytes
+    })))
 }
 
 /// The stored headers, and those that the parameters `response-*` replace.
@@ -171,47 +185,47 @@ pub async fn get(request: &mut Request<'_>, with_body: bool) -> Result<Reply> {
         .header("etag", quoted_etag(&object.etag))
         .header("last-modified", http_time(found.modified_ms))
         .version(found.version);
-    let reply = stored_headers(request, &found, reply)?;
+    let mut reply = stored_headers(request, &found, reply)?;
     if check_conditions(request, "", &found)?.is_some() {
         return Ok(reply.status(304));
     }
     let Selection { range, is_partial, checksum } = select(request, &found)?;
-    let checksum = checksum.filter(|_| {
-        request.header("x-amz-checksum-mode").is_some_and(|it| it.eq_ignore_ascii_case("ENABLED"))
-    });
-    let reply = checksum
-        .iter()
-        .fold(reply, |reply, checksum| reply.checksum(checksum, object))
+    let wants_checksum =
+        request.header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED"));
+    if wants_checksum && let Some(checksum) = checksum {
+        reply = reply.checksum(&checksum, object);
+    }
+    let content_range =
+        is_partial.then(|| format!("bytes {}-{}/{}", range.start, range.end - 1, object.size));
+    let shows_part_count = request.parameter("partNumber").is_some() && object.etag.parts > 0;
+    let reply = reply
         .status(if is_partial { 206 } else { 200 })
         .header("accept-ranges", "bytes")
         .header("content-length", range.end - range.start)
-        .header_if(
-            "content-range",
-            is_partial.then(|| format!("bytes {}-{}/{}", range.start, range.end - 1, object.size)),
-        )
-        .header_if(
-            "x-amz-mp-parts-count",
-            request.parameter("partNumber").and(Some(object.etag.parts).filter(|count| *count > 0)),
-        )
+        .header_if("content-range", content_range)
+        .header_if("x-amz-mp-parts-count", shows_part_count.then_some(object.etag.parts))
         .header_if("x-amz-tagging-count", Some(object.attributes.tags.len()).filter(|count| *count > 0))
         .header_if("x-amz-storage-class", object.attributes.storage_class.as_ref())
         .encryption(object.attributes.is_encrypted);
     if !with_body {
         return Ok(reply);
     }
+    Ok(Reply { body: download(request, found, range).await?, ..reply })
+}
+
+async fn download(request: &Request<'_>, found: FoundObject, range: Range<u64>) -> Result<ReplyBody> {
     let statistics = request.service.settings.statistics.clone();
-    let count =
-        move |bytes: &Bytes| _ = statistics.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+    let count = move |bytes: &Bytes| {
+        statistics.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+    };
     let is_inline = matches!(found.content, Some(Content::Inline(_)));
     let mut rest = open(request, &request.object(), found, range)?.inspect_ok(count);
-    // After the head of the reply, an error can only close the connection.
+    // After the head of the reply, an error can only close the connection. So read the first chunk before.
     let first = rest.try_next().await?.unwrap_or_default();
-    let body = if is_inline {
-        ReplyBody::Complete(first)
-    } else {
-        ReplyBody::Stream(Box::pin(stream::iter([Ok(first)]).chain(rest)))
-    };
-    Ok(Reply { body, ..reply })
+    if is_inline {
+        return Ok(ReplyBody::Complete(first));
+    }
+    Ok(ReplyBody::Stream(Box::pin(stream::iter([Ok(first)]).chain(rest))))
 }
 
 pub async fn get_tags(request: &mut Request<'_>) -> Result<Reply> {

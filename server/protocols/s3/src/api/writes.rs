@@ -1,4 +1,13 @@
 //! Uploads and copies objects.
+//!
+//! A small object needs one command. A large object, or a part, needs three steps:
+//!
+//! 1. [`BeginBlob`] records the new blob as garbage, with a lease.
+//! 2. This node writes the chunks, renews the lease, and verifies the checksums.
+//! 3. One command publishes the object or the part, and deletes the garbage record.
+//!
+//! If the node fails before step 3, the lease ends, and the background work deletes the chunks. Each step has a higher
+//! timestamp than the step before it. Otherwise, a backup could contain an object without its chunks.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -17,8 +26,8 @@ use crate::payload::Payload;
 use crate::request::{Reply, Request, check_key, is_bucket_name, quoted_etag, xml_time};
 use crate::settings::{MAX_OBJECT_TAGS, check_cipher, check_tags, parse_tags};
 use crate::storage::{
-    Attributes, BeginBlob, Blob, ChangeObject, Condition, FoundObject, GetObject, Id, NewContent, Object,
-    ObjectChange, ObjectKey, Part, PutObject,
+    Attributes, BeginBlob, BegunBlob, Blob, ChangeObject, Condition, FoundObject, GetObject, Id, NewContent,
+    Object, ObjectChange, ObjectKey, Part, PutObject,
 };
 use crate::xml::element;
 
@@ -78,14 +87,16 @@ fn headers_to_store(request: &Request<'_>) -> Result<Vec<(String, Bytes)>> {
             continue;
         }
         let mut value =
-            Vec::from_iter(request.headers.get_all(name).iter().map(|it| it.as_bytes())).join(&b',');
+            Vec::from_iter(request.headers.get_all(name).iter().map(|value| value.as_bytes())).join(&b',');
         metadata_bytes += user_key.map_or(0, |key| key.len() + value.len());
         if name == "content-encoding" {
             // This encoding belongs to the request, not to the object.
-            let others = value.split(|byte| *byte == b',').filter(|it| it.trim_ascii() != b"aws-chunked");
+            let others = value.split(|byte| *byte == b',').filter(|name| name.trim_ascii() != b"aws-chunked");
             value = Vec::from_iter(others).join(&b',').trim_ascii().to_vec();
         }
-        headers.extend((user_key.is_some() || !value.is_empty()).then(|| (name.to_owned(), value.into())));
+        if user_key.is_some() || !value.is_empty() {
+            headers.push((name.to_owned(), value.into()));
+        }
     }
     if metadata_bytes > MAX_METADATA_BYTES {
         return Err(Code::MetadataTooLarge
@@ -114,6 +125,7 @@ fn hashers(payload: &Payload, algorithm: Option<Algorithm>) -> Hashers {
     )
 }
 
+/// The last check before a commit: the body matches its checksums, and the caller still has its privileges.
 fn verify(request: &Request<'_>, hashers: Hashers) -> Result<Checksums> {
     let checksums = hashers.finish();
     request.payload.verify(&checksums)?;
@@ -136,22 +148,27 @@ pub async fn store_blob<C: Command<Error>>(
             .detail("ProposedSize", size)
             .detail("MaxSizeAllowed", MAX_BLOB_BYTES));
     }
-    let (service, connection) = (request.service, request.connection);
-    let (object, grace_ms) = (request.object(), request.grace_ms());
+    let service = request.service;
+    let connection = request.connection;
+    let object = request.object();
+    let grace_ms = request.grace_ms();
     let once = || Mode::Write(connection.next_number());
     let blob = Blob { id: service.port.random.bytes16(), size };
     let begin =
         |blob, upload, condition| BeginBlob { object: object.clone(), blob, grace_ms, upload, condition };
-    let first =
-        begin(blob, upload, if upload.is_some() { Condition::default() } else { condition(request)? });
-    let ((until_ms, required), after) = service.commands.run_after(Timestamp::ZERO, first, once()).await?;
+    let condition = if upload.is_some() { Condition::default() } else { condition(request)? };
+    let (begun, after) =
+        service.commands.run_after(Timestamp::ZERO, begin(blob, upload, condition), once()).await?;
+    let BegunBlob { until_ms, required_algorithm: required } = begun;
     let lease = service.chunks.lease(object.shard(), blob.id, until_ms);
     let destination = Destination { bucket: object.bucket, blob: blob.id, lease, after };
     let error = match receive(request, &destination, required, algorithm).await {
         Err(error) => error,
         Ok((part, latest)) => match service.commands.run_after(latest, commit(part)?, once()).await {
+            Ok((output, _)) => return Ok((output, required.or(algorithm))),
             Err(error) if error.code == Code::RequestTimeout => error,
-            result => return Ok((result?.0, required.or(algorithm))),
+            // The commit may have succeeded. A new garbage record would then destroy the object.
+            Err(error) => return Err(error),
         },
     };
     // The blob is certainly unused. Its record gets the real size, or is written again after a restore.
@@ -167,7 +184,9 @@ async fn receive(
     required: Option<Algorithm>,
     given: Option<Algorithm>,
 ) -> Result<(Part, Timestamp)> {
-    if let Some((required, given)) = required.zip(given).filter(|(required, given)| required != given) {
+    if let Some((required, given)) = required.zip(given)
+        && required != given
+    {
         let text = format!(
             "Checksum Type mismatch occurred, expected checksum Type: {required}, actual checksum Type: {given}"
         );
@@ -187,7 +206,9 @@ async fn store_object(
     attributes: Attributes,
     algorithm: Option<Algorithm>,
 ) -> Result<FoundObject> {
-    let (key, condition, grace_ms) = (request.object(), condition(request)?, request.grace_ms());
+    let key = request.object();
+    let condition = condition(request)?;
+    let grace_ms = request.grace_ms();
     let command = |size, checksums: &Checksums, content| {
         let etag = checksums.get(Algorithm::Md5)?.clone();
         let checksum = checksums.get(algorithm.unwrap_or(Algorithm::DEFAULT))?.clone();
@@ -201,7 +222,8 @@ async fn store_object(
     };
     let Some(length) = request.payload.length.filter(|length| *length <= MAX_INLINE_BYTES) else {
         let commit = |part: Part| command(part.blob.size, &part.checksums.clone(), NewContent::Blob(part));
-        return Ok(store_blob(request, None, algorithm, commit).await?.0);
+        let (stored, _) = store_blob(request, None, algorithm, commit).await?;
+        return Ok(stored);
     };
     request.charge.grow(length as usize)?;
     let mut body = Vec::with_capacity(length as usize);
@@ -211,7 +233,8 @@ async fn store_object(
     let mut hashers = hashers(&request.payload, algorithm);
     hashers.update(&body);
     let content = NewContent::Inline(request.service.port.random.bytes16(), body.into());
-    request.write(command(request.payload.position, &verify(request, hashers)?, content)?).await
+    let checksums = verify(request, hashers)?;
+    request.write(command(request.payload.position, &checksums, content)?).await
 }
 
 pub async fn put_body(request: &mut Request<'_>) -> Result<FoundObject> {
@@ -238,9 +261,17 @@ pub async fn put(request: &mut Request<'_>) -> Result<Reply> {
     Ok(describe(Reply::new(200), &put_body(request).await?))
 }
 
-/// Reads the object that the header `x-amz-copy-source` names. Also returns whether the header names a version.
-pub async fn find_source(request: &Request<'_>) -> Result<(ObjectKey, FoundObject, bool)> {
-    let header = request.header("x-amz-copy-source").unwrap_or_default();
+#[derive(Debug)]
+pub struct CopySource {
+    pub key: ObjectKey,
+    pub found: FoundObject,
+    /// The request has asked for a specific version.
+    pub names_version: bool,
+}
+
+/// Reads the object that the header `x-amz-copy-source` names. Checks the grant and the conditions for that object.
+pub async fn find_source(request: &Request<'_>) -> Result<CopySource> {
+    let header = request.header("x-amz-copy-source").ok_or(Code::InvalidArgument)?;
     let invalid = || Error::argument("x-amz-copy-source", header, "Invalid copy source object key");
     let (path, version) =
         header.split_once("?versionId=").map_or((header, None), |(path, id)| (path, Some(id)));
@@ -269,7 +300,7 @@ pub async fn find_source(request: &Request<'_>) -> Result<(ObjectKey, FoundObjec
     if let Some(condition) = reads::check_conditions(request, "x-amz-copy-source-", &found)? {
         return Err(Code::PreconditionFailed.detail("Condition", condition));
     }
-    Ok((object, found, version.is_some()))
+    Ok(CopySource { key: object, found, names_version: version.is_some() })
 }
 
 /// Makes a range of the source the body of the request.
@@ -285,6 +316,7 @@ pub async fn read_from(
     Ok(())
 }
 
+/// Whether a copy takes its metadata or its tags from the request instead of the source.
 fn replaces(request: &Request<'_>, directive: &str) -> Result<bool> {
     match request.header(directive) {
         None | Some("COPY") => Ok(false),
@@ -297,7 +329,7 @@ fn replaces(request: &Request<'_>, directive: &str) -> Result<bool> {
 pub async fn copy(request: &mut Request<'_>) -> Result<Reply> {
     let mut attributes = attributes(request).await?;
     let replaces_metadata = replaces(request, "x-amz-metadata-directive")?;
-    let (source, found, names_version) = find_source(request).await?;
+    let CopySource { key: source, found, names_version } = find_source(request).await?;
     let changes = [
         "x-amz-storage-class",
         "x-amz-website-redirect-location",
@@ -319,7 +351,7 @@ pub async fn copy(request: &mut Request<'_>) -> Result<Reply> {
         attributes.headers.retain(is_redirect);
         attributes
             .headers
-            .extend(found.object.attributes.headers.iter().filter(|it| !is_redirect(it)).cloned());
+            .extend(found.object.attributes.headers.iter().filter(|header| !is_redirect(header)).cloned());
     }
     if !replaces(request, "x-amz-tagging-directive")? {
         attributes.tags.clone_from(&found.object.attributes.tags);
@@ -327,7 +359,8 @@ pub async fn copy(request: &mut Request<'_>) -> Result<Reply> {
     let algorithm = request
         .header("x-amz-checksum-algorithm")
         .map_or(Ok(found.object.checksum.algorithm), Algorithm::parse)?;
-    let (source_version, size) = (found.version, found.object.size);
+    let source_version = found.version;
+    let size = found.object.size;
     read_from(request, &source, found, 0..size).await?;
     let FoundObject { object, modified_ms, version, .. } =
         store_object(request, attributes, Some(algorithm)).await?;

@@ -1,4 +1,7 @@
-//! The rules that let web pages of other origins use a bucket.
+//! Cross-origin resource sharing (CORS): the rules that let web pages of other origins use a bucket.
+//!
+//! A browser shows a response to such a page only if its headers allow that. Before most writes, the browser asks with
+//! a *preflight* request. The first rule that matches the origin, the method and all headers decides.
 
 use crate::error::{Code, Result};
 use crate::xml::{Element, malformed};
@@ -54,15 +57,18 @@ pub fn cors_headers(
 ) -> Option<Vec<(&'static str, String)>> {
     let headers = headers.to_ascii_lowercase();
     let headers = Vec::from_iter(headers.split(',').map(str::trim).filter(|name| !name.is_empty()));
-    let rule = document.all("CORSRule").filter(|_| headers.len() <= MAX_REQUESTED_HEADERS).find(|rule| {
-        let allowed = Vec::from_iter(rule.all("AllowedHeader").map(|it| it.text.to_ascii_lowercase()));
+    if headers.len() > MAX_REQUESTED_HEADERS {
+        return None;
+    }
+    let rule = document.all("CORSRule").find(|rule| {
+        let allowed = Vec::from_iter(rule.all("AllowedHeader").map(|entry| entry.text.to_ascii_lowercase()));
         let allows_header = |name| allowed.iter().any(|pattern| matches(pattern, name));
-        rule.all("AllowedOrigin").any(|it| matches(&it.text, origin))
-            && rule.all("AllowedMethod").any(|it| it.text == method)
+        rule.all("AllowedOrigin").any(|pattern| matches(&pattern.text, origin))
+            && rule.all("AllowedMethod").any(|entry| entry.text == method)
             && headers.iter().copied().all(allows_header)
     })?;
-    let list = |name| Vec::from_iter(rule.all(name).map(|it| it.text.as_str())).join(", ");
-    let is_any_origin = rule.all("AllowedOrigin").any(|it| it.text == "*");
+    let list = |name| Vec::from_iter(rule.all(name).map(|entry| entry.text.as_str())).join(", ");
+    let is_any_origin = rule.all("AllowedOrigin").any(|entry| entry.text == "*");
     let all = [
         ("access-control-allow-origin", if is_any_origin { "*" } else { origin }.to_owned()),
         ("access-control-allow-credentials", if is_any_origin { "" } else { "true" }.to_owned()),
@@ -75,6 +81,7 @@ pub fn cors_headers(
     Some(all.into_iter().filter(|(_, value)| !value.is_empty()).collect())
 }
 
+/// A pattern has at most one wildcard.
 fn matches(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         Some((start, end)) => text.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),

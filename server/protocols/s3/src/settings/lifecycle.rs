@@ -1,4 +1,8 @@
 //! The rules that delete old objects, old versions and abandoned uploads.
+//!
+//! A rule has a filter, which selects objects, and up to three actions with a period in days. This module only parses
+//! and evaluates rules. `storage::expiry` applies them. Parsing is strict, because a rule with an ignored filter would
+//! delete too much.
 
 use std::collections::BTreeSet;
 
@@ -23,15 +27,19 @@ pub struct LifecycleRule {
     tags: Vec<(String, String)>,
     larger_than: Option<u64>,
     smaller_than: Option<u64>,
+    /// The period for a current version, from its write.
     days: Option<u32>,
     date_ms: Option<u64>,
     removes_markers: bool,
+    /// The period for a noncurrent version, from its replacement.
     noncurrent_days: Option<u32>,
+    /// This many of the newest noncurrent versions never expire.
     pub kept_versions: u32,
+    /// The period for a multipart upload, from its start.
     upload_days: Option<u32>,
 }
 
-/// Gives each rule an id.
+/// Checks all rules, and adds an id to each rule that has none.
 pub fn validate(mut document: Element) -> Result<Element> {
     if !(1..=MAX_RULES).contains(&document.allow_only(&["Rule"])?.children.len()) {
         return Err(malformed());
@@ -100,7 +108,7 @@ impl LifecycleRule {
             (None, Some(_)) => rule,
             _ => return Err(malformed()),
         };
-        let expiration_value = |name| expiration.and_then(|it| it.text_of(name)).map(str::trim);
+        let expiration_value = |name| expiration.and_then(|action| action.text_of(name)).map(str::trim);
         let date = expiration_value("Date")
             .map(|text| text.parse::<Timestamp>().map_err(|_| malformed()))
             .transpose()?;
@@ -114,12 +122,12 @@ impl LifecycleRule {
             removes_markers: expiration_value("ExpiredObjectDeleteMarker") == Some("true"),
             noncurrent_days: days(noncurrent, &["NoncurrentDays", "NewerNoncurrentVersions"])?,
             kept_versions: noncurrent
-                .map_or(Ok(None), |it| it.value_of("NewerNoncurrentVersions"))?
+                .map_or(Ok(None), |action| action.value_of("NewerNoncurrentVersions"))?
                 .unwrap_or(0),
             upload_days: days(abort, &["DaysAfterInitiation"])?,
         };
         if !["Enabled", "Disabled"].contains(&rule.required("Status")?)
-            || expiration.is_some_and(|it| it.children.len() > 1)
+            || expiration.is_some_and(|action| action.children.len() > 1)
             || parsed.kept_versions > MAX_KEPT_VERSIONS
             || noncurrent.is_some() != parsed.noncurrent_days.is_some()
         {

@@ -1,4 +1,9 @@
 //! The settings of a bucket. A setting is accepted only if it is enforced.
+//!
+//! Most settings are stored as validated XML, because tools expect to read the document that they have written.
+//!
+//! A policy or an ACL can make data public. The *public access block* overrides both. Its flags `Block*` refuse new
+//! policies and ACLs, and its other flags disable the existing ones.
 
 mod cors;
 mod lifecycle;
@@ -30,19 +35,27 @@ pub enum Setting {
 }
 
 impl Setting {
-    /// The root element of the document, and the error if the bucket has none.
-    pub fn names(self) -> (&'static str, Code) {
+    /// The name of the root element of the document.
+    pub fn root(self) -> &'static str {
         match self {
-            Self::Cors => ("CORSConfiguration", Code::NoSuchCORSConfiguration),
-            Self::Lifecycle => ("LifecycleConfiguration", Code::NoSuchLifecycleConfiguration),
-            Self::Tags => ("Tagging", Code::NoSuchTagSet),
-            Self::PublicAccessBlock => {
-                ("PublicAccessBlockConfiguration", Code::NoSuchPublicAccessBlockConfiguration)
-            }
-            Self::Ownership => ("OwnershipControls", Code::OwnershipControlsNotFoundError),
-            Self::Encryption => {
-                ("ServerSideEncryptionConfiguration", Code::ServerSideEncryptionConfigurationNotFoundError)
-            }
+            Self::Cors => "CORSConfiguration",
+            Self::Lifecycle => "LifecycleConfiguration",
+            Self::Tags => "Tagging",
+            Self::PublicAccessBlock => "PublicAccessBlockConfiguration",
+            Self::Ownership => "OwnershipControls",
+            Self::Encryption => "ServerSideEncryptionConfiguration",
+        }
+    }
+
+    /// The error for a bucket without this setting.
+    pub fn not_found(self) -> Code {
+        match self {
+            Self::Cors => Code::NoSuchCORSConfiguration,
+            Self::Lifecycle => Code::NoSuchLifecycleConfiguration,
+            Self::Tags => Code::NoSuchTagSet,
+            Self::PublicAccessBlock => Code::NoSuchPublicAccessBlockConfiguration,
+            Self::Ownership => Code::OwnershipControlsNotFoundError,
+            Self::Encryption => Code::ServerSideEncryptionConfigurationNotFoundError,
         }
     }
 
@@ -61,15 +74,7 @@ impl Setting {
             Self::Cors => cors::validate(&document)?,
             Self::Lifecycle => return lifecycle::validate(document),
             Self::Tags => return Ok(tags_document(&parse_tags(&document, MAX_BUCKET_TAGS)?)),
-            Self::PublicAccessBlock => {
-                let flags =
-                    ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
-                if document.allow_only(&flags)?.children.is_empty() {
-                    return Err(Code::InvalidRequest.with("Must specify at least one configuration."));
-                }
-                let add = |all: Element, flag| Ok(all.with(flag, document.value_of(flag)?.unwrap_or(false)));
-                return flags.into_iter().try_fold(element(self.names().0), add);
-            }
+            Self::PublicAccessBlock => return complete_access_block(&document),
             Self::Ownership => {
                 let known = ["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"];
                 ownership(&document).filter(|name| known.contains(name)).ok_or_else(malformed)?;
@@ -82,6 +87,19 @@ impl Setting {
         }
         Ok(document)
     }
+}
+
+/// Returns a document with all four flags. An omitted flag is false.
+fn complete_access_block(document: &Element) -> Result<Element> {
+    let flags = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
+    if document.allow_only(&flags)?.children.is_empty() {
+        return Err(Code::InvalidRequest.with("Must specify at least one configuration."));
+    }
+    let mut complete = element(Setting::PublicAccessBlock.root());
+    for flag in flags {
+        complete = complete.with(flag, document.value_of(flag)?.unwrap_or(false));
+    }
+    Ok(complete)
 }
 
 fn ownership(document: &Element) -> Option<&str> {
@@ -113,6 +131,7 @@ impl Bucket {
         self.documents.get(&Setting::Ownership).and_then(ownership) == Some("BucketOwnerEnforced")
     }
 
+    /// Checks that the bucket or one of its objects may get the ACL `public-read`.
     pub fn check_public_acl(&self) -> Result<()> {
         if self.disables_acls() {
             return Err(Code::AccessControlListNotSupported.into());
@@ -124,6 +143,7 @@ impl Bucket {
         if self.has_block("BlockPublicPolicy") { Err(Code::AccessDenied.into()) } else { Ok(()) }
     }
 
+    /// Whether the existing ACLs have an effect.
     pub fn honors_acls(&self) -> bool {
         !self.disables_acls() && !self.has_block("IgnorePublicAcls")
     }

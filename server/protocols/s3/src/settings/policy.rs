@@ -30,24 +30,29 @@ impl Policy {
         }
         let text = str::from_utf8(body).map_err(|_| Code::MalformedPolicy)?;
         let document: Json = serde_json::from_str(text).map_err(|_| Code::MalformedPolicy)?;
-        let statements = required(&document, "Statement")?.iter().map(|it| Statement::parse(it, bucket));
+        let statements = required(&document, "Statement")?.iter().map(|json| Statement::parse(json, bucket));
         Ok(Self { text: text.to_owned(), statements: statements.collect::<Result<_>>()? })
     }
 
     pub fn allows(&self, action: &str, key: Option<&str>) -> bool {
-        let contains = |resource: &Option<String>| match (resource, key) {
-            (Some(pattern), Some(key)) => {
-                pattern.strip_suffix('*').map_or(pattern == key, |it| key.starts_with(it))
-            }
-            (resource, key) => resource.is_none() && key.is_none(),
-        };
-        let mut statements =
-            self.statements.iter().filter(|it| it.actions.iter().any(|other| other == action));
-        statements.any(|statement| statement.resources.iter().any(contains))
+        self.statements.iter().any(|statement| statement.allows(action, key))
     }
 }
 
 impl Statement {
+    fn allows(&self, action: &str, key: Option<&str>) -> bool {
+        let contains_key = |resource: &Option<String>| match (resource, key) {
+            (Some(pattern), Some(key)) => match pattern.strip_suffix('*') {
+                Some(prefix) => key.starts_with(prefix),
+                None => pattern == key,
+            },
+            (None, None) => true,
+            _ => false,
+        };
+        self.actions.iter().any(|allowed| allowed == action) && self.resources.iter().any(contains_key)
+    }
+
+    /// Refuses everything that is not enforced. An ignored condition would make private objects public.
     fn parse(statement: &Json, bucket: &str) -> Result<Self> {
         let unsupported = || {
             let actions = ACTIONS.join(", ");
@@ -67,8 +72,9 @@ impl Statement {
             return Err(unsupported());
         }
         let action = |action: &Json| {
-            let known =
-                ACTIONS.iter().find(|known| action.as_str().is_some_and(|it| it.eq_ignore_ascii_case(known)));
+            let known = ACTIONS
+                .iter()
+                .find(|known| action.as_str().is_some_and(|name| name.eq_ignore_ascii_case(known)));
             known.map(|known| (*known).to_owned()).ok_or_else(unsupported)
         };
         let resource = |resource: &Json| {
@@ -92,9 +98,10 @@ impl Statement {
 
 /// A member of a policy is one value or a list.
 fn required<'a>(object: &'a Json, name: &str) -> Result<&'a [Json]> {
-    let values =
-        object.get(name).map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
-    values
-        .filter(|it| !it.is_empty())
-        .ok_or_else(|| Code::MalformedPolicy.with(format!("Missing required field {name}")))
+    let missing = || Code::MalformedPolicy.with(format!("Missing required field {name}"));
+    match object.get(name).ok_or_else(missing)? {
+        Json::Array(values) if values.is_empty() => Err(missing()),
+        Json::Array(values) => Ok(values),
+        value => Ok(std::slice::from_ref(value)),
+    }
 }

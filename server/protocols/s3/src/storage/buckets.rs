@@ -1,4 +1,10 @@
 //! The commands for the definitions of buckets.
+//!
+//! The directory has the definition, and each shard has a copy of the settings that objects need. One transaction
+//! changes all of them. A write of an object reads the copy, so it conflicts with the deletion of its bucket.
+//!
+//! A deleted bucket can still have unfinished uploads and unused chunks. Its definition remains as a tombstone, so that
+//! the background work finds them. [`ForgetBucket`] removes the tombstone.
 
 use std::collections::BTreeMap;
 
@@ -100,6 +106,7 @@ impl Bucket {
         if self.location.is_empty() { "us-east-1" } else { &self.location }
     }
 
+    /// Writes the definition, and the copy of the settings in each shard.
     fn save(&self, rows: &Transaction) -> Result<()> {
         let Self { generation, revision, versioning, .. } = *self;
         for key in self.id.shards().map(|shard| shard.key(Tag::Settings, &[])) {
@@ -160,17 +167,23 @@ impl Command<Error> for ChangeBucket {
         match change {
             BucketChange::Versioning(versioning) => bucket.versioning = versioning,
             BucketChange::Listable(is_listable) => {
-                is_listable.then(|| bucket.check_public_acl()).transpose()?;
+                if is_listable {
+                    bucket.check_public_acl()?;
+                }
                 bucket.is_listable = is_listable;
             }
             BucketChange::Policy(policy) => {
-                policy.as_ref().map(|_| bucket.check_public_policy()).transpose()?;
+                if policy.is_some() {
+                    bucket.check_public_policy()?;
+                }
                 bucket.policy = policy;
             }
             BucketChange::Document(setting, Some(document)) => {
-                drop(bucket.documents.insert(setting, document))
+                bucket.documents.insert(setting, document);
             }
-            BucketChange::Document(setting, None) => drop(bucket.documents.remove(&setting)),
+            BucketChange::Document(setting, None) => {
+                bucket.documents.remove(&setting);
+            }
             BucketChange::Delete => {
                 let versions = id.shards().map(|shard| Ok(Usage::of(rows, shard)?.versions));
                 if versions.sum::<Result<i64>>()? > 0 {
@@ -232,12 +245,18 @@ impl Command<Error> for ForgetBucket {
     }
 
     fn run(self, rows: &Transaction) -> Result<()> {
-        let mut is_unused = get::<Bucket>(rows, &self.0.definition_key())?.is_some_and(|it| it.is_deleted);
-        for shard in self.0.shards() {
-            is_unused &= Usage::of(rows, shard)? == Usage::default();
-            is_unused &= first::<Garbage>(rows, &shard.key(Tag::Garbage, &[]), &[])?.is_none();
+        let Self(id) = self;
+        let is_deleted = get::<Bucket>(rows, &id.definition_key())?.is_some_and(|bucket| bucket.is_deleted);
+        if !is_deleted {
+            return Ok(());
         }
-        if is_unused { Ok(rows.delete(self.0.definition_key())?) } else { Ok(()) }
+        for shard in id.shards() {
+            let has_garbage = first::<Garbage>(rows, &shard.key(Tag::Garbage, &[]), &[])?.is_some();
+            if has_garbage || Usage::of(rows, shard)? != Usage::default() {
+                return Ok(());
+            }
+        }
+        Ok(rows.delete(id.definition_key())?)
     }
 }
 

@@ -1,4 +1,8 @@
 //! Applies the lifecycle rules of a bucket to its rows.
+//!
+//! A pass over a shard visits the uploads, then the noncurrent versions, and then the current versions. In this order,
+//! one pass can delete the last old version of a key and then its delete marker. Each step decides and deletes in one
+//! transaction, so it never deletes an object that a client has just replaced.
 
 use std::num::NonZeroUsize;
 
@@ -9,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Command;
 use super::layout::{ShardId, Tag, decode, get, name_in, scan};
-use super::shard::{Settings, Shard, Version};
+use super::shard::{Settings, Shard, Version, VersionState};
 use super::uploads::Upload;
 use crate::error::{Error, Result};
 use crate::settings::LifecycleRule;
@@ -37,6 +41,13 @@ pub struct ExpiryCursor {
     start: Bytes,
 }
 
+/// The key whose noncurrent versions a step is visiting, and how many newer ones of them remain.
+#[derive(Default)]
+struct KeptVersions {
+    key: String,
+    count: u32,
+}
+
 impl ExpiryCursor {
     pub fn first() -> Self {
         Self::of(Tag::Upload)
@@ -62,34 +73,44 @@ impl Expire {
         Ok(count)
     }
 
-    /// `kept` has the key of the last noncurrent version of this step, and the number of its remaining newer versions.
-    fn expire_version(
+    fn rules_for(&self, key: &str, version: &Version) -> impl Iterator<Item = &LifecycleRule> {
+        self.rules.iter().filter(move |rule| rule.selects(key, version.object.as_ref()))
+    }
+
+    /// The caller must visit the versions of a key from the newest to the oldest.
+    fn expire_noncurrent(
         &self,
         rows: &Transaction,
         key: &str,
         version: &Version,
-        kept: &mut (String, u32),
+        kept: &mut KeptVersions,
     ) -> Result<()> {
         let shard = Shard::open_with_grace(rows, self.shard, self.grace_ms)?;
+        if kept.key != key {
+            *kept = KeptVersions { key: key.to_owned(), count: self.count_newer(rows, key, version)? };
+        }
+        let mut rules = self.rules_for(key, version);
+        if rules.any(|rule| rule.expires_noncurrent(version.replaced_ms, kept.count, rows.wall_ms())) {
+            shard.remove(key, version, VersionState::Noncurrent)?;
+        } else {
+            kept.count += 1;
+        }
+        Ok(())
+    }
+
+    fn expire_current(&self, rows: &Transaction, key: &str, version: &Version) -> Result<()> {
+        let shard = Shard::open_with_grace(rows, self.shard, self.grace_ms)?;
         let now_ms = rows.wall_ms();
-        let mut rules = self.rules.iter().filter(|rule| rule.selects(key, version.object.as_ref()));
-        if self.cursor.tag == Tag::Noncurrent {
-            if kept.0 != key {
-                *kept = (key.to_owned(), self.count_newer(rows, key, version)?);
-            }
-            if rules.any(|rule| rule.expires_noncurrent(version.replaced_ms, kept.1, now_ms)) {
-                shard.remove(key, version, false)?;
-            } else {
-                kept.1 += 1;
-            }
-        } else if version.object.is_some() {
+        let mut rules = self.rules_for(key, version);
+        if version.object.is_some() {
             if rules.any(|rule| rule.expires_current(version.modified_ms, now_ms)) {
+                // A command has no random numbers, so the id of the marker is derived from that of the object.
                 shard.delete(key, version.id.map(|byte| !byte))?;
             }
         } else if rules.any(|rule| rule.expires_marker(version.modified_ms, now_ms))
             && shard.previous(key, version)?.is_none()
         {
-            shard.remove(key, version, true)?;
+            shard.remove(key, version, VersionState::Current)?;
         }
         Ok(())
     }
@@ -117,21 +138,24 @@ impl Command<Error> for Expire {
         };
         let Span { start: prefix, end } = Span::with_prefix(&self.shard.key(tag, &[]));
         let page = rows.scan(&prefix.clone().max(self.cursor.start.clone()), &end, ROWS_PER_STEP)?;
-        let mut kept = Default::default();
+        let mut kept = KeptVersions::default();
         for (row_key, row) in &page.rows {
             let position = row_key.slice(prefix.len()..);
             let key = name_in(&position)?;
-            if tag != Tag::Upload {
-                self.expire_version(rows, key, &decode(&row.value)?, &mut kept)?;
-                continue;
-            }
-            let upload: Upload = decode(&row.value)?;
-            if settings.is_none_or(|settings| settings.generation != upload.generation)
-                || self.rules.iter().any(|rule| rule.aborts(key, upload.initiated_ms, rows.wall_ms()))
-            {
-                Upload::end(rows, self.shard, key, upload.id, &[], self.grace_ms)?;
-                // An upload can have thousands of parts.
-                return Ok((true, Some(ExpiryCursor { start: row_key.clone(), ..self.cursor })));
+            match tag {
+                Tag::Upload => {
+                    let upload: Upload = decode(&row.value)?;
+                    let is_orphan = settings.is_none_or(|settings| settings.generation != upload.generation);
+                    if is_orphan
+                        || self.rules.iter().any(|rule| rule.aborts(key, upload.initiated_ms, rows.wall_ms()))
+                    {
+                        Upload::end(rows, self.shard, key, upload.id, &[], self.grace_ms)?;
+                        // The step ends here, because an upload can have thousands of parts.
+                        return Ok((true, Some(ExpiryCursor { start: row_key.clone(), ..self.cursor })));
+                    }
+                }
+                Tag::Noncurrent => self.expire_noncurrent(rows, key, &decode(&row.value)?, &mut kept)?,
+                _ => self.expire_current(rows, key, &decode(&row.value)?)?,
             }
         }
         let next = page.next.map(|start| ExpiryCursor { start, ..self.cursor });

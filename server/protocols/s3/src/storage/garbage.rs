@@ -3,6 +3,9 @@
 //! Every chunk belongs to an object, to a part, or to a record. An upload writes a record before its first chunk, and
 //! its commit deletes the record. The deletion of an object writes a record too. A record is a lease: a running upload
 //! or download renews it. After its end, one transaction deletes the chunks and changes the record.
+//!
+//! The commit of an upload and the deletion of its chunks both change the record, so only one of them succeeds. A wrong
+//! clock can therefore fail an upload, but it cannot publish an object whose chunks are deleted.
 
 use bytes::Bytes;
 use elastickv_store::Transaction;
@@ -30,8 +33,8 @@ pub(super) struct Garbage {
     blobs: Vec<Blob>,
 }
 
-/// Writes the record of a new blob, whose size is an upper limit. Returns the end of the lease, and the checksum
-/// algorithm of the multipart upload. It must not run twice, because it would hand committed chunks to the deletion.
+/// Writes the record of a new blob, whose size is an upper limit. It must not run after the commit of the blob,
+/// because the chunks of an object would then be deleted.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BeginBlob {
     pub object: ObjectKey,
@@ -40,6 +43,14 @@ pub struct BeginBlob {
     /// These only make a hopeless request fail before its body is sent.
     pub upload: Option<Id>,
     pub condition: Condition,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BegunBlob {
+    /// The end of the lease.
+    pub until_ms: u64,
+    /// The checksum that each part of the multipart upload must have.
+    pub required_algorithm: Option<Algorithm>,
 }
 
 /// Extends the lease of a record, if there is one. Returns its end.
@@ -71,7 +82,7 @@ impl Garbage {
     }
 }
 
-/// Returns the end of the lease.
+/// Schedules the deletion of blobs. Returns the end of their lease.
 pub(super) fn add(
     rows: &Transaction,
     shard: ShardId,
@@ -80,11 +91,8 @@ pub(super) fn add(
     grace_ms: u64,
 ) -> Result<u64> {
     let until_ms = rows.wall_ms() + grace_ms;
-    put(
-        rows,
-        shard.key(Tag::Garbage, &[&id]),
-        &Garbage { until_ms: Some(until_ms), written_at: Timestamp::from_unix_ms(rows.now_ms()), blobs },
-    )?;
+    let written_at = Timestamp::from_unix_ms(rows.now_ms());
+    put(rows, shard.key(Tag::Garbage, &[&id]), &Garbage { until_ms: Some(until_ms), written_at, blobs })?;
     Ok(until_ms)
 }
 
@@ -102,7 +110,7 @@ pub(super) fn adopt(rows: &Transaction, shard: ShardId, blob: Id) -> Result<()> 
 
 impl Command<Error> for BeginBlob {
     const NAME: &'static str = "begin-blob";
-    type Output = (u64, Option<Algorithm>);
+    type Output = BegunBlob;
 
     fn home(&self) -> Bytes {
         self.object.shard().partition()
@@ -113,7 +121,7 @@ impl Command<Error> for BeginBlob {
         self.condition.check(shard.current(&self.object.key)?.as_ref())?;
         let upload = self.upload.map(|id| Upload::find(&shard, &self.object.key, id)).transpose()?;
         let until_ms = add(rows, shard.id, self.blob.id, vec![self.blob], self.grace_ms)?;
-        Ok((until_ms, upload.and_then(|upload| upload.algorithm)))
+        Ok(BegunBlob { until_ms, required_algorithm: upload.and_then(|upload| upload.algorithm) })
     }
 }
 
@@ -130,7 +138,8 @@ impl Command<Error> for RenewBlobs {
         let Some(record) = get::<Garbage>(rows, &key)? else { return Ok(None) };
         // Another node may have a longer grace period.
         let until_ms = record.until_ms.map(|until_ms| until_ms.max(rows.wall_ms() + self.grace_ms));
-        put(rows, key, &Garbage { until_ms, ..record }).map(|()| until_ms)
+        put(rows, key, &Garbage { until_ms, ..record })?;
+        Ok(until_ms)
     }
 }
 
@@ -139,13 +148,13 @@ impl Command<Error> for Inspect {
     type Output = (Usage, Vec<DeleteGarbage>);
 
     fn home(&self) -> Bytes {
-        ShardId(self.bucket, self.shards.first().copied().unwrap_or_default()).partition()
+        self.bucket.shard(self.shards.first().copied().unwrap_or_default()).partition()
     }
 
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
         let mut usage = Usage::default();
         let mut work = Vec::new();
-        for shard in self.shards.iter().map(|number| ShardId(self.bucket, *number)) {
+        for shard in self.shards.iter().map(|number| self.bucket.shard(*number)) {
             usage = usage.plus(Usage::of(rows, shard)?);
             let mut records = Vec::new();
             if self.finds_garbage {
@@ -156,7 +165,9 @@ impl Command<Error> for Inspect {
                     Ok(records.len() < RECORDS_PER_STEP)
                 })?;
             }
-            work.extend((!records.is_empty()).then_some(DeleteGarbage { shard, records }));
+            if !records.is_empty() {
+                work.push(DeleteGarbage { shard, records });
+            }
         }
         Ok((usage, work))
     }
@@ -171,18 +182,21 @@ impl Command<Error> for DeleteGarbage {
     }
 
     fn run(self, rows: &Transaction) -> Result<()> {
-        let ShardId(bucket, _) = self.shard;
+        let bucket = self.shard.bucket;
         let mut budget = CHUNKS_PER_STEP;
         for id in self.records {
             let key = self.shard.key(Tag::Garbage, &[&id]);
             let Some(Garbage { mut blobs, written_at, .. }) =
-                get::<Garbage>(rows, &key)?.filter(|it| it.is_due(rows))
+                get::<Garbage>(rows, &key)?.filter(|record| record.is_due(rows))
             else {
                 continue;
             };
+            // The deletion starts at the end, so a smaller size describes the chunks that remain.
             while let Some(blob) = blobs.pop() {
                 let kept = blob.chunks().saturating_sub(budget);
-                (kept..blob.chunks()).try_for_each(|index| rows.delete(bucket.chunk_key(blob.id, index)))?;
+                for index in kept..blob.chunks() {
+                    rows.delete(bucket.chunk_key(blob.id, index))?;
+                }
                 budget -= blob.chunks() - kept;
                 if kept > 0 {
                     blobs.push(Blob { size: u64::from(kept) * CHUNK_BYTES as u64, ..blob });

@@ -44,7 +44,10 @@ pub enum Tag {
 pub struct BucketId(#[serde(with = "serde_bytes")] [u8; 8]);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ShardId(pub BucketId, pub u8);
+pub struct ShardId {
+    pub bucket: BucketId,
+    pub number: u8,
+}
 
 /// The key never contains a zero byte.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
@@ -54,6 +57,7 @@ pub struct ObjectKey {
     pub key: String,
 }
 
+/// The bytes of one upload. The id and the size determine the keys of all its chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Blob {
     #[serde(with = "serde_bytes")]
@@ -63,21 +67,28 @@ pub struct Blob {
 
 impl BucketId {
     pub fn new(hash: impl FnOnce(&[u8]) -> NameHash, name: &str) -> Self {
-        Self(hash(&[b"s3/", name.as_bytes()].concat()).first_chunk().copied().unwrap_or_default())
+        let hash = hash(&[b"s3/", name.as_bytes()].concat());
+        Self(*hash.first_chunk().expect("a hash is longer than an id"))
     }
 
     /// The bucket and the name in the key of a current version. The name may be truncated.
     pub fn of_object_row(key: &[u8]) -> Option<(Self, &[u8])> {
         let (id, rest) = key.strip_prefix(S3_SHARDS)?.split_first_chunk()?;
-        Some((Self(*id), rest.get(2..)?.split(|byte| *byte == 0).next()?))
+        let [_shard, _tag, position @ ..] = rest else { return None };
+        let name = position.split(|byte| *byte == 0).next()?;
+        Some((Self(*id), name))
     }
 
     pub fn definition_key(self) -> Bytes {
         [&definitions()[..], &self.0].concat().into()
     }
 
+    pub fn shard(self, number: u8) -> ShardId {
+        ShardId { bucket: self, number }
+    }
+
     pub fn shards(self) -> impl Iterator<Item = ShardId> {
-        (0..SHARDS).map(move |number| ShardId(self, number))
+        (0..SHARDS).map(move |number| self.shard(number))
     }
 
     /// Consecutive chunks are in distant stripes, so they probably are in different groups.
@@ -90,11 +101,11 @@ impl BucketId {
 
 impl ShardId {
     pub fn partition(self) -> Bytes {
-        [S3_SHARDS, &self.0.0, &[self.1]].concat().into()
+        [S3_SHARDS, &self.bucket.0, &[self.number]].concat().into()
     }
 
     pub fn key(self, tag: Tag, parts: &[&[u8]]) -> Bytes {
-        [S3_SHARDS, &self.0.0, &[self.1, tag as u8], &parts.concat()].concat().into()
+        [S3_SHARDS, &self.bucket.0, &[self.number, tag as u8], &parts.concat()].concat().into()
     }
 
     /// The zero byte ends the name, so all rows of `a` sort before those of `a/`.
@@ -112,7 +123,7 @@ pub fn name_in(position: &[u8]) -> Result<&str> {
 
 impl ObjectKey {
     pub fn shard(&self) -> ShardId {
-        ShardId(self.bucket, (xxh3_64(self.key.as_bytes()) % u64::from(SHARDS)) as u8)
+        self.bucket.shard((xxh3_64(self.key.as_bytes()) % u64::from(SHARDS)) as u8)
     }
 }
 
@@ -135,7 +146,7 @@ pub fn bucket_spans(hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> Vec<Span> {
     let id = BucketId::new(hash, name);
     let chunks = (0..STRIPES).map(|stripe| Span::with_prefix(&[S3_CHUNKS, &[stripe], &id.0].concat()));
     let metadata = [
-        Span::of_key(&ShardId(id, 0).key(Tag::Settings, &[])),
+        Span::of_key(&id.shard(0).key(Tag::Settings, &[])),
         Span::of_key(&id.definition_key()),
         Span::with_prefix(&[S3_SHARDS, &id.0].concat()),
     ];

@@ -1,4 +1,8 @@
 //! Lists objects, versions and uploads. One transaction merges the rows of all shards, so a page is a snapshot.
+//!
+//! The rows of each shard are sorted by key. A k-way merge has one cursor for each shard and kind of row, and always
+//! takes the smallest next row. With a delimiter, all keys with one *common prefix* become one entry, like a folder.
+//! After the first of these keys, all cursors seek past the prefix, so the listing does not read the rest of the folder.
 
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
@@ -72,6 +76,7 @@ struct Cursor {
     prefix: Bytes,
     /// The positions and values that are read already.
     buffer: VecDeque<(Bytes, Bytes)>,
+    /// The key at which the next scan starts. `None` after the last row.
     unread: Option<Bytes>,
     end: Bytes,
     scan_rows: usize,
@@ -95,6 +100,7 @@ impl Cursor {
         Ok(scans)
     }
 
+    /// Skips all rows before a position.
     fn seek(&mut self, position: &[u8]) {
         self.buffer.drain(..self.buffer.partition_point(|(other, _)| **other < *position));
         let key = Bytes::from([&self.prefix, position].concat());
@@ -119,6 +125,7 @@ impl List {
         })
     }
 
+    /// A cursor for the rows that have the prefix and follow the marker.
     fn cursor(&self, shard: ShardId, tag: Tag, marker_sequence: u64) -> Cursor {
         let Span { start, end } = Span::with_prefix(&shard.key(tag, &[self.prefix.as_bytes()]));
         let key = &self.after.key;
@@ -131,11 +138,26 @@ impl List {
             (Tag::Upload, _, Some(id)) => shard.named_key(tag, key, &[&id[..], &[0]].concat()),
             _ => shard.key(tag, &[key.as_bytes(), &[1]]),
         };
+        // Without seeks, a little more than the average share of a shard usually needs only one scan.
         let scan_rows = if self.delimiter.is_empty() { self.limit / 12 } else { 0 } + ROWS_AFTER_SEEK;
         let unread = Some(start.max(after_marker));
         Cursor { tag, prefix: shard.key(tag, &[]), buffer: VecDeque::new(), unread, end, scan_rows }
     }
 
+    fn cursors(&self, marker_sequence: u64) -> Vec<Cursor> {
+        let tags: &[Tag] = match self.kind {
+            ListKind::Objects => &[Tag::Current],
+            ListKind::Versions => &[Tag::Current, Tag::Noncurrent],
+            ListKind::Uploads => &[Tag::Upload],
+        };
+        let mut cursors = Vec::new();
+        for shard in self.bucket.shards() {
+            cursors.extend(tags.iter().map(|tag| self.cursor(shard, *tag, marker_sequence)));
+        }
+        cursors
+    }
+
+    /// The key up to and including the first delimiter after the prefix.
     fn common_prefix<'a>(&self, key: &'a str) -> Option<&'a str> {
         let rest = key.strip_prefix(&self.prefix).filter(|_| !self.delimiter.is_empty())?;
         key.get(..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len())
@@ -175,27 +197,23 @@ impl Command<Error> for List {
     type Output = ListPage;
 
     fn home(&self) -> Bytes {
-        ShardId(self.bucket, 0).partition()
+        self.bucket.shard(0).partition()
     }
 
     fn run(self, rows: &Transaction) -> Result<ListPage> {
-        let generation = Shard::open(rows, ShardId(self.bucket, 0))?.settings.generation;
+        let generation = Shard::open(rows, self.bucket.shard(0))?.settings.generation;
         if self.limit == 0 {
             return Ok(ListPage::default());
         }
-        let tags: &[Tag] = match self.kind {
-            ListKind::Objects => &[Tag::Current],
-            ListKind::Versions => &[Tag::Current, Tag::Noncurrent],
-            ListKind::Uploads => &[Tag::Upload],
-        };
         let marker_sequence = self.marker_sequence(rows)?;
-        let kinds = self.bucket.shards().flat_map(|shard| tags.iter().map(move |tag| (shard, *tag)));
-        let mut cursors = Vec::from_iter(kinds.map(|(shard, tag)| self.cursor(shard, tag, marker_sequence)));
+        let mut cursors = self.cursors(marker_sequence);
         let mut page = ListPage::default();
         let mut scans = 0;
         let mut last = None;
         for visited in 0.. {
-            scans += cursors.iter_mut().map(|cursor| cursor.fill(rows)).sum::<Result<usize>>()?;
+            for cursor in &mut cursors {
+                scans += cursor.fill(rows)?;
+            }
             let filled = cursors.iter_mut().filter(|cursor| !cursor.buffer.is_empty());
             let Some(cursor) = filled.min_by(|a, b| a.buffer.front().cmp(&b.buffer.front())) else { break };
             let Some((position, value)) = cursor.buffer.pop_front() else { break };
@@ -207,6 +225,7 @@ impl Command<Error> for List {
             let entry = ListEntry::decode(cursor.tag, &value)?;
             let is_visible = match &entry {
                 ListEntry::Upload(upload) => upload.generation == generation,
+                // An earlier page has shown this version.
                 ListEntry::Version { version, .. }
                     if key == self.after.key && version.sequence >= marker_sequence =>
                 {
@@ -219,14 +238,19 @@ impl Command<Error> for List {
             let common_prefix = self.common_prefix(key);
             // A marker inside of a common prefix would hide that prefix. So a prefix that begins with too many delete
             // markers is shown, although it may have no object.
-            if !(is_visible || is_long && common_prefix.is_some()) {
-                last = common_prefix.is_none().then(|| entry.marker(key)).or(last);
+            let must_show_prefix = is_long && common_prefix.is_some();
+            if !is_visible && !must_show_prefix {
+                if common_prefix.is_none() {
+                    last = Some(entry.marker(key));
+                }
                 continue;
             }
             if let Some(prefix) = common_prefix {
                 // No text contains the byte ff.
                 let end = [prefix.as_bytes(), &[u8::MAX]].concat();
-                cursors.iter_mut().for_each(|cursor| cursor.seek(&end));
+                for cursor in &mut cursors {
+                    cursor.seek(&end);
+                }
                 if *prefix <= *self.after.key {
                     continue;
                 }

@@ -2,6 +2,13 @@
 //!
 //! The *directory* is one partition with the definitions of all buckets. The metadata of a bucket's objects is in
 //! *shards*, each of which is a partition. The bytes of one large upload are a *blob*, which consists of *chunks*.
+//!
+//! A command is a struct with its arguments. The leader of its *home* partition runs it in one transaction. After a
+//! conflict, the command runs again, so it must have no effect outside of the transaction. A hash of the key selects
+//! the shard. All versions and uploads of one key are therefore in one group, and a listing needs all shards.
+//!
+//! Modules: `layout` defines the keys, and `shard` keeps the versions of a key consistent. The other modules define the
+//! commands.
 
 mod buckets;
 mod expiry;
@@ -21,7 +28,7 @@ pub use buckets::{
     Versioning,
 };
 pub use expiry::{Expire, ExpiryCursor};
-pub use garbage::{BeginBlob, DeleteGarbage, Inspect, RenewBlobs};
+pub use garbage::{BeginBlob, BegunBlob, DeleteGarbage, Inspect, RenewBlobs};
 pub use layout::{Blob, BucketId, CHUNK_BYTES, Id, ObjectKey, ShardId, bucket_spans, is_bookkeeping};
 pub use listing::{List, ListEntry, ListKind, ListPage, Marker};
 pub use objects::{

@@ -1,12 +1,15 @@
 //! The commands for single objects.
+//!
+//! A conditional write checks its condition in the transaction that publishes the object. It is therefore an atomic
+//! compare-and-swap, however long the upload took.
 
 use bytes::Bytes;
 use elastickv_store::Transaction;
 use elastickv_sys::safety_rules::SafetyRule;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{BucketId, Id, ObjectKey};
-use super::shard::{Content, Object, Part, Shard, Version, VersionId};
+use super::layout::{BucketId, Id, ObjectKey, ShardId};
+use super::shard::{Content, Object, Part, Shard, Version, VersionId, VersionState};
 use super::uploads::Upload;
 use super::{Command, Versioning, garbage};
 use crate::error::{Code, Error, Result};
@@ -97,10 +100,11 @@ pub fn matches_etag(list: &str, object: &Object) -> bool {
     let etag = object.etag.to_etag();
     list.split(',')
         .map(|item| item.trim().trim_start_matches("W/").trim_matches('"'))
-        .any(|it| it == "*" || it == etag)
+        .any(|item| item == "*" || item == etag)
 }
 
 impl Condition {
+    /// A delete marker counts as an absent object.
     pub(super) fn check(&self, current: Option<&Version>) -> Result<()> {
         match (current.and_then(|version| version.object.as_ref()), &self.if_match) {
             (Some(_), _) if self.if_absent => {
@@ -121,7 +125,7 @@ impl Shard<'_> {
     }
 
     /// Like [`Self::find`], with the errors for a missing version and for a delete marker.
-    fn find_object(&self, key: &str, wanted: Option<VersionId>) -> Result<(Version, bool)> {
+    fn find_object(&self, key: &str, wanted: Option<VersionId>) -> Result<(Version, VersionState)> {
         match (self.find(key, wanted)?, wanted) {
             (None, None) => Err(Code::NoSuchKey.into()),
             (None, Some(id)) => Err(Code::NoSuchVersion.detail("VersionId", id)),
@@ -188,15 +192,16 @@ impl Command<Error> for PutObject {
         if !SafetyRule::ObjectConditions.is_disabled() {
             self.condition.check(shard.current(key)?.as_ref())?;
         }
-        let mut found = shard.describe(shard.push(key, id, Some((self.object, content)))?, None)?;
+        let version = shard.push(key, id, Some((self.object, content)))?;
+        let mut found = shard.describe(version, None)?;
         found.object.attributes.headers.clear();
         Ok(found)
     }
 }
 
 impl DeleteObjects {
-    fn object(&self, deletion: Option<&Deletion>) -> ObjectKey {
-        ObjectKey { bucket: self.bucket, key: deletion.map(|it| it.key.clone()).unwrap_or_default() }
+    fn shard_of(&self, deletion: &Deletion) -> ShardId {
+        ObjectKey { bucket: self.bucket, key: deletion.key.clone() }.shard()
     }
 
     fn delete(&self, shard: &Shard<'_>, deletion: &Deletion) -> Result<Deleted> {
@@ -207,8 +212,8 @@ impl DeleteObjects {
         let marker = match (version, found) {
             (None, _) => shard.delete(key, self.marker)?,
             (Some(_), None) => None,
-            (Some(_), Some((found, is_current))) => {
-                shard.remove(key, &found, is_current)?;
+            (Some(_), Some((found, state))) => {
+                shard.remove(key, &found, state)?;
                 found.object.is_none().then_some(found)
             }
         };
@@ -221,12 +226,12 @@ impl Command<Error> for DeleteObjects {
     type Output = Vec<Result<Deleted>>;
 
     fn home(&self) -> Bytes {
-        self.object(self.deletions.first()).shard().partition()
+        self.deletions.first().map_or(self.bucket.shard(0), |first| self.shard_of(first)).partition()
     }
 
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
         let delete = |deletion| {
-            let shard = Shard::open_with_grace(rows, self.object(Some(deletion)).shard(), self.grace_ms)?;
+            let shard = Shard::open_with_grace(rows, self.shard_of(deletion), self.grace_ms)?;
             Ok(rows.savepoint(|| self.delete(&shard, deletion)))
         };
         self.deletions.iter().map(delete).collect()
@@ -244,13 +249,13 @@ impl Command<Error> for ChangeObject {
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
         let Self(object, wanted, change) = self;
         let shard = Shard::open(rows, object.shard())?;
-        let (mut version, is_current) = shard.find_object(&object.key, wanted)?;
+        let (mut version, state) = shard.find_object(&object.key, wanted)?;
         let attributes = &mut version.object.as_mut().ok_or(Code::InternalError)?.attributes;
         match change {
             ObjectChange::Tags(tags) => attributes.tags = tags,
             ObjectChange::Public(is_public) => attributes.is_public = is_public,
         }
-        shard.save(&object.key, &version, is_current)?;
+        shard.save(&object.key, &version, state)?;
         Ok(shard.shown_id(&version))
     }
 }

@@ -1,4 +1,17 @@
 //! The versions of the objects in one shard.
+//!
+//! A key has a stack of versions. The newest one is *current*, and the others are *noncurrent*. The two kinds have
+//! separate rows, so a listing of objects does not step over old versions. A version is an object or a *delete marker*,
+//! which makes the key look absent.
+//!
+//! | versioning | a write | a deletion without a version id |
+//! |---|---|---|
+//! | off | replaces the only version | removes the only version |
+//! | enabled | adds a version with a unique id | adds a delete marker with a unique id |
+//! | suspended | adds a version with the id `null` | adds a delete marker with the id `null` |
+//!
+//! The methods of [`Shard`] keep three invariants. A key with any version has a current version. A key has at most one
+//! version `null`. And the counts in [`Usage`] match the rows.
 
 use std::fmt;
 use std::str::FromStr;
@@ -42,6 +55,7 @@ pub struct Version {
     /// The id of the content.
     #[serde(with = "serde_bytes")]
     pub id: Id,
+    /// The version was written while versioning was off or suspended.
     pub is_null: bool,
     pub modified_ms: u64,
     /// When the version became noncurrent.
@@ -92,6 +106,7 @@ pub enum Content {
     Parts(Vec<Part>),
 }
 
+/// A blob of an object. A large object from a single upload has one part.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Part {
     pub number: u16,
@@ -105,6 +120,13 @@ pub enum VersionId {
     Null,
     /// The sequence number, and some bytes of the id. A sequence number can be used again after a deletion.
     Unique(u64, u64),
+}
+
+/// Decides which row stores a version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum VersionState {
+    Current,
+    Noncurrent,
 }
 
 #[derive(derive_more::Debug)]
@@ -128,6 +150,7 @@ impl Usage {
         }
     }
 
+    /// An empty shard has no row for its counts.
     pub(super) fn of(rows: &Transaction, shard: ShardId) -> Result<Self> {
         Ok(get(rows, &shard.key(Tag::Usage, &[]))?.unwrap_or_default())
     }
@@ -141,7 +164,7 @@ impl Usage {
 
 impl Version {
     pub fn version_id(&self) -> VersionId {
-        let random = u64::from_be_bytes(self.id.last_chunk().copied().unwrap_or_default());
+        let random = u128::from_be_bytes(self.id) as u64;
         if self.is_null { VersionId::Null } else { VersionId::Unique(self.sequence, random) }
     }
 
@@ -168,8 +191,10 @@ impl FromStr for VersionId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
+        if text == "null" {
+            return Ok(Self::Null);
+        }
         match u128::from_str_radix(text, 16) {
-            _ if text == "null" => Ok(Self::Null),
             Ok(number) if text.len() == 32 => Ok(Self::Unique((number >> 64) as u64, number as u64)),
             _ => Err(Error::argument("versionId", text, "Invalid version id specified")),
         }
@@ -177,6 +202,7 @@ impl FromStr for VersionId {
 }
 
 impl<'a> Shard<'a> {
+    /// Fails if the bucket does not exist.
     pub fn open(rows: &'a Transaction, id: ShardId) -> Result<Self> {
         let settings = get(rows, &id.key(Tag::Settings, &[]))?.ok_or(Code::NoSuchBucket)?;
         Ok(Self { rows, id, settings, grace_ms: 0 })
@@ -192,10 +218,10 @@ impl<'a> Shard<'a> {
     }
 
     /// Returns a version, by default the current one, and whether it is current.
-    pub fn find(&self, key: &str, wanted: Option<VersionId>) -> Result<Option<(Version, bool)>> {
+    pub fn find(&self, key: &str, wanted: Option<VersionId>) -> Result<Option<(Version, VersionState)>> {
         let Some(current) = self.current(key)? else { return Ok(None) };
         if wanted.is_none_or(|id| id == current.version_id()) {
-            return Ok(Some((current, true)));
+            return Ok(Some((current, VersionState::Current)));
         }
         let sequence = match wanted {
             Some(VersionId::Unique(sequence, _)) => sequence,
@@ -205,7 +231,9 @@ impl<'a> Shard<'a> {
             },
         };
         let found: Option<Version> = get(self.rows, &self.noncurrent_key(key, sequence))?;
-        Ok(found.filter(|found| Some(found.version_id()) == wanted).map(|found| (found, false)))
+        Ok(found
+            .filter(|found| Some(found.version_id()) == wanted)
+            .map(|found| (found, VersionState::Noncurrent)))
     }
 
     pub fn content(&self, version: &Version) -> Result<Content> {
@@ -224,20 +252,21 @@ impl<'a> Shard<'a> {
         let is_null = self.settings.versioning != Versioning::Enabled;
         let modified_ms = self.rows.now_ms();
         let current = self.current(key)?;
-        let sequence = (modified_ms << 16).max(current.as_ref().map_or(0, |it| it.sequence + 1));
-        if is_null && let Some((null, is_current)) = self.find(key, Some(VersionId::Null))? {
-            self.discard(key, &null, is_current)?;
+        let sequence = (modified_ms << 16).max(current.as_ref().map_or(0, |current| current.sequence + 1));
+        if is_null && let Some((null, state)) = self.find(key, Some(VersionId::Null))? {
+            self.discard(key, &null, state)?;
         }
         if let Some(current) = current.filter(|current| !(is_null && current.is_null)) {
-            self.unlink(key, &current, true)?;
-            self.link(key, &Version { replaced_ms: modified_ms, ..current }, false)?;
+            self.unlink(key, &current, VersionState::Current)?;
+            self.link(key, &Version { replaced_ms: modified_ms, ..current }, VersionState::Noncurrent)?;
         }
         let (object, content) = new.unzip();
         if let Some(content) = content {
             put(self.rows, self.id.key(Tag::Content, &[&id]), &ContentRecord { content })?;
         }
         let version = Version { sequence, id, is_null, modified_ms, replaced_ms: 0, object };
-        self.link(key, &version, true).map(|()| version)
+        self.link(key, &version, VersionState::Current)?;
+        Ok(version)
     }
 
     /// Deletes a key as a request without a version does. Returns the new delete marker.
@@ -245,63 +274,71 @@ impl<'a> Shard<'a> {
         if self.settings.versioning != Versioning::Off {
             return self.push(key, marker, None).map(Some);
         }
-        self.current(key)?.map(|current| self.discard(key, &current, true)).transpose()?;
+        if let Some(current) = self.current(key)? {
+            self.discard(key, &current, VersionState::Current)?;
+        }
         Ok(None)
     }
 
     /// Deletes a version forever. If it was current, the previous version becomes current.
-    pub fn remove(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
-        self.discard(key, version, is_current)?;
-        if is_current && let Some(previous) = self.previous(key, version)? {
-            self.unlink(key, &previous, false)?;
-            self.link(key, &previous, true)?;
+    pub fn remove(&self, key: &str, version: &Version, state: VersionState) -> Result<()> {
+        self.discard(key, version, state)?;
+        if state == VersionState::Current
+            && let Some(previous) = self.previous(key, version)?
+        {
+            self.unlink(key, &previous, VersionState::Noncurrent)?;
+            self.link(key, &previous, VersionState::Current)?;
         }
         Ok(())
     }
 
-    pub fn save(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
-        put(self.rows, self.version_key(key, version, is_current), version)
+    /// Rewrites a version in place. Its size must stay the same, because the counts are not updated.
+    pub fn save(&self, key: &str, version: &Version, state: VersionState) -> Result<()> {
+        put(self.rows, self.version_key(key, version, state), version)
     }
 
-    fn discard(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
+    /// Deletes a version with its content, and makes its blobs garbage. No other version takes its place.
+    fn discard(&self, key: &str, version: &Version, state: VersionState) -> Result<()> {
         if version.object.is_some() {
             if let Content::Parts(parts) = self.content(version)? {
+                debug_assert!(self.grace_ms > 0, "running downloads need time to renew their lease");
                 let blobs = parts.iter().map(|part| part.blob).collect();
                 garbage::add(self.rows, self.id, version.id, blobs, self.grace_ms)?;
             }
             self.rows.delete(self.id.key(Tag::Content, &[&version.id]))?;
         }
-        self.unlink(key, version, is_current)
+        self.unlink(key, version, state)
     }
 
-    fn link(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
-        if version.is_null && !is_current {
+    /// Writes the rows that make a version findable, and counts it.
+    fn link(&self, key: &str, version: &Version, state: VersionState) -> Result<()> {
+        if version.is_null && state == VersionState::Noncurrent {
             let pointer = NullVersion { sequence: version.sequence };
             put(self.rows, self.id.named_key(Tag::NullVersion, key, &[]), &pointer)?;
         }
-        self.save(key, version, is_current)?;
-        self.count(version, is_current, 1)
+        self.save(key, version, state)?;
+        self.count(version, state, 1)
     }
 
-    fn unlink(&self, key: &str, version: &Version, is_current: bool) -> Result<()> {
-        if version.is_null && !is_current {
+    /// Reverts [`Self::link`]. The content remains.
+    fn unlink(&self, key: &str, version: &Version, state: VersionState) -> Result<()> {
+        if version.is_null && state == VersionState::Noncurrent {
             self.rows.delete(self.id.named_key(Tag::NullVersion, key, &[]))?;
         }
-        self.rows.delete(self.version_key(key, version, is_current))?;
-        self.count(version, is_current, -1)
+        self.rows.delete(self.version_key(key, version, state))?;
+        self.count(version, state, -1)
     }
 
-    fn count(&self, version: &Version, is_current: bool, sign: i64) -> Result<()> {
-        let objects = sign * i64::from(is_current && version.object.is_some());
+    fn count(&self, version: &Version, state: VersionState, sign: i64) -> Result<()> {
+        let objects = sign * i64::from(state == VersionState::Current && version.object.is_some());
         Usage { objects, versions: sign, bytes: sign * version.size(), ..Usage::default() }
             .add_to(self.rows, self.id)
     }
 
-    fn version_key(&self, key: &str, version: &Version, is_current: bool) -> Bytes {
-        if is_current {
-            self.id.named_key(Tag::Current, key, &[])
-        } else {
-            self.noncurrent_key(key, version.sequence)
+    fn version_key(&self, key: &str, version: &Version, state: VersionState) -> Bytes {
+        match state {
+            VersionState::Current => self.id.named_key(Tag::Current, key, &[]),
+            VersionState::Noncurrent => self.noncurrent_key(key, version.sequence),
         }
     }
 

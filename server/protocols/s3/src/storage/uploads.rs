@@ -1,4 +1,7 @@
 //! The commands for multipart uploads.
+//!
+//! An upload has one row, and one more for each part. They are in the shard of the future object, so the completion is
+//! a transaction in one group. A stored part needs no lease: it keeps its blob until it is replaced or the upload ends.
 
 use std::collections::BTreeSet;
 
@@ -38,6 +41,7 @@ pub struct CreateUpload {
     pub is_composite: bool,
 }
 
+/// Adds a written blob to an upload. An earlier part with the same number becomes garbage.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PutPart {
     pub object: ObjectKey,
@@ -88,7 +92,10 @@ impl Upload {
         let mut usage = Usage { uploads: -1, ..Usage::default() };
         scan(rows, &shard.key(Tag::Part, &[&id]), &[], |_, part: Part| {
             usage.upload_bytes -= part.blob.size.cast_signed();
-            unused.extend((!missing.remove(&part.blob.id)).then_some(part.blob));
+            let is_used = missing.remove(&part.blob.id);
+            if !is_used {
+                unused.push(part.blob);
+            }
             rows.delete(part_key(shard, id, part.number))?;
             Ok(true)
         })?;
@@ -119,11 +126,13 @@ impl Command<Error> for CreateUpload {
         let Self { object, random, attributes, algorithm, is_composite } = self;
         let shard = Shard::open(rows, object.shard())?;
         let initiated_ms = rows.now_ms();
+        // 48 bits of time, and 80 random bits.
         let id = (u128::from(initiated_ms) << 80 | u128::from_be_bytes(random) >> 48).to_be_bytes();
         let generation = shard.settings.generation;
         let upload = Upload { id, generation, initiated_ms, attributes, algorithm, is_composite };
         put(rows, shard.id.named_key(Tag::Upload, &object.key, &id), &upload)?;
-        Usage { uploads: 1, ..Usage::default() }.add_to(rows, shard.id).map(|()| id)
+        Usage { uploads: 1, ..Usage::default() }.add_to(rows, shard.id)?;
+        Ok(id)
     }
 }
 
@@ -147,7 +156,8 @@ impl Command<Error> for PutPart {
             garbage::add(rows, shard.id, replaced.id, vec![replaced], self.grace_ms)?;
         }
         put(rows, key, &part)?;
-        Usage { upload_bytes, ..Usage::default() }.add_to(rows, shard.id).map(|()| part)
+        Usage { upload_bytes, ..Usage::default() }.add_to(rows, shard.id)?;
+        Ok(part)
     }
 }
 
