@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 
-use elastickv_s3::{S3Statistics, Usage};
+use elastickv_s3::{BucketUsage, S3Statistics};
 
 use super::Page;
 
@@ -19,7 +19,7 @@ impl Page {
         let mut buckets = statistics.buckets.lock().clone();
         buckets.sort_by_key(|(_, usage)| Reverse(usage.bytes + usage.upload_bytes));
         buckets.truncate(MAX_BUCKETS);
-        let mut add = |name, help, value: fn(&Usage) -> i64| {
+        let mut add = |name, help, value: fn(&BucketUsage) -> i64| {
             let values = buckets.iter().map(|(id, usage)| (id.clone(), value(usage).cast_unsigned()));
             self.family(name, help, "bucket", values);
         };

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use elastickv_aws::{Handler, Port, Statistics};
+use elastickv_aws::{HttpHandler, Port, PortStatistics};
 use elastickv_dynamodb::DynamodbService;
 use elastickv_s3::{S3Service, S3Settings};
 use elastickv_sqs::{SqsService, SqsSettings};
@@ -25,7 +25,7 @@ pub struct AwsServer {
 
 impl AwsServer {
     pub fn start(node: &Node) -> Self {
-        let port = |statistics: Arc<dyn Statistics>| {
+        let port = |statistics: Arc<dyn PortStatistics>| {
             Port::new(node.store.clone(), node.clock.clone(), node.random.clone(), statistics)
         };
         let uses_tls = node.config.tls.is_some();
@@ -70,7 +70,7 @@ fn accept(
     node: &Node,
     socket: Arc<TcpListener>,
     max_clients: usize,
-    protocol: Arc<impl Handler>,
+    protocol: Arc<impl HttpHandler>,
 ) -> JoinHandle<()> {
     ports::accept(node, socket, ReloadingCertificates::http_config, max_clients, move |stream, info| {
         elastickv_aws::serve(protocol.clone(), Box::new(stream), info.address)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use elastickv_aws::{FinishedRequest, Statistics};
+use elastickv_aws::{FinishedRequest, PortStatistics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -43,7 +43,7 @@ impl MetricsRecorder {
     }
 }
 
-impl Statistics for AwsMetrics {
+impl PortStatistics for AwsMetrics {
     fn connections_changed(&self, by: i64) {
         self.clients.inc_by(by);
     }

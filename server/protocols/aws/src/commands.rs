@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 /// Code that runs in one transaction on a leader. It may run several times. `E` is the error of its protocol.
-pub trait Command<E>: Serialize + DeserializeOwned {
+pub trait LeaderCommand<E>: Serialize + DeserializeOwned {
     const NAME: &'static str;
     type Output: Serialize + DeserializeOwned;
 
@@ -75,7 +75,7 @@ pub struct Commands<S: CommandSet> {
 }
 
 impl<E: From<StoreError>> CommandEntry<E> {
-    pub const fn of<C: Command<E>>() -> Self {
+    pub const fn of<C: LeaderCommand<E>>() -> Self {
         let run =
             |command: &[u8], rows: &Transaction| Ok(serialized::encode(&decode::<C>(command)?.run(rows)?));
         Self { name: C::NAME, run }
@@ -83,7 +83,7 @@ impl<E: From<StoreError>> CommandEntry<E> {
 }
 
 impl EncodedCommand {
-    fn new<E, C: Command<E>>(command: &C, mode: Mode, after: Timestamp) -> Self {
+    fn new<E, C: LeaderCommand<E>>(command: &C, mode: Mode, after: Timestamp) -> Self {
         let name = C::NAME.to_owned();
         Self { name, command: serialized::encode(command), home: command.home(), mode, after }
     }
@@ -102,13 +102,17 @@ impl<S: CommandSet> Commands<S> {
         commands
     }
 
-    pub async fn run<C: Command<S::Error>>(&self, command: C, mode: Mode) -> Result<C::Output, S::Error> {
+    pub async fn run<C: LeaderCommand<S::Error>>(
+        &self,
+        command: C,
+        mode: Mode,
+    ) -> Result<C::Output, S::Error> {
         Ok(self.run_after(Timestamp::ZERO, command, mode).await?.0)
     }
 
     /// The timestamps of different groups can differ from real time. This method orders the writes of a command after a
     /// write to another group. It also returns a timestamp at or above that of its own writes.
-    pub async fn run_after<C: Command<S::Error>>(
+    pub async fn run_after<C: LeaderCommand<S::Error>>(
         &self,
         after: Timestamp,
         command: C,
@@ -121,7 +125,7 @@ impl<S: CommandSet> Commands<S> {
     }
 
     /// For another procedure, which already runs on the leader of the command's home.
-    pub async fn run_here<C: Command<S::Error>>(
+    pub async fn run_here<C: LeaderCommand<S::Error>>(
         &self,
         call: Call<'_>,
         command: &C,

@@ -40,20 +40,20 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> ClientStream for T {}
 
 /// Answers the requests of one protocol.
-pub trait Handler: Send + Sync + 'static {
+pub trait HttpHandler: Send + Sync + 'static {
     type Body: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static;
 
     fn port(&self) -> &Arc<Port>;
 
     fn respond(
         &self,
-        connection: &Connection,
+        connection: &HttpConnection,
         request: Request<Incoming>,
     ) -> impl Future<Output = http::Result<Response<Self::Body>>> + Send;
 }
 
 /// Receives the events for the metrics of a node. A request is counted on the node of its connection.
-pub trait Statistics: Debug + Send + Sync {
+pub trait PortStatistics: Debug + Send + Sync {
     fn connections_changed(&self, by: i64);
     fn request_finished(&self, request: FinishedRequest);
 }
@@ -77,14 +77,14 @@ pub struct Port {
     pub store: Store,
     pub clock: SharedClock,
     pub random: SharedRandom,
-    pub statistics: Arc<dyn Statistics>,
+    pub statistics: Arc<dyn PortStatistics>,
     /// Each connection has a receiver.
     closing: watch::Sender<bool>,
 }
 
 #[derive(derive_more::Debug)]
-#[debug("Connection({address})")]
-pub struct Connection {
+#[debug("HttpConnection({address})")]
+pub struct HttpConnection {
     port: Arc<Port>,
     pub address: SocketAddr,
     session: [u8; 16],
@@ -140,7 +140,7 @@ impl Interruption {
 }
 
 /// Serves one client until its connection ends.
-pub async fn serve(protocol: Arc<impl Handler>, stream: Box<dyn ClientStream>, address: SocketAddr) {
+pub async fn serve(protocol: Arc<impl HttpHandler>, stream: Box<dyn ClientStream>, address: SocketAddr) {
     let port = protocol.port();
     port.statistics.connections_changed(1);
     Box::pin(port.clone().serve(&*protocol, stream, address)).await;
@@ -152,7 +152,7 @@ impl Port {
         store: Store,
         clock: SharedClock,
         random: SharedRandom,
-        statistics: Arc<dyn Statistics>,
+        statistics: Arc<dyn PortStatistics>,
     ) -> Arc<Self> {
         Arc::new(Self { store, clock, random, statistics, closing: watch::Sender::new(false) })
     }
@@ -165,7 +165,7 @@ impl Port {
 
     async fn serve(
         self: Arc<Self>,
-        protocol: &impl Handler,
+        protocol: &impl HttpHandler,
         stream: Box<dyn ClientStream>,
         address: SocketAddr,
     ) {
@@ -178,8 +178,14 @@ impl Port {
         let session = self.random.bytes16();
         let memory = self.store.memory().new_account();
         let slot = ConnectionSlot::default();
-        let connection =
-            &Connection { port: self, address, session, memory, slot, state: Arc::new(Mutex::new(state)) };
+        let connection = &HttpConnection {
+            port: self,
+            address,
+            session,
+            memory,
+            slot,
+            state: Arc::new(Mutex::new(state)),
+        };
         connection.extend_deadline();
         let handler = service_fn(|request| async move {
             connection.extend_deadline();
@@ -215,7 +221,7 @@ pub struct RequestBody {
     _charge: MemoryCharge,
 }
 
-impl Connection {
+impl HttpConnection {
     /// `call` is the name of the operation, for the audit log.
     ///
     /// A web page must not be able to use a node on the machine of its visitor. CORS prevents that, but DNS rebinding

@@ -1,17 +1,17 @@
 //! What the protocols of AWS have in common: HTTP connections, their limits, signatures, and typed commands.
 //!
-//! A protocol implements [`Handler`]. It parses the [`Signature`] of each request, and passes it to
-//! [`Connection::authenticate`].
+//! A protocol implements [`HttpHandler`]. It parses the [`Signature`] of each request, and passes it to
+//! [`HttpConnection::authenticate`].
 
 mod commands;
 mod connection;
 mod json;
 mod signature;
 
-pub use commands::{Command, CommandEntry, CommandSet, Commands, Mode};
+pub use commands::{CommandEntry, CommandSet, Commands, LeaderCommand, Mode};
 pub use connection::{
-    ClientStream, Connection, FinishedRequest, Handler, Interruption, Port, RequestBody, Statistics,
-    Transfer, is_local_host, serve,
+    ClientStream, FinishedRequest, HttpConnection, HttpHandler, Interruption, Port, PortStatistics,
+    RequestBody, Transfer, is_local_host, serve,
 };
 pub use json::{ParseError, ParsedBody, parse_json};
 pub use signature::{ChunkVerifier, S3Signature, Service, Signature, header, query_parameters};

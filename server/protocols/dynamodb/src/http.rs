@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_aws::{
-    self as aws, Connection, FinishedRequest, Handler, Port, Refusal, RefusalKind, Service, Signature,
+    self as aws, FinishedRequest, HttpConnection, HttpHandler, Port, Refusal, RefusalKind, Service, Signature,
 };
 use elastickv_store::{Identity, Role};
 use elastickv_sys::random;
@@ -17,9 +17,9 @@ use serde::Deserialize;
 use serde::de::{self, Deserializer, IgnoredAny, SeqAccess, Visitor};
 
 use crate::error::{Error, Exception, Result};
-use crate::executor::{Call, Response};
+use crate::executor::{Call, OperationResponse};
 use crate::operations::settings::DESCRIBE_ENDPOINTS;
-use crate::operations::{self, Access, Operation};
+use crate::operations::{self, Operation, TableAccess};
 use crate::service::DynamodbService;
 
 /// Without a signed target, an attacker could turn a GetItem into a DeleteItem.
@@ -34,7 +34,7 @@ const MAX_INSPECTED_STATEMENTS: usize = 1000;
 
 struct Exchange<'a> {
     service: &'a DynamodbService,
-    connection: &'a Connection,
+    connection: &'a HttpConnection,
     request: &'a Parts,
     request_id: &'a str,
     operation: Option<&'static Operation>,
@@ -54,7 +54,7 @@ impl From<Refusal> for Error {
     }
 }
 
-impl Handler for DynamodbService {
+impl HttpHandler for DynamodbService {
     type Body = Full<Bytes>;
 
     fn port(&self) -> &Arc<Port> {
@@ -63,7 +63,7 @@ impl Handler for DynamodbService {
 
     async fn respond(
         &self,
-        connection: &Connection,
+        connection: &HttpConnection,
         request: Request<Incoming>,
     ) -> http::Result<http::Response<Full<Bytes>>> {
         let ((request, body), request_id) = (request.into_parts(), new_request_id());
@@ -73,10 +73,11 @@ impl Handler for DynamodbService {
             TARGET_PREFIXES.iter().find_map(|prefix| operations::find(target.strip_prefix(prefix)?));
         let exchange =
             Exchange { service: self, connection, request: &request, request_id: &request_id, operation };
-        let Response { status, body, .. } = match request.method == Method::GET && request.uri.path() == "/" {
-            true => plain_response(StatusCode::OK, HEALTHY, ""),
-            false => exchange.run(body).await,
-        };
+        let OperationResponse { status, body, .. } =
+            match request.method == Method::GET && request.uri.path() == "/" {
+                true => plain_response(StatusCode::OK, HEALTHY, ""),
+                false => exchange.run(body).await,
+            };
         response
             .status(u16::try_from(status).unwrap_or(500))
             .header(header::CONTENT_TYPE, json_type(&request).unwrap_or(PLAIN_JSON))
@@ -86,7 +87,7 @@ impl Handler for DynamodbService {
 }
 
 impl Exchange<'_> {
-    async fn run(&self, body: Incoming) -> Response {
+    async fn run(&self, body: Incoming) -> OperationResponse {
         let port = &self.service.port;
         let body = self.connection.read_body(body).await;
         let started = port.clock.now();
@@ -98,7 +99,8 @@ impl Exchange<'_> {
             Err(status @ StatusCode::PAYLOAD_TOO_LARGE) => plain_response(*status, "", "RequestTooLarge"),
             Err(status) => plain_response(*status, "", "IncompleteRequest"),
         };
-        let is_short = |operation: &Operation| matches!(operation.access, Access::Read | Access::Write);
+        let is_short =
+            |operation: &Operation| matches!(operation.access, TableAccess::Read | TableAccess::Write);
         port.statistics.request_finished(FinishedRequest {
             operation: self.operation.map_or("Unknown", |operation| operation.name),
             result: if response.status == 200 { "Ok".to_owned() } else { response.exception.clone() },
@@ -108,7 +110,7 @@ impl Exchange<'_> {
         response
     }
 
-    async fn execute(&self, body: &Bytes) -> Response {
+    async fn execute(&self, body: &Bytes) -> OperationResponse {
         let is_json = body.is_empty() || json_type(self.request).is_some();
         if self.request.method != Method::POST || self.request.uri.path() != "/" || !is_json {
             let exception = Exception::UnknownOperation.name();
@@ -130,13 +132,16 @@ impl Exchange<'_> {
         }
     }
 
-    fn admit(&self, body: &Bytes) -> Result<(Call, Access, Identity)> {
+    fn admit(&self, body: &Bytes) -> Result<(Call, TableAccess, Identity)> {
         let operation = self.operation.ok_or_else(|| Error::new(Exception::UnknownOperation, ""))?;
         let signature = Signature::parse(SERVICE, self.request)?;
         let region = signature.region()?.to_owned();
         let identity = self.connection.authenticate(&signature, body, operation.name)?;
-        let access =
-            if operation.access == Access::Statements { statement_access(body) } else { operation.access };
+        let access = if operation.access == TableAccess::Statements {
+            statement_access(body)
+        } else {
+            operation.access
+        };
         self.authorize(identity.clone(), operation.name, access)?;
         let body = match operation.name {
             DESCRIBE_ENDPOINTS => serde_json::json!(aws::header(self.request, "host")).to_string().into(),
@@ -153,9 +158,9 @@ impl Exchange<'_> {
     }
 
     /// A write also needs the role `read`, because conditions and return values reveal data.
-    fn authorize(&self, identity: Identity, call: &str, access: Access) -> Result<()> {
+    fn authorize(&self, identity: Identity, call: &str, access: TableAccess) -> Result<()> {
         let (service, address) = (self.service, &self.connection.address);
-        let is_read = matches!(access, Access::Read | Access::Scan);
+        let is_read = matches!(access, TableAccess::Read | TableAccess::Scan);
         let roles: &[Role] = if is_read { &[Role::Read] } else { &[Role::Read, Role::Write] };
         let identity = service.port.store.authorize_identified(Ok(identity), roles, call, *address).map_err(
             |reason| {
@@ -165,7 +170,7 @@ impl Exchange<'_> {
                 )
             },
         )?;
-        if access == Access::Schema {
+        if access == TableAccess::Schema {
             service.port.store.audit_change(&identity, *address, call, self.request_id);
         }
         Ok(())
@@ -220,10 +225,10 @@ fn is_select(statement: &str) -> bool {
     crate::partiql::skip_blanks(statement).get(..6).is_some_and(|word| word.eq_ignore_ascii_case("select"))
 }
 
-fn statement_access(body: &[u8]) -> Access {
+fn statement_access(body: &[u8]) -> TableAccess {
     match serde_json::from_slice(body) {
-        Ok(Statements { statement, .. }) if statement.as_deref().is_none_or(is_select) => Access::Scan,
-        _ => Access::Write,
+        Ok(Statements { statement, .. }) if statement.as_deref().is_none_or(is_select) => TableAccess::Scan,
+        _ => TableAccess::Write,
     }
 }
 
@@ -233,8 +238,8 @@ fn json_type(request: &Parts) -> Option<&'static str> {
 }
 
 /// `result` is a label for the metrics.
-fn plain_response(status: StatusCode, body: &'static str, result: &str) -> Response {
-    Response { status: status.as_u16().into(), body: body.into(), exception: result.to_owned() }
+fn plain_response(status: StatusCode, body: &'static str, result: &str) -> OperationResponse {
+    OperationResponse { status: status.as_u16().into(), body: body.into(), exception: result.to_owned() }
 }
 
 /// Upper-case letters and digits, with the same length as on AWS.
@@ -249,14 +254,17 @@ mod tests {
     #[test]
     fn only_select_statements_are_reads() {
         for (body, expected) in [
-            (r#"{"Statement": " select * FROM t"}"#, Access::Scan),
-            (r#"{"Statements": [{"Statement": "SELECT a FROM t"}]}"#, Access::Scan),
-            (r#"{"Statement": "DELETE FROM t"}"#, Access::Write),
-            (r#"{"Statement": "SELECT a FROM t", "Statement": "DELETE FROM t"}"#, Access::Write),
-            (r#"{"Statement": "SELECT a FROM t", "Statements": [{"Statement": "UPDATE t"}]}"#, Access::Write),
+            (r#"{"Statement": " select * FROM t"}"#, TableAccess::Scan),
+            (r#"{"Statements": [{"Statement": "SELECT a FROM t"}]}"#, TableAccess::Scan),
+            (r#"{"Statement": "DELETE FROM t"}"#, TableAccess::Write),
+            (r#"{"Statement": "SELECT a FROM t", "Statement": "DELETE FROM t"}"#, TableAccess::Write),
+            (
+                r#"{"Statement": "SELECT a FROM t", "Statements": [{"Statement": "UPDATE t"}]}"#,
+                TableAccess::Write,
+            ),
             (
                 r#"{"TransactStatements": [{"Statement": "SELECT a"}, {"Statement": "INSERT"}]}"#,
-                Access::Write,
+                TableAccess::Write,
             ),
         ] {
             assert_eq!(statement_access(body.as_bytes()), expected, "{body}");
@@ -265,9 +273,10 @@ mod tests {
 
     #[test]
     fn a_long_list_of_statements_is_not_inspected() {
-        for (count, expected) in
-            [(MAX_INSPECTED_STATEMENTS, Access::Scan), (MAX_INSPECTED_STATEMENTS + 1, Access::Write)]
-        {
+        for (count, expected) in [
+            (MAX_INSPECTED_STATEMENTS, TableAccess::Scan),
+            (MAX_INSPECTED_STATEMENTS + 1, TableAccess::Write),
+        ] {
             let body = format!(r#"{{"Statements": [{}]}}"#, vec!["{}"; count].join(","));
             assert_eq!(statement_access(body.as_bytes()), expected);
         }

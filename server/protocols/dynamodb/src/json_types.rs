@@ -13,7 +13,7 @@ const UNEXPECTED_MEMBER: &str = "Unexpected field type";
 
 /// Where a structure is in its parent.
 #[derive(Clone, Copy, Debug)]
-pub enum Position {
+pub enum JsonPosition {
     Member,
     /// In a list or a map.
     Element,
@@ -77,12 +77,12 @@ pub fn map<'a>(json: &'a Json, class: &str) -> Result<&'a Map<String, Json>> {
 }
 
 /// `null` passes as a structure without members.
-pub fn structure(json: &Json, shape: &str, position: Position) -> Result<()> {
+pub fn structure(json: &Json, shape: &str, position: JsonPosition) -> Result<()> {
     match (json, position) {
         (Json::Object(_) | Json::Null, _) => Ok(()),
         (Json::Array(_), _) => Err(unexpected_list(&format!("class {}", class(shape)))),
-        (_, Position::Member) => Err(Error::serialization(UNEXPECTED_MEMBER)),
-        (_, Position::Element) => Err(Error::serialization("Unexpected value type in payload")),
+        (_, JsonPosition::Member) => Err(Error::serialization(UNEXPECTED_MEMBER)),
+        (_, JsonPosition::Element) => Err(Error::serialization("Unexpected value type in payload")),
     }
 }
 

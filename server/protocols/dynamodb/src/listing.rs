@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::Json;
 use crate::error::Exception;
 use crate::executor::Call;
-use crate::operations::Access;
+use crate::operations::TableAccess;
 use crate::service::DynamodbService;
 use crate::storage::{definition_copy_key, parse_record};
 use crate::table::Table;
@@ -100,7 +100,7 @@ impl DynamodbService {
             permissions: permissions.clone(),
             ..Call::default()
         };
-        let response = self.executor.call(call, Access::Read).await;
+        let response = self.executor.call(call, TableAccess::Read).await;
         let body = serde_json::from_slice(&response.body).unwrap_or_default();
         if response.status == 200 || response.is(Exception::ResourceNotFound) {
             return Ok(body);

@@ -1,7 +1,7 @@
 //! Reads the members of a request, and reports invalid members with the messages of AWS.
 //!
-//! Reading never fails. [`Request`] collects the problems, because AWS reports several of them in one error.
-//! Read all members, and call [`Request::finish`] before you use any of them:
+//! Reading never fails. [`RequestReader`] collects the problems, because AWS reports several of them in one error.
+//! Read all members, and call [`RequestReader::finish`] before you use any of them:
 //!
 //! ```text
 //! let request = Request::new(body);
@@ -20,7 +20,7 @@ use std::rc::Rc;
 use serde_json::Value as Json;
 
 use crate::error::{Error, Exception, Result};
-use crate::json_types::{self, Position};
+use crate::json_types::{self, JsonPosition};
 use crate::value::{AttributeValue, Item, item_from_json};
 
 /// AWS reports at most this many violated constraints.
@@ -33,15 +33,15 @@ const NAME_PATTERN: &str = "[a-zA-Z0-9_.-]+";
 ///
 /// An argument `shape` is the name of a structure in the API reference of AWS. Error messages contain it.
 #[derive(Clone, derive_more::Debug)]
-#[debug("Request({path})")]
-pub struct Request<'a> {
+#[debug("RequestReader({path})")]
+pub struct RequestReader<'a> {
     json: &'a Json,
     /// Empty, or the path of this structure with a final dot, such as `keySchema.1.member.`.
     path: String,
     problems: Rc<RefCell<Problems>>,
 }
 
-/// [`Request::finish`] reports only one kind of problem. An earlier field has priority.
+/// [`RequestReader::finish`] reports only one kind of problem. An earlier field has priority.
 #[derive(Default)]
 struct Problems {
     wrong_type: Option<Error>,
@@ -50,7 +50,7 @@ struct Problems {
     structures_read: usize,
 }
 
-impl<'a> Request<'a> {
+impl<'a> RequestReader<'a> {
     pub fn new(json: &'a Json) -> Self {
         Self { json, path: String::new(), problems: Rc::default() }
     }
@@ -94,7 +94,7 @@ impl<'a> Request<'a> {
 
     pub fn value(&self, name: &'a str) -> Member<'a, AttributeValue> {
         self.member(name, |json| {
-            json_types::structure(json, "AttributeValue", Position::Member)?;
+            json_types::structure(json, "AttributeValue", JsonPosition::Member)?;
             AttributeValue::from_json(json)
         })
     }
@@ -113,7 +113,7 @@ impl<'a> Request<'a> {
     }
 
     pub fn structure(&self, name: &'a str, shape: &str) -> Member<'a, Self> {
-        self.member(name, |json| self.child(json, shape, Position::Member, &self.path_of(name)))
+        self.member(name, |json| self.child(json, shape, JsonPosition::Member, &self.path_of(name)))
     }
 
     pub fn structures(&self, name: &'a str, shape: &str) -> Member<'a, Vec<Self>> {
@@ -186,10 +186,10 @@ impl<'a> Request<'a> {
     }
 
     fn element(&self, json: &'a Json, shape: &str, name: &str, key: impl Display) -> Result<Self> {
-        self.child(json, shape, Position::Element, &format!("{}.{key}.member", self.path_of(name)))
+        self.child(json, shape, JsonPosition::Element, &format!("{}.{key}.member", self.path_of(name)))
     }
 
-    fn child(&self, json: &'a Json, shape: &str, position: Position, path: &str) -> Result<Self> {
+    fn child(&self, json: &'a Json, shape: &str, position: JsonPosition, path: &str) -> Result<Self> {
         json_types::structure(json, shape, position)?;
         let count = &mut self.problems.borrow_mut().structures_read;
         *count += 1;
@@ -218,7 +218,7 @@ impl<'a> Request<'a> {
 #[derive(derive_more::Debug)]
 #[debug("Member({name})")]
 pub struct Member<'a, T> {
-    parent: Request<'a>,
+    parent: RequestReader<'a>,
     name: &'a str,
     value: Option<T>,
 }
@@ -228,7 +228,7 @@ impl<T> Member<'_, T> {
         self.value
     }
 
-    /// If the member is absent or invalid, this returns a placeholder, and [`Request::finish`] fails.
+    /// If the member is absent or invalid, this returns a placeholder, and [`RequestReader::finish`] fails.
     pub fn required(self) -> T
     where
         T: Default,
@@ -378,7 +378,7 @@ mod tests {
     use super::*;
 
     fn problems(body: &Json) -> String {
-        let request = Request::new(body);
+        let request = RequestReader::new(body);
         request.string("TableName").table_name().required();
         request.item("Key").optional();
         request.integer("Limit").range(1..).optional();

@@ -10,12 +10,12 @@ use elastickv_aws::{ChunkVerifier, Mode, S3Signature};
 use elastickv_store::{AccessKey, Action, Identity, Resource, ResourceKind, Role, Store};
 
 use crate::error::{Code, Error, Result};
-use crate::request::Request;
+use crate::request::S3Request;
 use crate::storage::{FoundObject, GetBucket, GetObject};
 
 /// The grant that an operation needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Access {
+pub enum RequiredGrant {
     /// The operation checks the grants itself.
     Filtered,
     /// Like `Filtered`, for a write.
@@ -63,7 +63,7 @@ impl Caller {
     }
 }
 
-impl Request<'_> {
+impl S3Request<'_> {
     /// Verifies the signature of the head. The returned verifier checks the signatures in a chunked body.
     pub fn authenticate(&self, signature: &S3Signature<'_>) -> Result<(Caller, Option<ChunkVerifier>)> {
         let key = self.store().access_key(&signature.key_id).map(|key| (signature.key_id.clone(), key));
@@ -83,30 +83,33 @@ impl Request<'_> {
     }
 
     /// Checks the roles and the grants of a signed request.
-    pub fn authorize(&self, access: Access) -> Result<()> {
+    pub fn authorize(&self, access: RequiredGrant) -> Result<()> {
         let caller = self.caller()?;
         let call = self.operation.name;
         let address = self.connection.address;
-        let is_write = matches!(access, Access::Batch | Access::Write | Access::Manage | Access::Drop);
+        let is_write = matches!(
+            access,
+            RequiredGrant::Batch | RequiredGrant::Write | RequiredGrant::Manage | RequiredGrant::Drop
+        );
         let roles: &[Role] = if is_write { &[Role::Read, Role::Write] } else { &[Role::Read] };
         let has_roles = self.store().authorize_identified(Ok(caller.identity.clone()), roles, call, address);
         has_roles.map_err(|reason| Code::AccessDenied.with(reason))?;
         let permissions = caller.identity.permissions();
         let bucket = Resource::named(ResourceKind::Bucket, self.bucket.as_bytes());
         match access {
-            Access::Filtered | Access::Batch | Access::Unsigned => Ok(()),
-            Access::Describe if permissions.shows(bucket) => Ok(()),
-            Access::Inspect if permissions.allows(Action::Manage, bucket) => Ok(()),
-            Access::Describe | Access::Inspect => caller.check(Action::Read, &self.bucket),
-            Access::List => {
+            RequiredGrant::Filtered | RequiredGrant::Batch | RequiredGrant::Unsigned => Ok(()),
+            RequiredGrant::Describe if permissions.shows(bucket) => Ok(()),
+            RequiredGrant::Inspect if permissions.allows(Action::Manage, bucket) => Ok(()),
+            RequiredGrant::Describe | RequiredGrant::Inspect => caller.check(Action::Read, &self.bucket),
+            RequiredGrant::List => {
                 let prefix = format!("{}/{}", self.bucket, self.parameter("prefix").unwrap_or_default());
                 let objects = Resource::with_prefix(ResourceKind::Bucket, prefix.as_bytes());
                 Ok(permissions.check(Action::Read, objects)?)
             }
-            Access::Read => self.check_object(Action::Read, &self.key),
-            Access::Write => self.check_object(Action::Write, &self.key),
-            Access::Manage | Access::Drop => {
-                let action = if access == Access::Drop { Action::Drop } else { Action::Manage };
+            RequiredGrant::Read => self.check_object(Action::Read, &self.key),
+            RequiredGrant::Write => self.check_object(Action::Write, &self.key),
+            RequiredGrant::Manage | RequiredGrant::Drop => {
+                let action = if access == RequiredGrant::Drop { Action::Drop } else { Action::Manage };
                 caller.check(action, &self.bucket)?;
                 self.store().audit_change(&caller.identity, address, call, &self.id);
                 Ok(())

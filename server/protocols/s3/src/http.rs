@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use elastickv_aws::{self as aws, Connection, FinishedRequest, Handler, Mode, Port, S3Signature};
+use elastickv_aws::{self as aws, FinishedRequest, HttpConnection, HttpHandler, Mode, Port, S3Signature};
 use elastickv_sys::clock::MonotonicTime;
 use elastickv_sys::random;
 use futures_util::TryStreamExt;
@@ -20,11 +20,11 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame, Incoming};
 use percent_encoding::percent_decode_str;
 
-use crate::access::Access;
+use crate::access::RequiredGrant;
 use crate::api::{self, MAX_INLINE_BYTES};
 use crate::error::{Code, Error, Result};
 use crate::payload::Payload;
-use crate::request::{Reply, ReplyBody, Request, check_key, is_bucket_name};
+use crate::request::{ReplyBody, S3Reply, S3Request, check_key, is_bucket_name};
 use crate::service::S3Service;
 use crate::settings::{Setting, cors_headers};
 use crate::storage::{BucketId, GetBucket};
@@ -44,7 +44,7 @@ const UNSUPPORTED_HEADERS: [(&str, &str); 10] = [
     ("x-amz-rename-source", "renames"),
 ];
 
-impl Handler for S3Service {
+impl HttpHandler for S3Service {
     type Body = BoxBody<Bytes, Error>;
 
     fn port(&self) -> &Arc<Port> {
@@ -53,14 +53,14 @@ impl Handler for S3Service {
 
     async fn respond(
         &self,
-        connection: &Connection,
+        connection: &HttpConnection,
         request: http::Request<Incoming>,
     ) -> http::Result<Response<Self::Body>> {
         let began = self.port.clock.now();
         let (parts, body) = request.into_parts();
         let length = body.size_hint().exact();
         let body = body.into_data_stream().map_err(|_| Code::IncompleteBody.into());
-        let mut request = Request {
+        let mut request = S3Request {
             service: self,
             connection,
             operation: &api::UNKNOWN,
@@ -119,15 +119,15 @@ fn bucket_in_host<'a>(host: &'a str, domain: Option<&str>) -> Option<&'a str> {
     is_bucket_name(bucket).then_some(bucket)
 }
 
-impl Request<'_> {
+impl S3Request<'_> {
     /// Sets `cors` as early as possible, because an error response needs these headers too.
-    async fn run(&mut self, parts: &Parts, cors: &mut Vec<(&'static str, String)>) -> Result<Reply> {
+    async fn run(&mut self, parts: &Parts, cors: &mut Vec<(&'static str, String)>) -> Result<S3Reply> {
         let is_virtual_host = self.read_address(parts)?;
         self.add_query_headers(parts)?;
         self.operation = api::route(&parts.method, self)?;
         *cors = self.check_origin(parts).await?;
         let access = self.operation.access;
-        if access != Access::Unsigned {
+        if access != RequiredGrant::Unsigned {
             let host_bucket = is_virtual_host.then_some(self.bucket.as_str());
             match S3Signature::parse(parts, host_bucket, api::is_signed_parameter)? {
                 Some(signature) => {
@@ -250,7 +250,7 @@ impl Request<'_> {
     }
 
     /// Updates the metrics, and audits a refusal.
-    fn record(&self, result: &Result<Reply>, began: MonotonicTime) {
+    fn record(&self, result: &Result<S3Reply>, began: MonotonicTime) {
         let Port { clock, statistics, store, .. } = &*self.service.port;
         let operation = self.operation.name;
         if let (Some(caller), Err(Error { code: Code::AccessDenied, .. })) = (&self.caller, result) {
@@ -266,7 +266,7 @@ impl Request<'_> {
         });
     }
 
-    fn error_reply(&self, method: &Method, Error { code, message, details, headers }: Error) -> Reply {
+    fn error_reply(&self, method: &Method, Error { code, message, details, headers }: Error) -> S3Reply {
         let subject = match code {
             _ if details.iter().any(|(name, _)| name == "Key" || name == "BucketName") => None,
             Code::NoSuchKey | Code::NoSuchVersion => Some(("Key", self.key.as_str())),
@@ -279,7 +279,7 @@ impl Request<'_> {
         let document = element("Error").with("Code", format!("{code:?}")).with("Message", message);
         let document =
             subject.into_iter().chain(details).fold(document, |all, (name, value)| all.with(name, value));
-        let reply = Reply::xml(&document.with("RequestId", &self.id)).status(code.status());
+        let reply = S3Reply::xml(&document.with("RequestId", &self.id)).status(code.status());
         headers.iter().fold(reply, |reply, (name, value)| reply.header(name, value))
     }
 }

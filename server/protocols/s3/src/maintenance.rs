@@ -18,8 +18,8 @@ use crate::error::{Code, Result};
 use crate::service::S3Service;
 use crate::settings::{DAY_MS, LifecycleRule, Setting};
 use crate::storage::{
-    BucketId, BucketSummary, Expire, ExpiryCursor, ForgetBucket, GetBucket, Inspect, ListBuckets, ShardId,
-    Usage,
+    BucketId, BucketSummary, BucketUsage, Expire, ExpiryCursor, ForgetBucket, GetBucket, Inspect,
+    ListBuckets, ShardId,
 };
 
 const SWEEPS_PER_LEASE: u64 = 4;
@@ -116,8 +116,8 @@ async fn sweep_bucket(
     service: &S3Service,
     bucket: BucketId,
     unavailable: &Mutex<HashSet<GroupId>>,
-) -> Option<Usage> {
-    let mut total = Some(Usage::default());
+) -> Option<BucketUsage> {
+    let mut total = Some(BucketUsage::default());
     for (group, shards) in service.shards_by_group(bucket) {
         let mut usage = None;
         if !unavailable.lock().contains(&group) {
@@ -131,7 +131,7 @@ async fn sweep_bucket(
     total
 }
 
-async fn sweep_shards(service: &S3Service, bucket: BucketId, shards: Vec<u8>) -> Result<Usage> {
+async fn sweep_shards(service: &S3Service, bucket: BucketId, shards: Vec<u8>) -> Result<BucketUsage> {
     let end = Instant::now() + DELETION_TIME;
     loop {
         let inspect = Inspect { bucket, shards: shards.clone(), finds_garbage: true };

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use elastickv_aws::{Command, Connection, Mode};
+use elastickv_aws::{HttpConnection, LeaderCommand, Mode};
 use elastickv_store::{MemoryCharge, Store};
 use elastickv_sys::task;
 use http::HeaderMap;
@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use jiff::fmt::rfc2822::{DateTimeParser, DateTimePrinter};
 
 use crate::access::Caller;
-use crate::api::Operation;
+use crate::api::S3Operation;
 use crate::checksum::{Checksum, Hashers};
 use crate::error::{Code, Error, Result};
 use crate::payload::{ByteStream, Payload};
@@ -27,11 +27,11 @@ const MAX_KEY_BYTES: usize = 1024;
 const QUICK_BYTES: usize = 64 << 10;
 
 #[derive(derive_more::Debug)]
-#[debug("Request({})", operation.name)]
-pub struct Request<'a> {
+#[debug("S3Request({})", operation.name)]
+pub struct S3Request<'a> {
     pub service: &'a S3Service,
-    pub connection: &'a Connection,
-    pub operation: &'static Operation,
+    pub connection: &'a HttpConnection,
+    pub operation: &'static S3Operation,
     pub id: String,
     /// It includes the `x-amz-*` parameters of the query, which a presigned URL uses in place of headers.
     pub headers: HeaderMap,
@@ -52,8 +52,8 @@ pub struct Request<'a> {
 }
 
 #[derive(derive_more::Debug)]
-#[debug("Reply")]
-pub struct Reply {
+#[debug("S3Reply")]
+pub struct S3Reply {
     pub head: Builder,
     pub body: ReplyBody,
 }
@@ -114,7 +114,7 @@ pub fn quoted_etag(md5: &Checksum) -> String {
     format!("\"{}\"", md5.to_etag())
 }
 
-impl Request<'_> {
+impl S3Request<'_> {
     pub fn store(&self) -> &Store {
         &self.service.port.store
     }
@@ -152,12 +152,12 @@ impl Request<'_> {
     }
 
     /// Runs a command that sees all acknowledged writes.
-    pub async fn read<C: Command<Error>>(&self, command: C) -> Result<C::Output> {
+    pub async fn read<C: LeaderCommand<Error>>(&self, command: C) -> Result<C::Output> {
         self.service.commands.run(command, Mode::Read).await
     }
 
     /// Runs a command at most once, even if the call to the leader is retried.
-    pub async fn write<C: Command<Error>>(&self, command: C) -> Result<C::Output> {
+    pub async fn write<C: LeaderCommand<Error>>(&self, command: C) -> Result<C::Output> {
         self.service.commands.run(command, Mode::Write(self.connection.next_number())).await
     }
 
@@ -196,7 +196,7 @@ fn compute<T>(body: &[u8], work: impl FnOnce() -> T) -> T {
     if body.len() <= QUICK_BYTES { work() } else { task::in_place(work) }
 }
 
-impl Reply {
+impl S3Reply {
     pub fn new(status: u16) -> Self {
         Self { head: Builder::new().status(status), body: ReplyBody::Complete(Bytes::new()) }
     }

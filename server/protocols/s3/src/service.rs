@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use crate::chunks::Chunks;
 use crate::error::Result;
 use crate::maintenance;
-use crate::storage::{BucketCommands, BucketId, Inspect, ListBuckets, ShardId, Usage, Versioning};
+use crate::storage::{BucketCommands, BucketId, BucketUsage, Inspect, ListBuckets, ShardId, Versioning};
 
 /// The limits for the length of a lease.
 const MIN_GRACE: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ pub struct S3Statistics {
     pub received_bytes: AtomicU64,
     pub sent_bytes: AtomicU64,
     /// The result of the last sweep, by the ids of the buckets. It is empty on all nodes but one.
-    pub buckets: Mutex<Vec<(String, Usage)>>,
+    pub buckets: Mutex<Vec<(String, BucketUsage)>>,
 }
 
 /// The state that the S3 connections of a node share.
@@ -63,7 +63,7 @@ pub struct BucketOverview {
     pub is_public: bool,
     pub has_lifecycle: bool,
     /// `None` if a group of the bucket does not answer, or if the caller may not read the whole bucket.
-    pub usage: Option<Usage>,
+    pub usage: Option<BucketUsage>,
 }
 
 impl S3Service {
@@ -112,11 +112,11 @@ impl S3Service {
         Ok(overviews.buffered(CONCURRENT_BUCKETS).collect().await)
     }
 
-    async fn measure(&self, bucket: BucketId) -> Result<Usage> {
+    async fn measure(&self, bucket: BucketId) -> Result<BucketUsage> {
         let inspect =
             |shards| self.commands.run(Inspect { bucket, shards, finds_garbage: false }, Mode::Read);
         let parts = try_join_all(self.shards_by_group(bucket).into_values().map(inspect)).await?;
-        Ok(parts.into_iter().fold(Usage::default(), |total, (usage, _)| total.plus(usage)))
+        Ok(parts.into_iter().fold(BucketUsage::default(), |total, (usage, _)| total.plus(usage)))
     }
 
     /// Computes the id for a name. The bucket need not exist.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 pub use elastickv_aws::Mode;
-use elastickv_aws::{Command, Commands};
+use elastickv_aws::{Commands, LeaderCommand};
 use elastickv_store::{Call, CallKind, ErrorKind, Procedure, RequestNumber, Store, StoreError};
 use elastickv_types::GroupId;
 use futures_util::future::try_join_all;
@@ -46,7 +46,7 @@ impl Calls {
         Ok(QueueName::new(|name| hasher.hash(name), name))
     }
 
-    pub async fn run<C: Command<Error>>(&self, command: C, mode: Mode) -> Result<C::Output> {
+    pub async fn run<C: LeaderCommand<Error>>(&self, command: C, mode: Mode) -> Result<C::Output> {
         self.commands.run(command, mode).await
     }
 

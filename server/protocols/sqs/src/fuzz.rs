@@ -2,7 +2,7 @@
 
 use elastickv_store::record;
 
-use crate::api::{Parameters, new_message};
+use crate::api::{SqsParameters, new_message};
 use crate::attributes::QueueAttributes;
 use crate::message::is_allowed;
 use crate::{Message, query};
@@ -18,7 +18,7 @@ pub fn request(input: &[u8]) {
         assert_eq!(QueueAttributes::parse("q.fifo", parsed.0.clone()).as_ref(), Ok(&parsed));
         drop(QueueAttributes::defaults("q.fifo").apply(&parsed));
     }
-    let Ok(mut parameters) = Parameters::new(json) else { return };
+    let Ok(mut parameters) = SqsParameters::new(json) else { return };
     for entry in std::mem::take(&mut parameters.entries).into_iter().chain([parameters]) {
         let xml = match new_message(entry, input.len().is_multiple_of(2)) {
             Ok((new, digests)) => {

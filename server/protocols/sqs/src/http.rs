@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_aws::{self as aws, Connection, FinishedRequest, Handler, Port, Service, Signature};
+use elastickv_aws::{self as aws, FinishedRequest, HttpConnection, HttpHandler, Port, Service, Signature};
 use elastickv_store::{Identity, Role};
 use elastickv_sys::{random, task};
 use http::request::Parts;
@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use serde_json::json;
 
 use crate::admin::Administration;
-use crate::api::{self, Access, Client, Operation, Parameters};
+use crate::api::{self, Client, OperationClass, SqsOperation, SqsParameters};
 use crate::error::{Code, Error, Result};
 use crate::message::{MAX_TRACE_HEADER_BYTES, uuid_text};
 use crate::service::SqsService;
@@ -31,13 +31,13 @@ const QUICK_BYTES: usize = 256 << 10;
 /// One request and its response.
 struct Exchange<'a> {
     service: &'a SqsService,
-    connection: &'a Connection,
+    connection: &'a HttpConnection,
     request: &'a Parts,
     request_id: &'a str,
     is_json: bool,
 }
 
-impl Handler for SqsService {
+impl HttpHandler for SqsService {
     type Body = Full<Bytes>;
 
     fn port(&self) -> &Arc<Port> {
@@ -46,7 +46,7 @@ impl Handler for SqsService {
 
     async fn respond(
         &self,
-        connection: &Connection,
+        connection: &HttpConnection,
         request: Request<Incoming>,
     ) -> http::Result<Response<Full<Bytes>>> {
         let (request, body) = request.into_parts();
@@ -82,7 +82,7 @@ impl Handler for SqsService {
             result: result.as_ref().map_or_else(|error| format!("{:?}", error.code), |_| "Ok".to_owned()),
             took: self.port.clock.now().since(started),
             reflects_load: result.is_ok()
-                && operation.is_some_and(|operation| operation.access == Access::Write),
+                && operation.is_some_and(|operation| operation.access == OperationClass::Write),
         });
         let response = match &result {
             Ok(_) => response,
@@ -116,7 +116,7 @@ impl Exchange<'_> {
         [self.request.uri.query().unwrap_or_default().as_bytes(), body]
     }
 
-    async fn run(&self, operation: &'static Operation, body: &[u8]) -> Result<Json> {
+    async fn run(&self, operation: &'static SqsOperation, body: &[u8]) -> Result<Json> {
         let Self { service, connection, request, .. } = *self;
         let store = &service.port.store;
         // It must exist before the grants are read, so that no revocation is missed.
@@ -132,7 +132,7 @@ impl Exchange<'_> {
             None if body.len() <= QUICK_BYTES => query::parse(self.forms(body))?,
             None => task::in_place(|| query::parse(self.forms(body)))?,
         };
-        let mut parameters = Parameters::new(json)?;
+        let mut parameters = SqsParameters::new(json)?;
         if !self.is_json && request.uri.path() != "/" {
             parameters.queue_url.get_or_insert_with(|| request.uri.path().to_owned());
         }
@@ -157,15 +157,20 @@ impl Exchange<'_> {
     }
 
     /// Checks the roles. The operation checks the grants, because they depend on its parameters.
-    fn authorize(&self, identity: Identity, Operation { name, access, .. }: &Operation) -> Result<Identity> {
+    fn authorize(
+        &self,
+        identity: Identity,
+        SqsOperation { name, access, .. }: &SqsOperation,
+    ) -> Result<Identity> {
         let store = &self.service.port.store;
         let address = self.connection.address;
-        let roles: &[Role] = if *access == Access::Read { &[Role::Read] } else { &[Role::Read, Role::Write] };
+        let roles: &[Role] =
+            if *access == OperationClass::Read { &[Role::Read] } else { &[Role::Read, Role::Write] };
         let identity = store.authorize_identified(Ok(identity), roles, name, address);
         let identity = identity.map_err(|reason| {
             Code::AccessDenied.with(format!("User is not authorized to perform: sqs:{name} ({reason})"))
         })?;
-        if *access == Access::Definition {
+        if *access == OperationClass::Definition {
             store.audit_change(&identity, address, name, self.request_id);
         }
         Ok(identity)

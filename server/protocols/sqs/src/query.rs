@@ -58,9 +58,9 @@ const MAPS: [(&str, &str, &str); 4] = [
 
 /// The parameters whose names begin with the same parts.
 #[derive(Default)]
-struct Node {
+struct FormNode {
     value: Option<String>,
-    children: BTreeMap<String, Node>,
+    children: BTreeMap<String, FormNode>,
 }
 
 fn parameters(form: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -75,7 +75,7 @@ pub fn action(forms: [&[u8]; 2]) -> Option<&str> {
 
 /// The forms are the query string and the body.
 pub fn parse(forms: [&[u8]; 2]) -> Result<Json> {
-    let mut root = Node::default();
+    let mut root = FormNode::default();
     for (count, parameter) in forms.into_iter().flat_map(parameters).enumerate() {
         let mut halves = parameter.splitn(2, |byte| *byte == b'=').map(decode);
         let name = halves.next().transpose()?.unwrap_or_default();
@@ -95,7 +95,7 @@ fn decode(encoded: &[u8]) -> Result<String> {
         .map_err(|_| Code::MalformedInput.with("A parameter is not valid UTF-8."))
 }
 
-impl Node {
+impl FormNode {
     fn into_json(self) -> Result<Json> {
         if self.children.is_empty() {
             Ok(self.value.unwrap_or_default().into())

@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::error::{Error, Exception, Result};
-use crate::operations::{self, Access, Operation};
-use crate::storage::{Database, SharedState};
+use crate::operations::{self, Operation, TableAccess};
+use crate::storage::{Database, DatabaseContext};
 use routing::{Route, TableCache};
 
 /// What a node sends to a leader. The node has already checked the roles of the client, but not its grants.
@@ -42,8 +42,8 @@ pub struct RoutedCall {
 }
 
 #[derive(Clone, PartialEq, derive_more::Debug, Default, Serialize, Deserialize)]
-#[debug("Response({status})")]
-pub struct Response {
+#[debug("OperationResponse({status})")]
+pub struct OperationResponse {
     pub status: u32,
     pub body: Bytes,
     /// The name of the exception, or empty after a success.
@@ -55,7 +55,7 @@ pub struct Response {
 pub struct RunOperation {
     pub store: Store,
     pub executor: Executor,
-    pub shared: Arc<SharedState>,
+    pub shared: Arc<DatabaseContext>,
     tables: Arc<TableCache>,
     schema_changes: Notify,
 }
@@ -65,26 +65,26 @@ struct ParsedCall {
     routed: Arc<RoutedCall>,
     operation: &'static Operation,
     body: ParsedBody,
-    shared: Arc<SharedState>,
+    shared: Arc<DatabaseContext>,
 }
 
 /// The response, and whether the route was made with an outdated definition of the table. There is no response if the
 /// home of a write belongs to a deleted table, because the cleanup of that table would delete the stored response.
-type Answer = (Option<Response>, bool);
+type Answer = (Option<OperationResponse>, bool);
 
-impl Response {
+impl OperationResponse {
     pub fn is(&self, exception: Exception) -> bool {
         self.status != 200 && self.exception == exception.name()
     }
 }
 
-impl From<Result<Bytes>> for Response {
+impl From<Result<Bytes>> for OperationResponse {
     fn from(result: Result<Bytes>) -> Self {
         result.map_or_else(Self::from, |body| Self { status: 200, body, exception: String::new() })
     }
 }
 
-impl From<Error> for Response {
+impl From<Error> for OperationResponse {
     fn from(error: Error) -> Self {
         let (status, exception) = (error.status().into(), error.exception.name());
         error.into_body().finish().map_or_else(Self::from, |body| Self { status, body, exception })
@@ -93,7 +93,7 @@ impl From<Error> for Response {
 
 impl RunOperation {
     pub fn start(store: Store, random: SharedRandom, gc_retention: Duration) -> Arc<Self> {
-        let shared = Arc::new(SharedState::new(random, gc_retention, store.request_timeout()));
+        let shared = Arc::new(DatabaseContext::new(random, gc_retention, store.request_timeout()));
         let executor = Executor::new(store.clone(), "dynamodb-writer");
         let tables = TableCache::start(&store, executor.clone(), shared.clone());
         let procedure = Arc::new(Self { store, executor, shared, tables, schema_changes: Notify::new() });
@@ -102,13 +102,13 @@ impl RunOperation {
     }
 
     /// Executes a call on the leader of its home. `access` is what the client is authorized for.
-    pub async fn call(&self, call: Call, access: Access) -> Response {
-        self.route_and_call(call, matches!(access, Access::Write | Access::Schema))
+    pub async fn call(&self, call: Call, access: TableAccess) -> OperationResponse {
+        self.route_and_call(call, matches!(access, TableAccess::Write | TableAccess::Schema))
             .await
-            .unwrap_or_else(Response::from)
+            .unwrap_or_else(OperationResponse::from)
     }
 
-    async fn route_and_call(&self, call: Call, may_write: bool) -> Result<Response> {
+    async fn route_and_call(&self, call: Call, may_write: bool) -> Result<OperationResponse> {
         let (route, table) = self.tables.route(&self.store, &call, may_write).await?;
         let kind = if may_write { CallKind::RepeatableWrite } else { CallKind::LongRead };
         let mut routed = Arc::new(RoutedCall { call, route, may_write });
@@ -131,7 +131,7 @@ impl RunOperation {
         }
     }
 
-    /// Waits until this node executes an operation with [`Access::Schema`]. An operation since the last call counts.
+    /// Waits until this node executes an operation with [`TableAccess::Schema`]. An operation since the last call counts.
     pub async fn schema_changed(&self) {
         self.schema_changes.notified().await;
     }
@@ -161,7 +161,7 @@ impl Procedure for RunOperation {
                 .await;
         }
         let answer = self.executor.write_once(home, place.origin, routed.call.number, parsed).await;
-        if access == Access::Schema {
+        if access == TableAccess::Schema {
             self.schema_changes.notify_one();
         }
         Ok(answer?.unwrap_or_else(|| (Some(lost_response().into()), false)))

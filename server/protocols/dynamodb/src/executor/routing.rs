@@ -21,7 +21,7 @@ use crate::Json;
 use crate::error::Result;
 use crate::expression::{ExpressionUse, Expressions};
 use crate::operations::statements;
-use crate::storage::{Database, KeyRange, SharedState, row_key};
+use crate::storage::{Database, DatabaseContext, KeyRange, row_key};
 use crate::table::{Index, Table, name_of};
 use crate::value::{AttributeValue, Item};
 
@@ -41,12 +41,12 @@ pub struct Route {
 pub struct TableCache {
     tables: RwLock<HashMap<String, Arc<Table>>>,
     executor: Executor,
-    shared: Arc<SharedState>,
+    shared: Arc<DatabaseContext>,
 }
 
 /// Where a node looks for a definition.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub enum Source {
+pub enum DefinitionSource {
     Store,
     Cache,
 }
@@ -57,7 +57,7 @@ impl Route {
 }
 
 impl TableCache {
-    pub fn start(store: &Store, executor: Executor, shared: Arc<SharedState>) -> Arc<Self> {
+    pub fn start(store: &Store, executor: Executor, shared: Arc<DatabaseContext>) -> Arc<Self> {
         let cache = Arc::new(Self { tables: RwLock::default(), executor, shared });
         store.register(cache.clone());
         cache
@@ -100,7 +100,8 @@ impl TableCache {
     }
 
     async fn load(&self, store: &Store, name: &str) -> Result<Option<Arc<Table>>> {
-        let (stored, cached) = ((name.to_owned(), Source::Store), (name.to_owned(), Source::Cache));
+        let (stored, cached) =
+            ((name.to_owned(), DefinitionSource::Store), (name.to_owned(), DefinitionSource::Cache));
         let mut stored =
             std::pin::pin!(store.call_home(self, DYNAMODB_DEFINITIONS, &stored, CallKind::LongRead));
         // The group of the definitions may be down, and that must not stop the items in other groups.
@@ -127,7 +128,7 @@ impl TableCache {
 
 impl Procedure for TableCache {
     const NAME: &'static str = "dynamodb.definition";
-    type Request = (String, Source);
+    type Request = (String, DefinitionSource);
     /// The result of [`Table::essentials`], as JSON.
     type Response = Option<String>;
 
@@ -137,8 +138,8 @@ impl Procedure for TableCache {
         (name, source): &Self::Request,
     ) -> Result<Option<String>, StoreError> {
         let table = match source {
-            Source::Cache => self.tables.read().get(name).cloned(),
-            Source::Store => {
+            DefinitionSource::Cache => self.tables.read().get(name).cloned(),
+            DefinitionSource::Store => {
                 let (name, shared) = (name.clone(), self.shared.clone());
                 // The operation itself reports a damaged definition.
                 let read = move |rows: &Transaction| {

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{
-    Action, Comparator, Condition, ExpressionUse, Expressions, KeyCondition, ORDERED_TYPES, Operand, Path,
-    Projection, Update, UpdateValue,
+    Comparator, Condition, ExpressionUse, Expressions, KeyCondition, ORDERED_TYPES, Operand, Path,
+    Projection, Update, UpdateAction, UpdateValue,
 };
 use crate::error::{Error, Result};
-use crate::request::{Request, enveloped};
+use crate::request::{RequestReader, enveloped};
 use crate::value::AttributeValue;
 
 /// A Scan evaluates all conditions for each item. An expression of the maximum size has fewer than this.
@@ -16,7 +16,7 @@ const MAX_CONDITIONS: usize = 1000;
 
 /// `parameters` are the legacy parameters that the request contains.
 pub(super) fn read<'a>(
-    request: &Request<'a>,
+    request: &RequestReader<'a>,
     parameters: &[&'a str],
     usage: ExpressionUse,
 ) -> Result<Expressions> {
@@ -42,7 +42,7 @@ pub(super) fn read<'a>(
             _ => {
                 let entries = read_entries(request, name, usage)?.into_iter();
                 let conditions =
-                    entries.map(Entry::condition).collect::<Result<Vec<_>>>().map_err(envelope)?;
+                    entries.map(LegacyCondition::condition).collect::<Result<Vec<_>>>().map_err(envelope)?;
                 expressions.condition = (!conditions.is_empty()).then(|| join(conditions));
             }
         }
@@ -52,7 +52,11 @@ pub(super) fn read<'a>(
 
 type Join = fn(Vec<Condition>) -> Condition;
 
-fn conditional_operator(request: &Request<'_>, conditions: usize, usage: ExpressionUse) -> Result<Join> {
+fn conditional_operator(
+    request: &RequestReader<'_>,
+    conditions: usize,
+    usage: ExpressionUse,
+) -> Result<Join> {
     let operator = request.string("ConditionalOperator").required();
     request.finish()?;
     Err(usage.envelope(Error::validation(match (conditions, operator) {
@@ -65,7 +69,7 @@ fn conditional_operator(request: &Request<'_>, conditions: usize, usage: Express
     })))
 }
 
-fn attributes_to_get(request: &Request<'_>) -> Result<Projection> {
+fn attributes_to_get(request: &RequestReader<'_>) -> Result<Projection> {
     let names = request.strings("AttributesToGet").length(1..).required();
     request.finish()?;
     let mut seen = BTreeSet::new();
@@ -79,7 +83,7 @@ fn path(name: &str) -> Result<Path> {
     if name.is_empty() { Err(Error::validation("Empty attribute name")) } else { Ok(Path::new(name)) }
 }
 
-fn attribute_updates(request: &Request<'_>) -> Result<Update> {
+fn attribute_updates(request: &RequestReader<'_>) -> Result<Update> {
     let entries = request.structure_map("AttributeUpdates", "AttributeValueUpdate").required();
     let entries = entries.iter().map(|(name, entry)| {
         (*name, entry.string("Action").optional().unwrap_or("PUT"), entry.value("Value").optional())
@@ -92,13 +96,13 @@ fn attribute_updates(request: &Request<'_>) -> Result<Update> {
     actions.collect::<Result<_>>().map(Update::legacy)
 }
 
-fn update_action(action: &str, value: Option<Arc<AttributeValue>>) -> Result<Action> {
+fn update_action(action: &str, value: Option<Arc<AttributeValue>>) -> Result<UpdateAction> {
     let kind = value.as_ref().map_or("", |value| value.type_name());
     Err(Error::invalid_parameter(match (action, value, kind) {
-        ("PUT", Some(value), _) => return Ok(Action::Set(UpdateValue::Value(value))),
-        ("ADD", Some(value), "N" | "SS" | "NS" | "BS" | "L") => return Ok(Action::Add(value)),
-        ("DELETE", Some(value), "SS" | "NS" | "BS") => return Ok(Action::Delete(value)),
-        ("DELETE", None, _) => return Ok(Action::Remove),
+        ("PUT", Some(value), _) => return Ok(UpdateAction::Set(UpdateValue::Value(value))),
+        ("ADD", Some(value), "N" | "SS" | "NS" | "BS" | "L") => return Ok(UpdateAction::Add(value)),
+        ("DELETE", Some(value), "SS" | "NS" | "BS") => return Ok(UpdateAction::Delete(value)),
+        ("DELETE", None, _) => return Ok(UpdateAction::Remove),
         ("PUT" | "ADD", None, _) => {
             "Only DELETE action is allowed when no attribute value is specified".to_owned()
         }
@@ -111,9 +115,9 @@ fn update_action(action: &str, value: Option<Arc<AttributeValue>>) -> Result<Act
     }))
 }
 
-pub(super) fn key_conditions(request: &Request<'_>) -> Result<Option<KeyCondition>> {
+pub(super) fn key_conditions(request: &RequestReader<'_>) -> Result<Option<KeyCondition>> {
     let entries = read_entries(request, "KeyConditions", ExpressionUse::Query)?;
-    let conditions = entries.into_iter().map(Entry::condition).collect::<Result<Vec<_>>>()?;
+    let conditions = entries.into_iter().map(LegacyCondition::condition).collect::<Result<Vec<_>>>()?;
     let is_indexable = |condition: &Condition| match condition {
         Condition::Compare(_, comparator, _) => *comparator != Comparator::Ne,
         other => matches!(other, Condition::Between(..) | Condition::BeginsWith(..)),
@@ -125,7 +129,7 @@ pub(super) fn key_conditions(request: &Request<'_>) -> Result<Option<KeyConditio
 }
 
 /// The condition for one attribute in `Expected`, `KeyConditions`, `QueryFilter` or `ScanFilter`.
-struct Entry<'a> {
+struct LegacyCondition<'a> {
     name: &'a str,
     operator: Option<&'a str>,
     list: Option<Vec<AttributeValue>>,
@@ -136,14 +140,14 @@ struct Entry<'a> {
 }
 
 fn read_entries<'a>(
-    request: &Request<'a>,
+    request: &RequestReader<'a>,
     parameter: &'a str,
     usage: ExpressionUse,
-) -> Result<Vec<Entry<'a>>> {
+) -> Result<Vec<LegacyCondition<'a>>> {
     let is_expected = parameter == "Expected";
-    let read_entry = |(name, entry): (&'a str, Request<'a>)| {
+    let read_entry = |(name, entry): (&'a str, RequestReader<'a>)| {
         let operator = entry.string("ComparisonOperator");
-        Entry {
+        LegacyCondition {
             name,
             operator: if is_expected { operator.optional() } else { operator.not_null().optional() },
             list: entry.values("AttributeValueList").optional(),
@@ -164,7 +168,7 @@ fn read_entries<'a>(
     Ok(entries)
 }
 
-impl Entry<'_> {
+impl LegacyCondition<'_> {
     fn condition(self) -> Result<Condition> {
         let name = self.name;
         let path = if self.is_expected { path(name)? } else { Path::new(name) };

@@ -2,11 +2,11 @@
 
 use super::ExpressionUse;
 use super::placeholders::{NAMES, VALUES};
-use crate::request::Request;
+use crate::request::RequestReader;
 
 impl ExpressionUse {
-    /// AWS reports a wrong JSON type before all other problems. So call this just before [`Request::finish`].
-    pub fn check_types(self, request: &Request<'_>) {
+    /// AWS reports a wrong JSON type before all other problems. So call this just before [`RequestReader::finish`].
+    pub fn check_types(self, request: &RequestReader<'_>) {
         request.prefer_wrong_types(|request| {
             let (expressions, legacy) = self.parameters();
             let values = (self != Self::Get).then_some(&VALUES);
@@ -20,7 +20,7 @@ impl ExpressionUse {
     }
 }
 
-fn read(request: &Request<'_>, name: &'static str) {
+fn read(request: &RequestReader<'_>, name: &'static str) {
     let read_entries = |shape, members: &[&'static str]| {
         for (_, entry) in request.structure_map(name, shape).optional().unwrap_or_default() {
             members.iter().for_each(|member| read(&entry, member));

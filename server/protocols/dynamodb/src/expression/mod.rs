@@ -22,7 +22,7 @@ pub use self::parser::{MAX_OPERATORS, check_in_operands, too_many_operators};
 pub use self::path::{Path, PathStep};
 pub use self::projection::Projection;
 pub use self::reserved::is_reserved;
-pub use self::update::{Action, Update, UpdateValue};
+pub use self::update::{Update, UpdateAction, UpdateValue};
 
 const ORDERED_TYPES: &[&str] = &["S", "N", "B"];
 

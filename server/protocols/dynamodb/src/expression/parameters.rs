@@ -5,7 +5,7 @@ use super::placeholders::{NAMES, Placeholders, VALUES};
 use super::{Condition, KeyCondition, Projection, Update, legacy};
 use crate::Json;
 use crate::error::{Error, Result};
-use crate::request::{Request, enveloped};
+use crate::request::{RequestReader, enveloped};
 use crate::table::{Index, Table};
 
 const CONDITION: &str = "ConditionExpression";
@@ -67,7 +67,7 @@ pub struct Expressions {
 impl Expressions {
     /// Does all checks that need no table. Ignores parameters that this kind of request does not have.
     pub fn read(body: &Json, usage: ExpressionUse) -> Result<Self> {
-        let request = Request::new(body);
+        let request = RequestReader::new(body);
         let (expression_names, legacy_names) = usage.parameters();
         let source = |&name: &&'static str| Some((name, request.string(name).optional()?));
         let sources: Vec<_> = expression_names.iter().filter_map(source).collect();

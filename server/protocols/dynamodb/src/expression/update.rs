@@ -16,13 +16,13 @@ const MAX_COPIED_SIZE: usize = 2 * MAX_ITEM_BYTES;
 /// Actions on disjoint paths. All paths and operands refer to the item before the update.
 #[derive(Clone, Debug, Default)]
 pub struct Update {
-    actions: Vec<(Path, Action)>,
+    actions: Vec<(Path, UpdateAction)>,
     /// Whether the update came from `AttributeUpdates`, which has other errors and limits.
     is_legacy: bool,
 }
 
 #[derive(Clone, Debug)]
-pub enum Action {
+pub enum UpdateAction {
     Set(UpdateValue),
     Remove,
     /// Adds to a number, a set or a list.
@@ -44,13 +44,13 @@ pub enum UpdateValue {
 
 impl Update {
     /// Fails if two paths overlap.
-    pub fn new(actions: Vec<(Path, Action)>) -> Result<Self> {
+    pub fn new(actions: Vec<(Path, UpdateAction)>) -> Result<Self> {
         check_disjoint(actions.iter().map(|(path, _)| path))?;
         Ok(Self { actions, is_legacy: false })
     }
 
     /// The paths must be distinct top-level attributes.
-    pub(super) fn legacy(actions: Vec<(Path, Action)>) -> Self {
+    pub(super) fn legacy(actions: Vec<(Path, UpdateAction)>) -> Self {
         Self { actions, is_legacy: true }
     }
 
@@ -61,7 +61,9 @@ impl Update {
 
     /// Whether the update has actions, and all of them remove attributes or members of sets.
     pub fn only_removes(&self) -> bool {
-        let removes = |(_, action): &(Path, Action)| matches!(action, Action::Remove | Action::Delete(_));
+        let removes = |(_, action): &(Path, UpdateAction)| {
+            matches!(action, UpdateAction::Remove | UpdateAction::Delete(_))
+        };
         !self.actions.is_empty() && self.actions.iter().all(removes)
     }
 
@@ -87,9 +89,9 @@ impl Update {
         self.actions.iter().filter(|_| !self.is_legacy).try_for_each(|(path, action)| {
             budget.spend(path_size(path, 4))?;
             match action {
-                Action::Set(value) => budget.spend(19).and_then(|()| value.charge(&mut budget)),
-                Action::Add(value) => budget.spend(19 + value.size()),
-                Action::Remove | Action::Delete(_) => budget.spend(1),
+                UpdateAction::Set(value) => budget.spend(19).and_then(|()| value.charge(&mut budget)),
+                UpdateAction::Add(value) => budget.spend(19 + value.size()),
+                UpdateAction::Remove | UpdateAction::Delete(_) => budget.spend(1),
             }
         })
     }
@@ -100,7 +102,7 @@ impl Update {
         let (mut writes, mut removals) = (Vec::new(), Vec::new());
         // AWS reports the errors of ADD and DELETE first.
         let (sets, others): (Vec<_>, Vec<_>) =
-            self.actions.iter().partition(|(_, action)| matches!(action, Action::Set(_)));
+            self.actions.iter().partition(|(_, action)| matches!(action, UpdateAction::Set(_)));
         for (path, action) in others.into_iter().chain(sets) {
             let current = path.get(old);
             match self.new_value(action, current, old, &mut budget)? {
@@ -127,7 +129,7 @@ impl Update {
     /// Returns `None` if the path has no value after the action.
     fn new_value(
         &self,
-        action: &Action,
+        action: &UpdateAction,
         current: Option<&AttributeValue>,
         old: &Item,
         budget: &mut Budget,
@@ -138,10 +140,10 @@ impl Update {
             false => incorrect_type(),
         };
         match (action, current) {
-            (Action::Set(value), _) => value.evaluate(old, budget).map(Some),
-            (Action::Remove, _) | (Action::Delete(_), None) => Ok(None),
-            (Action::Add(operand), None) => budget.copy(operand).map(Some),
-            (Action::Add(operand), Some(current)) => Ok(Some(match (current, budget.copy(operand)?) {
+            (UpdateAction::Set(value), _) => value.evaluate(old, budget).map(Some),
+            (UpdateAction::Remove, _) | (UpdateAction::Delete(_), None) => Ok(None),
+            (UpdateAction::Add(operand), None) => budget.copy(operand).map(Some),
+            (UpdateAction::Add(operand), Some(current)) => Ok(Some(match (current, budget.copy(operand)?) {
                 (N(number), N(operand)) => N(number.add(&operand)?),
                 (SS(set), SS(operand)) => SS(set | &operand),
                 (NS(set), NS(operand)) => NS(set | &operand),
@@ -149,7 +151,7 @@ impl Update {
                 (L(list), L(operand)) => L(list.iter().cloned().chain(operand).collect()),
                 _ => return Err(mismatch()),
             })),
-            (Action::Delete(operand), Some(current)) => match (current, operand.as_ref()) {
+            (UpdateAction::Delete(operand), Some(current)) => match (current, operand.as_ref()) {
                 (SS(set), SS(operand)) => Ok(remaining(set, operand).map(SS)),
                 (NS(set), NS(operand)) => Ok(remaining(set, operand).map(NS)),
                 (BS(set), BS(operand)) => Ok(remaining(set, operand).map(BS)),

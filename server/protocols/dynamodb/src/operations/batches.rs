@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::capacity::{Capacity, CollectionMetrics, ReadMode};
 use super::items::project;
-use super::write::{Change, Write};
-use super::{Access, Operation, keys, response};
+use super::write::{ItemChange, WriteRequest};
+use super::{Operation, TableAccess, keys, response};
 use crate::Json;
 use crate::error::{Error, Result};
 use crate::expression::{ExpressionUse, Expressions, Projection};
 use crate::json_text::{JsonText, MAX_RESPONSE_BYTES};
-use crate::request::{Member, Request, is_table_name};
+use crate::request::{Member, RequestReader, is_table_name};
 use crate::storage::Database;
 use crate::table::Table;
 use crate::value::{Item, item_size};
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::with_items("BatchGetItem", Access::Scan, batch_get_item),
-    Operation::with_items("BatchWriteItem", Access::Write, batch_write_item),
+    Operation::with_items("BatchGetItem", TableAccess::Scan, batch_get_item),
+    Operation::with_items("BatchWriteItem", TableAccess::Write, batch_write_item),
 ];
 
 const MAX_GETS: usize = 100;
@@ -46,11 +46,11 @@ struct TableGets<'a> {
 struct BatchWrite<'a> {
     table_name: &'a str,
     json: &'a Json,
-    write: Write,
+    write: WriteRequest,
 }
 
 fn batch_get_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let tables = read_gets(&request);
     let mut capacity = Capacity::read(&request);
     request.finish()?;
@@ -85,7 +85,7 @@ fn batch_get_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     ]))
 }
 
-fn read_gets<'a>(request: &Request<'a>) -> Vec<TableGets<'a>> {
+fn read_gets<'a>(request: &RequestReader<'a>) -> Vec<TableGets<'a>> {
     // These errors do not show the value, unlike those of `Member::length`.
     let violate = |path: &str, bound: &str| {
         let constraint = format!("Member must have length {bound}");
@@ -97,7 +97,7 @@ fn read_gets<'a>(request: &Request<'a>) -> Vec<TableGets<'a>> {
     if tables.is_empty() && request.has("RequestItems") {
         violate("", "greater than or equal to 1");
     }
-    let read = |(name, table): (&'a str, Request<'a>)| {
+    let read = |(name, table): (&'a str, RequestReader<'a>)| {
         let keys = table.items("Keys").required();
         match table.get("Keys").and_then(Json::as_array).map(Vec::len) {
             Some(0) => violate(&format!(".{name}.member.Keys"), "greater than or equal to 1"),
@@ -114,7 +114,7 @@ fn read_gets<'a>(request: &Request<'a>) -> Vec<TableGets<'a>> {
 
 /// Also checks everything else that does not depend on the definition of a table.
 fn read_projections(tables: &[TableGets<'_>]) -> Result<Vec<Option<Projection>>> {
-    let is_used = |member| tables.iter().any(|gets| Request::new(gets.json).has(member));
+    let is_used = |member| tables.iter().any(|gets| RequestReader::new(gets.json).has(member));
     if is_used("AttributesToGet") && is_used("ProjectionExpression") {
         return Err(Error::validation(
             "Can not use both expression and non-expression parameters in the same request: Non-expression \
@@ -152,7 +152,7 @@ impl TableGets<'_> {
 }
 
 fn batch_write_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let (mut capacity, mut collections) = (Capacity::read(&request), CollectionMetrics::read(&request));
     let writes = read_writes(&request)?;
     let targets = writes.iter().map(|write| Ok((keys::find_table(db, write.table_name)?, &write.write)));
@@ -177,7 +177,7 @@ fn batch_write_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     ]))
 }
 
-fn read_writes<'a>(request: &Request<'a>) -> Result<Vec<BatchWrite<'a>>> {
+fn read_writes<'a>(request: &RequestReader<'a>) -> Result<Vec<BatchWrite<'a>>> {
     let tables = request.structures_map("RequestItems", "WriteRequest").check(
         |tables| tables.iter().all(|(_, writes)| (1..=MAX_WRITES).contains(&writes.len())),
         format_args!(
@@ -198,12 +198,12 @@ fn read_writes<'a>(request: &Request<'a>) -> Result<Vec<BatchWrite<'a>>> {
 }
 
 impl<'a> BatchWrite<'a> {
-    fn read(table_name: &'a str, request: &Request<'a>) -> Result<Self> {
+    fn read(table_name: &'a str, request: &RequestReader<'a>) -> Result<Self> {
         let read =
             |action, member| Some(request.structure(action, action).optional()?.item(member).required());
         let write = match (read("PutRequest", "Item"), read("DeleteRequest", "Key")) {
-            (Some(item), None) => Write::new(item, Change::Put),
-            (None, Some(key)) => Write::new(key, Change::Delete),
+            (Some(item), None) => WriteRequest::new(item, ItemChange::Put),
+            (None, Some(key)) => WriteRequest::new(key, ItemChange::Delete),
             _ => {
                 return Err(Error::validation(
                     "Supplied AttributeValue has more than one datatypes set, must contain exactly one of the \
@@ -217,8 +217,8 @@ impl<'a> BatchWrite<'a> {
 }
 
 /// Unlike PutItem, a batch does not name the key attribute that is missing or has the wrong type.
-fn check_keys(table: &Table, write: &Write) -> Result<()> {
-    if matches!(write.change, Change::Put) {
+fn check_keys(table: &Table, write: &WriteRequest) -> Result<()> {
+    if matches!(write.change, ItemChange::Put) {
         keys::check_key(table, &table.key_of(None, &write.item))?;
     }
     write.check_keys(table)

@@ -7,7 +7,7 @@ use serde_json::{Map, json};
 use crate::Json;
 use crate::error::Result;
 use crate::json_text::JsonText;
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::{Database, WrittenBytes};
 use crate::table::{Index, Table};
 use crate::value::Item;
@@ -48,7 +48,7 @@ struct TableUnits {
 }
 
 impl ReadMode {
-    pub fn read(request: &Request<'_>) -> Self {
+    pub fn read(request: &RequestReader<'_>) -> Self {
         match request.boolean("ConsistentRead").optional() {
             Some(true) => Self::Consistent,
             _ => Self::Eventual,
@@ -57,7 +57,7 @@ impl ReadMode {
 }
 
 impl Capacity {
-    pub fn read(request: &Request<'_>) -> Self {
+    pub fn read(request: &RequestReader<'_>) -> Self {
         let detail =
             match request.string("ReturnConsumedCapacity").one_of(&["INDEXES", "TOTAL", "NONE"]).optional() {
                 Some("INDEXES") => Detail::Indexes,
@@ -157,7 +157,7 @@ pub struct CollectionMetrics {
 }
 
 impl CollectionMetrics {
-    pub fn read(request: &Request<'_>) -> Self {
+    pub fn read(request: &RequestReader<'_>) -> Self {
         let mode = request.string("ReturnItemCollectionMetrics").one_of(&["SIZE", "NONE"]).optional();
         Self { is_requested: mode == Some("SIZE"), tables: BTreeMap::new() }
     }

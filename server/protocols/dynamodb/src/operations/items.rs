@@ -1,21 +1,23 @@
 //! Operations on a single item.
 
 use super::capacity::{Capacity, CollectionMetrics, ReadMode};
-use super::write::{Change, Write, Written, read_returns_item_on_failure};
-use super::{Access, Operation, keys, response};
+use super::write::{ItemChange, WriteRequest, Written, read_returns_item_on_failure};
+use super::{Operation, TableAccess, keys, response};
 use crate::Json;
 use crate::error::{Error, Result};
 use crate::expression::{ExpressionUse, Expressions, Projection};
 use crate::json_text::JsonText;
-use crate::request::{Request, enveloped};
+use crate::request::{RequestReader, enveloped};
 use crate::storage::Database;
 use crate::value::{Item, item_size};
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::with_items("GetItem", Access::Read, get_item),
-    Operation::with_items("PutItem", Access::Write, |db, body| write_item(db, body, Change::Put)),
-    Operation::with_items("UpdateItem", Access::Write, update_item),
-    Operation::with_items("DeleteItem", Access::Write, |db, body| write_item(db, body, Change::Delete)),
+    Operation::with_items("GetItem", TableAccess::Read, get_item),
+    Operation::with_items("PutItem", TableAccess::Write, |db, body| write_item(db, body, ItemChange::Put)),
+    Operation::with_items("UpdateItem", TableAccess::Write, update_item),
+    Operation::with_items("DeleteItem", TableAccess::Write, |db, body| {
+        write_item(db, body, ItemChange::Delete)
+    }),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,7 +30,7 @@ enum ReturnValues {
 }
 
 fn get_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let key = request.item("Key").required();
     let name = keys::read_table_name(&request);
     let (mut capacity, mode) = (Capacity::read(&request), ReadMode::read(&request));
@@ -49,7 +51,7 @@ pub fn project(item: Item, projection: Option<&Projection>) -> Item {
 
 /// Unlike PutItem and DeleteItem, UpdateItem checks some members first and reports their errors separately.
 fn update_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     if request.has("Key") && request.get("TableName").is_some_and(|name| name != "") {
         request.string("TableName").table_name().required();
         ReturnValues::read(&request);
@@ -63,13 +65,13 @@ fn update_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
             }
         })?;
     }
-    write_item(db, body, Change::Update(None))
+    write_item(db, body, ItemChange::Update(None))
 }
 
-fn write_item(db: &Database<'_>, body: &Json, change: Change) -> Result<JsonText> {
-    let (request, is_update) = (Request::new(body), matches!(change, Change::Update(_)));
+fn write_item(db: &Database<'_>, body: &Json, change: ItemChange) -> Result<JsonText> {
+    let (request, is_update) = (RequestReader::new(body), matches!(change, ItemChange::Update(_)));
     let name = keys::read_table_name(&request);
-    let item = request.item(if matches!(change, Change::Put) { "Item" } else { "Key" }).required();
+    let item = request.item(if matches!(change, ItemChange::Put) { "Item" } else { "Key" }).required();
     let (mut capacity, returned) = (Capacity::read(&request), ReturnValues::read(&request));
     let mut collections = CollectionMetrics::read(&request);
     let returns_item_on_failure = read_returns_item_on_failure(&request);
@@ -80,12 +82,12 @@ fn write_item(db: &Database<'_>, body: &Json, change: Change) -> Result<JsonText
         return Err(enveloped(Error::validation("ReturnValues can only be ALL_OLD or NONE")));
     }
     let Expressions { condition, update, .. } = Expressions::read(body, usage)?;
-    let change = if is_update { Change::Update(update) } else { change };
-    let write = Write { item, change, condition, returns_item_on_failure };
+    let change = if is_update { ItemChange::Update(update) } else { change };
+    let write = WriteRequest { item, change, condition, returns_item_on_failure };
     write.check_size()?;
 
     let table = keys::find_table(db, name)?;
-    if let Change::Update(Some(update)) = &write.change {
+    if let ItemChange::Update(Some(update)) = &write.change {
         write.check_keys(&table)?;
         update.check_request_size()?;
     }
@@ -100,7 +102,7 @@ fn write_item(db: &Database<'_>, body: &Json, change: Change) -> Result<JsonText
 }
 
 impl ReturnValues {
-    fn read(request: &Request<'_>) -> Self {
+    fn read(request: &RequestReader<'_>) -> Self {
         match request.string("ReturnValues").optional() {
             None | Some("NONE") => Self::None,
             Some("ALL_OLD") => Self::AllOld,
@@ -118,12 +120,12 @@ impl ReturnValues {
         }
     }
 
-    fn select(self, change: &Change, Written { old, new, .. }: Written) -> Option<Item> {
+    fn select(self, change: &ItemChange, Written { old, new, .. }: Written) -> Option<Item> {
         let attributes = match (self, change) {
             (Self::AllOld, _) => old?,
             (Self::AllNew, _) => new?,
-            (Self::UpdatedOld, Change::Update(Some(update))) => update.updated_attributes(&old?),
-            (Self::UpdatedNew, Change::Update(Some(update))) => update.updated_attributes(&new?),
+            (Self::UpdatedOld, ItemChange::Update(Some(update))) => update.updated_attributes(&old?),
+            (Self::UpdatedNew, ItemChange::Update(Some(update))) => update.updated_attributes(&new?),
             _ => return None,
         };
         (!attributes.is_empty()).then_some(attributes)

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::error::{Error, Exception, Result};
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::Database;
 use crate::table::{
     Index, KeyAttribute, KeySchema, MAX_PARTITION_KEY_BYTES, MAX_SORT_KEY_BYTES, Table, name_of,
@@ -15,7 +15,7 @@ use crate::value::{AttributeValue, Item, ordered_bytes};
 const NOT_VALID: &str = "One or more parameter values are not valid.";
 
 /// The `TableName` of an operation on a single item, a Query or a Scan. A short name gets only one error.
-pub fn read_table_name<'a>(request: &Request<'a>) -> &'a str {
+pub fn read_table_name<'a>(request: &RequestReader<'a>) -> &'a str {
     match request.string("TableName").optional() {
         Some("") => {
             request.violation(

@@ -27,7 +27,7 @@ use crate::storage::Database;
 
 /// Decides which roles an operation needs, and on which thread it runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Access {
+pub enum TableAccess {
     Read,
     /// A read that may take long.
     Scan,
@@ -39,32 +39,32 @@ pub enum Access {
 }
 
 /// Runs in one transaction, and may run again after a conflict. An error undoes its writes.
-type Run<T> = fn(&Database<'_>, &Json) -> Result<T>;
+type OperationFn<T> = fn(&Database<'_>, &Json) -> Result<T>;
 
 #[derive(Clone, Copy, Debug)]
-enum Handler {
-    Tree(Run<Json>),
-    Text(Run<JsonText>),
+enum OperationHandler {
+    Tree(OperationFn<Json>),
+    Text(OperationFn<JsonText>),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
     pub name: &'static str,
-    pub access: Access,
-    handler: Handler,
+    pub access: TableAccess,
+    handler: OperationHandler,
     /// How the operation differs from AWS. Empty if it is complete.
     #[cfg_attr(not(test), expect(dead_code, reason = "a test generates the documentation from it"))]
     pub limits: &'static str,
 }
 
 impl Operation {
-    pub const fn new(name: &'static str, access: Access, run: Run<Json>) -> Self {
-        Self { name, access, handler: Handler::Tree(run), limits: "" }
+    pub const fn new(name: &'static str, access: TableAccess, run: OperationFn<Json>) -> Self {
+        Self { name, access, handler: OperationHandler::Tree(run), limits: "" }
     }
 
     /// An operation whose response can contain items.
-    pub const fn with_items(name: &'static str, access: Access, run: Run<JsonText>) -> Self {
-        Self { name, access, handler: Handler::Text(run), limits: "" }
+    pub const fn with_items(name: &'static str, access: TableAccess, run: OperationFn<JsonText>) -> Self {
+        Self { name, access, handler: OperationHandler::Text(run), limits: "" }
     }
 
     pub const fn limits(self, limits: &'static str) -> Self {
@@ -74,8 +74,8 @@ impl Operation {
     /// Returns the body of the response.
     pub fn run(&self, db: &Database<'_>, body: &Json) -> Result<Bytes> {
         match self.handler {
-            Handler::Tree(run) => JsonText::new(run(db, body)?).finish(),
-            Handler::Text(run) => run(db, body)?.finish(),
+            OperationHandler::Tree(run) => JsonText::new(run(db, body)?).finish(),
+            OperationHandler::Text(run) => run(db, body)?.finish(),
         }
     }
 }

@@ -28,13 +28,13 @@ pub struct PagedRead<'a> {
     /// The most items to read, including those that the filter rejects.
     pub limit: Option<usize>,
     pub filter: Option<&'a Condition>,
-    pub selection: Selection<'a>,
+    pub selection: AttributeSelection<'a>,
     pub mode: ReadMode,
 }
 
 /// The attributes that a read returns.
 #[derive(Clone, Copy, derive_more::Debug)]
-pub enum Selection<'a> {
+pub enum AttributeSelection<'a> {
     /// What the table or the index stores.
     Stored,
     /// Includes the attributes that a local index does not store.
@@ -45,9 +45,9 @@ pub enum Selection<'a> {
 }
 
 #[derive(Default, derive_more::Debug)]
-#[debug("Page({count})")]
-pub struct Page {
-    /// Empty for [`Selection::Count`].
+#[debug("ItemPage({count})")]
+pub struct ItemPage {
+    /// Empty for [`AttributeSelection::Count`].
     pub items: Vec<Item>,
     pub count: usize,
     pub scanned_count: usize,
@@ -72,7 +72,7 @@ pub fn find_index<'a>(table: &'a Table, name: &str, mode: ReadMode) -> Result<&'
 }
 
 impl PagedRead<'_> {
-    pub fn execute(&self, db: &Database<'_>, capacity: &mut Capacity) -> Result<Page> {
+    pub fn execute(&self, db: &Database<'_>, capacity: &mut Capacity) -> Result<ItemPage> {
         let Self { table, index, direction, after, limit, mode, .. } = *self;
         index.map_or(Ok(()), |index| self.check_projected(index))?;
         let range = ItemRange {
@@ -85,7 +85,7 @@ impl PagedRead<'_> {
                 || direction == Direction::Backward
                 || matches!(self.keys, KeyRange::Partition { .. }),
         };
-        let (needs_table, mut page) = (self.needs_table(), Page::default());
+        let (needs_table, mut page) = (self.needs_table(), ItemPage::default());
         let (mut entry_bytes, mut is_full) = (0, false);
         for entry in db.items(table, index, range)?.take(limit.unwrap_or(usize::MAX)) {
             let entry = entry?;
@@ -107,15 +107,15 @@ impl PagedRead<'_> {
         Ok(page)
     }
 
-    fn add_if_matching(&self, page: &mut Page, entry: Item, fetched: Option<Item>) {
+    fn add_if_matching(&self, page: &mut ItemPage, entry: Item, fetched: Option<Item>) {
         let item = fetched.as_ref().unwrap_or(&entry);
         if self.filter.is_none_or(|filter| filter.matches(item)) {
             page.count += 1;
             page.items.extend(match self.selection {
-                Selection::Stored => Some(entry),
-                Selection::All => fetched.or(Some(entry)),
-                Selection::Specific(projection) => Some(projection.apply(item)),
-                Selection::Count => None,
+                AttributeSelection::Stored => Some(entry),
+                AttributeSelection::All => fetched.or(Some(entry)),
+                AttributeSelection::Specific(projection) => Some(projection.apply(item)),
+                AttributeSelection::Count => None,
             });
         }
     }
@@ -124,11 +124,11 @@ impl PagedRead<'_> {
     fn needs_table(&self) -> bool {
         let Some(index) = self.index.filter(|index| !index.is_global) else { return false };
         match self.selection {
-            Selection::All => index.projection != IndexProjection::All,
-            Selection::Specific(projection) => {
+            AttributeSelection::All => index.projection != IndexProjection::All,
+            AttributeSelection::Specific(projection) => {
                 projection.attributes().any(|name| !self.table.projects(index, name))
             }
-            Selection::Stored | Selection::Count => false,
+            AttributeSelection::Stored | AttributeSelection::Count => false,
         }
     }
 
@@ -145,7 +145,7 @@ impl PagedRead<'_> {
                 index.name
             )))
         };
-        if let (Selection::Specific(projection), true) = (self.selection, index.is_global) {
+        if let (AttributeSelection::Specific(projection), true) = (self.selection, index.is_global) {
             check(projection.attributes().collect(), "Global secondary", "")?;
         }
         let filter = self.filter.filter(|_| matches!(self.keys, KeyRange::Partition { .. }));

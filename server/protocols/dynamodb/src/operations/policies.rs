@@ -8,25 +8,25 @@ use serde_json::json;
 use super::tables::description::without_nulls;
 use super::tables::existing_table;
 use super::tags::TableArn;
-use super::{Access, Operation};
+use super::{Operation, TableAccess};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::Database;
 use crate::table::{Policy, Table};
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::new("PutResourcePolicy", Access::Schema, put_policy).limits(
+    Operation::new("PutResourcePolicy", TableAccess::Schema, put_policy).limits(
         "Only for tables. The policy is stored, but it grants nothing. A policy with a `Deny` statement is refused.",
     ),
-    Operation::new("GetResourcePolicy", Access::Read, get_policy),
-    Operation::new("DeleteResourcePolicy", Access::Schema, delete_policy),
+    Operation::new("GetResourcePolicy", TableAccess::Read, get_policy),
+    Operation::new("DeleteResourcePolicy", TableAccess::Schema, delete_policy),
 ];
 
 const MAX_POLICY_BYTES: usize = 20 << 10;
 
 fn put_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let document = request.string("Policy").required();
     let mut table = table_with_expected_revision(db, &request)?;
     let policy = next_revision(db, table.settings.policy.take(), document)?;
@@ -35,13 +35,13 @@ fn put_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 fn get_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let arn = TableArn::finish(&Request::new(body))?;
+    let arn = TableArn::finish(&RequestReader::new(body))?;
     let policy = existing_table(db, arn.table_name)?.settings.policy.ok_or_else(|| not_found(arn.text))?;
     Ok(json!({"Policy": policy.document, "RevisionId": policy.revision.to_string()}))
 }
 
 fn delete_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let mut table = table_with_expected_revision(db, &Request::new(body))?;
+    let mut table = table_with_expected_revision(db, &RequestReader::new(body))?;
     let revision = table.settings.policy.take().map(|policy| policy.revision.to_string());
     db.save_table(&table).map(|()| without_nulls(json!({"RevisionId": revision})))
 }
@@ -81,7 +81,7 @@ fn check_document(document: &str) -> Result<()> {
     }
 }
 
-fn table_with_expected_revision(db: &Database<'_>, request: &Request<'_>) -> Result<Table> {
+fn table_with_expected_revision(db: &Database<'_>, request: &RequestReader<'_>) -> Result<Table> {
     let expected = request.string("ExpectedRevisionId").length(1..=255).optional();
     let arn = TableArn::finish(request)?;
     let (name, table) = (arn.table_name, existing_table(db, arn.table_name)?);

@@ -5,19 +5,21 @@ use std::ops::Bound;
 use elastickv_store::Direction;
 
 use super::capacity::{Capacity, ReadMode};
-use super::page::{PagedRead, Selection, find_index};
-use super::{Access, Operation, keys, response};
+use super::page::{AttributeSelection, PagedRead, find_index};
+use super::{Operation, TableAccess, keys, response};
 use crate::Json;
 use crate::error::{Error, Result};
 use crate::expression::{ExpressionUse, Expressions};
 use crate::json_text::JsonText;
-use crate::request::{Request, enveloped};
+use crate::request::{RequestReader, enveloped};
 use crate::storage::{Database, KeyRange, SortRange};
 use crate::table::{Index, IndexProjection, Table};
 use crate::value::{Item, item_from_json};
 
-pub const OPERATIONS: &[Operation] =
-    &[Operation::with_items("Query", Access::Scan, query), Operation::with_items("Scan", Access::Scan, scan)];
+pub const OPERATIONS: &[Operation] = &[
+    Operation::with_items("Query", TableAccess::Scan, query),
+    Operation::with_items("Scan", TableAccess::Scan, scan),
+];
 
 const MAX_SEGMENTS: u32 = 1_000_000;
 const INVALID_START: &str = "The provided starting key is invalid";
@@ -34,7 +36,7 @@ struct ReadRequest<'a> {
 }
 
 fn query(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let limit = read_count(&request, "Limit", 1, u32::MAX);
     let is_backward = request.boolean("ScanIndexForward").optional() == Some(false);
     let (read, capacity) = ReadRequest::read(&request, limit, ExpressionUse::Query)?;
@@ -53,7 +55,7 @@ fn query(db: &Database<'_>, body: &Json) -> Result<JsonText> {
 }
 
 fn scan(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let limit = read_count(&request, "Limit", 1, u32::MAX);
     let number = read_count(&request, "Segment", 0, MAX_SEGMENTS - 1);
     let total = read_count(&request, "TotalSegments", 1, MAX_SEGMENTS);
@@ -72,7 +74,7 @@ fn scan(db: &Database<'_>, body: &Json) -> Result<JsonText> {
 
 fn respond(db: &Database<'_>, read: &PagedRead<'_>, mut capacity: Capacity) -> Result<JsonText> {
     let page = read.execute(db, &mut capacity)?;
-    let has_items = !matches!(read.selection, Selection::Count);
+    let has_items = !matches!(read.selection, AttributeSelection::Count);
     Ok(response([
         ("Items", has_items.then(|| page.items.iter().map(JsonText::new).collect())),
         ("Count", Some(JsonText::new(page.count))),
@@ -83,7 +85,7 @@ fn respond(db: &Database<'_>, read: &PagedRead<'_>, mut capacity: Capacity) -> R
 }
 
 /// The errors about these members do not show the value, unlike those of `Member::range`.
-fn read_count(request: &Request<'_>, name: &'static str, min: u32, max: u32) -> Option<u32> {
+fn read_count(request: &RequestReader<'_>, name: &'static str, min: u32, max: u32) -> Option<u32> {
     let value = request.integer(name).optional()?.min(i32::MAX.into());
     let (relation, bound) = match u32::try_from(value) {
         Ok(count) if count > max => ("less", max),
@@ -116,7 +118,11 @@ fn segment(number: Option<u32>, total: Option<u32>) -> Result<KeyRange<'static>>
 
 impl<'a> ReadRequest<'a> {
     /// Also reports the problems that the caller has found in `request`.
-    fn read(request: &Request<'a>, limit: Option<u32>, usage: ExpressionUse) -> Result<(Self, Capacity)> {
+    fn read(
+        request: &RequestReader<'a>,
+        limit: Option<u32>,
+        usage: ExpressionUse,
+    ) -> Result<(Self, Capacity)> {
         let (table_name, capacity) = (keys::read_table_name(request), Capacity::read(request));
         let (index_name, mode) = (request.string("IndexName").name().optional(), ReadMode::read(request));
         usage.check_types(request);
@@ -155,9 +161,13 @@ impl<'a> ReadRequest<'a> {
                     index.name
                 )));
             }
-            (Some("ALL_ATTRIBUTES"), _) => Selection::All,
-            (Some("COUNT"), _) => Selection::Count,
-            _ => self.expressions.projection.as_ref().map_or(Selection::Stored, Selection::Specific),
+            (Some("ALL_ATTRIBUTES"), _) => AttributeSelection::All,
+            (Some("COUNT"), _) => AttributeSelection::Count,
+            _ => self
+                .expressions
+                .projection
+                .as_ref()
+                .map_or(AttributeSelection::Stored, AttributeSelection::Specific),
         };
         let (after, filter) = (self.start.as_ref(), self.expressions.condition.as_ref());
         let limit = self.limit.map(|limit| limit as usize);
@@ -165,7 +175,7 @@ impl<'a> ReadRequest<'a> {
     }
 }
 
-fn check_select(request: &Request<'_>, select: &str) -> Result<()> {
+fn check_select(request: &RequestReader<'_>, select: &str) -> Result<()> {
     let projection = ["AttributesToGet", "ProjectionExpression"].into_iter().find(|name| request.has(name));
     Err(Error::validation(match (select, projection) {
         ("SPECIFIC_ATTRIBUTES", Some(_)) => return Ok(()),

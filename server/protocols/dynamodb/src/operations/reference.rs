@@ -1,6 +1,6 @@
 //! Generates `docs/dynamodb-operations.md`.
 
-use super::{Access, all, find};
+use super::{TableAccess, all, find};
 
 const INTRODUCTION: &str = "\
 # DynamoDB operations
@@ -37,10 +37,10 @@ fn reference() -> String {
     for operation in operations {
         assert!(AWS_OPERATIONS.split_whitespace().any(|name| name == operation.name), "{}", operation.name);
         let access = match operation.access {
-            Access::Read | Access::Scan => "read",
-            Access::Write => "write",
-            Access::Schema => "write, audited",
-            Access::Statements => "read for `SELECT`, otherwise write",
+            TableAccess::Read | TableAccess::Scan => "read",
+            TableAccess::Write => "write",
+            TableAccess::Schema => "write, audited",
+            TableAccess::Statements => "read for `SELECT`, otherwise write",
         };
         page += &format!("| `{}` | {access} | {} |\n", operation.name, operation.limits);
     }

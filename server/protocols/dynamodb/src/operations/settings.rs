@@ -4,19 +4,19 @@ use serde_json::json;
 
 use super::tables::description::describe_ttl;
 use super::tables::{active_table, existing_table, finish_with_table_name};
-use super::{Access, Operation};
+use super::{Operation, TableAccess};
 use crate::Json;
 use crate::error::{Error, Result};
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::Database;
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::new("UpdateTimeToLive", Access::Schema, update_time_to_live)
+    Operation::new("UpdateTimeToLive", TableAccess::Schema, update_time_to_live)
         .limits("A change takes effect at once, and there is no waiting time between changes."),
-    Operation::new("DescribeTimeToLive", Access::Read, describe_time_to_live),
-    Operation::new("DescribeLimits", Access::Read, describe_limits)
+    Operation::new("DescribeTimeToLive", TableAccess::Read, describe_time_to_live),
+    Operation::new("DescribeLimits", TableAccess::Read, describe_limits)
         .limits("Reports typical quotas of AWS. The cluster does not enforce them."),
-    Operation::new(DESCRIBE_ENDPOINTS, Access::Read, describe_endpoints)
+    Operation::new(DESCRIBE_ENDPOINTS, TableAccess::Read, describe_endpoints)
         .limits("Reports the address that the client has used."),
 ];
 
@@ -24,7 +24,7 @@ pub const OPERATIONS: &[Operation] = &[
 pub const DESCRIBE_ENDPOINTS: &str = "DescribeEndpoints";
 
 fn update_time_to_live(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let wanted =
         request.structure("TimeToLiveSpecification", "TimeToLiveSpecification").not_null().optional();
     let (is_enabled, attribute) = wanted.map_or((false, ""), |wanted| {
@@ -40,7 +40,7 @@ fn update_time_to_live(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 fn describe_time_to_live(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let table = existing_table(db, finish_with_table_name(&Request::new(body))?)?;
+    let table = existing_table(db, finish_with_table_name(&RequestReader::new(body))?)?;
     Ok(json!({"TimeToLiveDescription": describe_ttl(&table.settings)}))
 }
 

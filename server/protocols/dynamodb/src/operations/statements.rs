@@ -8,12 +8,12 @@ use base64::engine::general_purpose::STANDARD;
 use super::capacity::{Capacity, ReadMode};
 use super::transactions::{RequestToken, cancel_on_failure, check_distinct, check_total_size, write_once};
 use super::write::read_returns_item_on_failure;
-use super::{Access, Operation, keys, response};
+use super::{Operation, TableAccess, keys, response};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
 use crate::json_text::JsonText;
-use crate::partiql::{self, ItemWrite, Modification, Position, Select, Statement, StatementKind, Verb};
-use crate::request::Request;
+use crate::partiql::{self, ItemWrite, Modification, Select, SelectPosition, Statement, StatementKind, Verb};
+use crate::request::RequestReader;
 use crate::storage::Database;
 use crate::table::Table;
 use crate::value::{Item, decode_item, encode_item, item_size};
@@ -22,14 +22,14 @@ const LIMITS: &str = "Some error messages differ from AWS. A comparison with a v
                       false, where AWS refuses the statement.";
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::with_items("ExecuteStatement", Access::Statements, execute_statement).limits(LIMITS),
-    Operation::with_items("BatchExecuteStatement", Access::Statements, batch_execute_statement)
+    Operation::with_items("ExecuteStatement", TableAccess::Statements, execute_statement).limits(LIMITS),
+    Operation::with_items("BatchExecuteStatement", TableAccess::Statements, batch_execute_statement)
         .limits(LIMITS),
-    Operation::with_items("ExecuteTransaction", Access::Statements, execute_transaction).limits(LIMITS),
+    Operation::with_items("ExecuteTransaction", TableAccess::Statements, execute_transaction).limits(LIMITS),
 ];
 
 /// The members that describe one statement.
-struct Source<'a> {
+struct StatementSource<'a> {
     text: &'a str,
     parameters: Vec<&'a Json>,
     mode: ReadMode,
@@ -43,10 +43,10 @@ enum ItemStatement {
 }
 
 fn execute_statement(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let limit = request.integer("Limit").range(1..).optional().and_then(|limit| usize::try_from(limit).ok());
     let token = request.string("NextToken").length(1..=32768).optional();
-    let (source, mut capacity) = (Source::read(&request), Capacity::read(&request));
+    let (source, mut capacity) = (StatementSource::read(&request), Capacity::read(&request));
     request.finish()?;
     let Statement { table, kind } = source.parse_outside_transaction()?;
     let table = keys::find_table(db, &table)?;
@@ -69,12 +69,12 @@ fn execute_statement(db: &Database<'_>, body: &Json) -> Result<JsonText> {
 }
 
 fn batch_execute_statement(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let mut capacity = Capacity::read(&request);
     let elements = request.structures("Statements", "BatchStatementRequest").length(1..=25).required();
-    let sources: Vec<_> = elements.iter().map(Source::read).collect();
+    let sources: Vec<_> = elements.iter().map(StatementSource::read).collect();
     request.finish()?;
-    let prepare = |source: &Source<'_>| {
+    let prepare = |source: &StatementSource<'_>| {
         let Statement { table, kind } = source.parse_outside_transaction()?;
         let table = keys::find_table(db, &table)?;
         Ok((source.bind(kind, &table, "BatchExecuteStatement"), table))
@@ -91,7 +91,7 @@ fn batch_execute_statement(db: &Database<'_>, body: &Json) -> Result<JsonText> {
         return Err(Error::validation("Provided list of item keys contains duplicates"));
     }
 
-    let run = |(prepared, source): (Result<(_, Arc<Table>)>, &Source<'_>)| match prepared {
+    let run = |(prepared, source): (Result<(_, Arc<Table>)>, &StatementSource<'_>)| match prepared {
         Err(error) => batch_response(None, Err(error)),
         Ok((Err(error), table)) => batch_response(Some(&table), Err(error)),
         Ok((Ok(ItemStatement::Read { select, key }), table)) => {
@@ -124,14 +124,14 @@ fn batch_response(table: Option<&Table>, result: Result<Option<JsonText>>) -> Re
 }
 
 fn execute_transaction(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let token = RequestToken::read(db, &request, "TransactStatements");
     let elements =
         request.structures("TransactStatements", "ParameterizedStatement").length(1..=100).required();
     let (sources, mut capacity) =
-        (elements.iter().map(Source::read).collect::<Vec<_>>(), Capacity::read(&request));
+        (elements.iter().map(StatementSource::read).collect::<Vec<_>>(), Capacity::read(&request));
     request.finish()?;
-    let prepare = |(position, source): (usize, &Source<'_>)| {
+    let prepare = |(position, source): (usize, &StatementSource<'_>)| {
         source.prepare_for_transaction(db).map_err(|error| match error.exception {
             Exception::Validation => Error::validation(format!(
                 "Validation failed in TransactStatements[{position}]: {}",
@@ -219,25 +219,25 @@ impl ItemStatement {
 
 /// The table of a valid statement. `json` contains the statement and its parameters.
 pub fn table_of(json: &Json) -> Option<String> {
-    let Source { text, parameters, .. } = Source::read(&Request::new(json));
+    let StatementSource { text, parameters, .. } = StatementSource::read(&RequestReader::new(json));
     Some(partiql::parse(text, &parameters).ok()?.table)
 }
 
 /// The key of the item, if a statement refers to exactly one.
 pub fn key_of(json: &Json, table: &Table) -> Option<Item> {
-    let source = Source::read(&Request::new(json));
+    let source = StatementSource::read(&RequestReader::new(json));
     match source.bind(partiql::parse(source.text, &source.parameters).ok()?.kind, table, "").ok()? {
         ItemStatement::Read { key, .. } => Some(key),
         ItemStatement::Write(ItemWrite { write, .. }) => Some(write.item),
     }
 }
 
-impl<'a> Source<'a> {
-    fn read(request: &Request<'a>) -> Self {
+impl<'a> StatementSource<'a> {
+    fn read(request: &RequestReader<'a>) -> Self {
         let returns_item_on_failure = read_returns_item_on_failure(request);
         let text = request.string("Statement").length(1..=8192).required();
         let parameters = request.structures("Parameters", "AttributeValue").length(1..).optional();
-        let parameters = parameters.iter().flatten().map(Request::json).collect();
+        let parameters = parameters.iter().flatten().map(RequestReader::json).collect();
         Self { text, parameters, mode: ReadMode::read(request), returns_item_on_failure }
     }
 
@@ -278,12 +278,12 @@ impl<'a> Source<'a> {
     }
 
     /// A `NextToken` consists of a checksum of the statement, the partition, and the key, which may be empty.
-    fn token(&self, Position { partition, after }: Position) -> String {
+    fn token(&self, SelectPosition { partition, after }: SelectPosition) -> String {
         STANDARD
             .encode([&self.checksum()[..], &[partition], &encode_item(&after.unwrap_or_default())].concat())
     }
 
-    fn position(&self, token: &str) -> Result<Position> {
+    fn position(&self, token: &str) -> Result<SelectPosition> {
         let invalid = || Error::validation("Invalid NextToken");
         let bytes = STANDARD.decode(token).map_err(|_| invalid())?;
         let ([checksum @ .., partition], key) = bytes.split_first_chunk::<5>().ok_or_else(invalid)?;
@@ -291,7 +291,7 @@ impl<'a> Source<'a> {
         if *checksum != self.checksum() {
             return Err(Error::validation("NextToken does not match request"));
         }
-        Ok(Position { partition: *partition, after: Some(key).filter(|key| !key.is_empty()) })
+        Ok(SelectPosition { partition: *partition, after: Some(key).filter(|key| !key.is_empty()) })
     }
 
     fn checksum(&self) -> [u8; 4] {

@@ -4,19 +4,20 @@ use elastickv_store::Action;
 use serde_json::json;
 
 use super::tables::description::{seconds, without_nulls};
-use super::{Access, Operation, response};
+use super::{Operation, TableAccess, response};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
 use crate::json_text::JsonText;
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::{Database, RecordKind, Stream, StreamChange, StreamDescription, parse_item};
 use crate::table::{name_of, resource_of};
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::new("ListStreams", Access::Scan, list_streams),
-    Operation::new("DescribeStream", Access::Read, describe_stream).limits("A stream has one shard."),
-    Operation::new("GetShardIterator", Access::Read, get_shard_iterator).limits("Iterators do not expire."),
-    Operation::with_items("GetRecords", Access::Scan, get_records),
+    Operation::new("ListStreams", TableAccess::Scan, list_streams),
+    Operation::new("DescribeStream", TableAccess::Read, describe_stream).limits("A stream has one shard."),
+    Operation::new("GetShardIterator", TableAccess::Read, get_shard_iterator)
+        .limits("Iterators do not expire."),
+    Operation::with_items("GetRecords", TableAccess::Scan, get_records),
 ];
 
 const MAX_STREAMS: i64 = 100;
@@ -26,7 +27,7 @@ const MAX_PAGE_BYTES: u64 = 1 << 20;
 const OLDEST: u64 = 0;
 
 fn list_streams(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let table = request.string("TableName").table_name().optional();
     let limit = request.integer("Limit").range(1..=MAX_STREAMS).optional().unwrap_or(MAX_STREAMS) as usize;
     let after = request.string("ExclusiveStartStreamArn").length(37..=1024).optional();
@@ -47,7 +48,7 @@ fn list_streams(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 fn describe_stream(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let arn = request.string("StreamArn").length(37..=1024).required();
     let after = request.string("ExclusiveStartShardId").length(28..=65).optional();
     request.integer("Limit").range(1..).optional();
@@ -75,7 +76,7 @@ fn describe_stream(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 fn get_shard_iterator(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let arn = request.string("StreamArn").length(37..=1024).required();
     let shard = request.string("ShardId").length(28..=65).required();
     let kinds = ["AFTER_SEQUENCE_NUMBER", "LATEST", "AT_SEQUENCE_NUMBER", "TRIM_HORIZON"];
@@ -105,7 +106,7 @@ fn get_shard_iterator(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 fn get_records(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let iterator = request.string("ShardIterator").length(1..=2048).required();
     let limit = request.integer("Limit").range(1..=MAX_RECORDS).optional().unwrap_or(MAX_RECORDS) as usize;
     request.finish()?;

@@ -4,24 +4,24 @@ use elastickv_aws::ACCOUNT;
 use serde_json::json;
 
 use super::tables::description::without_nulls;
-use super::{Access, Operation};
+use super::{Operation, TableAccess};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
-use crate::request::{Request, is_table_name};
+use crate::request::{RequestReader, is_table_name};
 use crate::storage::Database;
 use crate::table::Table;
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::new("TagResource", Access::Schema, tag_resource).limits("Only tables have tags."),
-    Operation::new("UntagResource", Access::Schema, untag_resource),
-    Operation::new("ListTagsOfResource", Access::Read, list_tags),
+    Operation::new("TagResource", TableAccess::Schema, tag_resource).limits("Only tables have tags."),
+    Operation::new("UntagResource", TableAccess::Schema, untag_resource),
+    Operation::new("ListTagsOfResource", TableAccess::Read, list_tags),
 ];
 
 const MAX_TAGS: usize = 50;
 const PAGE_TAGS: usize = 10;
 
 fn tag_resource(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let tags = read(&request.structures("Tags", "Tag").required());
     let arn = TableArn::finish(&request)?;
     if tags.is_empty() {
@@ -33,7 +33,7 @@ fn tag_resource(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 fn untag_resource(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let keys = request.strings("TagKeys").required();
     let arn = TableArn::finish(&request)?;
     if keys.is_empty() {
@@ -45,7 +45,7 @@ fn untag_resource(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 fn list_tags(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let first = request.string("NextToken").optional().unwrap_or_default();
     let arn = TableArn::finish(&request)?;
     let table = arn.table(db, &arn.not_found())?;
@@ -55,8 +55,8 @@ fn list_tags(db: &Database<'_>, body: &Json) -> Result<Json> {
     Ok(without_nulls(json!({"Tags": page, "NextToken": tags.next().map(|(key, _)| key)})))
 }
 
-pub fn read<'a>(tags: &[Request<'a>]) -> Vec<(&'a str, &'a str)> {
-    let read = |tag: &Request<'a>| {
+pub fn read<'a>(tags: &[RequestReader<'a>]) -> Vec<(&'a str, &'a str)> {
+    let read = |tag: &RequestReader<'a>| {
         (tag.string("Key").length(1..=128).required(), tag.string("Value").length(..=256).required())
     };
     tags.iter().map(read).collect()
@@ -79,8 +79,8 @@ pub struct TableArn<'a> {
 }
 
 impl<'a> TableArn<'a> {
-    /// Reads the member, and calls [`Request::finish`].
-    pub fn finish(request: &Request<'a>) -> Result<Self> {
+    /// Reads the member, and calls [`RequestReader::finish`].
+    pub fn finish(request: &RequestReader<'a>) -> Result<Self> {
         let text = request.string("ResourceArn").optional();
         let text = match (request.finish(), text) {
             (Err(error), _) if error.exception == Exception::Serialization => return Err(error),

@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 
 use super::capacity::{Capacity, CollectionMetrics, ReadMode};
 use super::items::project;
-use super::write::{Change, Write, read_returns_item_on_failure};
-use super::{Access, Operation, keys, response};
+use super::write::{ItemChange, WriteRequest, read_returns_item_on_failure};
+use super::{Operation, TableAccess, keys, response};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
 use crate::expression::{ExpressionUse, Expressions};
 use crate::json_text::JsonText;
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::{Database, RecordKind};
 use crate::table::Table;
 use crate::value::{AttributeValue, Item, item_from_json, item_size};
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::with_items("TransactGetItems", Access::Scan, transact_get_items),
-    Operation::with_items("TransactWriteItems", Access::Write, transact_write_items),
+    Operation::with_items("TransactGetItems", TableAccess::Scan, transact_get_items),
+    Operation::with_items("TransactWriteItems", TableAccess::Write, transact_write_items),
 ];
 
 const MAX_ACTIONS: usize = 100;
@@ -28,10 +28,10 @@ const MAX_BYTES: usize = 4 << 20;
 const TOKEN_LIFETIME_MS: u64 = 10 * 60 * 1000;
 
 /// One element of `TransactItems`, before its expressions are parsed.
-struct Action<'a> {
+struct TransactionItem<'a> {
     table_name: &'a str,
     json: &'a Json,
-    write: Write,
+    write: WriteRequest,
 }
 
 /// The `ClientRequestToken` of a request. Tokens and parameters may contain user data, so only hashes are stored.
@@ -50,7 +50,7 @@ struct TokenRecord {
 }
 
 fn transact_get_items(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let elements = request.structures("TransactItems", "TransactGetItem").length(1..=MAX_ACTIONS).required();
     let gets = elements.iter().filter_map(|element| element.structure("Get", "Get").not_null().optional());
     let gets = gets.map(|get| {
@@ -82,23 +82,23 @@ fn transact_get_items(db: &Database<'_>, body: &Json) -> Result<JsonText> {
 }
 
 fn transact_write_items(db: &Database<'_>, body: &Json) -> Result<JsonText> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let elements =
         request.structures("TransactItems", "TransactWriteItem").length(1..=MAX_ACTIONS).required();
-    let actions: Vec<_> = elements.iter().take(MAX_ACTIONS).map(Action::read).collect();
+    let actions: Vec<_> = elements.iter().take(MAX_ACTIONS).map(TransactionItem::read).collect();
     let token = RequestToken::read(db, &request, "TransactItems");
     let (mut capacity, mut collections) = (Capacity::read(&request), CollectionMetrics::read(&request));
     request.finish()?;
     let mut actions = actions.into_iter().collect::<Result<Vec<_>>>()?;
-    actions.iter_mut().try_for_each(Action::read_expressions)?;
-    check_total_size(actions.iter().map(Action::size).sum())?;
+    actions.iter_mut().try_for_each(TransactionItem::read_expressions)?;
+    check_total_size(actions.iter().map(TransactionItem::size).sum())?;
 
     write_once(db, token, &mut capacity, |capacity| {
         let writes =
             actions.into_iter().map(|action| Ok((keys::find_table(db, action.table_name)?, action.write)));
         let writes = writes.collect::<Result<Vec<_>>>()?;
         let items = write_all(db, &writes, capacity)?;
-        for (table, write) in writes.iter().filter(|(_, write)| !matches!(write.change, Change::Check)) {
+        for (table, write) in writes.iter().filter(|(_, write)| !matches!(write.change, ItemChange::Check)) {
             collections.add(db, table, &write.item)?;
         }
         Ok(items)
@@ -109,17 +109,17 @@ fn transact_write_items(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     ]))
 }
 
-impl<'a> Action<'a> {
-    fn read(element: &Request<'a>) -> Result<Self> {
+impl<'a> TransactionItem<'a> {
+    fn read(element: &RequestReader<'a>) -> Result<Self> {
         let kinds = [
-            ("ConditionCheck", "Key", Some("ConditionExpression"), Change::Check),
-            ("Put", "Item", None, Change::Put),
-            ("Delete", "Key", None, Change::Delete),
-            ("Update", "Key", Some("UpdateExpression"), Change::Update(None)),
+            ("ConditionCheck", "Key", Some("ConditionExpression"), ItemChange::Check),
+            ("Put", "Item", None, ItemChange::Put),
+            ("Delete", "Key", None, ItemChange::Delete),
+            ("Update", "Key", Some("UpdateExpression"), ItemChange::Update(None)),
         ];
         let mut actions = kinds.into_iter().filter_map(|(kind, item_member, required_expression, change)| {
             let action = element.structure(kind, kind).optional()?;
-            let mut write = Write::new(action.item(item_member).required(), change);
+            let mut write = WriteRequest::new(action.item(item_member).required(), change);
             if let Some(member) = required_expression {
                 action.string(member).required();
             }
@@ -142,7 +142,7 @@ impl<'a> Action<'a> {
     fn read_expressions(&mut self) -> Result<()> {
         self.write.check_size()?;
         self.write.condition = match &mut self.write.change {
-            Change::Update(update) => {
+            ItemChange::Update(update) => {
                 let expressions = Expressions::read(self.json, ExpressionUse::TransactUpdate)?;
                 *update = expressions.update;
                 expressions.condition
@@ -164,7 +164,7 @@ impl<'a> Action<'a> {
 /// item.
 pub fn write_all(
     db: &Database<'_>,
-    writes: &[(Arc<Table>, Write)],
+    writes: &[(Arc<Table>, WriteRequest)],
     capacity: &mut Capacity,
 ) -> Result<Vec<(String, usize)>> {
     check_distinct(writes.iter().map(|(table, write)| (&**table, &write.item)))?;
@@ -233,7 +233,7 @@ pub fn check_total_size(bytes: usize) -> Result<()> {
 impl RequestToken {
     /// A repeated request must have the same content in `member`. Tokens for different members are independent,
     /// and so are those of different users.
-    pub fn read(db: &Database<'_>, request: &Request<'_>, member: &str) -> Option<Self> {
+    pub fn read(db: &Database<'_>, request: &RequestReader<'_>, member: &str) -> Option<Self> {
         let hash = |text: String| hex::encode(digest::digest(&digest::SHA256, text.as_bytes()));
         let token = request.string("ClientRequestToken").length(1..=36).optional()?;
         Some(Self {

@@ -4,17 +4,17 @@ use super::keys;
 use crate::error::{Error, Exception, Result};
 use crate::expression::{Condition, Update};
 use crate::json_text::JsonText;
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::{Database, WrittenBytes};
 use crate::table::Table;
 use crate::value::{Item, MAX_DEPTH, MAX_ITEM_BYTES, item_size};
 
 #[derive(derive_more::Debug)]
-#[debug("Write({change:?})")]
-pub struct Write {
-    /// The new item of [`Change::Put`], and the key of all other changes.
+#[debug("WriteRequest({change:?})")]
+pub struct WriteRequest {
+    /// The new item of [`ItemChange::Put`], and the key of all other changes.
     pub item: Item,
-    pub change: Change,
+    pub change: ItemChange,
     /// Applies to the stored item. A missing item has no attributes.
     pub condition: Option<Condition>,
     /// Whether the error about a failed condition contains the stored item.
@@ -22,7 +22,7 @@ pub struct Write {
 }
 
 #[derive(derive_more::Debug)]
-pub enum Change {
+pub enum ItemChange {
     Put,
     /// Creates a missing item, even without an [`Update`]. As on AWS, an update that only removes creates nothing.
     #[debug("Update")]
@@ -40,21 +40,21 @@ pub struct Written {
     pub bytes: WrittenBytes,
 }
 
-pub fn read_returns_item_on_failure(request: &Request<'_>) -> bool {
+pub fn read_returns_item_on_failure(request: &RequestReader<'_>) -> bool {
     request.string("ReturnValuesOnConditionCheckFailure").one_of(&["ALL_OLD", "NONE"]).optional()
         == Some("ALL_OLD")
 }
 
-impl Write {
+impl WriteRequest {
     /// A write without a condition.
-    pub fn new(item: Item, change: Change) -> Self {
+    pub fn new(item: Item, change: ItemChange) -> Self {
         Self { item, change, condition: None, returns_item_on_failure: false }
     }
 
     /// Call this before you look up the table, because AWS reports a large item before a missing table.
     pub fn check_size(&self) -> Result<()> {
         match self.change {
-            Change::Put if item_size(&self.item) > MAX_ITEM_BYTES => {
+            ItemChange::Put if item_size(&self.item) > MAX_ITEM_BYTES => {
                 Err(Error::validation("Item size has exceeded the maximum allowed size"))
             }
             _ => Ok(()),
@@ -63,7 +63,7 @@ impl Write {
 
     pub fn check_keys(&self, table: &Table) -> Result<()> {
         match self.change {
-            Change::Put => {
+            ItemChange::Put => {
                 keys::check_item_key(table, &self.item)?;
                 keys::check_index_keys(table, &self.item, None)
             }
@@ -73,20 +73,20 @@ impl Write {
 
     /// The caller must have called [`Self::check_size`].
     pub fn execute(&self, db: &Database<'_>, table: &Table) -> Result<Written> {
-        if !matches!(self.change, Change::Check) {
+        if !matches!(self.change, ItemChange::Check) {
             db.check(elastickv_store::Action::Write, &table.name)?;
         }
         self.check_keys(table)?;
         let old = db.get_item(table, &self.item)?;
         self.check_condition(old.as_ref())?;
         let new = match &self.change {
-            Change::Put => Some(self.item.clone()),
-            Change::Update(update) => {
+            ItemChange::Put => Some(self.item.clone()),
+            ItemChange::Update(update) => {
                 let new = updated(table, update.as_ref(), &self.item, old.as_ref())?;
                 (old.is_some() || !update.as_ref().is_some_and(Update::only_removes)).then_some(new)
             }
-            Change::Delete => None,
-            Change::Check => old.clone(),
+            ItemChange::Delete => None,
+            ItemChange::Check => old.clone(),
         };
         let bytes = db.write_item(table, old.as_ref(), new.as_ref())?;
         Ok(Written { old, new, bytes })

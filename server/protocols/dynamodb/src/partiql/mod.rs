@@ -11,11 +11,11 @@ use elastickv_store::Direction;
 
 pub use self::parser::parse;
 pub use self::scanner::skip_blanks;
-pub use self::select::Position;
+pub use self::select::SelectPosition;
 use crate::error::{Error, Exception, Result};
 use crate::expression::{Comparator, Condition, Operand, Path, Update};
 use crate::operations::keys;
-use crate::operations::write::{Change, Write, Written};
+use crate::operations::write::{ItemChange, WriteRequest, Written};
 use crate::storage::Database;
 use crate::table::{KeyAttribute, Table};
 use crate::value::{AttributeValue, Item};
@@ -69,7 +69,7 @@ pub struct Returning {
 /// A [`Modification`] that fits the key schema of its table.
 #[derive(Debug)]
 pub struct ItemWrite {
-    pub write: Write,
+    pub write: WriteRequest,
     returning: Option<Returning>,
 }
 
@@ -84,14 +84,14 @@ impl Modification {
         let is_missing = !Condition::And(has_key.collect());
         // The filter contains the key, so it fails for a missing item. Only DELETE accepts a missing item.
         let (item, change, condition) = match verb {
-            Verb::Insert(item) => (item, Change::Put, Some(is_missing)),
-            Verb::Update(update) => (key()?, Change::Update(Some(update)), filter),
+            Verb::Insert(item) => (item, ItemChange::Put, Some(is_missing)),
+            Verb::Update(update) => (key()?, ItemChange::Update(Some(update)), filter),
             Verb::Delete => {
-                (key()?, Change::Delete, filter.map(|filter| Condition::Or(vec![is_missing, filter])))
+                (key()?, ItemChange::Delete, filter.map(|filter| Condition::Or(vec![is_missing, filter])))
             }
-            Verb::Exists => (key()?, Change::Check, filter),
+            Verb::Exists => (key()?, ItemChange::Check, filter),
         };
-        let write = Write { item, change, condition, returns_item_on_failure };
+        let write = WriteRequest { item, change, condition, returns_item_on_failure };
         write.check_size()?;
         Ok(ItemWrite { write, returning })
     }
@@ -100,7 +100,7 @@ impl Modification {
 impl ItemWrite {
     pub fn execute(&self, db: &Database<'_>, table: &Table) -> Result<Written> {
         self.write.execute(db, table).map_err(|error| match (error.exception, &self.write.change) {
-            (Exception::ConditionalCheckFailed, Change::Put) => {
+            (Exception::ConditionalCheckFailed, ItemChange::Put) => {
                 Error::new(Exception::DuplicateItem, "Duplicate primary key exists in table")
             }
             _ => error,
@@ -112,7 +112,7 @@ impl ItemWrite {
         let Returning { only_modified, is_new } = self.returning?;
         let item = if is_new { new } else { old }?;
         match &self.write.change {
-            Change::Update(Some(update)) if only_modified => {
+            ItemChange::Update(Some(update)) if only_modified => {
                 Some(update.updated_attributes(&item)).filter(|item| !item.is_empty())
             }
             _ => Some(item),

@@ -14,7 +14,7 @@ use super::{Modification, Returning, Select, Statement, StatementKind, Verb};
 use crate::Json;
 use crate::error::{Error, Result};
 use crate::expression::{
-    Action, Comparator, Condition, Operand, Path, PathStep, Update, UpdateValue, check_in_operands,
+    Comparator, Condition, Operand, Path, PathStep, Update, UpdateAction, UpdateValue, check_in_operands,
 };
 use crate::value::AttributeValue;
 
@@ -121,7 +121,7 @@ impl Scanner<'_> {
             if self.skip("SET") {
                 actions.extend(self.separated(",", Self::assignment)?);
             } else if self.skip("REMOVE") {
-                actions.extend(self.separated(",", |scanner| Ok((scanner.path()?, Action::Remove)))?);
+                actions.extend(self.separated(",", |scanner| Ok((scanner.path()?, UpdateAction::Remove)))?);
             } else if actions.is_empty() {
                 return Err(malformed("Expected SET or REMOVE"));
             } else {
@@ -130,19 +130,19 @@ impl Scanner<'_> {
         }
     }
 
-    fn assignment(&mut self) -> Result<(Path, Action)> {
+    fn assignment(&mut self) -> Result<(Path, UpdateAction)> {
         let path = self.path()?;
         self.require("=")?;
         let Some(function) = ["SET_ADD", "SET_DELETE"].into_iter().find(|name| self.skip_call(name)) else {
-            return Ok((path, Action::Set(self.sum()?)));
+            return Ok((path, UpdateAction::Set(self.sum()?)));
         };
         let (target, members) = (self.path()?, self.require(",")?.value()?);
         self.require(")")?;
         let problem = match members.filter(|value| matches!(value.type_name(), "SS" | "NS" | "BS")) {
             _ if target != path => format!("first argument to {function} must equal the assignment value"),
             None => format!("second argument to {function} must be a value with type SET"),
-            Some(set) if function == "SET_ADD" => return Ok((path, Action::Add(set.into()))),
-            Some(set) => return Ok((path, Action::Delete(set.into()))),
+            Some(set) if function == "SET_ADD" => return Ok((path, UpdateAction::Add(set.into()))),
+            Some(set) => return Ok((path, UpdateAction::Delete(set.into()))),
         };
         Err(Error::validation(format!("The {problem}")))
     }

@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::expression::{Comparator, Condition, KeyCondition, Operand, Path, Projection};
 use crate::json_text::JsonText;
 use crate::operations::capacity::{Capacity, ReadMode};
-use crate::operations::page::{MAX_PAGE_BYTES, PagedRead, Selection, find_index};
+use crate::operations::page::{AttributeSelection, MAX_PAGE_BYTES, PagedRead, find_index};
 use crate::storage::{Database, KeyRange};
 use crate::table::{Index, KeySchema, Table};
 use crate::value::{AttributeValue, Item};
@@ -18,7 +18,7 @@ const MAX_PARTITIONS: usize = 50;
 
 /// Where a page starts.
 #[derive(Default, Debug)]
-pub struct Position {
+pub struct SelectPosition {
     /// The number of partitions that earlier pages have completed.
     pub partition: u8,
     pub after: Option<Item>,
@@ -44,11 +44,11 @@ impl Select {
         &self,
         db: &Database<'_>,
         table: &Table,
-        Position { partition: first, mut after }: Position,
+        SelectPosition { partition: first, mut after }: SelectPosition,
         mut limit: Option<usize>,
         mode: ReadMode,
         capacity: &mut Capacity,
-    ) -> Result<(Vec<Item>, Option<Position>)> {
+    ) -> Result<(Vec<Item>, Option<SelectPosition>)> {
         let index = self.index.as_ref().map(|name| Self::find_index(table, name, mode)).transpose()?;
         let schema = index.map_or(&table.key, |index| &index.key);
         let (partitions, direction) = self.plan(schema)?;
@@ -57,11 +57,11 @@ impl Select {
             None => vec![KeyRange::ALL],
         };
         let projection = self.columns.is_some().then(|| Projection::new(self.attributes().map(Path::new)));
-        let selection = projection.as_ref().map_or(Selection::Stored, Selection::Specific);
+        let selection = projection.as_ref().map_or(AttributeSelection::Stored, AttributeSelection::Specific);
         let (mut rows, mut bytes) = (Vec::new(), 0);
         for (partition, keys) in (0..=u8::MAX).zip(ranges).skip(first.into()) {
             if bytes >= MAX_PAGE_BYTES {
-                return Ok((rows, Some(Position { partition, after: None })));
+                return Ok((rows, Some(SelectPosition { partition, after: None })));
             }
             let (start, filter) = (after.take(), self.filter.as_ref());
             let read = PagedRead {
@@ -80,7 +80,7 @@ impl Select {
             limit = limit.map(|limit| limit.saturating_sub(page.scanned_count));
             rows.extend(page.items);
             if page.last_key.is_some() {
-                return Ok((rows, Some(Position { partition, after: page.last_key })));
+                return Ok((rows, Some(SelectPosition { partition, after: page.last_key })));
             }
         }
         Ok((rows, None))

@@ -36,12 +36,12 @@ pub struct WrittenBytes {
 
 /// An item or an index entry, with the key of its row.
 #[derive(PartialEq)]
-struct Entry<'a> {
+struct ItemRow<'a> {
     key: Bytes,
     item: Cow<'a, Item>,
 }
 
-impl<'a> Entry<'a> {
+impl<'a> ItemRow<'a> {
     fn of_table(table: &Table, item: &'a Item) -> Result<Self> {
         Ok(Self { key: row_key(table, None, item).ok_or_else(invalid_key)?, item: Cow::Borrowed(item) })
     }
@@ -65,7 +65,7 @@ impl<'a> Database<'a> {
     pub fn get_item(&self, table: &Table, key: &Item) -> Result<Option<Item>> {
         self.deadline.check()?;
         self.rows
-            .get(&Entry::of_table(table, key)?.key)?
+            .get(&ItemRow::of_table(table, key)?.key)?
             .map(|row| parse_charged(self.rows, &row.value))
             .transpose()
     }
@@ -91,14 +91,14 @@ impl<'a> Database<'a> {
             return Ok(WrittenBytes { table: old.map_or(0, item_size), indexes: Vec::new() });
         }
         let [old_row, new_row] =
-            [old, new].map(|item| item.map(|item| Entry::of_table(table, item)).transpose());
+            [old, new].map(|item| item.map(|item| ItemRow::of_table(table, item)).transpose());
         let (old_row, new_row) = (old_row?, new_row?);
         let item_row =
             old_row.as_ref().or(new_row.as_ref()).map(|entry| entry.key.clone()).unwrap_or_default();
         let sizes = self.replace((table, &item_row), table.dataset, old_row, new_row)?;
         let mut written = WrittenBytes { table: sizes.into_iter().sum(), indexes: Vec::new() };
         for (position, index) in table.indexes.iter().enumerate() {
-            let [mut old, new] = [old, new].map(|item| Entry::of_index(table, index, item?));
+            let [mut old, new] = [old, new].map(|item| ItemRow::of_index(table, index, item?));
             if let (Some(entry), Some(_)) = (&old, &index.backfill)
                 && self.rows.get(&entry.key)?.is_none()
             {
@@ -114,9 +114,9 @@ impl<'a> Database<'a> {
 
     /// Adds the entry of a stored item to an index, unless the index has it already.
     pub fn index_item(&self, table: &Table, index: &Index, item: &Item) -> Result<()> {
-        match Entry::of_index(table, index, item) {
+        match ItemRow::of_index(table, index, item) {
             Some(entry) if self.rows.get(&entry.key)?.is_none() => self
-                .replace((table, &Entry::of_table(table, item)?.key), index.dataset, None, Some(entry))
+                .replace((table, &ItemRow::of_table(table, item)?.key), index.dataset, None, Some(entry))
                 .map(drop),
             _ => Ok(()),
         }
@@ -127,8 +127,8 @@ impl<'a> Database<'a> {
         &self,
         item: (&Table, &Bytes),
         dataset: DatasetId,
-        old: Option<Entry<'_>>,
-        new: Option<Entry<'_>>,
+        old: Option<ItemRow<'_>>,
+        new: Option<ItemRow<'_>>,
     ) -> Result<Vec<usize>> {
         let [old_size, new_size] =
             [&old, &new].map(|entry| entry.as_ref().map(|entry| item_size(&entry.item)));

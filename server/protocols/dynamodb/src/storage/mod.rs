@@ -39,8 +39,8 @@ const DELETED_ROWS_PER_STEP: NonZeroUsize = NonZeroUsize::new(512).unwrap();
 
 /// What all transactions of a node share.
 #[derive(derive_more::Debug)]
-#[debug("SharedState")]
-pub struct SharedState {
+#[debug("DatabaseContext")]
+pub struct DatabaseContext {
     random: SharedRandom,
     /// How long the store keeps old versions.
     pub gc_retention: Duration,
@@ -52,7 +52,7 @@ pub struct SharedState {
 #[derive(Clone, Debug)]
 pub struct Database<'a> {
     pub rows: &'a Transaction,
-    pub shared: &'a SharedState,
+    pub shared: &'a DatabaseContext,
     /// The region in the signature of the request.
     pub region: &'a str,
     pub permissions: &'a Permissions,
@@ -65,7 +65,7 @@ pub struct Database<'a> {
 #[derive(Clone, Copy, Debug)]
 struct Deadline(Option<Instant>);
 
-impl SharedState {
+impl DatabaseContext {
     pub fn new(random: SharedRandom, gc_retention: Duration, time_limit: Duration) -> Self {
         Self { random, gc_retention, time_limit, tables: ParsedTables::default() }
     }
@@ -84,7 +84,7 @@ impl Deadline {
 impl<'a> Database<'a> {
     pub fn for_client(
         rows: &'a Transaction,
-        shared: &'a SharedState,
+        shared: &'a DatabaseContext,
         region: &'a str,
         permissions: &'a Permissions,
     ) -> Self {
@@ -99,7 +99,7 @@ impl<'a> Database<'a> {
     }
 
     /// Background work has no deadline. Its steps are small, and they must succeed on a slow cluster too.
-    pub fn for_background(rows: &'a Transaction, shared: &'a SharedState) -> Self {
+    pub fn for_background(rows: &'a Transaction, shared: &'a DatabaseContext) -> Self {
         Self { rows, shared, region: "", permissions: &UNRESTRICTED, deadline: Deadline(None), copy: None }
     }
 

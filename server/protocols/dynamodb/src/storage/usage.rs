@@ -13,31 +13,31 @@ use crate::table::Table;
 
 /// The counters wrap around, because the part of one bucket can be negative.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Usage {
+pub struct DatasetUsage {
     pub items: u64,
     pub bytes: u64,
 }
 
-impl Usage {
+impl DatasetUsage {
     fn add(&mut self, other: Self) {
         (self.items, self.bytes) =
             (self.items.wrapping_add(other.items), self.bytes.wrapping_add(other.bytes));
     }
 }
 
-fn parse(row: Option<Row>) -> Result<Vec<(DatasetId, Usage)>> {
+fn parse(row: Option<Row>) -> Result<Vec<(DatasetId, DatasetUsage)>> {
     let (mut value, mut counters) = (row.map(|row| row.value).unwrap_or_default(), Vec::new());
     while !value.is_empty() {
         let mut next = || value.try_get_u64().map_err(|_| Error::damaged("the size of a table"));
-        counters.push((DatasetId(next()?.to_be_bytes()), Usage { items: next()?, bytes: next()? }));
+        counters.push((DatasetId(next()?.to_be_bytes()), DatasetUsage { items: next()?, bytes: next()? }));
     }
     Ok(counters)
 }
 
 impl Database<'_> {
     /// `table` is the dataset of a table or a backup. `part` is the same dataset, or that of an index.
-    pub fn usage(&self, table: DatasetId, part: DatasetId) -> Result<Usage> {
-        let mut sum = Usage::default();
+    pub fn usage(&self, table: DatasetId, part: DatasetId) -> Result<DatasetUsage> {
+        let mut sum = DatasetUsage::default();
         for bucket in 0..BUCKETS {
             let counters = parse(self.rows.get_unvalidated(&table.key(bucket, &[USAGE_TAG]))?)?;
             counters.into_iter().filter(|(id, _)| *id == part).for_each(|(_, usage)| sum.add(usage));
@@ -60,7 +60,7 @@ impl Database<'_> {
         // If possible, all writes of a batch change the same row.
         let first = Some(table.dataset.key(0, &[USAGE_TAG])).filter(|key| self.rows.is_at_home(key));
         let key = first.unwrap_or_else(|| table.dataset.key(bucket_of(item_row), &[USAGE_TAG]));
-        let mut changed = Usage {
+        let mut changed = DatasetUsage {
             items: u64::from(new.is_some()).wrapping_sub(old.is_some().into()),
             bytes: (new.unwrap_or(0) as u64).wrapping_sub(old.unwrap_or(0) as u64),
         };
@@ -69,7 +69,7 @@ impl Database<'_> {
         counters
             .retain(|(id, _)| *id == table.dataset || table.indexes.iter().any(|index| index.dataset == *id));
         let mut value = Vec::new();
-        for (id, Usage { items, bytes }) in counters.into_iter().chain([(part, changed)]) {
+        for (id, DatasetUsage { items, bytes }) in counters.into_iter().chain([(part, changed)]) {
             value.put_slice(&id.0);
             value.put_u64(items);
             value.put_u64(bytes);

@@ -30,7 +30,7 @@ pub fn encode_item(item: &Item) -> Vec<u8> {
 
 /// Returns `None` if the bytes are damaged or have an unknown version.
 pub fn decode_item(bytes: &[u8]) -> Option<Item> {
-    let mut reader = Reader(bytes.strip_prefix(&[VERSION])?);
+    let mut reader = ValueReader(bytes.strip_prefix(&[VERSION])?);
     reader.map(MAX_DECODED_DEPTH).filter(|_| reader.0.is_empty())
 }
 
@@ -90,9 +90,9 @@ impl Writer {
     }
 }
 
-struct Reader<'a>(&'a [u8]);
+struct ValueReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ValueReader<'a> {
     fn value(&mut self, levels: usize) -> Option<AttributeValue> {
         let levels = levels.checked_sub(1)?;
         Some(match self.0.split_off_first()? {

@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 use super::{AttributeValue, Item, MAX_DEPTH, Number};
 use crate::error::{Error, Result};
-use crate::json_types::{self, Position};
+use crate::json_types::{self, JsonPosition};
 
 impl AttributeValue {
     pub fn from_json(json: &Json) -> Result<Self> {
@@ -74,7 +74,7 @@ fn read_map(json: &Json, depth: usize) -> Result<Item> {
 }
 
 fn read_value(json: &Json, depth: usize) -> Result<AttributeValue> {
-    json_types::structure(json, "AttributeValue", Position::Element)?;
+    json_types::structure(json, "AttributeValue", JsonPosition::Element)?;
     if depth > MAX_DEPTH {
         return Err(Error::validation(
             "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond \

@@ -7,7 +7,7 @@ use elastickv_store::Action;
 
 use super::SETTING_BYTES;
 use crate::error::{Error, Result};
-use crate::request::{Reply, Request};
+use crate::request::{S3Reply, S3Request};
 use crate::storage::{BucketChange, ChangeObject, ObjectChange};
 use crate::xml::{Element, element, malformed};
 
@@ -24,7 +24,7 @@ fn unsupported() -> Error {
 }
 
 /// Whether the header `x-amz-acl` asks for public reads.
-pub fn is_public(request: &Request<'_>) -> Result<bool> {
+pub fn is_public(request: &S3Request<'_>) -> Result<bool> {
     match request.header("x-amz-acl") {
         None | Some("private" | "bucket-owner-read" | "bucket-owner-full-control") => Ok(false),
         Some("public-read") => Ok(true),
@@ -36,14 +36,14 @@ pub fn is_public(request: &Request<'_>) -> Result<bool> {
 }
 
 /// Only a user that may manage and read an object may publish it.
-pub async fn check_publication(request: &Request<'_>) -> Result<()> {
+pub async fn check_publication(request: &S3Request<'_>) -> Result<()> {
     request.check_object(Action::Manage, &request.key)?;
     request.check_object(Action::Read, &request.key)?;
     request.find_bucket().await?.check_public_acl()
 }
 
 /// Reads the new ACL from the body, or else from the header `x-amz-acl`.
-async fn asks_for_public_reads(request: &mut Request<'_>) -> Result<bool> {
+async fn asks_for_public_reads(request: &mut S3Request<'_>) -> Result<bool> {
     let Some(policy) = request.read_optional_xml("AccessControlPolicy", SETTING_BYTES).await? else {
         request.header("x-amz-acl").ok_or_else(malformed)?;
         return is_public(request);
@@ -60,7 +60,7 @@ async fn asks_for_public_reads(request: &mut Request<'_>) -> Result<bool> {
     Ok(is_public)
 }
 
-fn reply(is_public: bool) -> Reply {
+fn reply(is_public: bool) -> S3Reply {
     let grantee =
         |kind| format!(r#"Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="{kind}""#);
     let grant = |grantee, permission| element("Grant").child(grantee).with("Permission", permission);
@@ -68,14 +68,14 @@ fn reply(is_public: bool) -> Reply {
     let list = element("AccessControlList")
         .child(grant(owner(grantee("CanonicalUser")), "FULL_CONTROL"))
         .children(everyone);
-    Reply::xml(&element("AccessControlPolicy").child(owner("Owner")).child(list))
+    S3Reply::xml(&element("AccessControlPolicy").child(owner("Owner")).child(list))
 }
 
-pub async fn get_of_bucket(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn get_of_bucket(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(reply(request.find_bucket().await?.is_listable))
 }
 
-pub async fn put_of_bucket(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn put_of_bucket(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let is_public = asks_for_public_reads(request).await?;
     if is_public {
         request.caller()?.check(Action::Read, &request.bucket)?;
@@ -83,16 +83,16 @@ pub async fn put_of_bucket(request: &mut Request<'_>) -> Result<Reply> {
     request.change_bucket(BucketChange::Listable(is_public), 200).await
 }
 
-pub async fn get_of_object(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn get_of_object(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let found = request.find_object(false).await?;
     Ok(reply(found.object.attributes.is_public).version(found.version))
 }
 
-pub async fn put_of_object(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn put_of_object(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let is_public = asks_for_public_reads(request).await?;
     if is_public {
         check_publication(request).await?;
     }
     let change = ChangeObject(request.object(), request.version()?, ObjectChange::Public(is_public));
-    Ok(Reply::new(200).version(request.write(change).await?))
+    Ok(S3Reply::new(200).version(request.write(change).await?))
 }

@@ -4,7 +4,7 @@ use elastickv_store::Action;
 
 use super::{SETTING_BYTES, acl, writes};
 use crate::error::{Code, Error, Result};
-use crate::request::{Reply, Request, xml_time};
+use crate::request::{S3Reply, S3Request, xml_time};
 use crate::settings::{Policy, Setting};
 use crate::storage::{Bucket, BucketChange, ChangeBucket, CreateBucket, GetBucket, ListBuckets, Versioning};
 use crate::xml::{Element, element, malformed};
@@ -15,19 +15,19 @@ const MAX_LOCATION_BYTES: usize = 64;
 const TRANSITION_HEADER: (&str, &str) =
     ("x-amz-transition-default-minimum-object-size", "all_storage_classes_128K");
 
-impl Request<'_> {
+impl S3Request<'_> {
     pub(super) async fn find_bucket(&self) -> Result<Bucket> {
         self.read(GetBucket(self.bucket_id)).await
     }
 
-    pub(super) async fn change_bucket(&self, change: BucketChange, status: u16) -> Result<Reply> {
+    pub(super) async fn change_bucket(&self, change: BucketChange, status: u16) -> Result<S3Reply> {
         let revision = self.service.port.random.u64();
         self.write(ChangeBucket { id: self.bucket_id, revision, change }).await?;
-        Ok(Reply::new(status))
+        Ok(S3Reply::new(status))
     }
 }
 
-pub async fn list(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn list(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let limit = request.count("max-buckets")?.unwrap_or(MAX_LISTED_BUCKETS).clamp(1, MAX_LISTED_BUCKETS);
     let list = ListBuckets {
         permissions: request.caller()?.identity.permissions().clone(),
@@ -50,10 +50,10 @@ pub async fn list(request: &mut Request<'_>) -> Result<Reply> {
         .child(element("Buckets").children(entries))
         .with_some("ContinuationToken", buckets.last().filter(|_| has_more).map(|last| &last.name))
         .with_some("Prefix", request.parameter("prefix"));
-    Ok(Reply::xml(&result))
+    Ok(S3Reply::xml(&result))
 }
 
-pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
     if request
         .header("x-amz-bucket-object-lock-enabled")
         .is_some_and(|value| value.eq_ignore_ascii_case("true"))
@@ -92,7 +92,7 @@ pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
         bucket.check_public_acl()?;
     }
     request.write(CreateBucket(bucket)).await?;
-    Ok(Reply::new(200).header("location", format!("/{}", request.bucket)))
+    Ok(S3Reply::new(200).header("location", format!("/{}", request.bucket)))
 }
 
 fn add_setting(bucket: &mut Bucket, setting: Setting, content: Element) -> Result<()> {
@@ -101,30 +101,33 @@ fn add_setting(bucket: &mut Bucket, setting: Setting, content: Element) -> Resul
     Ok(())
 }
 
-pub async fn head(request: &mut Request<'_>) -> Result<Reply> {
-    Ok(Reply::new(200)
+pub async fn head(request: &mut S3Request<'_>) -> Result<S3Reply> {
+    Ok(S3Reply::new(200)
         .header("content-type", "application/xml")
         .header("x-amz-bucket-region", request.find_bucket().await?.region()))
 }
 
-pub async fn delete(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn delete(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.change_bucket(BucketChange::Delete, 204).await
 }
 
-pub async fn get_location(request: &mut Request<'_>) -> Result<Reply> {
-    Ok(Reply::xml(&Element { text: request.find_bucket().await?.location, ..element("LocationConstraint") }))
+pub async fn get_location(request: &mut S3Request<'_>) -> Result<S3Reply> {
+    Ok(S3Reply::xml(&Element {
+        text: request.find_bucket().await?.location,
+        ..element("LocationConstraint")
+    }))
 }
 
-pub async fn get_versioning(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn get_versioning(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let status = match request.find_bucket().await?.versioning {
         Versioning::Off => None,
         Versioning::Enabled => Some("Enabled"),
         Versioning::Suspended => Some("Suspended"),
     };
-    Ok(Reply::xml(&element("VersioningConfiguration").with_some("Status", status)))
+    Ok(S3Reply::xml(&element("VersioningConfiguration").with_some("Status", status)))
 }
 
-pub async fn put_versioning(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn put_versioning(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let document = request.read_xml("VersioningConfiguration", SETTING_BYTES).await?;
     if document.text_of("MfaDelete") == Some("Enabled") {
         return Err(Error::unsupported("MFA"));
@@ -137,29 +140,29 @@ pub async fn put_versioning(request: &mut Request<'_>) -> Result<Reply> {
     request.change_bucket(BucketChange::Versioning(versioning), 200).await
 }
 
-pub async fn get_policy(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn get_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let policy = request.find_bucket().await?.policy.ok_or(Code::NoSuchBucketPolicy)?;
-    Ok(Reply::new(200).with_body("application/json", policy.text))
+    Ok(S3Reply::new(200).with_body("application/json", policy.text))
 }
 
 /// Each accepted policy allows something for everyone, so it is public.
-pub async fn get_policy_status(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn get_policy_status(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.find_bucket().await?.policy.ok_or(Code::NoSuchBucketPolicy)?;
-    Ok(Reply::xml(&element("PolicyStatus").with("IsPublic", true)))
+    Ok(S3Reply::xml(&element("PolicyStatus").with("IsPublic", true)))
 }
 
-pub async fn put_policy(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn put_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     // Otherwise, the caller could publish what it may not read.
     request.caller()?.check(Action::Read, &request.bucket)?;
     let policy = Policy::parse(&request.read_body(SETTING_BYTES).await?, &request.bucket)?;
     request.change_bucket(BucketChange::Policy(Some(policy)), 204).await
 }
 
-pub async fn delete_policy(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn delete_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.change_bucket(BucketChange::Policy(None), 204).await
 }
 
-pub async fn get_setting(request: &mut Request<'_>, setting: Setting) -> Result<Reply> {
+pub async fn get_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
     let default = (setting == Setting::Encryption && request.store().encrypts_new_data()).then(|| {
         let cipher = element("ApplyServerSideEncryptionByDefault").with("SSEAlgorithm", "AES256");
         element(setting.root()).child(element("Rule").child(cipher).with("BucketKeyEnabled", false))
@@ -167,11 +170,11 @@ pub async fn get_setting(request: &mut Request<'_>, setting: Setting) -> Result<
     let stored = request.find_bucket().await?.documents.remove(&setting);
     let document = stored.or(default).ok_or(setting.not_found())?;
     let (name, value) = TRANSITION_HEADER;
-    Ok(Reply::xml(&document).header_if(name, (setting == Setting::Lifecycle).then_some(value)))
+    Ok(S3Reply::xml(&document).header_if(name, (setting == Setting::Lifecycle).then_some(value)))
 }
 
 /// A setting must not delete or publish what the caller may not.
-fn check_grants(request: &Request<'_>, setting: Setting, is_removal: bool) -> Result<()> {
+fn check_grants(request: &S3Request<'_>, setting: Setting, is_removal: bool) -> Result<()> {
     match setting {
         Setting::Lifecycle if !is_removal => request.caller()?.check(Action::Drop, &request.bucket),
         Setting::PublicAccessBlock | Setting::Ownership => {
@@ -181,7 +184,7 @@ fn check_grants(request: &Request<'_>, setting: Setting, is_removal: bool) -> Re
     }
 }
 
-pub async fn put_setting(request: &mut Request<'_>, setting: Setting) -> Result<Reply> {
+pub async fn put_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
     check_grants(request, setting, false)?;
     if setting == Setting::Encryption {
         writes::require_encryption(request)?;
@@ -194,29 +197,29 @@ pub async fn put_setting(request: &mut Request<'_>, setting: Setting) -> Result<
     Ok(reply.header_if(name, (setting == Setting::Lifecycle).then_some(value)))
 }
 
-pub async fn delete_setting(request: &mut Request<'_>, setting: Setting) -> Result<Reply> {
+pub async fn delete_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
     check_grants(request, setting, true)?;
     request.change_bucket(BucketChange::Document(setting, None), 204).await
 }
 
 /// For an unsupported setting whose default on AWS is an empty document.
-pub async fn get_empty(request: &mut Request<'_>, root: &'static str) -> Result<Reply> {
+pub async fn get_empty(request: &mut S3Request<'_>, root: &'static str) -> Result<S3Reply> {
     request.find_bucket().await?;
-    Ok(Reply::xml(&element(root)))
+    Ok(S3Reply::xml(&element(root)))
 }
 
-pub async fn get_payer(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn get_payer(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.find_bucket().await?;
-    Ok(Reply::xml(&element("RequestPaymentConfiguration").with("Payer", "BucketOwner")))
+    Ok(S3Reply::xml(&element("RequestPaymentConfiguration").with("Payer", "BucketOwner")))
 }
 
 /// For an unsupported setting whose default on AWS is an error.
-pub async fn get_absent(request: &mut Request<'_>, code: Code) -> Result<Reply> {
+pub async fn get_absent(request: &mut S3Request<'_>, code: Code) -> Result<S3Reply> {
     request.find_bucket().await?;
     Err(code.into())
 }
 
-pub async fn delete_absent(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn delete_absent(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.find_bucket().await?;
-    Ok(Reply::new(204))
+    Ok(S3Reply::new(204))
 }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 
 use super::LIST_BYTES;
 use crate::error::{Code, Error, Result};
-use crate::request::{Reply, Request, check_key};
+use crate::request::{S3Reply, S3Request, check_key};
 use crate::storage::{DeleteObjects, Deleted, Deletion, ObjectKey};
 use crate::xml::{Element, element, malformed};
 
@@ -17,7 +17,7 @@ const MAX_KEYS: usize = 1000;
 
 /// The deletion of a version cannot be undone, so it needs the grant `drop`.
 fn check(
-    request: &Request<'_>,
+    request: &S3Request<'_>,
     key: &str,
     version: Option<&str>,
     if_match: Option<&str>,
@@ -31,22 +31,22 @@ fn check(
     })
 }
 
-async fn run(request: &Request<'_>, deletions: Vec<Deletion>) -> Result<Vec<Result<Deleted>>> {
+async fn run(request: &S3Request<'_>, deletions: Vec<Deletion>) -> Result<Vec<Result<Deleted>>> {
     let marker = request.service.port.random.bytes16();
     request
         .write(DeleteObjects { bucket: request.bucket_id, deletions, marker, grace_ms: request.grace_ms() })
         .await
 }
 
-pub async fn delete(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn delete(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let deletion = check(request, &request.key, request.parameter("versionId"), request.header("if-match"))?;
     let version = deletion.version;
     let Deleted { marker } = run(request, vec![deletion]).await?.pop().ok_or(Code::InternalError)??;
-    Ok(Reply::new(204).version(marker.or(version)).header_if("x-amz-delete-marker", marker.map(|_| true)))
+    Ok(S3Reply::new(204).version(marker.or(version)).header_if("x-amz-delete-marker", marker.map(|_| true)))
 }
 
 /// Each group gets one command, so a group that is down fails only its own keys.
-pub async fn delete_many(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn delete_many(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let document = request.read_xml("Delete", LIST_BYTES).await?;
     let request = &*request;
     let objects = Vec::from_iter(document.all("Object"));
@@ -89,7 +89,7 @@ pub async fn delete_many(request: &mut Request<'_>) -> Result<Reply> {
     }
     let shown =
         objects.into_iter().zip(results.into_values()).filter(|(_, result)| !is_quiet || result.is_err());
-    Ok(Reply::xml(&element("DeleteResult").children(shown.map(|(object, result)| entry(object, result)))))
+    Ok(S3Reply::xml(&element("DeleteResult").children(shown.map(|(object, result)| entry(object, result)))))
 }
 
 /// Returns one error if all commands have failed, because the SDKs retry only a request that has failed as a whole.

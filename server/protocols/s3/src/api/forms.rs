@@ -14,9 +14,9 @@ use serde_json::Value as Json;
 
 use super::listings::url_encoded;
 use super::writes;
-use crate::access::Access;
+use crate::access::RequiredGrant;
 use crate::error::{Code, Error, Result};
-use crate::request::{Reply, Request, check_key, quoted_etag};
+use crate::request::{S3Reply, S3Request, check_key, quoted_etag};
 use crate::settings::{MAX_OBJECT_TAGS, parse_tags};
 use crate::storage::FoundObject;
 use crate::xml::{Element, element};
@@ -27,7 +27,7 @@ const FREE_FIELDS: [&str; 5] = ["awsaccesskeyid", "bucket", "policy", "signature
 /// The names are in lower case.
 type FormFields = BTreeMap<String, String>;
 
-pub async fn post(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn post(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let content_type = request.header("content-type").ok_or(Code::MalformedPOSTRequest)?.to_owned();
     let mut fields = request.payload.read_form(&content_type).await?;
     request.key = fields
@@ -39,7 +39,7 @@ pub async fn post(request: &mut Request<'_>) -> Result<Reply> {
     request.payload.size_limits = check_policy(&fields, request.service.port.clock.unix_ms())?;
     let (caller, _) = request.authenticate(&S3Signature::of_form(&fields)?)?;
     request.caller = Some(caller);
-    request.authorize(Access::Write)?;
+    request.authorize(RequiredGrant::Write)?;
 
     replace_headers(request, &fields)?;
     request.prepare().await?;
@@ -48,7 +48,7 @@ pub async fn post(request: &mut Request<'_>) -> Result<Reply> {
 }
 
 /// The policy does not cover the headers and the query of the request, so only the fields count.
-fn replace_headers(request: &mut Request<'_>, fields: &FormFields) -> Result<()> {
+fn replace_headers(request: &mut S3Request<'_>, fields: &FormFields) -> Result<()> {
     request.headers = HeaderMap::new();
     for (name, value) in fields {
         match name.as_str() {
@@ -68,7 +68,7 @@ fn replace_headers(request: &mut Request<'_>, fields: &FormFields) -> Result<()>
 }
 
 /// The form chooses between a redirect and a status.
-fn success_reply(request: &Request<'_>, fields: &FormFields, stored: &FoundObject) -> Reply {
+fn success_reply(request: &S3Request<'_>, fields: &FormFields, stored: &FoundObject) -> S3Reply {
     let etag = quoted_etag(&stored.object.etag);
     let key = url_encoded(&request.key);
     let location = format!("{}{key}", request.bucket_url);
@@ -77,15 +77,15 @@ fn success_reply(request: &Request<'_>, fields: &FormFields, stored: &FoundObjec
         let separator = if url.contains('?') { '&' } else { '?' };
         let target =
             format!("{url}{separator}bucket={}&key={key}&etag={}", request.bucket, url_encoded(&etag));
-        return writes::describe(Reply::new(303), stored).header("location", target);
+        return writes::describe(S3Reply::new(303), stored).header("location", target);
     }
     let reply = match fields.get("success_action_status").map(String::as_str) {
-        Some("200") => Reply::new(200),
+        Some("200") => S3Reply::new(200),
         Some("201") => {
             let result = element("PostResponse").with("Location", &location).with("Bucket", &request.bucket);
-            Reply::xml(&result.with("Key", &request.key).with("ETag", etag)).status(201)
+            S3Reply::xml(&result.with("Key", &request.key).with("ETag", etag)).status(201)
         }
-        _ => Reply::new(204),
+        _ => S3Reply::new(204),
     };
     writes::describe(reply, stored).header("location", location)
 }

@@ -11,7 +11,7 @@ use super::acl::owner;
 use super::multipart::parse_upload_id;
 use crate::checksum::kind_name;
 use crate::error::{Error, Result};
-use crate::request::{Reply, Request, quoted_etag, xml_time};
+use crate::request::{S3Reply, S3Request, quoted_etag, xml_time};
 use crate::storage::{Attributes, List, ListEntry, ListKind, ListPage, Marker};
 use crate::xml::{Element, element};
 
@@ -27,14 +27,14 @@ pub fn storage_class(attributes: &Attributes) -> &str {
 }
 
 struct Listing<'a> {
-    request: &'a Request<'a>,
+    request: &'a S3Request<'a>,
     kind: ListKind,
     is_version2: bool,
     /// The client wants URL-encoded keys, because XML 1.0 cannot represent all characters.
     is_encoded: bool,
 }
 
-pub async fn list(request: &mut Request<'_>, kind: ListKind) -> Result<Reply> {
+pub async fn list(request: &mut S3Request<'_>, kind: ListKind) -> Result<S3Reply> {
     let is_encoded = match request.parameter("encoding-type") {
         None => false,
         Some("url") => true,
@@ -72,7 +72,7 @@ pub async fn list(request: &mut Request<'_>, kind: ListKind) -> Result<Reply> {
         .with("IsTruncated", page.next.is_some())
         .children(page.entries.iter().map(|(key, entry)| listing.entry(key, entry)))
         .children(prefixes);
-    Ok(Reply::xml(&result))
+    Ok(S3Reply::xml(&result))
 }
 
 /// A continuation token is the last key of the previous page, in Base64.

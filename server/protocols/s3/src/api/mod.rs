@@ -15,9 +15,9 @@ mod writes;
 use futures_util::future::BoxFuture;
 use http::Method;
 
-use crate::access::Access;
+use crate::access::RequiredGrant;
 use crate::error::{Code, Error, Result};
-use crate::request::{Reply, Request};
+use crate::request::{S3Reply, S3Request};
 use crate::settings::Setting;
 use crate::storage::ListKind;
 pub use writes::MAX_INLINE_BYTES;
@@ -31,38 +31,38 @@ const UNSUPPORTED_SUBRESOURCES: &str = "abac analytics annotation default-storag
     torrent";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Target {
+enum PathTarget {
     Service,
     Bucket,
     Object,
 }
 
 #[derive(Debug)]
-pub struct Operation {
+pub struct S3Operation {
     pub name: &'static str,
     method: Method,
-    target: Target,
+    target: PathTarget,
     /// The parameter that selects this operation, or empty.
     subresource: &'static str,
-    pub access: Access,
-    pub run: for<'a> fn(&'a mut Request<'_>) -> BoxFuture<'a, Result<Reply>>,
+    pub access: RequiredGrant,
+    pub run: for<'a> fn(&'a mut S3Request<'_>) -> BoxFuture<'a, Result<S3Reply>>,
 }
 
 macro_rules! operations {
     ($($name:ident $method:ident $target:ident $subresource:literal $access:ident $run:expr $(, $argument:expr)*;)*) => {
-        [$(Operation {
+        [$(S3Operation {
             name: stringify!($name),
             method: Method::$method,
-            target: Target::$target,
+            target: PathTarget::$target,
             subresource: $subresource,
-            access: Access::$access,
+            access: RequiredGrant::$access,
             run: |request| Box::pin($run(request $(, $argument)*)),
         }),*]
     };
 }
 
 /// A copy has the same method and parameters as the upload before it, and a listing of version 2 as that of version 1.
-static OPERATIONS: &[Operation] = &operations![
+static OPERATIONS: &[S3Operation] = &operations![
     GetObject GET Object "" Read reads::get, true;
     HeadObject HEAD Object "" Read reads::get, false;
     PutObject PUT Object "" Write writes::put;
@@ -132,17 +132,17 @@ static OPERATIONS: &[Operation] = &operations![
 ];
 
 /// A request has this operation until it is routed.
-pub static UNKNOWN: Operation = Operation {
+pub static UNKNOWN: S3Operation = S3Operation {
     name: "Unknown",
     method: Method::GET,
-    target: Target::Service,
+    target: PathTarget::Service,
     subresource: "",
-    access: Access::Filtered,
+    access: RequiredGrant::Filtered,
     run: |_| Box::pin(async { Err(Code::MethodNotAllowed.into()) }),
 };
 
-async fn succeed(_: &mut Request<'_>) -> Result<Reply> {
-    Ok(Reply::new(200))
+async fn succeed(_: &mut S3Request<'_>) -> Result<S3Reply> {
+    Ok(S3Reply::new(200))
 }
 
 fn is_subresource(name: &str) -> bool {
@@ -160,13 +160,13 @@ fn may_be_subresource(name: &str, value: &str) -> bool {
 }
 
 /// Finds the operation of a request. A request with an unknown subresource, or with several, has none.
-pub fn route(method: &Method, request: &Request<'_>) -> Result<&'static Operation> {
+pub fn route(method: &Method, request: &S3Request<'_>) -> Result<&'static S3Operation> {
     let target = if request.bucket.is_empty() {
-        Target::Service
+        PathTarget::Service
     } else if request.key.is_empty() {
-        Target::Bucket
+        PathTarget::Bucket
     } else {
-        Target::Object
+        PathTarget::Object
     };
     // A future operation such as `PUT /bucket/key?new` must not overwrite the object.
     let is_write = !method.is_safe();

@@ -14,7 +14,7 @@ use super::{LIST_BYTES, reads, writes};
 use crate::checksum::{Algorithm, Checksum, kind_name};
 use crate::error::{Code, Error, Result};
 use crate::payload::{checksum_header, wrong_checksum};
-use crate::request::{Reply, Request, quoted_etag, xml_time};
+use crate::request::{S3Reply, S3Request, quoted_etag, xml_time};
 use crate::storage::{
     AbortUpload, CreateUpload, FoundObject, FoundParts, Id, ListParts, MAX_PARTS, NewContent, Object, Part,
     PutObject, PutPart, Upload,
@@ -29,11 +29,11 @@ pub fn parse_upload_id(text: &str) -> Result<Id> {
     hex::FromHex::from_hex(text).map_err(|_| Code::NoSuchUpload.into())
 }
 
-fn upload_id(request: &Request<'_>) -> Result<Id> {
+fn upload_id(request: &S3Request<'_>) -> Result<Id> {
     parse_upload_id(request.parameter("uploadId").ok_or(Code::NoSuchUpload)?)
 }
 
-pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let algorithm = request.header("x-amz-checksum-algorithm").map(Algorithm::parse).transpose()?;
     let may_compose = algorithm.is_some_and(|algorithm| algorithm != Algorithm::Crc64nvme);
     let is_composite = match request.header("x-amz-checksum-type") {
@@ -53,14 +53,14 @@ pub async fn create(request: &mut Request<'_>) -> Result<Reply> {
         .await?;
     let result =
         element("InitiateMultipartUploadResult").with("Bucket", &request.bucket).with("Key", &request.key);
-    Ok(Reply::xml(&result.with("UploadId", hex::encode(id)))
+    Ok(S3Reply::xml(&result.with("UploadId", hex::encode(id)))
         .header_if("x-amz-checksum-algorithm", algorithm)
         .header_if("x-amz-checksum-type", algorithm.map(|_| kind_name(is_composite)))
         .encryption(is_encrypted))
 }
 
 /// Also returns the checksum that the client has chosen.
-async fn store_part(request: &mut Request<'_>) -> Result<(Part, Option<Checksum>)> {
+async fn store_part(request: &mut S3Request<'_>) -> Result<(Part, Option<Checksum>)> {
     let number = reads::part_number(request)?
         .ok_or_else(|| Error::argument("partNumber", "", "The part number is missing."))?;
     let object = request.object();
@@ -77,17 +77,17 @@ fn part_etag(part: &Part) -> Result<String> {
     part.checksums.get(Algorithm::Md5).map(quoted_etag)
 }
 
-pub async fn put_part(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn put_part(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let (part, checksum) = store_part(request).await?;
     let mut reply =
-        Reply::new(200).header("etag", part_etag(&part)?).encryption(request.store().encrypts_new_data());
+        S3Reply::new(200).header("etag", part_etag(&part)?).encryption(request.store().encrypts_new_data());
     if let Some(checksum) = checksum {
         reply = reply.header(&checksum.algorithm.header(), checksum);
     }
     Ok(reply)
 }
 
-pub async fn copy_part(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn copy_part(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let CopySource { key: source, found, .. } = writes::find_source(request).await?;
     let source_version = found.version;
     let size = found.object.size;
@@ -110,16 +110,16 @@ pub async fn copy_part(request: &mut Request<'_>) -> Result<Reply> {
     if let Some(checksum) = checksum {
         result = result.with(checksum.algorithm.element(), checksum);
     }
-    Ok(Reply::xml(&result).header_if("x-amz-copy-source-version-id", source_version))
+    Ok(S3Reply::xml(&result).header_if("x-amz-copy-source-version-id", source_version))
 }
 
-pub async fn abort(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn abort(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let upload = upload_id(request)?;
     request.write(AbortUpload { object: request.object(), upload, grace_ms: request.grace_ms() }).await?;
-    Ok(Reply::new(204))
+    Ok(S3Reply::new(204))
 }
 
-pub async fn list_parts(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn list_parts(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let after = request.count("part-number-marker")?.unwrap_or(0).try_into().unwrap_or(MAX_PARTS);
     let limit = request.count("max-parts")?.unwrap_or(MAX_LISTED_PARTS).min(MAX_LISTED_PARTS);
     let list = ListParts { object: request.object(), upload: upload_id(request)?, after, limit };
@@ -146,10 +146,10 @@ pub async fn list_parts(request: &mut Request<'_>) -> Result<Reply> {
         .with("MaxParts", limit)
         .with("IsTruncated", is_truncated)
         .children(parts.iter().map(entry).collect::<Result<Vec<_>>>()?);
-    Ok(Reply::xml(&result))
+    Ok(S3Reply::xml(&result))
 }
 
-pub async fn complete(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn complete(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let document = request.read_xml("CompleteMultipartUpload", LIST_BYTES).await?;
     let id = upload_id(request)?;
     let stored = match complete_upload(request, id, &document).await {
@@ -173,11 +173,11 @@ pub async fn complete(request: &mut Request<'_>) -> Result<Reply> {
         .with("ETag", quoted_etag(etag))
         .with(checksum.algorithm.element(), checksum)
         .with("ChecksumType", checksum.kind());
-    Ok(Reply::xml(&result).version(stored.version).encryption(attributes.is_encrypted))
+    Ok(S3Reply::xml(&result).version(stored.version).encryption(attributes.is_encrypted))
 }
 
 /// This node computes the checksums. The commit only checks that no part was replaced meanwhile.
-async fn complete_upload(request: &Request<'_>, id: Id, document: &Element) -> Result<FoundObject> {
+async fn complete_upload(request: &S3Request<'_>, id: Id, document: &Element) -> Result<FoundObject> {
     let list = ListParts { object: request.object(), upload: id, after: 0, limit: MAX_PARTS.into() };
     let FoundParts { upload, parts, .. } = request.read(list).await?;
     let (object, parts) = task::in_place(|| {
@@ -197,7 +197,7 @@ async fn complete_upload(request: &Request<'_>, id: Id, document: &Element) -> R
 }
 
 /// Compares the assembled object with the checksum and the size in the headers.
-fn check_expectations(request: &Request<'_>, object: &Object) -> Result<()> {
+fn check_expectations(request: &S3Request<'_>, object: &Object) -> Result<()> {
     if let Some((algorithm, text)) = checksum_header(&request.headers)?
         && (algorithm != object.checksum.algorithm
             || ![object.checksum.to_base64(), object.checksum.to_string()].contains(&text.to_owned()))

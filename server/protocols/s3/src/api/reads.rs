@@ -17,13 +17,13 @@ use crate::checksum::Checksum;
 use crate::chunks::NO_RECORD;
 use crate::error::{Code, Error, Result};
 use crate::payload::ByteStream;
-use crate::request::{Reply, ReplyBody, Request, http_time, is_modified_since, quoted_etag};
+use crate::request::{ReplyBody, S3Reply, S3Request, http_time, is_modified_since, quoted_etag};
 use crate::settings::tags_document;
 use crate::storage::{Content, FoundObject, MAX_PARTS, ObjectKey, Part, matches_etag};
 use crate::xml::element;
 
 /// The bytes that a request asks for.
-struct Selection {
+struct SelectedBytes {
     range: Range<u64>,
     /// The response has the status 206, even if the range covers the whole object.
     is_partial: bool,
@@ -42,7 +42,11 @@ impl FoundObject {
 }
 
 /// Evaluates the conditions of a read, whose headers begin with `prefix`. Returns the one that says "not modified".
-pub fn check_conditions(request: &Request<'_>, prefix: &str, found: &FoundObject) -> Result<Option<String>> {
+pub fn check_conditions(
+    request: &S3Request<'_>,
+    prefix: &str,
+    found: &FoundObject,
+) -> Result<Option<String>> {
     let header = |name: &str| request.header(&format!("{prefix}{name}").to_ascii_lowercase());
     let matches = |name| header(name).map(|list| (name, matches_etag(list, &found.object)));
     let is_unmodified =
@@ -55,7 +59,7 @@ pub fn check_conditions(request: &Request<'_>, prefix: &str, found: &FoundObject
     Ok(unchanged.filter(|(_, is_unchanged)| *is_unchanged).map(|(name, _)| format!("{prefix}{name}")))
 }
 
-pub fn part_number(request: &Request<'_>) -> Result<Option<u16>> {
+pub fn part_number(request: &S3Request<'_>) -> Result<Option<u16>> {
     let Some(text) = request.parameter("partNumber") else { return Ok(None) };
     let message = "Part number must be an integer between 1 and 10000, inclusive";
     match text.parse() {
@@ -77,13 +81,13 @@ pub fn parse_range(header: &str, size: u64) -> Option<Range<u64>> {
     }
 }
 
-impl Selection {
+impl SelectedBytes {
     fn whole(found: &FoundObject) -> Self {
         Self { range: 0..found.object.size, is_partial: false, checksum: Some(found.object.checksum.clone()) }
     }
 }
 
-fn select(request: &Request<'_>, found: &FoundObject) -> Result<Selection> {
+fn select(request: &S3Request<'_>, found: &FoundObject) -> Result<SelectedBytes> {
     let is_unchanged =
         |validator: &str| matches_etag(validator, &found.object) || validator == http_time(found.modified_ms);
     match (part_number(request)?, request.header("range")) {
@@ -94,15 +98,15 @@ fn select(request: &Request<'_>, found: &FoundObject) -> Result<Selection> {
         (None, Some(header)) if request.header("if-range").is_none_or(is_unchanged) => {
             select_range(found, header)
         }
-        (None, _) => Ok(Selection::whole(found)),
+        (None, _) => Ok(SelectedBytes::whole(found)),
     }
 }
 
 /// An object from a single upload counts as one part.
-fn select_part(found: &FoundObject, number: u16) -> Result<Selection> {
+fn select_part(found: &FoundObject, number: u16) -> Result<SelectedBytes> {
     let parts = found.parts();
     if parts.is_empty() && number == 1 {
-        return Ok(Selection { is_partial: found.object.size > 0, ..Selection::whole(found) });
+        return Ok(SelectedBytes { is_partial: found.object.size > 0, ..SelectedBytes::whole(found) });
     }
     let Some([earlier @ .., part]) = parts.get(..usize::from(number)) else {
         return Err(Code::InvalidPartNumber
@@ -112,27 +116,27 @@ fn select_part(found: &FoundObject, number: u16) -> Result<Selection> {
     let start = earlier.iter().map(|part| part.blob.size).sum();
     let total = &found.object.checksum;
     let checksum = if total.parts > 0 { part.checksums.find(total.algorithm).cloned() } else { None };
-    Ok(Selection { range: start..start + part.blob.size, is_partial: part.blob.size > 0, checksum })
+    Ok(SelectedBytes { range: start..start + part.blob.size, is_partial: part.blob.size > 0, checksum })
 }
 
 /// A malformed header is ignored, but a range outside of the object is an error.
-fn select_range(found: &FoundObject, header: &str) -> Result<Selection> {
+fn select_range(found: &FoundObject, header: &str) -> Result<SelectedBytes> {
     let size = found.object.size;
-    let whole = Selection::whole(found);
+    let whole = SelectedBytes::whole(found);
     match parse_range(header, size).map(|range| range.start..range.end.min(size)) {
         None => Ok(whole),
         Some(range) if range.is_empty() => Err(Code::InvalidRange
             .detail("RangeRequested", header)
             .detail("ActualObjectSize", size)
             .header("content-range", format!("bytes */{size}"))),
-        Some(range) if range == whole.range => Ok(Selection { is_partial: true, ..whole }),
-        Some(range) => Ok(Selection { range, is_partial: true, checksum: None }),
+        Some(range) if range == whole.range => Ok(SelectedBytes { is_partial: true, ..whole }),
+        Some(range) => Ok(SelectedBytes { range, is_partial: true, checksum: None }),
     }
 }
 
 /// Streams a range of an object whose content was read.
 pub fn open(
-    request: &Request<'_>,
+    request: &S3Request<'_>,
     key: &ObjectKey,
     found: FoundObject,
     range: Range<u64>,
@@ -161,7 +165,7 @@ pub fn open(
 }
 
 /// The stored headers, and those that the parameters `response-*` replace.
-fn stored_headers(request: &Request<'_>, found: &FoundObject, mut reply: Reply) -> Result<Reply> {
+fn stored_headers(request: &S3Request<'_>, found: &FoundObject, mut reply: S3Reply) -> Result<S3Reply> {
     for (name, value) in &found.object.attributes.headers {
         reply.head = reply.head.header(name, &value[..]);
     }
@@ -178,10 +182,10 @@ fn stored_headers(request: &Request<'_>, found: &FoundObject, mut reply: Reply) 
     Ok(reply)
 }
 
-pub async fn get(request: &mut Request<'_>, with_body: bool) -> Result<Reply> {
+pub async fn get(request: &mut S3Request<'_>, with_body: bool) -> Result<S3Reply> {
     let found = request.find_object(with_body || request.parameter("partNumber").is_some()).await?;
     let object = &found.object;
-    let reply = Reply::new(200)
+    let reply = S3Reply::new(200)
         .header("etag", quoted_etag(&object.etag))
         .header("last-modified", http_time(found.modified_ms))
         .version(found.version);
@@ -189,7 +193,7 @@ pub async fn get(request: &mut Request<'_>, with_body: bool) -> Result<Reply> {
     if check_conditions(request, "", &found)?.is_some() {
         return Ok(reply.status(304));
     }
-    let Selection { range, is_partial, checksum } = select(request, &found)?;
+    let SelectedBytes { range, is_partial, checksum } = select(request, &found)?;
     let wants_checksum =
         request.header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED"));
     if wants_checksum && let Some(checksum) = checksum {
@@ -210,10 +214,10 @@ pub async fn get(request: &mut Request<'_>, with_body: bool) -> Result<Reply> {
     if !with_body {
         return Ok(reply);
     }
-    Ok(Reply { body: download(request, found, range).await?, ..reply })
+    Ok(S3Reply { body: download(request, found, range).await?, ..reply })
 }
 
-async fn download(request: &Request<'_>, found: FoundObject, range: Range<u64>) -> Result<ReplyBody> {
+async fn download(request: &S3Request<'_>, found: FoundObject, range: Range<u64>) -> Result<ReplyBody> {
     let statistics = request.service.settings.statistics.clone();
     let count = move |bytes: &Bytes| {
         statistics.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
@@ -228,12 +232,12 @@ async fn download(request: &Request<'_>, found: FoundObject, range: Range<u64>) 
     Ok(ReplyBody::Stream(Box::pin(stream::iter([Ok(first)]).chain(rest))))
 }
 
-pub async fn get_tags(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn get_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let found = request.find_object(false).await?;
-    Ok(Reply::xml(&tags_document(&found.object.attributes.tags)).version(found.version))
+    Ok(S3Reply::xml(&tags_document(&found.object.attributes.tags)).version(found.version))
 }
 
-pub async fn get_attributes(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn get_attributes(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let lists =
         request.headers.get_all("x-amz-object-attributes").into_iter().filter_map(|list| list.to_str().ok());
     let wanted = Vec::from_iter(lists.flat_map(|list| list.split(',')).map(str::trim));
@@ -263,5 +267,5 @@ pub async fn get_attributes(request: &mut Request<'_>) -> Result<Reply> {
         .with("StorageClass", storage_class(&object.attributes))
         .with("ObjectSize", object.size);
     result.children.retain(|child| wanted.contains(&&*child.name));
-    Ok(Reply::xml(&result).header("last-modified", http_time(found.modified_ms)).version(found.version))
+    Ok(S3Reply::xml(&result).header("last-modified", http_time(found.modified_ms)).version(found.version))
 }

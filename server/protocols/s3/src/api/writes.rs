@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use elastickv_aws::{Command, Mode};
+use elastickv_aws::{LeaderCommand, Mode};
 use elastickv_store::Action;
 use elastickv_types::Timestamp;
 use percent_encoding::percent_decode_str;
@@ -23,7 +23,7 @@ use crate::checksum::{Algorithm, Checksums, Hashers};
 use crate::chunks::Destination;
 use crate::error::{Code, Error, Result};
 use crate::payload::Payload;
-use crate::request::{Reply, Request, check_key, is_bucket_name, quoted_etag, xml_time};
+use crate::request::{S3Reply, S3Request, check_key, is_bucket_name, quoted_etag, xml_time};
 use crate::settings::{MAX_OBJECT_TAGS, check_cipher, check_tags, parse_tags};
 use crate::storage::{
     Attributes, BeginBlob, BegunBlob, Blob, ChangeObject, Condition, FoundObject, GetObject, Id, NewContent,
@@ -48,13 +48,13 @@ pub const STORED_HEADERS: [&str; 6] = [
 const STORAGE_CLASSES: [&str; 6] =
     ["STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR"];
 
-pub fn require_encryption(request: &Request<'_>) -> Result<()> {
+pub fn require_encryption(request: &S3Request<'_>) -> Result<()> {
     let text = "This cluster is not encrypted. An operator can run `elastickv-admin encryption enable`.";
     if request.store().encrypts_new_data() { Ok(()) } else { Err(Code::NotImplemented.with(text)) }
 }
 
 /// What the headers of a request say about a new object.
-pub async fn attributes(request: &Request<'_>) -> Result<Attributes> {
+pub async fn attributes(request: &S3Request<'_>) -> Result<Attributes> {
     if let Some(cipher) = request.header("x-amz-server-side-encryption") {
         check_cipher(cipher)?;
         require_encryption(request)?;
@@ -77,7 +77,7 @@ pub async fn attributes(request: &Request<'_>) -> Result<Attributes> {
     Ok(attributes)
 }
 
-fn headers_to_store(request: &Request<'_>) -> Result<Vec<(String, Bytes)>> {
+fn headers_to_store(request: &S3Request<'_>) -> Result<Vec<(String, Bytes)>> {
     let mut headers = Vec::new();
     let mut metadata_bytes = 0;
     for name in request.headers.keys().map(|name| name.as_str()) {
@@ -109,7 +109,7 @@ fn headers_to_store(request: &Request<'_>) -> Result<Vec<(String, Bytes)>> {
     Ok(headers)
 }
 
-pub fn condition(request: &Request<'_>) -> Result<Condition> {
+pub fn condition(request: &S3Request<'_>) -> Result<Condition> {
     let if_absent = match request.header("if-none-match") {
         None => false,
         Some("*") => true,
@@ -126,7 +126,7 @@ fn hashers(payload: &Payload, algorithm: Option<Algorithm>) -> Hashers {
 }
 
 /// The last check before a commit: the body matches its checksums, and the caller still has its privileges.
-fn verify(request: &Request<'_>, hashers: Hashers) -> Result<Checksums> {
+fn verify(request: &S3Request<'_>, hashers: Hashers) -> Result<Checksums> {
     let checksums = hashers.finish();
     request.payload.verify(&checksums)?;
     request.caller()?.check_still_allowed(request.store())?;
@@ -136,8 +136,8 @@ fn verify(request: &Request<'_>, hashers: Hashers) -> Result<Checksums> {
 
 /// Stores the body as a blob, and then runs the command that adopts the blob. Also returns the chosen checksum algorithm.
 /// After any failure, the record of the blob remains, and the sweep deletes the chunks.
-pub async fn store_blob<C: Command<Error>>(
-    request: &mut Request<'_>,
+pub async fn store_blob<C: LeaderCommand<Error>>(
+    request: &mut S3Request<'_>,
     upload: Option<Id>,
     algorithm: Option<Algorithm>,
     commit: impl FnOnce(Part) -> Result<C>,
@@ -179,7 +179,7 @@ pub async fn store_blob<C: Command<Error>>(
 
 /// Writes and verifies the chunks. Also returns their highest timestamp.
 async fn receive(
-    request: &mut Request<'_>,
+    request: &mut S3Request<'_>,
     destination: &Destination,
     required: Option<Algorithm>,
     given: Option<Algorithm>,
@@ -202,7 +202,7 @@ async fn receive(
 
 /// Stores the body of the request as an object.
 async fn store_object(
-    request: &mut Request<'_>,
+    request: &mut S3Request<'_>,
     attributes: Attributes,
     algorithm: Option<Algorithm>,
 ) -> Result<FoundObject> {
@@ -237,13 +237,13 @@ async fn store_object(
     request.write(command(request.payload.position, &checksums, content)?).await
 }
 
-pub async fn put_body(request: &mut Request<'_>) -> Result<FoundObject> {
+pub async fn put_body(request: &mut S3Request<'_>) -> Result<FoundObject> {
     let attributes = attributes(request).await?;
     store_object(request, attributes, request.payload.algorithm).await
 }
 
 /// Adds the headers that describe a new object.
-pub fn describe(reply: Reply, stored: &FoundObject) -> Reply {
+pub fn describe(reply: S3Reply, stored: &FoundObject) -> S3Reply {
     let Object { etag, checksum, attributes, .. } = &stored.object;
     reply
         .header("etag", quoted_etag(etag))
@@ -252,13 +252,13 @@ pub fn describe(reply: Reply, stored: &FoundObject) -> Reply {
         .encryption(attributes.is_encrypted)
 }
 
-pub async fn put(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn put(request: &mut S3Request<'_>) -> Result<S3Reply> {
     if request.parameter("versionId").or(request.parameter("partNumber")).is_some() {
         return Err(
             Code::InvalidArgument.with("This operation does not accept a version-id or a part number.")
         );
     }
-    Ok(describe(Reply::new(200), &put_body(request).await?))
+    Ok(describe(S3Reply::new(200), &put_body(request).await?))
 }
 
 #[derive(Debug)]
@@ -270,7 +270,7 @@ pub struct CopySource {
 }
 
 /// Reads the object that the header `x-amz-copy-source` names. Checks the grant and the conditions for that object.
-pub async fn find_source(request: &Request<'_>) -> Result<CopySource> {
+pub async fn find_source(request: &S3Request<'_>) -> Result<CopySource> {
     let header = request.header("x-amz-copy-source").ok_or(Code::InvalidArgument)?;
     let invalid = || Error::argument("x-amz-copy-source", header, "Invalid copy source object key");
     let (path, version) =
@@ -305,7 +305,7 @@ pub async fn find_source(request: &Request<'_>) -> Result<CopySource> {
 
 /// Makes a range of the source the body of the request.
 pub async fn read_from(
-    request: &mut Request<'_>,
+    request: &mut S3Request<'_>,
     source: &ObjectKey,
     found: FoundObject,
     range: Range<u64>,
@@ -317,7 +317,7 @@ pub async fn read_from(
 }
 
 /// Whether a copy takes its metadata or its tags from the request instead of the source.
-fn replaces(request: &Request<'_>, directive: &str) -> Result<bool> {
+fn replaces(request: &S3Request<'_>, directive: &str) -> Result<bool> {
     match request.header(directive) {
         None | Some("COPY") => Ok(false),
         Some("REPLACE") => Ok(true),
@@ -326,7 +326,7 @@ fn replaces(request: &Request<'_>, directive: &str) -> Result<bool> {
 }
 
 /// A copy has its own chunks, so no chunk needs a reference count.
-pub async fn copy(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn copy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let mut attributes = attributes(request).await?;
     let replaces_metadata = replaces(request, "x-amz-metadata-directive")?;
     let CopySource { key: source, found, names_version } = find_source(request).await?;
@@ -369,20 +369,20 @@ pub async fn copy(request: &mut Request<'_>) -> Result<Reply> {
         .with("ETag", quoted_etag(&object.etag))
         .with(algorithm.element(), &object.checksum)
         .with("ChecksumType", object.checksum.kind());
-    let reply = Reply::xml(&result).version(version).encryption(object.attributes.is_encrypted);
+    let reply = S3Reply::xml(&result).version(version).encryption(object.attributes.is_encrypted);
     Ok(reply.header_if("x-amz-copy-source-version-id", source_version))
 }
 
-async fn set_tags(request: &Request<'_>, tags: Vec<(String, String)>, status: u16) -> Result<Reply> {
+async fn set_tags(request: &S3Request<'_>, tags: Vec<(String, String)>, status: u16) -> Result<S3Reply> {
     let change = ChangeObject(request.object(), request.version()?, ObjectChange::Tags(tags));
-    Ok(Reply::new(status).version(request.write(change).await?))
+    Ok(S3Reply::new(status).version(request.write(change).await?))
 }
 
-pub async fn put_tags(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn put_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let tags = parse_tags(&request.read_xml("Tagging", SETTING_BYTES).await?, MAX_OBJECT_TAGS)?;
     set_tags(request, tags, 200).await
 }
 
-pub async fn delete_tags(request: &mut Request<'_>) -> Result<Reply> {
+pub async fn delete_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
     set_tags(request, Vec::new(), 204).await
 }

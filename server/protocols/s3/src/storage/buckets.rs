@@ -12,10 +12,10 @@ use bytes::Bytes;
 use elastickv_store::{Permissions, Resource, ResourceKind, Transaction};
 use serde::{Deserialize, Serialize};
 
-use super::Command;
+use super::LeaderCommand;
 use super::garbage::Garbage;
 use super::layout::{BucketId, Tag, definitions, directory, first, get, put, scan};
-use super::shard::{Settings, Usage};
+use super::shard::{BucketSettings, BucketUsage};
 use crate::error::{Code, Error, Result};
 use crate::settings::{Policy, Setting};
 use crate::xml::Element;
@@ -113,14 +113,14 @@ impl Bucket {
             if self.is_deleted {
                 rows.delete(key)?;
             } else {
-                put(rows, key, &Settings { generation, revision, versioning })?;
+                put(rows, key, &BucketSettings { generation, revision, versioning })?;
             }
         }
         put(rows, self.id.definition_key(), self)
     }
 }
 
-impl Command<Error> for CreateBucket {
+impl LeaderCommand<Error> for CreateBucket {
     const NAME: &'static str = "create-bucket";
     type Output = ();
 
@@ -139,7 +139,7 @@ impl Command<Error> for CreateBucket {
     }
 }
 
-impl Command<Error> for GetBucket {
+impl LeaderCommand<Error> for GetBucket {
     const NAME: &'static str = "get-bucket";
     type Output = Bucket;
 
@@ -153,7 +153,7 @@ impl Command<Error> for GetBucket {
     }
 }
 
-impl Command<Error> for ChangeBucket {
+impl LeaderCommand<Error> for ChangeBucket {
     const NAME: &'static str = "change-bucket";
     type Output = ();
 
@@ -185,7 +185,7 @@ impl Command<Error> for ChangeBucket {
                 bucket.documents.remove(&setting);
             }
             BucketChange::Delete => {
-                let versions = id.shards().map(|shard| Ok(Usage::of(rows, shard)?.versions));
+                let versions = id.shards().map(|shard| Ok(BucketUsage::of(rows, shard)?.versions));
                 if versions.sum::<Result<i64>>()? > 0 {
                     return Err(Code::BucketNotEmpty.into());
                 }
@@ -196,7 +196,7 @@ impl Command<Error> for ChangeBucket {
     }
 }
 
-impl Command<Error> for ListBuckets {
+impl LeaderCommand<Error> for ListBuckets {
     const NAME: &'static str = "list-buckets";
     type Output = Vec<BucketSummary>;
 
@@ -236,7 +236,7 @@ impl Command<Error> for ListBuckets {
     }
 }
 
-impl Command<Error> for ForgetBucket {
+impl LeaderCommand<Error> for ForgetBucket {
     const NAME: &'static str = "forget-bucket";
     type Output = ();
 
@@ -252,7 +252,7 @@ impl Command<Error> for ForgetBucket {
         }
         for shard in id.shards() {
             let has_garbage = first::<Garbage>(rows, &shard.key(Tag::Garbage, &[]), &[])?.is_some();
-            if has_garbage || Usage::of(rows, shard)? != Usage::default() {
+            if has_garbage || BucketUsage::of(rows, shard)? != BucketUsage::default() {
                 return Ok(());
             }
         }

@@ -11,9 +11,9 @@ use elastickv_store::Transaction;
 use elastickv_types::Span;
 use serde::{Deserialize, Serialize};
 
-use super::Command;
+use super::LeaderCommand;
 use super::layout::{ShardId, Tag, decode, get, name_in, scan};
-use super::shard::{Settings, Shard, Version, VersionState};
+use super::shard::{BucketSettings, Shard, Version, VersionState};
 use super::uploads::Upload;
 use crate::error::{Error, Result};
 use crate::settings::LifecycleRule;
@@ -116,7 +116,7 @@ impl Expire {
     }
 }
 
-impl Command<Error> for Expire {
+impl LeaderCommand<Error> for Expire {
     const NAME: &'static str = "expire";
     type Output = (bool, Option<ExpiryCursor>);
 
@@ -125,7 +125,7 @@ impl Command<Error> for Expire {
     }
 
     fn run(mut self, rows: &Transaction) -> Result<Self::Output> {
-        let settings: Option<Settings> = get(rows, &self.shard.key(Tag::Settings, &[]))?;
+        let settings: Option<BucketSettings> = get(rows, &self.shard.key(Tag::Settings, &[]))?;
         if settings.is_none_or(|settings| settings.revision != self.revision) {
             self.rules.clear();
         }

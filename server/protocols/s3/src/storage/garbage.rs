@@ -14,9 +14,9 @@ use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{Blob, CHUNK_BYTES, Id, ObjectKey, ShardId, Tag, get, put, scan};
-use super::shard::{Shard, Usage};
+use super::shard::{BucketUsage, Shard};
 use super::uploads::Upload;
-use super::{BucketId, Command, Condition};
+use super::{BucketId, Condition, LeaderCommand};
 use crate::checksum::Algorithm;
 use crate::error::{Code, Error, Result};
 
@@ -108,7 +108,7 @@ pub(super) fn adopt(rows: &Transaction, shard: ShardId, blob: Id) -> Result<()> 
     Ok(rows.delete(key)?)
 }
 
-impl Command<Error> for BeginBlob {
+impl LeaderCommand<Error> for BeginBlob {
     const NAME: &'static str = "begin-blob";
     type Output = BegunBlob;
 
@@ -125,7 +125,7 @@ impl Command<Error> for BeginBlob {
     }
 }
 
-impl Command<Error> for RenewBlobs {
+impl LeaderCommand<Error> for RenewBlobs {
     const NAME: &'static str = "renew-blobs";
     type Output = Option<u64>;
 
@@ -143,19 +143,19 @@ impl Command<Error> for RenewBlobs {
     }
 }
 
-impl Command<Error> for Inspect {
+impl LeaderCommand<Error> for Inspect {
     const NAME: &'static str = "inspect";
-    type Output = (Usage, Vec<DeleteGarbage>);
+    type Output = (BucketUsage, Vec<DeleteGarbage>);
 
     fn home(&self) -> Bytes {
         self.bucket.shard(self.shards.first().copied().unwrap_or_default()).partition()
     }
 
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
-        let mut usage = Usage::default();
+        let mut usage = BucketUsage::default();
         let mut work = Vec::new();
         for shard in self.shards.iter().map(|number| self.bucket.shard(*number)) {
-            usage = usage.plus(Usage::of(rows, shard)?);
+            usage = usage.plus(BucketUsage::of(rows, shard)?);
             let mut records = Vec::new();
             if self.finds_garbage {
                 scan(rows, &shard.key(Tag::Garbage, &[]), &[], |id, record: Garbage| {
@@ -173,7 +173,7 @@ impl Command<Error> for Inspect {
     }
 }
 
-impl Command<Error> for DeleteGarbage {
+impl LeaderCommand<Error> for DeleteGarbage {
     const NAME: &'static str = "delete-garbage";
     type Output = ();
 

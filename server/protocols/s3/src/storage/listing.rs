@@ -12,7 +12,7 @@ use elastickv_store::Transaction;
 use elastickv_types::Span;
 use serde::{Deserialize, Serialize};
 
-use super::Command;
+use super::LeaderCommand;
 use super::layout::{BucketId, Id, ObjectKey, ShardId, Tag, decode, name_in};
 use super::shard::{Attributes, Shard, Version, VersionId, version_suffix};
 use super::uploads::Upload;
@@ -192,7 +192,7 @@ impl ListEntry {
     }
 }
 
-impl Command<Error> for List {
+impl LeaderCommand<Error> for List {
     const NAME: &'static str = "list";
     type Output = ListPage;
 

@@ -19,7 +19,7 @@ mod objects;
 mod shard;
 mod uploads;
 
-use elastickv_aws::{Command, CommandEntry, CommandSet};
+use elastickv_aws::{CommandEntry, CommandSet, LeaderCommand};
 use elastickv_types::key_spaces::S3_DIRECTORY;
 
 use crate::error::Error;
@@ -35,7 +35,7 @@ pub use objects::{
     ChangeObject, Condition, DeleteObjects, Deleted, Deletion, FoundObject, GetObject, NewContent,
     ObjectChange, PutObject, matches_etag,
 };
-pub use shard::{Attributes, Content, Object, Part, Usage, VersionId};
+pub use shard::{Attributes, BucketUsage, Content, Object, Part, VersionId};
 pub use uploads::{AbortUpload, CreateUpload, FoundParts, ListParts, MAX_PARTS, PutPart, Upload};
 
 #[derive(Debug)]

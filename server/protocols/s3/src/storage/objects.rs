@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::layout::{BucketId, Id, ObjectKey, ShardId};
 use super::shard::{Content, Object, Part, Shard, Version, VersionId, VersionState};
 use super::uploads::Upload;
-use super::{Command, Versioning, garbage};
+use super::{LeaderCommand, Versioning, garbage};
 use crate::error::{Code, Error, Result};
 
 /// The conditions of a write or a deletion.
@@ -150,7 +150,7 @@ impl Shard<'_> {
     }
 }
 
-impl Command<Error> for GetObject {
+impl LeaderCommand<Error> for GetObject {
     const NAME: &'static str = "get-object";
     type Output = FoundObject;
 
@@ -166,7 +166,7 @@ impl Command<Error> for GetObject {
     }
 }
 
-impl Command<Error> for PutObject {
+impl LeaderCommand<Error> for PutObject {
     const NAME: &'static str = "put-object";
     type Output = FoundObject;
 
@@ -221,7 +221,7 @@ impl DeleteObjects {
     }
 }
 
-impl Command<Error> for DeleteObjects {
+impl LeaderCommand<Error> for DeleteObjects {
     const NAME: &'static str = "delete-objects";
     type Output = Vec<Result<Deleted>>;
 
@@ -238,7 +238,7 @@ impl Command<Error> for DeleteObjects {
     }
 }
 
-impl Command<Error> for ChangeObject {
+impl LeaderCommand<Error> for ChangeObject {
     const NAME: &'static str = "change-object";
     type Output = Option<VersionId>;
 

@@ -11,7 +11,7 @@
 //! | suspended | adds a version with the id `null` | adds a delete marker with the id `null` |
 //!
 //! The methods of [`Shard`] keep three invariants. A key with any version has a current version. A key has at most one
-//! version `null`. And the counts in [`Usage`] match the rows.
+//! version `null`. And the counts in [`BucketUsage`] match the rows.
 
 use std::fmt;
 use std::str::FromStr;
@@ -28,7 +28,7 @@ use crate::error::{Code, Error, Result};
 
 /// The part of a bucket's definition that each shard has a copy of.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Settings {
+pub struct BucketSettings {
     pub generation: u64,
     pub revision: u64,
     pub versioning: Versioning,
@@ -36,7 +36,7 @@ pub struct Settings {
 
 /// The counts of a shard, or their sum.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Usage {
+pub struct BucketUsage {
     /// The keys that a listing shows.
     pub objects: i64,
     /// All versions, including the current ones and delete markers.
@@ -134,12 +134,12 @@ pub enum VersionState {
 pub struct Shard<'a> {
     pub rows: &'a Transaction,
     pub id: ShardId,
-    pub settings: Settings,
+    pub settings: BucketSettings,
     /// How long the chunks of a deleted object are kept.
     grace_ms: u64,
 }
 
-impl Usage {
+impl BucketUsage {
     pub fn plus(self, other: Self) -> Self {
         Self {
             objects: self.objects + other.objects,
@@ -331,7 +331,7 @@ impl<'a> Shard<'a> {
 
     fn count(&self, version: &Version, state: VersionState, sign: i64) -> Result<()> {
         let objects = sign * i64::from(state == VersionState::Current && version.object.is_some());
-        Usage { objects, versions: sign, bytes: sign * version.size(), ..Usage::default() }
+        BucketUsage { objects, versions: sign, bytes: sign * version.size(), ..BucketUsage::default() }
             .add_to(self.rows, self.id)
     }
 
@@ -358,9 +358,9 @@ mod tests {
 
     #[test]
     fn the_settings_and_the_counts_keep_their_format() {
-        let settings = Settings { generation: 1, revision: 2, versioning: Versioning::Suspended };
+        let settings = BucketSettings { generation: 1, revision: 2, versioning: Versioning::Suspended };
         assert_format(&settings, b"\x93\x01\x02\xa9Suspended");
-        let usage = Usage { objects: 1, versions: 2, bytes: 3, uploads: 4, upload_bytes: 5 };
+        let usage = BucketUsage { objects: 1, versions: 2, bytes: 3, uploads: 4, upload_bytes: 5 };
         assert_format(&usage, b"\x95\x01\x02\x03\x04\x05");
     }
 

@@ -10,8 +10,8 @@ use elastickv_store::Transaction;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{Id, ObjectKey, ShardId, Tag, get, put, scan};
-use super::shard::{Attributes, Part, Shard, Usage};
-use super::{Command, garbage};
+use super::shard::{Attributes, BucketUsage, Part, Shard};
+use super::{LeaderCommand, garbage};
 use crate::checksum::Algorithm;
 use crate::error::{Code, Error, Result};
 
@@ -89,7 +89,7 @@ impl Upload {
     ) -> Result<()> {
         let mut missing = BTreeSet::from_iter(used.iter().map(|part| part.blob.id));
         let mut unused = Vec::new();
-        let mut usage = Usage { uploads: -1, ..Usage::default() };
+        let mut usage = BucketUsage { uploads: -1, ..BucketUsage::default() };
         scan(rows, &shard.key(Tag::Part, &[&id]), &[], |_, part: Part| {
             usage.upload_bytes -= part.blob.size.cast_signed();
             let is_used = missing.remove(&part.blob.id);
@@ -114,7 +114,7 @@ fn part_key(shard: ShardId, upload: Id, number: u16) -> Bytes {
     shard.key(Tag::Part, &[&upload, &number.to_be_bytes()])
 }
 
-impl Command<Error> for CreateUpload {
+impl LeaderCommand<Error> for CreateUpload {
     const NAME: &'static str = "create-upload";
     type Output = Id;
 
@@ -131,12 +131,12 @@ impl Command<Error> for CreateUpload {
         let generation = shard.settings.generation;
         let upload = Upload { id, generation, initiated_ms, attributes, algorithm, is_composite };
         put(rows, shard.id.named_key(Tag::Upload, &object.key, &id), &upload)?;
-        Usage { uploads: 1, ..Usage::default() }.add_to(rows, shard.id)?;
+        BucketUsage { uploads: 1, ..BucketUsage::default() }.add_to(rows, shard.id)?;
         Ok(id)
     }
 }
 
-impl Command<Error> for PutPart {
+impl LeaderCommand<Error> for PutPart {
     const NAME: &'static str = "put-part";
     type Output = Part;
 
@@ -156,12 +156,12 @@ impl Command<Error> for PutPart {
             garbage::add(rows, shard.id, replaced.id, vec![replaced], self.grace_ms)?;
         }
         put(rows, key, &part)?;
-        Usage { upload_bytes, ..Usage::default() }.add_to(rows, shard.id)?;
+        BucketUsage { upload_bytes, ..BucketUsage::default() }.add_to(rows, shard.id)?;
         Ok(part)
     }
 }
 
-impl Command<Error> for ListParts {
+impl LeaderCommand<Error> for ListParts {
     const NAME: &'static str = "list-parts";
     type Output = FoundParts;
 
@@ -184,7 +184,7 @@ impl Command<Error> for ListParts {
     }
 }
 
-impl Command<Error> for AbortUpload {
+impl LeaderCommand<Error> for AbortUpload {
     const NAME: &'static str = "abort-upload";
     type Output = ();
 

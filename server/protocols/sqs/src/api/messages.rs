@@ -13,7 +13,9 @@ use elastickv_store::Action;
 use elastickv_sys::random;
 use serde_json::json;
 
-use super::{AttributeParameters, Client, Parameters, decode_token, encode_token, in_range, without_empty};
+use super::{
+    AttributeParameters, Client, SqsParameters, decode_token, encode_token, in_range, without_empty,
+};
 use crate::Json;
 use crate::attributes::{
     self, MAX_DELAY_SECONDS, MAX_VISIBILITY_SECONDS, MAX_WAIT_SECONDS, is_fifo, is_simple_name,
@@ -24,8 +26,8 @@ use crate::message::{
     md5_of_body, uuid_text,
 };
 use crate::storage::{
-    Claim, MessageUpdate, NewMessage, QueueId, QueueName, Receive, SHARDS, Send, SentMessage, StoredMessage,
-    UpdateMessages,
+    MessageClaim, MessageUpdate, NewMessage, QueueId, QueueName, Receive, SHARDS, Send, SentMessage,
+    StoredMessage, UpdateMessages,
 };
 
 const MAX_ENTRIES: usize = 10;
@@ -40,7 +42,7 @@ enum UpdateKind {
 }
 
 /// Checks the number of entries and their ids. Returns the ids.
-fn check_batch(kind: &str, entries: &[Parameters]) -> Result<Vec<String>> {
+fn check_batch(kind: &str, entries: &[SqsParameters]) -> Result<Vec<String>> {
     if entries.is_empty() {
         let message = format!("There should be at least one {kind}BatchRequestEntry in the request.");
         return Err(Code::EmptyBatchRequest.with(message));
@@ -51,7 +53,7 @@ fn check_batch(kind: &str, entries: &[Parameters]) -> Result<Vec<String>> {
         return Err(Code::TooManyEntriesInBatchRequest.with(message));
     }
     let mut ids = Vec::new();
-    for Parameters { id, .. } in entries {
+    for SqsParameters { id, .. } in entries {
         if !is_simple_name(id) {
             return Err(Code::InvalidBatchEntryId.with(
                 "A batch entry id can only contain alphanumeric characters, hyphens and underscores. It can be at \
@@ -132,7 +134,7 @@ fn parse_trace_header(system: &Attributes) -> Result<Option<String>> {
 }
 
 /// Validates an entry, and also returns the digests for its result. The message has no id and no sender yet.
-pub fn new_message(entry: Parameters, is_fifo: bool) -> Result<(NewMessage, Json)> {
+pub fn new_message(entry: SqsParameters, is_fifo: bool) -> Result<(NewMessage, Json)> {
     let delay_seconds = parse_delay(entry.delay_seconds, is_fifo)?;
     let system = parse_attributes(entry.message_system_attributes)?;
     let trace_header = parse_trace_header(&system)?;
@@ -218,14 +220,14 @@ impl Client<'_> {
     async fn update(
         &self,
         queue: QueueId,
-        entries: &[Parameters],
+        entries: &[SqsParameters],
         kind: UpdateKind,
     ) -> Result<Vec<Result<Json>>> {
         let parsed: Vec<_> = entries.iter().map(|entry| parse_update(queue, entry, kind)).collect();
         let claims = parsed.iter().flatten().copied().collect();
         let results = self.calls().run(UpdateMessages { queue, claims }, self.write_mode()).await?;
         let mut results = results.into_iter();
-        let complete = |(entry, parsed): (&Parameters, Result<_>)| {
+        let complete = |(entry, parsed): (&SqsParameters, Result<_>)| {
             parsed?;
             match results.next().ok_or_else(Error::damaged)? {
                 Ok(()) => Ok(Json::Null),
@@ -236,7 +238,11 @@ impl Client<'_> {
     }
 }
 
-fn parse_update(queue: QueueId, entry: &Parameters, kind: UpdateKind) -> Result<(Claim, MessageUpdate)> {
+fn parse_update(
+    queue: QueueId,
+    entry: &SqsParameters,
+    kind: UpdateKind,
+) -> Result<(MessageClaim, MessageUpdate)> {
     let claim = parse_handle(queue, receipt_handle(entry)?)?;
     let update = match kind {
         UpdateKind::Delete => MessageUpdate::Delete,
@@ -248,7 +254,7 @@ fn parse_update(queue: QueueId, entry: &Parameters, kind: UpdateKind) -> Result<
     Ok((claim, update))
 }
 
-fn receipt_handle(entry: &Parameters) -> Result<&str> {
+fn receipt_handle(entry: &SqsParameters) -> Result<&str> {
     match entry.receipt_handle.as_deref() {
         None | Some("") => Err(Error::missing("ReceiptHandle")),
         Some(handle) => Ok(handle),
@@ -256,8 +262,8 @@ fn receipt_handle(entry: &Parameters) -> Result<&str> {
 }
 
 /// A client can forge a handle. So the handle must name the queue whose grant was checked.
-fn parse_handle(queue: QueueId, handle: &str) -> Result<Claim> {
-    if let Some((id, claim)) = decode_token::<(QueueId, Claim)>(handle)
+fn parse_handle(queue: QueueId, handle: &str) -> Result<MessageClaim> {
+    if let Some((id, claim)) = decode_token::<(QueueId, MessageClaim)>(handle)
         && id == queue
         && claim.shard < SHARDS
     {
@@ -267,18 +273,18 @@ fn parse_handle(queue: QueueId, handle: &str) -> Result<Claim> {
     Err(Code::ReceiptHandleIsInvalid.with(message))
 }
 
-fn visibility_timeout(parameters: &Parameters) -> Result<Option<u32>> {
+fn visibility_timeout(parameters: &SqsParameters) -> Result<Option<u32>> {
     let reason = "Must be between 0 and 43200.";
     in_range("VisibilityTimeout", parameters.visibility_timeout, 0..=MAX_VISIBILITY_SECONDS, reason)
 }
 
-pub async fn send(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn send(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let entry = new_message(parameters, is_fifo(&queue.name))?;
     single_result(client.send(&queue, vec![Ok(entry)]).await?)
 }
 
-pub async fn send_batch(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn send_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let ids = check_batch("SendMessage", &parameters.entries)?;
     let is_fifo = is_fifo(&queue.name);
@@ -296,30 +302,30 @@ pub async fn send_batch(client: Client<'_>, parameters: Parameters) -> Result<Js
     Ok(batch_result(ids, client.send(&queue, entries).await?))
 }
 
-pub async fn delete(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn delete(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     single_result(client.update(queue.id, &[parameters], UpdateKind::Delete).await?)
 }
 
-pub async fn delete_batch(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn delete_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let ids = check_batch("DeleteMessage", &parameters.entries)?;
     Ok(batch_result(ids, client.update(queue.id, &parameters.entries, UpdateKind::Delete).await?))
 }
 
-pub async fn change_visibility(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn change_visibility(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     single_result(client.update(queue.id, &[parameters], UpdateKind::ChangeVisibility).await?)
 }
 
-pub async fn change_visibility_batch(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn change_visibility_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let ids = check_batch("ChangeMessageVisibility", &parameters.entries)?;
     Ok(batch_result(ids, client.update(queue.id, &parameters.entries, UpdateKind::ChangeVisibility).await?))
 }
 
 /// A receive hides messages from other consumers, so it needs the grant `write`.
-pub async fn receive(client: Client<'_>, mut parameters: Parameters) -> Result<Json> {
+pub async fn receive(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let count = parameters.max_number_of_messages;
     let wait = parameters.wait_time_seconds;
@@ -354,7 +360,7 @@ fn is_selected(name: &str, patterns: &[String]) -> bool {
 }
 
 /// A message in the response to a receive. The digest covers only the attributes that the client has asked for.
-fn describe(stored: StoredMessage, queue: &QueueName, region: &str, wanted: &Parameters) -> Json {
+fn describe(stored: StoredMessage, queue: &QueueName, region: &str, wanted: &SqsParameters) -> Json {
     let message_id = stored.message.id_text();
     let Message {
         body, mut attributes, trace_header, sender, group_id, deduplication_id, source_queue, ..

@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use elastickv_aws::{ACCOUNT, Connection, Interruption};
+use elastickv_aws::{ACCOUNT, HttpConnection, Interruption};
 use elastickv_store::{Action, serialized};
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -31,7 +31,7 @@ const MAX_VALUES: usize = 1000;
 
 /// Decides which roles an operation needs, and how it is audited and measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Access {
+pub enum OperationClass {
     Read,
     Write,
     /// A write that may wait for messages.
@@ -41,24 +41,24 @@ pub enum Access {
 }
 
 #[derive(Debug)]
-pub struct Operation {
+pub struct SqsOperation {
     pub name: &'static str,
-    pub access: Access,
+    pub access: OperationClass,
     /// The result is null if the operation has none.
-    pub run: fn(Client<'_>, Parameters) -> BoxFuture<'_, Result<Json>>,
+    pub run: fn(Client<'_>, SqsParameters) -> BoxFuture<'_, Result<Json>>,
 }
 
 macro_rules! operations {
     ($($name:ident $access:ident $run:path,)*) => {
-        &[$(Operation {
+        &[$(SqsOperation {
             name: stringify!($name),
-            access: Access::$access,
+            access: OperationClass::$access,
             run: |client, parameters| Box::pin($run(client, parameters)),
         }),*]
     };
 }
 
-const OPERATIONS: &[Operation] = operations![
+const OPERATIONS: &[SqsOperation] = operations![
     SendMessage Write messages::send,
     SendMessageBatch Write messages::send_batch,
     ReceiveMessage Receive messages::receive,
@@ -84,7 +84,7 @@ const OPERATIONS: &[Operation] = operations![
     CancelMessageMoveTask Definition moves::cancel,
 ];
 
-pub fn find(name: &str) -> Option<&'static Operation> {
+pub fn find(name: &str) -> Option<&'static SqsOperation> {
     OPERATIONS.iter().find(|operation| operation.name == name)
 }
 
@@ -93,7 +93,7 @@ pub fn find(name: &str) -> Option<&'static Operation> {
 #[debug("Client")]
 pub struct Client<'a> {
     pub admin: Administration<'a>,
-    pub connection: &'a Connection,
+    pub connection: &'a HttpConnection,
     pub interruption: Interruption,
     pub scheme: &'a str,
     pub host: &'a str,
@@ -105,9 +105,9 @@ pub struct Client<'a> {
 
 /// The parameters of any operation, or of one entry of a batch.
 #[derive(Default, derive_more::Debug, Deserialize)]
-#[debug("Parameters")]
+#[debug("SqsParameters")]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Parameters {
+pub struct SqsParameters {
     pub queue_url: Option<String>,
     queue_name: Option<String>,
     queue_name_prefix: String,
@@ -122,7 +122,7 @@ pub struct Parameters {
     #[serde(rename = "AWSAccountIds")]
     account_ids: Vec<String>,
     actions: Vec<String>,
-    pub entries: Vec<Parameters>,
+    pub entries: Vec<SqsParameters>,
     id: String,
     message_body: String,
     delay_seconds: Option<i64>,
@@ -152,7 +152,7 @@ struct AttributeParameters {
     binary_value: Option<String>,
 }
 
-impl Parameters {
+impl SqsParameters {
     pub fn new(json: Json) -> Result<Self> {
         if count_values(&json) > MAX_VALUES {
             return Err(Code::InvalidParameterValue.with("The request has too many parameters."));
@@ -182,7 +182,7 @@ impl Client<'_> {
         Mode::Write(self.connection.next_number())
     }
 
-    async fn queue(&self, parameters: &Parameters, action: Action) -> Result<QueueName> {
+    async fn queue(&self, parameters: &SqsParameters, action: Action) -> Result<QueueName> {
         self.admin.queue(parameters.queue()?, action).await
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use elastickv_store::Action;
 use serde_json::json;
 
-use super::{Client, Parameters, decode_token, encode_token, in_range, without_empty};
+use super::{Client, SqsParameters, decode_token, encode_token, in_range, without_empty};
 use crate::Json;
 use crate::attributes::{self, FIFO, QueueAttributes, is_fifo, is_queue_name, is_simple_name};
 use crate::calls::Mode;
@@ -36,7 +36,7 @@ const SHARED_ACTIONS: [&str; 9] = [
 ];
 
 impl Client<'_> {
-    async fn change(&self, parameters: &Parameters, action: Action, change: QueueChange) -> Result<Json> {
+    async fn change(&self, parameters: &SqsParameters, action: Action, change: QueueChange) -> Result<Json> {
         let queue = self.queue(parameters, action).await?;
         self.calls().run(ChangeQueue(queue.id, change), self.write_mode()).await?;
         Ok(Json::Null)
@@ -59,10 +59,10 @@ impl Client<'_> {
     /// Returns the URLs, and the token for the next page.
     async fn list(
         &self,
-        parameters: Parameters,
+        parameters: SqsParameters,
         sources_of: Option<String>,
     ) -> Result<(Vec<String>, Option<String>)> {
-        let Parameters { max_results, next_token, queue_name_prefix: prefix, .. } = parameters;
+        let SqsParameters { max_results, next_token, queue_name_prefix: prefix, .. } = parameters;
         let reason = "MaxResults must be an integer between 1 and 1000.";
         let page_size = in_range("MaxResults", max_results, 1..=MAX_LISTED_QUEUES, reason)?;
         let after = match next_token {
@@ -98,8 +98,8 @@ fn check_tags(tags: &BTreeMap<String, String>) -> Result<()> {
     tags.keys().try_for_each(|key| check_tag_key(key))
 }
 
-pub async fn create(client: Client<'_>, parameters: Parameters) -> Result<Json> {
-    let Parameters { queue_name, attributes: given, tags, .. } = parameters;
+pub async fn create(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+    let SqsParameters { queue_name, attributes: given, tags, .. } = parameters;
     let name = queue_name.ok_or_else(|| Error::missing("QueueName"))?;
     let wants_fifo = given.get(FIFO).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     if !is_queue_name(&name) || wants_fifo != is_fifo(&name) {
@@ -121,23 +121,23 @@ pub async fn create(client: Client<'_>, parameters: Parameters) -> Result<Json> 
     Ok(json!({"QueueUrl": client.url(&name)}))
 }
 
-pub async fn delete(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn delete(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     client.change(&parameters, Action::Drop, QueueChange::Delete).await
 }
 
-pub async fn purge(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn purge(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     client.admin.purge(parameters.queue()?, true).await?;
     Ok(Json::Null)
 }
 
-pub async fn get_url(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn get_url(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let name = parameters.queue_name.ok_or_else(|| Error::missing("QueueName"))?;
     let queue = client.admin.queue(&name, Action::Read).await?;
     client.calls().run(GetQueue(queue.id), Mode::Read).await?;
     Ok(json!({"QueueUrl": client.url(&name)}))
 }
 
-pub async fn get_attributes(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn get_attributes(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let name = client.queue(&parameters, Action::Read).await?;
     let is_wanted =
         |name: &str| parameters.attribute_names.iter().any(|wanted| wanted == "All" || wanted == name);
@@ -162,7 +162,7 @@ pub async fn get_attributes(client: Client<'_>, parameters: Parameters) -> Resul
     Ok(without_empty(json!({"Attributes": all})))
 }
 
-pub async fn set_attributes(client: Client<'_>, mut parameters: Parameters) -> Result<Json> {
+pub async fn set_attributes(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
     let given = std::mem::take(&mut parameters.attributes);
     if given.is_empty() {
         return Err(Error::missing("Attribute.Name"));
@@ -171,12 +171,12 @@ pub async fn set_attributes(client: Client<'_>, mut parameters: Parameters) -> R
     client.change(&parameters, Action::Manage, QueueChange::Attributes(change)).await
 }
 
-pub async fn list(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn list(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let (urls, token) = client.list(parameters, None).await?;
     Ok(without_empty(json!({"QueueUrls": urls, "NextToken": token})))
 }
 
-pub async fn list_sources(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn list_sources(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Read).await?;
     client.calls().run(GetQueue(queue.id), Mode::Read).await?;
     let (urls, token) = client.list(parameters, Some(queue.name)).await?;
@@ -187,13 +187,13 @@ pub async fn list_sources(client: Client<'_>, parameters: Parameters) -> Result<
     })
 }
 
-pub async fn list_tags(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn list_tags(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let name = client.queue(&parameters, Action::Read).await?;
     let queue = client.calls().run(GetQueue(name.id), Mode::Read).await?;
     Ok(without_empty(json!({"Tags": queue.tags})))
 }
 
-pub async fn tag(client: Client<'_>, mut parameters: Parameters) -> Result<Json> {
+pub async fn tag(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
     let tags = std::mem::take(&mut parameters.tags);
     if tags.is_empty() {
         return Err(Error::missing("Tags"));
@@ -202,21 +202,21 @@ pub async fn tag(client: Client<'_>, mut parameters: Parameters) -> Result<Json>
     client.change(&parameters, Action::Manage, QueueChange::Tag(tags)).await
 }
 
-pub async fn untag(client: Client<'_>, mut parameters: Parameters) -> Result<Json> {
+pub async fn untag(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
     let keys = std::mem::take(&mut parameters.tag_keys);
     check_tag_key(keys.first().map_or("", String::as_str))?;
     client.change(&parameters, Action::Manage, QueueChange::Untag(keys)).await
 }
 
-fn label(parameters: &Parameters) -> Result<String> {
+fn label(parameters: &SqsParameters) -> Result<String> {
     let label = parameters.label.clone().ok_or_else(|| Error::missing("Label"))?;
     let reason = "Must be up to 80 alphanumeric characters, hyphens and underscores.";
     if is_simple_name(&label) { Ok(label) } else { Err(Error::invalid("Label", label, reason)) }
 }
 
 /// The statement is stored for tools that read it. Only grants decide what a client may do.
-pub async fn add_permission(client: Client<'_>, parameters: Parameters) -> Result<Json> {
-    let Parameters { actions, account_ids, .. } = &parameters;
+pub async fn add_permission(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+    let SqsParameters { actions, account_ids, .. } = &parameters;
     let label = label(&parameters)?;
     if actions.is_empty() {
         return Err(Error::missing("Actions"));
@@ -247,7 +247,7 @@ pub async fn add_permission(client: Client<'_>, parameters: Parameters) -> Resul
     client.change(&parameters, Action::Manage, change).await
 }
 
-pub async fn remove_permission(client: Client<'_>, parameters: Parameters) -> Result<Json> {
+pub async fn remove_permission(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let change = QueueChange::RemovePermission { label: label(&parameters)? };
     client.change(&parameters, Action::Manage, change).await
 }

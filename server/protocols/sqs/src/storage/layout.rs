@@ -20,7 +20,7 @@ const PAGE_ROWS: NonZeroUsize = NonZeroUsize::new(100).expect("it is not zero");
 /// The kinds of rows in the directory.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
-pub enum Record {
+pub enum DirectoryRow {
     Queue = b'q',
     MoveTasks = b'm',
     Garbage = b'x',
@@ -29,7 +29,7 @@ pub enum Record {
 /// The kinds of rows in one generation of a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub enum Tag {
+pub enum QueueRow {
     Attempt = b'a',
     Body = b'b',
     Counters = b'c',
@@ -92,7 +92,7 @@ impl QueueId {
     }
 
     /// The key of a row in the directory.
-    pub fn record(self, kind: Record, suffix: &[u8]) -> Bytes {
+    pub fn record(self, kind: DirectoryRow, suffix: &[u8]) -> Bytes {
         [SQS_DIRECTORY, &[kind as u8], &self.0, suffix].concat().into()
     }
 
@@ -136,8 +136,8 @@ pub fn directory() -> Bytes {
 pub fn queue_spans(hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> Vec<Span> {
     let id = QueueName::new(hash, name).id;
     vec![
-        Span::of_key(&id.record(Record::Queue, &[])),
-        Span::with_prefix(&id.record(Record::Garbage, &[])),
+        Span::of_key(&id.record(DirectoryRow::Queue, &[])),
+        Span::with_prefix(&id.record(DirectoryRow::Garbage, &[])),
         Span::with_prefix(&[SQS_SHARDS, &id.0].concat()),
     ]
 }
@@ -146,7 +146,7 @@ pub fn queue_spans(hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> Vec<Span> {
 pub fn is_bookkeeping(key: &[u8]) -> bool {
     // The tag follows the partition, `GENERATION_TAG` and the generation.
     let tag = key.get(partition_of(key).len() + 1 + size_of::<u64>());
-    key.starts_with(SQS_DIRECTORY) || (key.starts_with(SQS_SHARDS) && tag != Some(&(Tag::Body as u8)))
+    key.starts_with(SQS_DIRECTORY) || (key.starts_with(SQS_SHARDS) && tag != Some(&(QueueRow::Body as u8)))
 }
 
 pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T> {
@@ -165,7 +165,7 @@ pub fn put(rows: &Transaction, key: Bytes, value: &impl Serialize) -> Result<()>
 /// Visits the directory's rows of one kind, until `visit` returns false. Later changes cause no conflict.
 pub fn scan_records<T: Serialize + DeserializeOwned>(
     rows: &Transaction,
-    kind: Record,
+    kind: DirectoryRow,
     mut visit: impl FnMut(T) -> Result<bool>,
 ) -> Result<()> {
     let Span { start, end } = Span::with_prefix(&[SQS_DIRECTORY, &[kind as u8]].concat());
@@ -202,14 +202,14 @@ mod tests {
     #[test]
     fn keys_match_the_examples_of_the_format() {
         let id = QueueId(*b"QUEUE_ID");
-        assert_eq!(id.record(Record::Queue, &[]), b"\xff\xffpqQUEUE_ID"[..]);
+        assert_eq!(id.record(DirectoryRow::Queue, &[]), b"\xff\xffpqQUEUE_ID"[..]);
         assert_eq!(id.settings_key(3), b"\xff\xffqQUEUE_ID\x03d"[..]);
         let position = Position { unix_ms: 1, sequence: 2 };
-        let key = |tag: Tag| [&id.generation(3, 7)[..], &[tag as u8], &position.to_bytes()].concat();
+        let key = |tag: QueueRow| [&id.generation(3, 7)[..], &[tag as u8], &position.to_bytes()].concat();
         let expected = b"\xff\xffqQUEUE_ID\x03g\0\0\0\0\0\0\0\x07b\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02";
-        assert_eq!(key(Tag::Body), expected);
+        assert_eq!(key(QueueRow::Body), expected);
         assert_eq!(partition_of(expected), id.shard(3));
-        assert!(!is_bookkeeping(expected) && is_bookkeeping(&key(Tag::Timer)));
+        assert!(!is_bookkeeping(expected) && is_bookkeeping(&key(QueueRow::Timer)));
     }
 
     #[test]

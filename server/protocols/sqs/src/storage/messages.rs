@@ -1,6 +1,6 @@
 //! The commands that send, receive and delete messages.
 //!
-//! A receive has two phases. [`Receive`] is a write: it hides messages, and returns a [`Claim`] for each.
+//! A receive has two phases. [`Receive`] is a write: it hides messages, and returns a [`MessageClaim`] for each.
 //! [`LoadMessages`] is a read: it fetches the bodies of the claims. This keeps large bodies out of the lane of the
 //! writer. If a node fails between the phases, the messages become visible again when their timeout ends.
 //!
@@ -15,9 +15,9 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Position, Tag, get, home_shard};
+use super::layout::{Position, QueueRow, get, home_shard};
 use super::shard::{Delivery, OpenQueue, ReadySearch, Shard, Visibility, millis};
-use super::{Command, QueueId, QueueName, SHARDS};
+use super::{LeaderCommand, QueueId, QueueName, SHARDS};
 use crate::attributes::MAX_VISIBILITY_SECONDS;
 use crate::error::{Code, Error, Result};
 use crate::message::Message;
@@ -67,12 +67,12 @@ pub struct SentMessage {
 /// The result of a receive with an attempt id. It is stored, so that a retry gets the same messages.
 #[derive(Serialize, Deserialize)]
 struct ReceiveAttempt {
-    claims: Vec<Claim>,
+    claims: Vec<MessageClaim>,
 }
 
 /// One receive of one message. Its receipt handle contains this value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Claim {
+pub struct MessageClaim {
     pub shard: u8,
     position: Position,
     /// Tells this receive from other receives of the same message.
@@ -94,7 +94,7 @@ pub struct Receive {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Received {
-    pub claims: Vec<Claim>,
+    pub claims: Vec<MessageClaim>,
     /// False if the visibility timeout is zero.
     pub is_exclusive: bool,
     /// The number of shards that the queue uses.
@@ -112,7 +112,7 @@ pub struct Received {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LoadMessages {
     pub queue: QueueId,
-    pub claims: Vec<Claim>,
+    pub claims: Vec<MessageClaim>,
     /// Also omits a message whose visibility timeout has ended, for example during a failover.
     pub is_exclusive: bool,
 }
@@ -129,7 +129,7 @@ pub struct PeekMessages {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StoredMessage {
     pub message: Message,
-    pub(crate) claim: Claim,
+    pub(crate) claim: MessageClaim,
     pub sent_ms: u64,
     pub sequence: u64,
     pub receives: u32,
@@ -143,7 +143,7 @@ pub struct StoredMessage {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct UpdateMessages {
     pub queue: QueueId,
-    pub claims: Vec<(Claim, MessageUpdate)>,
+    pub claims: Vec<(MessageClaim, MessageUpdate)>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -182,7 +182,7 @@ pub fn nearby_shard(rows: &Transaction, queue: QueueId, preferred: u8) -> u8 {
     all.find(|shard| rows.is_at_home(&queue.shard(*shard))).unwrap_or(preferred)
 }
 
-impl Command<Error> for Send {
+impl LeaderCommand<Error> for Send {
     const NAME: &'static str = "send";
     type Output = Sent;
 
@@ -238,10 +238,10 @@ fn deduplication_key(queue: &mut OpenQueue<'_>, message: &Message, shard: u8) ->
     }
     let (shard, group) = if queue.settings.deduplicates_per_group { (shard, &**group) } else { (0, "") };
     let hash = queue.hash(&[group, id]);
-    Ok(Some(queue.shard(shard)?.key(Tag::Deduplication, &hash)))
+    Ok(Some(queue.shard(shard)?.key(QueueRow::Deduplication, &hash)))
 }
 
-impl Command<Error> for Receive {
+impl LeaderCommand<Error> for Receive {
     const NAME: &'static str = "receive";
     type Output = Received;
 
@@ -261,7 +261,7 @@ impl Command<Error> for Receive {
         let next_ms = queue.shards.values().filter_map(Shard::next_available_ms).min();
         let mut watched_keys = Vec::new();
         if claims.is_empty() {
-            watched_keys.extend(queue.shards.values().map(|shard| shard.key(Tag::Counters, &[])));
+            watched_keys.extend(queue.shards.values().map(|shard| shard.key(QueueRow::Counters, &[])));
             // A purge or a deletion changes only the settings.
             watched_keys.extend(self.shards.first().map(|shard| queue.id.settings_key(*shard)));
         }
@@ -280,7 +280,7 @@ impl Command<Error> for Receive {
 }
 
 /// Extends the visibility timeout of all claims. If one is no longer valid, it changes nothing and returns false.
-fn renew_claims(queue: &mut OpenQueue<'_>, claims: &[Claim], due_ms: u64) -> Result<bool> {
+fn renew_claims(queue: &mut OpenQueue<'_>, claims: &[MessageClaim], due_ms: u64) -> Result<bool> {
     let mut deliveries = Vec::new();
     for claim in claims {
         let found = queue.shard(claim.shard)?.find(claim.position)?;
@@ -304,9 +304,9 @@ impl Receive {
         queue: &mut OpenQueue<'_>,
         attempt_id: &str,
         due_ms: u64,
-    ) -> Result<Vec<Claim>> {
+    ) -> Result<Vec<MessageClaim>> {
         let hash = queue.hash(&[attempt_id]);
-        let key = queue.shard(0)?.key(Tag::Attempt, &hash);
+        let key = queue.shard(0)?.key(QueueRow::Attempt, &hash);
         if let Some(ReceiveAttempt { claims }) = get(rows, &key)?
             && renew_claims(queue, &claims, due_ms)?
         {
@@ -321,7 +321,7 @@ impl Receive {
 
     /// Claims the oldest ready messages, and hides them until `due_ms`. On the way, it deletes expired messages and
     /// moves dead letters. It may stop early, because its steps are limited.
-    fn claim(&self, rows: &Transaction, queue: &mut OpenQueue<'_>, due_ms: u64) -> Result<Vec<Claim>> {
+    fn claim(&self, rows: &Transaction, queue: &mut OpenQueue<'_>, due_ms: u64) -> Result<Vec<MessageClaim>> {
         for shard in queue.shards.values_mut() {
             shard.release_due(RELEASE_STEPS)?;
         }
@@ -361,7 +361,7 @@ impl Receive {
                     ..old
                 };
                 shard.update(&old, &new)?;
-                claims.push(Claim { shard: number, position: new.position, receipt: new.receipt });
+                claims.push(MessageClaim { shard: number, position: new.position, receipt: new.receipt });
                 previous = new.group.map(|_| (number, new));
             }
         }
@@ -427,7 +427,7 @@ fn load(
     rows.meter().charge_result(message.size())?;
     Ok(StoredMessage {
         message,
-        claim: Claim { shard, position, receipt },
+        claim: MessageClaim { shard, position, receipt },
         sent_ms: position.unix_ms,
         sequence: position.sequence,
         receives,
@@ -437,7 +437,7 @@ fn load(
     })
 }
 
-impl Command<Error> for LoadMessages {
+impl LeaderCommand<Error> for LoadMessages {
     const NAME: &'static str = "load";
     type Output = Vec<StoredMessage>;
 
@@ -449,7 +449,7 @@ impl Command<Error> for LoadMessages {
         let home = home_shard(self.claims.iter().map(|claim| claim.shard));
         let mut queue = OpenQueue::open(rows, self.queue, home)?;
         let mut messages = Vec::new();
-        for Claim { shard, position, receipt } in self.claims {
+        for MessageClaim { shard, position, receipt } in self.claims {
             let is_valid =
                 |delivery: &Delivery| !self.is_exclusive || delivery.is_held_by(receipt, rows.wall_ms());
             match queue.shard(shard)?.find(position)?.filter(is_valid) {
@@ -465,7 +465,7 @@ impl Command<Error> for LoadMessages {
     }
 }
 
-impl Command<Error> for PeekMessages {
+impl LeaderCommand<Error> for PeekMessages {
     const NAME: &'static str = "peek";
     type Output = Vec<StoredMessage>;
 
@@ -485,7 +485,7 @@ impl Command<Error> for PeekMessages {
     }
 }
 
-impl Command<Error> for UpdateMessages {
+impl LeaderCommand<Error> for UpdateMessages {
     const NAME: &'static str = "update";
     /// The reason for each refusal.
     type Output = Vec<Result<(), String>>;
@@ -510,7 +510,7 @@ impl Command<Error> for UpdateMessages {
 fn update(
     rows: &Transaction,
     queue: &mut OpenQueue<'_>,
-    claim: Claim,
+    claim: MessageClaim,
     change: MessageUpdate,
 ) -> Result<Result<(), &'static str>> {
     // In a standard queue, the handles of earlier receives work too, as on AWS.
@@ -553,7 +553,7 @@ mod tests {
     fn the_records_for_retries_keep_their_format() {
         let sent = SentMessage { id: *b"0123456789abcdef", sequence: 1 };
         record::assert_format(&sent, b"\x92\xc4\x100123456789abcdef\x01");
-        let claim = Claim { shard: 1, position: Position { unix_ms: 2, sequence: 3 }, receipt: 4 };
+        let claim = MessageClaim { shard: 1, position: Position { unix_ms: 2, sequence: 3 }, receipt: 4 };
         record::assert_format(&ReceiveAttempt { claims: vec![claim] }, b"\x91\x91\x93\x01\x92\x02\x03\x04");
     }
 }

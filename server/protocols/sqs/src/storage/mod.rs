@@ -17,14 +17,14 @@ mod redrive;
 mod shard;
 mod upkeep;
 
-use elastickv_aws::{Command, CommandEntry, CommandSet};
+use elastickv_aws::{CommandEntry, CommandSet, LeaderCommand};
 use elastickv_types::key_spaces::SQS_DIRECTORY;
 
 use crate::error::Error;
 pub use layout::{QueueId, QueueName, SHARDS, is_bookkeeping, queue_spans};
 pub use messages::{
-    Claim, LoadMessages, MessageUpdate, NewMessage, PeekMessages, Receive, Received, Send, SentMessage,
-    StoredMessage, UpdateMessages,
+    LoadMessages, MessageClaim, MessageUpdate, NewMessage, PeekMessages, Receive, Received, Send,
+    SentMessage, StoredMessage, UpdateMessages,
 };
 pub use queues::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange};
 pub use redrive::{EndMove, ListMoves, MoveStatus, MoveStep, MoveTask, StartMove};

@@ -13,9 +13,9 @@ use elastickv_store::{Permissions, Resource, ResourceKind, Transaction};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::layout::{Record, directory, get, put, scan_records};
-use super::shard::Settings;
-use super::{Command, Garbage, QueueId, QueueName, SHARDS};
+use super::layout::{DirectoryRow, directory, get, put, scan_records};
+use super::shard::QueueSettings;
+use super::{Garbage, LeaderCommand, QueueId, QueueName, SHARDS};
 use crate::Json;
 use crate::attributes::{self, POLICY, QueueAttributes, is_fifo};
 use crate::error::{Code, Error, Result};
@@ -97,12 +97,12 @@ pub struct QueueSummary {
 
 impl Queue {
     pub fn find(rows: &Transaction, id: QueueId) -> Result<Option<Self>> {
-        get(rows, &id.record(Record::Queue, &[]))
+        get(rows, &id.record(DirectoryRow::Queue, &[]))
     }
 
-    fn settings(&self) -> Result<Settings> {
+    fn settings(&self) -> Result<QueueSettings> {
         let values = &self.attributes;
-        Ok(Settings {
+        Ok(QueueSettings {
             generation: self.generation,
             shards: self.shards,
             is_fifo: is_fifo(&self.name.name),
@@ -119,7 +119,7 @@ impl Queue {
     }
 
     /// Writes the definition. If the settings differ from `earlier`, it also writes their copies.
-    fn save(&self, rows: &Transaction, earlier: Option<Settings>) -> Result<()> {
+    fn save(&self, rows: &Transaction, earlier: Option<QueueSettings>) -> Result<()> {
         let id = self.name.id;
         let settings = self.settings()?;
         if self.tags.len() > MAX_TAGS {
@@ -131,7 +131,7 @@ impl Queue {
                 put(rows, id.settings_key(shard), &settings)?;
             }
         }
-        put(rows, id.record(Record::Queue, &[]), self)
+        put(rows, id.record(DirectoryRow::Queue, &[]), self)
     }
 
     fn change_attributes(&mut self, rows: &Transaction, change: &QueueAttributes) -> Result<()> {
@@ -186,8 +186,8 @@ impl Queue {
         for shard in 0..SHARDS {
             rows.delete(id.settings_key(shard))?;
         }
-        rows.delete(id.record(Record::Queue, &[]))?;
-        rows.delete(id.record(Record::MoveTasks, &[]))?;
+        rows.delete(id.record(DirectoryRow::Queue, &[]))?;
+        rows.delete(id.record(DirectoryRow::MoveTasks, &[]))?;
         Ok(())
     }
 
@@ -197,7 +197,7 @@ impl Queue {
     }
 }
 
-impl Command<Error> for CreateQueue {
+impl LeaderCommand<Error> for CreateQueue {
     const NAME: &'static str = "create-queue";
     type Output = ();
 
@@ -229,7 +229,7 @@ impl Command<Error> for CreateQueue {
     }
 }
 
-impl Command<Error> for GetQueue {
+impl LeaderCommand<Error> for GetQueue {
     const NAME: &'static str = "get-queue";
     type Output = Queue;
 
@@ -242,7 +242,7 @@ impl Command<Error> for GetQueue {
     }
 }
 
-impl Command<Error> for ChangeQueue {
+impl LeaderCommand<Error> for ChangeQueue {
     const NAME: &'static str = "change-queue";
     type Output = ();
 
@@ -276,7 +276,7 @@ impl Command<Error> for ChangeQueue {
     }
 }
 
-impl Command<Error> for ListQueues {
+impl LeaderCommand<Error> for ListQueues {
     const NAME: &'static str = "list-queues";
     type Output = Vec<QueueSummary>;
 
@@ -287,7 +287,7 @@ impl Command<Error> for ListQueues {
     /// The rows are ordered by the hashes of the names, so each page visits all of them.
     fn run(self, rows: &Transaction) -> Result<Vec<QueueSummary>> {
         let mut first = BTreeMap::new();
-        scan_records(rows, Record::Queue, |Queue { name, attributes, .. }| {
+        scan_records(rows, DirectoryRow::Queue, |Queue { name, attributes, .. }| {
             let dead_letter_queue = attributes.redrive_policy()?.map(|policy| policy.queue);
             if name.name > self.after
                 && name.name.starts_with(&self.prefix)

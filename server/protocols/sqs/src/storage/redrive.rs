@@ -5,11 +5,11 @@ use bytes::Bytes;
 use elastickv_store::{Action, Permissions, Resource, ResourceKind, Transaction};
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Record, directory, get, home_shard, put};
+use super::layout::{DirectoryRow, directory, get, home_shard, put};
 use super::messages::{arrival, nearby_shard};
 use super::queues::Queue;
 use super::shard::{Delivery, OpenQueue, ReadySearch};
-use super::{Command, QueueId, QueueName};
+use super::{LeaderCommand, QueueId, QueueName};
 use crate::error::{Code, Error, Result};
 use crate::message::Message;
 
@@ -74,19 +74,19 @@ pub struct MoveStep {
 }
 
 fn load_tasks(rows: &Transaction, queue: QueueId) -> Result<Vec<MoveTask>> {
-    let history = get::<MoveHistory>(rows, &queue.record(Record::MoveTasks, &[]))?;
+    let history = get::<MoveHistory>(rows, &queue.record(DirectoryRow::MoveTasks, &[]))?;
     Ok(history.map_or_else(Vec::new, |history| history.tasks))
 }
 
 fn save_tasks(rows: &Transaction, queue: QueueId, tasks: Vec<MoveTask>) -> Result<()> {
-    put(rows, queue.record(Record::MoveTasks, &[]), &MoveHistory { tasks })
+    put(rows, queue.record(DirectoryRow::MoveTasks, &[]), &MoveHistory { tasks })
 }
 
 fn running(tasks: &mut [MoveTask]) -> Option<&mut MoveTask> {
     tasks.first_mut().filter(|task| task.status == MoveStatus::Running)
 }
 
-impl Command<Error> for ListMoves {
+impl LeaderCommand<Error> for ListMoves {
     const NAME: &'static str = "list-moves";
     type Output = Vec<MoveTask>;
 
@@ -100,7 +100,7 @@ impl Command<Error> for ListMoves {
     }
 }
 
-impl Command<Error> for StartMove {
+impl LeaderCommand<Error> for StartMove {
     const NAME: &'static str = "start-move";
     type Output = ();
 
@@ -128,7 +128,7 @@ impl Command<Error> for StartMove {
     }
 }
 
-impl Command<Error> for EndMove {
+impl LeaderCommand<Error> for EndMove {
     const NAME: &'static str = "end-move";
     type Output = u64;
 
@@ -148,7 +148,7 @@ impl Command<Error> for EndMove {
     }
 }
 
-impl Command<Error> for MoveStep {
+impl LeaderCommand<Error> for MoveStep {
     const NAME: &'static str = "move-step";
     type Output = (u64, bool);
 

@@ -22,14 +22,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::QueueId;
-use super::layout::{Position, Tag, decode, get, home_shard, put};
+use super::layout::{Position, QueueRow, decode, get, home_shard, put};
 use crate::attributes::RedrivePolicy;
 use crate::error::{Error, Result};
 use crate::message::Message;
 
 /// What operations on messages need from the definition. Each shard has a copy, so they need no other group.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Settings {
+pub struct QueueSettings {
     /// A random number. A purge, or a new queue with the same name, begins a new generation.
     pub generation: u64,
     /// The number of shards that can have messages.
@@ -47,7 +47,7 @@ pub struct Settings {
 
 /// The size and the start of one index.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Index {
+pub struct IndexSummary {
     pub count: u64,
     /// No entry is below this position.
     pub cursor: Position,
@@ -57,9 +57,9 @@ pub struct Index {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Counters {
     last_sequence: u64,
-    pub messages: Index,
-    pub ready: Index,
-    pub timers: Index,
+    pub messages: IndexSummary,
+    pub ready: IndexSummary,
+    pub timers: IndexSummary,
     /// How many of the timers end a delay.
     pub delayed: u64,
 }
@@ -105,7 +105,7 @@ struct MessageGroup {
 pub struct OpenQueue<'a> {
     rows: &'a Transaction,
     pub id: QueueId,
-    pub settings: Settings,
+    pub settings: QueueSettings,
     pub shards: BTreeMap<u8, Shard<'a>>,
 }
 
@@ -165,7 +165,7 @@ impl<'a> OpenQueue<'a> {
             Entry::Vacant(place) => {
                 let prefix = self.id.generation(number, self.settings.generation);
                 // A generation has no counters before its first message.
-                let stored = get(self.rows, &key(&prefix, Tag::Counters, &[]))?.unwrap_or_default();
+                let stored = get(self.rows, &key(&prefix, QueueRow::Counters, &[]))?.unwrap_or_default();
                 place.insert(Shard { rows: self.rows, prefix, stored, counters: stored })
             }
         })
@@ -192,7 +192,7 @@ impl<'a> OpenQueue<'a> {
             candidates.min_by_key(|(_, shard)| shard.counters.ready.cursor).map(|(number, _)| *number)
         };
         let Some(shard) = oldest(&self.shards) else { return Ok(ReadySearch::Empty) };
-        Ok(match self.shard(shard)?.first(Tag::Ready)? {
+        Ok(match self.shard(shard)?.first(QueueRow::Ready)? {
             // A cursor is only a lower bound. After it has advanced, another shard may have an older message.
             Some(position) if oldest(&self.shards) == Some(shard) => ReadySearch::Found { shard, position },
             _ => ReadySearch::Unfinished,
@@ -202,13 +202,13 @@ impl<'a> OpenQueue<'a> {
     /// Writes the changed counters. A command that changes messages must call this last.
     pub fn save(self) -> Result<()> {
         for shard in self.shards.into_values().filter(Shard::has_changed) {
-            put(shard.rows, shard.key(Tag::Counters, &[]), &shard.counters)?;
+            put(shard.rows, shard.key(QueueRow::Counters, &[]), &shard.counters)?;
         }
         Ok(())
     }
 }
 
-fn key(prefix: &[u8], tag: Tag, suffix: &[u8]) -> Bytes {
+fn key(prefix: &[u8], tag: QueueRow, suffix: &[u8]) -> Bytes {
     [prefix, &[tag as u8], suffix].concat().into()
 }
 
@@ -219,17 +219,17 @@ impl Delivery {
     }
 
     /// The entry of the message in the index `Timer` or `Ready`.
-    fn index_entry(&self) -> Option<(Tag, Position)> {
+    fn index_entry(&self) -> Option<(QueueRow, Position)> {
         let position = Position { unix_ms: self.due_ms, ..self.position };
         match self.visibility {
-            Visibility::Visible => self.is_first_of_group.then_some((Tag::Ready, position)),
-            Visibility::Delayed | Visibility::InFlight => Some((Tag::Timer, position)),
+            Visibility::Visible => self.is_first_of_group.then_some((QueueRow::Ready, position)),
+            Visibility::Delayed | Visibility::InFlight => Some((QueueRow::Timer, position)),
         }
     }
 }
 
 impl Shard<'_> {
-    pub fn key(&self, tag: Tag, suffix: &[u8]) -> Bytes {
+    pub fn key(&self, tag: QueueRow, suffix: &[u8]) -> Bytes {
         key(&self.prefix, tag, suffix)
     }
 
@@ -244,12 +244,12 @@ impl Shard<'_> {
     }
 
     /// The row does not enter the read set, because the counters are in it.
-    fn read<T: Serialize + DeserializeOwned>(&self, tag: Tag, suffix: &[u8]) -> Result<Option<T>> {
+    fn read<T: Serialize + DeserializeOwned>(&self, tag: QueueRow, suffix: &[u8]) -> Result<Option<T>> {
         self.rows.get_unvalidated(&self.key(tag, suffix))?.map(|row| decode(&row.value)).transpose()
     }
 
     pub fn find(&self, position: Position) -> Result<Option<Delivery>> {
-        self.read(Tag::Delivery, &position.to_bytes())
+        self.read(QueueRow::Delivery, &position.to_bytes())
     }
 
     /// For a position from an index. A missing row means that the shard is damaged.
@@ -258,21 +258,21 @@ impl Shard<'_> {
     }
 
     pub fn message(&self, position: Position) -> Result<Message> {
-        self.read(Tag::Body, &position.to_bytes())?.ok_or_else(Error::damaged)
+        self.read(QueueRow::Body, &position.to_bytes())?.ok_or_else(Error::damaged)
     }
 
-    fn index(&mut self, tag: Tag) -> &mut Index {
+    fn index(&mut self, tag: QueueRow) -> &mut IndexSummary {
         match tag {
-            Tag::Ready => &mut self.counters.ready,
-            Tag::Timer => &mut self.counters.timers,
-            Tag::Delivery => &mut self.counters.messages,
+            QueueRow::Ready => &mut self.counters.ready,
+            QueueRow::Timer => &mut self.counters.timers,
+            QueueRow::Delivery => &mut self.counters.messages,
             _ => unreachable!("{tag:?} is not an index"),
         }
     }
 
     /// Moves the cursor of an index towards its first entry, and returns the message of that entry. One call steps over
     /// a limited number of deleted rows, so `None` does not mean that the index is empty.
-    pub fn first(&mut self, tag: Tag) -> Result<Option<Position>> {
+    pub fn first(&mut self, tag: QueueRow) -> Result<Option<Position>> {
         let cursor = self.index(tag).cursor;
         let start = self.key(tag, &cursor.to_bytes());
         let end = Span::with_prefix(&self.key(tag, &[])).end;
@@ -286,17 +286,17 @@ impl Shard<'_> {
         let cursor = cursor.ok_or_else(Error::damaged)?;
         self.index(tag).cursor = cursor;
         let Some((_, row)) = page.rows.first() else { return Ok(None) };
-        if tag == Tag::Delivery { Ok(Some(cursor)) } else { decode(&row.value).map(Some) }
+        if tag == QueueRow::Delivery { Ok(Some(cursor)) } else { decode(&row.value).map(Some) }
     }
 
-    fn add_entry(&mut self, tag: Tag, position: Position, value: &impl Serialize) -> Result<()> {
+    fn add_entry(&mut self, tag: QueueRow, position: Position, value: &impl Serialize) -> Result<()> {
         let index = self.index(tag);
         index.cursor = if index.count == 0 { position } else { index.cursor.min(position) };
         index.count += 1;
         put(self.rows, self.key(tag, &position.to_bytes()), value)
     }
 
-    fn remove_entry(&mut self, tag: Tag, position: Position) -> Result<()> {
+    fn remove_entry(&mut self, tag: QueueRow, position: Position) -> Result<()> {
         let index = self.index(tag);
         index.count = index.count.checked_sub(1).ok_or_else(Error::damaged)?;
         if index.cursor == position {
@@ -332,18 +332,18 @@ impl Shard<'_> {
         debug_assert_eq!(old.position, new.position, "a message keeps its position");
         self.unlink(old)?;
         self.link(new)?;
-        put(self.rows, self.key(Tag::Delivery, &new.position.to_bytes()), new)
+        put(self.rows, self.key(QueueRow::Delivery, &new.position.to_bytes()), new)
     }
 
     fn member_key(&self, group: &NameHash, sequence: u64) -> Bytes {
-        self.key(Tag::Group, &[&group[..], &sequence.to_be_bytes()].concat())
+        self.key(QueueRow::Group, &[&group[..], &sequence.to_be_bytes()].concat())
     }
 
     /// Returns the new number of messages in the group.
     fn resize_group(&self, group: &NameHash, change: i64) -> Result<u64> {
-        let old_size = self.read::<MessageGroup>(Tag::Group, group)?.map_or(0, |group| group.size);
+        let old_size = self.read::<MessageGroup>(QueueRow::Group, group)?.map_or(0, |group| group.size);
         let size = old_size.checked_add_signed(change).ok_or_else(Error::damaged)?;
-        let key = self.key(Tag::Group, group);
+        let key = self.key(QueueRow::Group, group);
         if size == 0 {
             self.rows.delete(key)?;
         } else {
@@ -362,8 +362,8 @@ impl Shard<'_> {
                 self.resize_group(group, 1)? == 1 || SafetyRule::QueueOrder.is_disabled();
             put(self.rows, self.member_key(group, sequence), &delivery.position)?;
         }
-        put(self.rows, self.key(Tag::Body, &delivery.position.to_bytes()), message)?;
-        self.add_entry(Tag::Delivery, delivery.position, &delivery)?;
+        put(self.rows, self.key(QueueRow::Body, &delivery.position.to_bytes()), message)?;
+        self.add_entry(QueueRow::Delivery, delivery.position, &delivery)?;
         self.link(&delivery)?;
         Ok(sequence)
     }
@@ -371,8 +371,8 @@ impl Shard<'_> {
     /// Deletes a message, and unblocks the next one of its group. `delivery` must be its stored state.
     pub fn remove(&mut self, delivery: &Delivery) -> Result<()> {
         self.unlink(delivery)?;
-        self.remove_entry(Tag::Delivery, delivery.position)?;
-        self.rows.delete(self.key(Tag::Body, &delivery.position.to_bytes()))?;
+        self.remove_entry(QueueRow::Delivery, delivery.position)?;
+        self.rows.delete(self.key(QueueRow::Body, &delivery.position.to_bytes()))?;
         let Some(group) = &delivery.group else { return Ok(()) };
         self.rows.delete(self.member_key(group, delivery.position.sequence))?;
         if self.resize_group(group, -1)? > 0
@@ -418,7 +418,7 @@ impl Shard<'_> {
             if !is_due(self) {
                 return Ok(true);
             }
-            if let Some(position) = self.first(Tag::Timer)?
+            if let Some(position) = self.first(QueueRow::Timer)?
                 && is_due(self)
             {
                 let old = self.delivery(position)?;
@@ -438,10 +438,10 @@ impl Shard<'_> {
 
     /// The oldest messages, in any state.
     pub fn oldest(&self, limit: NonZeroUsize) -> Result<Vec<Delivery>> {
-        let Index { count, cursor } = self.counters.messages;
-        let end = Span::with_prefix(&self.key(Tag::Delivery, &[])).end;
+        let IndexSummary { count, cursor } = self.counters.messages;
+        let end = Span::with_prefix(&self.key(QueueRow::Delivery, &[])).end;
         let mut found = Vec::new();
-        let mut next = Some(self.key(Tag::Delivery, &cursor.to_bytes()));
+        let mut next = Some(self.key(QueueRow::Delivery, &cursor.to_bytes()));
         while let Some(start) = next
             && found.len() < limit.get()
             && (found.len() as u64) < count
@@ -465,7 +465,7 @@ mod tests {
 
     #[test]
     fn the_settings_keep_their_format() {
-        let settings = Settings {
+        let settings = QueueSettings {
             generation: 1,
             shards: 2,
             is_fifo: true,
@@ -483,7 +483,7 @@ mod tests {
 
     #[test]
     fn the_counters_keep_their_format() {
-        let index = |count| Index { count, cursor: Position { unix_ms: 8, sequence: 9 } };
+        let index = |count| IndexSummary { count, cursor: Position { unix_ms: 8, sequence: 9 } };
         let counters =
             Counters { last_sequence: 1, messages: index(2), ready: index(3), timers: index(4), delayed: 5 };
         assert_format(&counters, b"\x95\x01\x92\x02\x92\x08\x09\x92\x03\x92\x08\x09\x92\x04\x92\x08\x09\x05");

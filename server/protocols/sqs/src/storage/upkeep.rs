@@ -10,10 +10,10 @@ use elastickv_store::Transaction;
 use elastickv_types::Span;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Record, Tag, directory, home_shard, scan_records};
+use super::layout::{DirectoryRow, QueueRow, directory, home_shard, scan_records};
 use super::redrive::MoveHistory;
 use super::shard::{Counters, OpenQueue};
-use super::{Command, MoveStatus, MoveTask, QueueId, SHARDS};
+use super::{LeaderCommand, MoveStatus, MoveTask, QueueId, SHARDS};
 use crate::error::{Error, Result};
 
 const TIDY_STEPS: usize = 128;
@@ -80,11 +80,11 @@ impl Depth {
 
 impl Garbage {
     pub fn key(self) -> Bytes {
-        self.queue.record(Record::Garbage, &self.generation.to_be_bytes())
+        self.queue.record(DirectoryRow::Garbage, &self.generation.to_be_bytes())
     }
 }
 
-impl Command<Error> for Tidy {
+impl LeaderCommand<Error> for Tidy {
     const NAME: &'static str = "tidy";
     type Output = Depth;
 
@@ -123,7 +123,7 @@ fn expire(queue: &mut OpenQueue<'_>, number: u8) -> Result<bool> {
             return Ok(true);
         }
         // Without an entry, this step has already passed many deleted rows.
-        let Some(position) = shard.first(Tag::Delivery)? else { return Ok(false) };
+        let Some(position) = shard.first(QueueRow::Delivery)? else { return Ok(false) };
         if !queue.is_expired(position) {
             return Ok(true);
         }
@@ -133,7 +133,7 @@ fn expire(queue: &mut OpenQueue<'_>, number: u8) -> Result<bool> {
     Ok(false)
 }
 
-impl Command<Error> for FindWork {
+impl LeaderCommand<Error> for FindWork {
     const NAME: &'static str = "find-work";
     type Output = (Vec<MoveTask>, Vec<Garbage>);
 
@@ -144,11 +144,11 @@ impl Command<Error> for FindWork {
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
         let mut running = Vec::new();
         let mut garbage = Vec::new();
-        scan_records(rows, Record::MoveTasks, |MoveHistory { tasks }| {
+        scan_records(rows, DirectoryRow::MoveTasks, |MoveHistory { tasks }| {
             running.extend(tasks.into_iter().filter(|task| task.status == MoveStatus::Running));
             Ok(running.len() < MAX_WORK)
         })?;
-        scan_records(rows, Record::Garbage, |found| {
+        scan_records(rows, DirectoryRow::Garbage, |found| {
             garbage.push(found);
             Ok(garbage.len() < MAX_WORK)
         })?;
@@ -156,7 +156,7 @@ impl Command<Error> for FindWork {
     }
 }
 
-impl Command<Error> for DeleteGarbage {
+impl LeaderCommand<Error> for DeleteGarbage {
     const NAME: &'static str = "delete-garbage";
     type Output = Option<Bytes>;
 

@@ -9,7 +9,7 @@ mod update;
 use std::sync::Arc;
 
 pub use self::condition::check_in_operands;
-use self::tokens::{Token, TokenKind, tokenize};
+use self::tokens::{ExpressionToken, TokenKind, tokenize};
 use super::path::check_disjoint;
 use super::placeholders::Placeholders;
 use super::{Path, PathStep, Projection, is_reserved};
@@ -26,7 +26,7 @@ const MAX_SUBSTITUTED_NAMES_SIZE: usize = 1 << 20;
 
 pub(super) struct Parser<'a, 'r> {
     source: &'a str,
-    tokens: Vec<Token<'a>>,
+    tokens: Vec<ExpressionToken<'a>>,
     position: usize,
     depth: usize,
     placeholders: &'a mut Placeholders<'r>,

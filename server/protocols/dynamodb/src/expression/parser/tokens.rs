@@ -20,22 +20,22 @@ pub(super) enum TokenKind {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Token<'a> {
+pub(super) struct ExpressionToken<'a> {
     pub kind: TokenKind,
     pub text: &'a str,
     /// The position in the expression, in bytes.
     pub start: usize,
 }
 
-pub(super) fn tokenize(source: &str) -> Vec<Token<'_>> {
-    let mut tokens = Vec::<Token<'_>>::new();
+pub(super) fn tokenize(source: &str) -> Vec<ExpressionToken<'_>> {
+    let mut tokens = Vec::<ExpressionToken<'_>>::new();
     let mut rest = source;
     loop {
         rest = rest.trim_start_matches(|character: char| character.is_ascii() && character.is_whitespace());
         let is_in_brackets = tokens.last().is_some_and(|token| token.text == "[");
         let Some((kind, length)) = first_token(rest, is_in_brackets) else { return tokens };
         let Some((text, after)) = rest.split_at_checked(length) else { return tokens };
-        tokens.push(Token { kind, text, start: source.len() - rest.len() });
+        tokens.push(ExpressionToken { kind, text, start: source.len() - rest.len() });
         rest = after;
     }
 }
@@ -64,7 +64,7 @@ fn first_token(text: &str, is_in_brackets: bool) -> Option<(TokenKind, usize)> {
 }
 
 /// Whether a pair of parentheses contains nothing but another pair, as in `((a = b))`.
-pub(super) fn has_redundant_parentheses(tokens: &[Token<'_>]) -> bool {
+pub(super) fn has_redundant_parentheses(tokens: &[ExpressionToken<'_>]) -> bool {
     let mut open = Vec::new();
     let mut last_pair = None;
     for (position, token) in tokens.iter().enumerate() {

@@ -5,10 +5,10 @@
 //! operand    = path | value | function "(" operand "," operand ")" | "(" arithmetic ")"
 //! ```
 
-use super::tokens::{Token, TokenKind};
+use super::tokens::{ExpressionToken, TokenKind};
 use super::{MAX_OPERATORS, Parser, invalid_function, too_many_operators};
 use crate::error::{Error, Result};
-use crate::expression::{Action, Path, Update, UpdateValue};
+use crate::expression::{Path, Update, UpdateAction, UpdateValue};
 
 /// Errors about paths refer to the actions in this order.
 const SECTIONS: [&str; 4] = ["SET", "REMOVE", "ADD", "DELETE"];
@@ -28,7 +28,7 @@ impl Parser<'_, '_> {
             return Err(self.syntax_error());
         }
         let is_operator =
-            |token: &&Token<'_>| matches!(token.text, "+" | "-" | "if_not_exists" | "list_append");
+            |token: &&ExpressionToken<'_>| matches!(token.text, "+" | "-" | "if_not_exists" | "list_append");
         let operators = self.tokens.iter().filter(is_operator).count();
         self.finish()?;
         if operators > MAX_OPERATORS {
@@ -37,15 +37,15 @@ impl Parser<'_, '_> {
         Update::new(sections.into_iter().flat_map(|(_, actions)| actions).collect())
     }
 
-    fn action(&mut self, keyword: &str) -> Result<(Path, Action)> {
+    fn action(&mut self, keyword: &str) -> Result<(Path, UpdateAction)> {
         let path = self.path()?;
         let action = match keyword {
-            "SET" => Action::Set(self.require("=").and_then(|()| self.arithmetic())?),
-            "REMOVE" => Action::Remove,
+            "SET" => UpdateAction::Set(self.require("=").and_then(|()| self.arithmetic())?),
+            "REMOVE" => UpdateAction::Remove,
             _ => {
                 let value = self.value().ok_or_else(|| self.syntax_error())?;
                 self.check_operand_of_action(keyword, value.type_name());
-                if keyword == "ADD" { Action::Add(value) } else { Action::Delete(value) }
+                if keyword == "ADD" { UpdateAction::Add(value) } else { UpdateAction::Delete(value) }
             }
         };
         Ok((path, action))

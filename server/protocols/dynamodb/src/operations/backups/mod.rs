@@ -12,34 +12,34 @@ use super::tables::description::{
     describe_encryption, describe_projection, describe_stream, describe_ttl, non_empty, seconds, table_arn,
     without_nulls,
 };
-use super::{Access, Operation};
+use super::{Operation, TableAccess};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
 use crate::maintenance::copy::{self, Owner};
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::{Backup, Database, RecordKind};
 use crate::table::{Index, Table, name_of, resource_of};
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::new("CreateBackup", Access::Schema, create_backup)
+    Operation::new("CreateBackup", TableAccess::Schema, create_backup)
         .limits("The backup is stored in the same cluster, and is as large as the table without its indexes."),
-    Operation::new("DescribeBackup", Access::Read, describe_backup),
-    Operation::new("ListBackups", Access::Scan, list_backups),
-    Operation::new("DeleteBackup", Access::Schema, delete_backup),
-    Operation::new("RestoreTableFromBackup", Access::Schema, restore::from_backup),
-    Operation::new("RestoreTableToPointInTime", Access::Schema, restore::to_point_in_time)
+    Operation::new("DescribeBackup", TableAccess::Read, describe_backup),
+    Operation::new("ListBackups", TableAccess::Scan, list_backups),
+    Operation::new("DeleteBackup", TableAccess::Schema, delete_backup),
+    Operation::new("RestoreTableFromBackup", TableAccess::Schema, restore::from_backup),
+    Operation::new("RestoreTableToPointInTime", TableAccess::Schema, restore::to_point_in_time)
         .limits("See `UpdateContinuousBackups`. Restoring the current state works for every table."),
-    Operation::new("UpdateContinuousBackups", Access::Schema, recovery::update).limits(
+    Operation::new("UpdateContinuousBackups", TableAccess::Schema, recovery::update).limits(
         "Recovery reaches back only nine tenths of `--gc-retention`, even if `RecoveryPeriodInDays` is longer. \
          `EarliestRestorableDateTime` shows the real limit.",
     ),
-    Operation::new("DescribeContinuousBackups", Access::Read, recovery::describe),
+    Operation::new("DescribeContinuousBackups", TableAccess::Read, recovery::describe),
 ];
 
 const MAX_LISTED: i64 = 100;
 
 fn create_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let table = request.string("TableName").table_name().required();
     let name = request.string("BackupName").length(3..=255).required().to_owned();
     request.finish()?;
@@ -53,18 +53,18 @@ fn create_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 fn describe_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let backup = finish_with_backup(db, &Request::new(body))?;
+    let backup = finish_with_backup(db, &RequestReader::new(body))?;
     description(db, &backup, status(db, &backup)?)
 }
 
 fn delete_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let backup = finish_with_backup(db, &Request::new(body))?;
+    let backup = finish_with_backup(db, &RequestReader::new(body))?;
     let description = description(db, &backup, "DELETED")?;
     db.delete_backup(&backup).map(|()| description)
 }
 
 fn list_backups(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let table = request.string("TableName").table_name().optional().map(name_of);
     let limit = request.integer("Limit").range(1..=MAX_LISTED).optional().unwrap_or(MAX_LISTED) as usize;
     let after = request.string("ExclusiveStartBackupArn").length(37..=1024).optional();
@@ -94,8 +94,8 @@ fn list_backups(db: &Database<'_>, body: &Json) -> Result<Json> {
     Ok(without_nulls(json!({"BackupSummaries": summaries, "LastEvaluatedBackupArn": last})))
 }
 
-/// Reads the member `BackupArn`, and calls [`Request::finish`].
-fn finish_with_backup(db: &Database<'_>, request: &Request<'_>) -> Result<Backup> {
+/// Reads the member `BackupArn`, and calls [`RequestReader::finish`].
+fn finish_with_backup(db: &Database<'_>, request: &RequestReader<'_>) -> Result<Backup> {
     let arn = request.string("BackupArn").length(37..=1024).required();
     request.finish()?;
     db.backup(resource_of(arn))?
@@ -114,7 +114,7 @@ fn source_table(db: &Database<'_>, name_or_arn: &str) -> Result<Table> {
 }
 
 /// Returns a Unix time in milliseconds.
-fn read_time(request: &Request<'_>, member: &str) -> Result<Option<u64>> {
+fn read_time(request: &RequestReader<'_>, member: &str) -> Result<Option<u64>> {
     let wrong_type = || Error::serialization(format!("{member} must be a number of seconds"));
     let seconds = request.get(member).map(|json| json.as_f64().ok_or_else(wrong_type)).transpose()?;
     Ok(seconds.map(|seconds| (seconds * 1000.0).round() as u64))

@@ -7,7 +7,7 @@ use super::source_table;
 use crate::Json;
 use crate::error::{Error, Exception, Result};
 use crate::operations::tables::description::seconds;
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::Database;
 use crate::table::{Recovery, Table};
 
@@ -17,14 +17,14 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 const REPORTED_LAG_MS: u64 = 60_000;
 
 pub fn describe(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let name = request.string("TableName").table_name().required();
     request.finish()?;
     Ok(description(db, &source_table(db, name)?))
 }
 
 pub fn update(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let name = request.string("TableName").table_name().required();
     let member = "PointInTimeRecoverySpecification";
     let days = request.structure(member, member).not_null().optional().and_then(|wanted| {

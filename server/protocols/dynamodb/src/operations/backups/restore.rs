@@ -15,12 +15,12 @@ use crate::operations::tables::options::Encryption;
 use crate::operations::tables::refuse_members;
 use crate::operations::tables::schema::{IndexDefinition, read_indexes, remove_unused_attributes};
 use crate::operations::tables::update::change_capacity;
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::Database;
 use crate::table::{Index, Restore, Table};
 
 /// The new table, and how it differs from the source.
-struct Target<'a> {
+struct TargetTable<'a> {
     name: &'a str,
     is_provisioned: Option<bool>,
     capacity: CapacityChange,
@@ -30,8 +30,8 @@ struct Target<'a> {
 }
 
 pub fn from_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
-    let target = Target::read(&request)?;
+    let request = RequestReader::new(body);
+    let target = TargetTable::read(&request)?;
     let backup = finish_with_backup(db, &request)?;
     if copy::find(db, backup.dataset)?.is_some() {
         let message = format!("Backup is being created: {}", db.arn(&backup.resource()));
@@ -42,8 +42,8 @@ pub fn from_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 pub fn to_point_in_time(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
-    let target = Target::read(&request)?;
+    let request = RequestReader::new(body);
+    let target = TargetTable::read(&request)?;
     let [name, arn] =
         ["SourceTableName", "SourceTableArn"].map(|member| request.string(member).table_name().optional());
     let time_ms = read_time(&request, "RestoreDateTime")?;
@@ -77,8 +77,8 @@ fn start(
     Ok(json!({"TableDescription": describe(db, &table, Status::of(&table))?}))
 }
 
-impl<'a> Target<'a> {
-    fn read(request: &Request<'a>) -> Result<Self> {
+impl<'a> TargetTable<'a> {
+    fn read(request: &RequestReader<'a>) -> Result<Self> {
         refuse_members(request, &["VectorIndexOverride"])?;
         Ok(Self {
             name: request.string("TargetTableName").name().required(),

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::description::seconds;
 use crate::Json;
 use crate::error::{Error, Result};
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::table::Capacity;
 
 pub const MEMBERS: [&str; 2] = ["ProvisionedThroughput", "OnDemandThroughput"];
@@ -35,7 +35,7 @@ pub struct Subject<'a> {
 }
 
 /// Returns whether the billing mode is `PROVISIONED`.
-pub fn read_billing_mode(request: &Request<'_>, member: &'static str) -> Option<bool> {
+pub fn read_billing_mode(request: &RequestReader<'_>, member: &'static str) -> Option<bool> {
     request
         .string(member)
         .one_of(&["PROVISIONED", "PAY_PER_REQUEST"])
@@ -44,7 +44,7 @@ pub fn read_billing_mode(request: &Request<'_>, member: &'static str) -> Option<
 }
 
 impl CapacityChange {
-    pub fn read(request: &Request<'_>, [provisioned, on_demand]: [&'static str; 2]) -> Self {
+    pub fn read(request: &RequestReader<'_>, [provisioned, on_demand]: [&'static str; 2]) -> Self {
         let provisioned = request.structure(provisioned, "ProvisionedThroughput").optional().map(|units| {
             // AWS reports the write units first.
             let write = units.long(PROVISIONED[1]).range(1..).required();

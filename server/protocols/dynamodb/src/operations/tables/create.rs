@@ -10,14 +10,14 @@ use super::{finish_with_name_check, refuse_members};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
 use crate::operations::{policies, tags};
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::{Database, TableSecret};
 use crate::table::{KeyAttribute, KeySchema, Table, TableSettings};
 
 const UNSUPPORTED: &[&str] = &["VectorIndexes", "GlobalTableSourceArn", "GlobalTableSettingsReplicationMode"];
 
 pub fn create_table(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let is_provisioned = read_billing_mode(&request, "BillingMode").unwrap_or(true);
     let capacity = CapacityChange::read(&request, capacity::MEMBERS);
     let key = KeyDefinition::read(&request, false);

@@ -10,34 +10,34 @@ pub mod update;
 use serde_json::json;
 
 use self::description::{Status, describe, without_nulls};
-use super::{Access, Operation};
+use super::{Operation, TableAccess};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::Database;
 use crate::table::{Table, name_of};
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::new("CreateTable", Access::Schema, create::create_table).limits(
+    Operation::new("CreateTable", TableAccess::Schema, create::create_table).limits(
         "The table is usable at once. Throughput, table class and `SSESpecification` are stored, but have no effect. \
          No vector indexes and no global tables.",
     ),
-    Operation::new("UpdateTable", Access::Schema, update::update_table)
+    Operation::new("UpdateTable", TableAccess::Schema, update::update_table)
         .limits("As `CreateTable`. A deleted index disappears at once."),
-    Operation::new("DeleteTable", Access::Schema, delete_table).limits("The table disappears at once."),
-    Operation::new("DescribeTable", Access::Read, describe_table).limits("Item counts and sizes are always current."),
-    Operation::new("ListTables", Access::Scan, list_tables),
+    Operation::new("DeleteTable", TableAccess::Schema, delete_table).limits("The table disappears at once."),
+    Operation::new("DescribeTable", TableAccess::Read, describe_table).limits("Item counts and sizes are always current."),
+    Operation::new("ListTables", TableAccess::Scan, list_tables),
 ];
 
 const MAX_LISTED: i64 = 100;
 
 fn describe_table(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let table = existing_table(db, finish_with_table_name(&Request::new(body))?)?;
+    let table = existing_table(db, finish_with_table_name(&RequestReader::new(body))?)?;
     Ok(json!({"Table": describe(db, &table, Status::of(&table))?}))
 }
 
 fn list_tables(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let after = request.string("ExclusiveStartTableName").name().optional();
     let limit = request.integer("Limit").range(1..=MAX_LISTED).optional().unwrap_or(MAX_LISTED) as usize;
     request.finish()?;
@@ -49,7 +49,7 @@ fn list_tables(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 fn delete_table(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let table = existing_table(db, finish_with_table_name(&Request::new(body))?)?;
+    let table = existing_table(db, finish_with_table_name(&RequestReader::new(body))?)?;
     if table.settings.deletion_protection {
         return Err(Error::validation(
             "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection \
@@ -61,8 +61,8 @@ fn delete_table(db: &Database<'_>, body: &Json) -> Result<Json> {
     Ok(json!({"TableDescription": description}))
 }
 
-/// Like [`Request::finish`]. For operations on whole tables, AWS checks `TableName` before all other constraints.
-pub fn finish_with_table_name<'a>(request: &Request<'a>) -> Result<&'a str> {
+/// Like [`RequestReader::finish`]. For operations on whole tables, AWS checks `TableName` before all other constraints.
+pub fn finish_with_table_name<'a>(request: &RequestReader<'a>) -> Result<&'a str> {
     finish_with_name_check(request, |name| {
         if !name.starts_with("arn:") && !(3..=255).contains(&name.len()) {
             return Err(Error::validation(
@@ -75,7 +75,7 @@ pub fn finish_with_table_name<'a>(request: &Request<'a>) -> Result<&'a str> {
 }
 
 fn finish_with_name_check<'a>(
-    request: &Request<'a>,
+    request: &RequestReader<'a>,
     check: impl FnOnce(&str) -> Result<()>,
 ) -> Result<&'a str> {
     let name = request.string("TableName").optional();
@@ -102,7 +102,7 @@ pub fn active_table(db: &Database<'_>, name: &str) -> Result<Table> {
 }
 
 /// Refuses a request that asks for a missing feature.
-pub fn refuse_members(request: &Request<'_>, names: &[&str]) -> Result<()> {
+pub fn refuse_members(request: &RequestReader<'_>, names: &[&str]) -> Result<()> {
     let is_used =
         |name: &str| request.get(name).is_some_and(|json| !json.as_array().is_some_and(Vec::is_empty));
     let used = names.iter().find(|name| is_used(name));

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::error::{Error, Result};
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::{Database, StreamViewType};
 use crate::table::{Table, TableSettings};
 
@@ -29,7 +29,7 @@ pub struct Encryption<'a> {
 }
 
 impl<'a> Options<'a> {
-    pub fn read(request: &Request<'a>) -> Self {
+    pub fn read(request: &RequestReader<'a>) -> Self {
         let stream =
             request.structure("StreamSpecification", "StreamSpecification").optional().map(|stream| {
                 let view_types = ["OLD_IMAGE", "KEYS_ONLY", "NEW_AND_OLD_IMAGES", "NEW_IMAGE"];
@@ -84,7 +84,7 @@ impl<'a> Options<'a> {
 }
 
 impl<'a> Encryption<'a> {
-    pub fn read(request: &Request<'a>, member: &'static str) -> Option<Self> {
+    pub fn read(request: &RequestReader<'a>, member: &'static str) -> Option<Self> {
         let encryption = request.structure(member, "SSESpecification").optional()?;
         encryption.string("SSEType").one_of(&["AES256", "KMS"]).optional();
         let key = encryption.string("KMSMasterKeyId").length(..=2048).optional();

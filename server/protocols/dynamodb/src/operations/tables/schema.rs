@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::capacity::{self, CapacityChange, Subject};
 use crate::error::{Error, Result};
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::Database;
 use crate::table::{Capacity, Index, IndexProjection, KeyAttribute, KeySchema, KeyType, Table};
 
@@ -28,8 +28,8 @@ pub struct IndexDefinition<'a> {
     capacity: CapacityChange,
 }
 
-pub fn read_attributes(definitions: &[Request<'_>]) -> Vec<KeyAttribute> {
-    let read = |definition: &Request<'_>| {
+pub fn read_attributes(definitions: &[RequestReader<'_>]) -> Vec<KeyAttribute> {
+    let read = |definition: &RequestReader<'_>| {
         let name = definition.string("AttributeName").length(1..=255).required().to_owned();
         let kind = match definition.string("AttributeType").one_of(&["B", "N", "S"]).required() {
             "B" => KeyType::B,
@@ -42,7 +42,7 @@ pub fn read_attributes(definitions: &[Request<'_>]) -> Vec<KeyAttribute> {
 }
 
 pub fn read_indexes<'a>(
-    request: &Request<'a>,
+    request: &RequestReader<'a>,
     member: &'static str,
     is_global: bool,
 ) -> Option<Vec<IndexDefinition<'a>>> {
@@ -52,11 +52,11 @@ pub fn read_indexes<'a>(
 }
 
 impl<'a> KeyDefinition<'a> {
-    pub fn read(parent: &Request<'a>, is_global: bool) -> Self {
+    pub fn read(parent: &RequestReader<'a>, is_global: bool) -> Self {
         let elements = parent.structures("KeySchema", "KeySchemaElement").length(1..).required();
         let max = if is_global { 2 * MAX_KEY_ATTRIBUTES } else { 2 };
         if elements.len() > max {
-            let show = |element: &Request<'_>| {
+            let show = |element: &RequestReader<'_>| {
                 let text = |name| element.get(name).and_then(|json| json.as_str()).unwrap_or("null");
                 format!(
                     "KeySchemaElement(attributeName={}, keyType={})",
@@ -70,7 +70,7 @@ impl<'a> KeyDefinition<'a> {
                 elements.iter().map(show).collect::<Vec<_>>().join(", ")
             ));
         }
-        let read = |element: &Request<'a>| {
+        let read = |element: &RequestReader<'a>| {
             let name = element.string("AttributeName").length(1..=255).required();
             (name, element.string("KeyType").one_of(&["HASH", "RANGE"]).required())
         };
@@ -130,7 +130,7 @@ impl<'a> KeyDefinition<'a> {
 }
 
 impl<'a> IndexDefinition<'a> {
-    pub fn read(index: &Request<'a>, is_global: bool) -> Self {
+    pub fn read(index: &RequestReader<'a>, is_global: bool) -> Self {
         // The order of reading is the order of the errors. It depends on the kind of the index.
         let read_name = || index.string("IndexName").name().required();
         let name = (!is_global).then(read_name);

@@ -12,7 +12,7 @@ use super::{active_table, finish_with_table_name, refuse_members};
 use crate::Json;
 use crate::error::{Error, Exception, Result};
 use crate::maintenance::backfill;
-use crate::request::Request;
+use crate::request::RequestReader;
 use crate::storage::Database;
 use crate::table::{Backfill, Index, KeyAttribute, Table};
 
@@ -32,7 +32,7 @@ enum IndexChange<'a> {
 }
 
 pub fn update_table(db: &Database<'_>, body: &Json) -> Result<Json> {
-    let request = Request::new(body);
+    let request = RequestReader::new(body);
     let capacity = CapacityChange::read(&request, capacity::MEMBERS);
     let updates = request.structures("GlobalSecondaryIndexUpdates", "GlobalSecondaryIndexUpdate").optional();
     let updates: Vec<_> = updates.iter().flatten().map(IndexChange::read).collect();
@@ -113,9 +113,9 @@ fn check_index_changes(updates: &[Vec<IndexChange<'_>>]) -> Result<()> {
 }
 
 impl<'a> IndexChange<'a> {
-    fn read(element: &Request<'a>) -> Vec<Self> {
+    fn read(element: &RequestReader<'a>) -> Vec<Self> {
         let action = |kind| element.structure(kind, &format!("{kind}GlobalSecondaryIndexAction")).optional();
-        let name = |action: &Request<'a>| action.string("IndexName").name().required();
+        let name = |action: &RequestReader<'a>| action.string("IndexName").name().required();
         let update = action("Update").map(|update| {
             let (name, capacity) = (name(&update), CapacityChange::read(&update, capacity::MEMBERS));
             if capacity.is_empty() {
