@@ -221,12 +221,14 @@ pub fn referenced_row(key: &[u8], value: &Bytes) -> Option<Bytes> {
     }
 }
 
-/// The type of a root row, without parsing the rest. An unknown type counts as a string.
+/// The type of a root row, without parsing the rest. An unknown type counts as a string, so that a client can still
+/// list and delete the key. [`RootValue::parse`] refuses such a row.
 pub fn key_type(row: &[u8]) -> KeyType {
-    KeyType::ALL
-        .into_iter()
-        .find(|key_type| row.first() == Some(&(*key_type as u8)))
-        .unwrap_or(KeyType::String)
+    known_key_type(row).unwrap_or(KeyType::String)
+}
+
+fn known_key_type(row: &[u8]) -> Option<KeyType> {
+    KeyType::ALL.into_iter().find(|key_type| row.first() == Some(&(*key_type as u8)))
 }
 
 /// The name in a root row, and the bytes after it.
@@ -245,7 +247,7 @@ fn begin_root(key_type: KeyType, name: &[u8], body_bytes: usize) -> Vec<u8> {
 
 impl RootValue {
     pub fn parse(row: Bytes) -> Result<Self> {
-        match (key_type(&row), split_name(row)?.1) {
+        match (known_key_type(&row).ok_or(DAMAGED)?, split_name(row)?.1) {
             (KeyType::String, body) => Ok(Self::String(body)),
             (key_type, body) => CollectionRoot::parse(key_type, body).map(Self::Collection).ok_or(DAMAGED),
         }
@@ -326,6 +328,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_root_of_an_unknown_type_is_not_read_as_a_string() {
+        let mut row = RootValue::String("value".into()).encode(b"name").to_vec();
+        assert!(RootValue::parse(row.clone().into()).is_ok());
+        row[0] = u8::MAX;
+        assert!(RootValue::parse(row.into()).is_err());
+    }
 
     proptest! {
         #[test]
