@@ -198,7 +198,8 @@ impl Port {
             .max_buf_size(MAX_HEADER_BYTES)
             .writev(true)
             .serve_connection(TokioIo::new(stream), handler);
-        let (mut served, mut expired) = (pin!(served), pin!(connection.expired()));
+        let mut served = pin!(served);
+        let mut expired = pin!(connection.expired());
         tokio::select! {
             _ = &mut served => return,
             () = &mut expired => return,
@@ -341,7 +342,8 @@ async fn collect(
     body: &mut (impl Body<Data = Bytes> + Unpin),
     account: &MemoryAccount,
 ) -> Result<RequestBody, StatusCode> {
-    let (mut bytes, charge) = (Vec::new(), account.new_charge());
+    let mut bytes = Vec::new();
+    let charge = account.new_charge();
     while let Some(frame) = body.frame().await {
         let data = frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default();
         if bytes.len() + data.len() > MAX_BODY_BYTES {

@@ -41,7 +41,9 @@ pub fn parse_json(body: &[u8], memory: &MemoryBudget) -> Result<ParsedBody, Pars
 
 /// Estimates the memory of the parsed JSON tree.
 fn parsed_size(body: &[u8]) -> usize {
-    let (mut size, mut is_in_string, mut bytes) = (body.len(), false, body.iter());
+    let mut size = body.len();
+    let mut is_in_string = false;
+    let mut bytes = body.iter();
     while let Some(byte) = bytes.next() {
         match (byte, is_in_string) {
             (b'"', _) => is_in_string = !is_in_string,
@@ -60,7 +62,8 @@ mod tests {
 
     #[test]
     fn only_the_structure_of_a_body_counts_against_the_limit() {
-        let (memory, objects) = (MemoryBudget::new(1 << 30), r#"{\"\":0},"#.repeat(1 << 20));
+        let memory = MemoryBudget::new(1 << 30);
+        let objects = r#"{\"\":0},"#.repeat(1 << 20);
         assert!(parse_json(format!(r#"["{objects}"]"#).as_bytes(), &memory).is_ok());
         let refusal = parse_json(format!("[{}0]", objects.replace('\\', "")).as_bytes(), &memory).err();
         assert!(matches!(refusal, Some(ParseError::TooManyValues)));
@@ -68,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_parsed_request_counts_against_the_budget() {
-        let (memory, body) = (MemoryBudget::new(16 << 20), format!("[{}0]", "{},".repeat(10_000)));
+        let memory = MemoryBudget::new(16 << 20);
+        let body = format!("[{}0]", "{},".repeat(10_000));
         let first = parse_json(body.as_bytes(), &memory).unwrap();
         let larger = format!("[{body},{body}]");
         assert!(matches!(parse_json(larger.as_bytes(), &memory), Err(ParseError::NoMemory(_))));

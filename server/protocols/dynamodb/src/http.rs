@@ -66,7 +66,8 @@ impl HttpHandler for DynamodbService {
         connection: &HttpConnection,
         request: Request<Incoming>,
     ) -> http::Result<http::Response<Full<Bytes>>> {
-        let ((request, body), request_id) = (request.into_parts(), new_request_id());
+        let (request, body) = request.into_parts();
+        let request_id = new_request_id();
         let response = http::Response::builder().header("x-amzn-requestid", &request_id);
         let target = aws::header(&request, "x-amz-target").unwrap_or_default();
         let operation =
@@ -159,7 +160,8 @@ impl Exchange<'_> {
 
     /// A write also needs the role `read`, because conditions and return values reveal data.
     fn authorize(&self, identity: Identity, call: &str, access: TableAccess) -> Result<()> {
-        let (service, address) = (self.service, &self.connection.address);
+        let service = self.service;
+        let address = &self.connection.address;
         let is_read = matches!(access, TableAccess::Read | TableAccess::Scan);
         let roles: &[Role] = if is_read { &[Role::Read] } else { &[Role::Read, Role::Write] };
         let identity = service.port.store.authorize_identified(Ok(identity), roles, call, *address).map_err(

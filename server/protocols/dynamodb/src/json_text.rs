@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_response_stops_growing_at_the_limit() {
-        let (part, mut taken) = (JsonText(vec![b'1'; MAX_RESPONSE_BYTES / 4]), 0);
+        let part = JsonText(vec![b'1'; MAX_RESPONSE_BYTES / 4]);
+        let mut taken = 0;
         let list: JsonText = std::iter::repeat_n(part, 10).inspect(|_| taken += 1).collect();
         let response = JsonText::object([("Items", list)]);
         assert_eq!((taken, response.size()), (4, MAX_RESPONSE_BYTES + 1));

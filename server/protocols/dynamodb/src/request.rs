@@ -353,7 +353,8 @@ pub fn enveloped(error: Error) -> Error {
 }
 
 fn violations_error(violations: &[String]) -> Error {
-    let (count, list) = (violations.len(), violations.join("; "));
+    let count = violations.len();
+    let list = violations.join("; ");
     let errors = if count == 1 { "error" } else { "errors" };
     Error::validation(format!("{count} validation {errors} detected: {list}"))
 }

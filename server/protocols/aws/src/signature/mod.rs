@@ -104,7 +104,8 @@ impl<'a> Signature<'a> {
         let key = signing_key(known(secret)?, &self.scope);
         let request_hash = sha256(&self.canonical_request(path, payload_hash));
         let text = format!("{ALGORITHM}\n{}\n{}\n{request_hash}", self.date, self.scope.join("/"));
-        verify_hex(&key, &text, &self.hex).map(|()| key)
+        verify_hex(&key, &text, &self.hex)?;
+        Ok(key)
     }
 
     fn signs(&self, header: &str) -> bool {
@@ -119,9 +120,11 @@ impl<'a> Signature<'a> {
                 "Date must be in ISO-8601 'basic format'. Got '{date}'. See http://en.wikipedia.org/wiki/ISO_8601"
             ))
         })?;
-        let (signed, skew) = (parsed.as_second(), MAX_SKEW_MINUTES * 60);
+        let signed = parsed.as_second();
+        let skew = MAX_SKEW_MINUTES * 60;
         let lifetime = self.expires_seconds.map_or(skew, |seconds| seconds.clamp(0, max_lifetime));
-        let (earliest, latest) = (now.saturating_sub(lifetime), now.saturating_add(skew));
+        let earliest = now.saturating_sub(lifetime);
+        let latest = now.saturating_add(skew);
         let (problem, limit, sign, seconds) = match signed {
             _ if signed < earliest => (format!("expired: {date} is now earlier"), earliest, '-', lifetime),
             _ if signed > latest => (format!("not yet current: {date} is still later"), latest, '+', skew),
@@ -139,7 +142,8 @@ impl<'a> Signature<'a> {
         if let Some(name) = self.service.signed_headers.iter().find(|name| !self.signs(name)) {
             return Err(invalid(format!("'{name}' must be a 'SignedHeader' in the AWS Authorization.")));
         }
-        let (Self { algorithm, date, .. }, [day, _, service, terminator]) = (self, &self.scope);
+        let Self { algorithm, date, .. } = self;
+        let [day, _, service, terminator] = &self.scope;
         if algorithm != ALGORITHM {
             return Err(incomplete(format!(
                 "Unsupported AWS 'algorithm': '{algorithm}' (only {ALGORITHM} for now). "
@@ -209,7 +213,8 @@ fn mismatch() -> Refusal {
 
 fn header_fields<'a>(request: &'a Parts, authorization: &'a str) -> Result<Fields<'a>> {
     let mut words = authorization.split([' ', ',']);
-    let (algorithm, mut missing) = (words.next().unwrap_or_default(), String::new());
+    let algorithm = words.next().unwrap_or_default();
+    let mut missing = String::new();
     let [credential, signature, signed_headers] = ["Credential", "Signature", "SignedHeaders"].map(|name| {
         words.clone().find_map(|word| word.strip_prefix(name)?.strip_prefix('=')).unwrap_or_else(|| {
             missing += &format!("Authorization header requires '{name}' parameter. ");
@@ -220,10 +225,10 @@ fn header_fields<'a>(request: &'a Parts, authorization: &'a str) -> Result<Field
         missing += "Authorization header requires existence of either a 'X-Amz-Date' or a 'Date' header. ";
         ""
     });
-    match missing.is_empty() {
-        true => Ok([algorithm, credential, signature, signed_headers, date].map(Cow::Borrowed)),
-        false => Err(incomplete(format!("{missing}Authorization={authorization}"))),
+    if !missing.is_empty() {
+        return Err(incomplete(format!("{missing}Authorization={authorization}")));
     }
+    Ok([algorithm, credential, signature, signed_headers, date].map(Cow::Borrowed))
 }
 
 fn query_fields<'a>(query: &BTreeMap<Cow<'a, str>, Cow<'a, str>>) -> Result<Fields<'a>> {
@@ -236,10 +241,10 @@ fn query_fields<'a>(query: &BTreeMap<Cow<'a, str>, Cow<'a, str>>) -> Result<Fiel
             Cow::default()
         })
     });
-    match missing.is_empty() {
-        true => Ok(fields),
-        false => Err(incomplete(format!("{missing}Re-examine the query-string parameters."))),
+    if !missing.is_empty() {
+        return Err(incomplete(format!("{missing}Re-examine the query-string parameters.")));
     }
+    Ok(fields)
 }
 
 pub fn query_parameters(request: &Parts) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
@@ -308,7 +313,8 @@ mod tests {
             .iter()
             .fold(request, |request, (name, text)| request.header(*name, text.replace(from, to)));
         let (request, ()) = request.body(()).unwrap().into_parts();
-        let (secret, body) = ("secret".replace(from, to), body.replace(from, to));
+        let secret = "secret".replace(from, to);
+        let body = body.replace(from, to);
         let signature = Signature::parse(
             Service { name: "dynamodb", signed_headers: &["Host", "X-Amz-Target"] },
             &request,

@@ -86,7 +86,8 @@ impl From<Result<Bytes>> for OperationResponse {
 
 impl From<Error> for OperationResponse {
     fn from(error: Error) -> Self {
-        let (status, exception) = (error.status().into(), error.exception.name());
+        let status = error.status().into();
+        let exception = error.exception.name();
         error.into_body().finish().map_or_else(Self::from, |body| Self { status, body, exception })
     }
 }
@@ -151,10 +152,11 @@ impl Procedure for RunOperation {
             Ok(parsed) => parsed,
             Err(error) => return Ok((Some(error.into()), false)),
         };
-        let (home, access) =
-            (Home { group: place.group, partition: &routed.route.home }, parsed.operation.access);
+        let home = Home { group: place.group, partition: &routed.route.home };
+        let access = parsed.operation.access;
         if !routed.may_write {
-            let (parsed, pace) = (Arc::new(parsed), ReadPace::Sliced(self.store.request_timeout()));
+            let parsed = Arc::new(parsed);
+            let pace = ReadPace::Sliced(self.store.request_timeout());
             return self
                 .executor
                 .read(home, Freshness::Acknowledged, pace, move |rows| parsed.answer(rows))
@@ -180,8 +182,8 @@ impl RunOperation {
 impl ParsedCall {
     fn answer(&self, rows: &Transaction) -> Answer {
         let RoutedCall { call, route, .. } = &*self.routed;
-        let (mut db, mut is_outdated) =
-            (Database::for_client(rows, &self.shared, &call.region, &call.permissions), false);
+        let mut db = Database::for_client(rows, &self.shared, &call.region, &call.permissions);
+        let mut is_outdated = false;
         let mut run = || {
             if let Some(revision) = route.revision {
                 is_outdated = db.use_copy_in(&route.home)? != Some(revision);

@@ -100,8 +100,8 @@ impl TableCache {
     }
 
     async fn load(&self, store: &Store, name: &str) -> Result<Option<Arc<Table>>> {
-        let (stored, cached) =
-            ((name.to_owned(), DefinitionSource::Store), (name.to_owned(), DefinitionSource::Cache));
+        let stored = (name.to_owned(), DefinitionSource::Store);
+        let cached = (name.to_owned(), DefinitionSource::Cache);
         let mut stored =
             std::pin::pin!(store.call_home(self, DYNAMODB_DEFINITIONS, &stored, CallKind::LongRead));
         // The group of the definitions may be down, and that must not stop the items in other groups.
@@ -140,7 +140,8 @@ impl Procedure for TableCache {
         let table = match source {
             DefinitionSource::Cache => self.tables.read().get(name).cloned(),
             DefinitionSource::Store => {
-                let (name, shared) = (name.clone(), self.shared.clone());
+                let name = name.clone();
+                let shared = self.shared.clone();
                 // The operation itself reports a damaged definition.
                 let read = move |rows: &Transaction| {
                     Database::for_background(rows, &shared).definition(&name).ok()?

@@ -29,7 +29,8 @@ impl KeyCondition {
     /// Fails if the condition is invalid for every key schema.
     pub fn new(condition: Condition) -> Result<Self> {
         let mut tests = Self(Vec::new());
-        tests.add(condition).map(|()| tests)
+        tests.add(condition)?;
+        Ok(tests)
     }
 
     fn add(&mut self, condition: Condition) -> Result<()> {
@@ -86,7 +87,8 @@ impl KeyCondition {
     }
 
     fn check_attributes(&self, schema: &KeySchema) -> Result<(), String> {
-        let (given, defined) = (self.0.len(), schema.attributes().count());
+        let given = self.0.len();
+        let defined = schema.attributes().count();
         if given > defined {
             return Err(format!(
                 "The number of query conditions ({given}) exceeds the number of key attributes defined in the \

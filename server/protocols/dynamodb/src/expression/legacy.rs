@@ -261,7 +261,9 @@ fn comparison(path: Path, operator: &str, values: Vec<AttributeValue>) -> Result
 
 /// `IN` can have thousands of values here, so it searches a set. The values have one of the ordered types.
 fn into_set(values: Vec<AttributeValue>) -> AttributeValue {
-    let (mut strings, mut numbers, mut binaries) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut strings = BTreeSet::new();
+    let mut numbers = BTreeSet::new();
+    let mut binaries = BTreeSet::new();
     for value in values {
         match value {
             AttributeValue::S(text) => strings.insert(text),

@@ -133,7 +133,8 @@ impl Expressions {
             // The caller reports the missing key condition, which is the likely reason for unused placeholders.
             return Ok(expressions);
         }
-        placeholders.check_all_used().map(|()| expressions)
+        placeholders.check_all_used()?;
+        Ok(expressions)
     }
 
     /// Checks how the filter of a Query or Scan uses key attributes.

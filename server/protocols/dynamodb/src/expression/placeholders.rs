@@ -94,7 +94,8 @@ impl<'a, T: Clone> Substitutions<'a, T> {
         if unused.is_empty() {
             return Ok(());
         }
-        let (parameter, keys) = (self.parameter, unused.join(", "));
+        let parameter = self.parameter;
+        let keys = unused.join(", ");
         Err(Error::validation(format!(
             "Value provided in {parameter} unused in expressions: keys: {{{keys}}}"
         )))

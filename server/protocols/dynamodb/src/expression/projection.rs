@@ -38,7 +38,8 @@ fn select(value: &AttributeValue, paths: &[Vec<PathStep>], depth: usize) -> Opti
     if paths.first()?.len() == depth {
         return Some(value.clone());
     }
-    let (mut map, mut list) = (Item::new(), Vec::new());
+    let mut map = Item::new();
+    let mut list = Vec::new();
     for group in paths.chunk_by(|a, b| a.get(depth) == b.get(depth)) {
         let step = group.first()?.get(depth)?;
         match (step, step.get(value).and_then(|child| select(child, group, depth + 1))) {

@@ -99,7 +99,8 @@ impl Update {
     /// Returns the new item. The caller must check its size and depth.
     pub fn apply(&self, old: &Item) -> Result<Item> {
         let mut budget = Budget(MAX_COPIED_SIZE);
-        let (mut writes, mut removals) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut removals = Vec::new();
         // AWS reports the errors of ADD and DELETE first.
         let (sets, others): (Vec<_>, Vec<_>) =
             self.actions.iter().partition(|(_, action)| matches!(action, UpdateAction::Set(_)));

@@ -58,11 +58,14 @@ fn batch_get_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
         return Err(Error::validation("Too many items requested for the BatchGetItem call"));
     }
     let projections = read_projections(&tables)?;
-    let (mut responses, mut unprocessed, mut total) = (Vec::new(), Vec::new(), ReadTotal::default());
+    let mut responses = Vec::new();
+    let mut unprocessed = Vec::new();
+    let mut total = ReadTotal::default();
     for (gets, projection) in tables.iter().zip(projections) {
         let table = keys::find_table(db, gets.name)?;
         gets.keys.iter().try_for_each(|key| keys::check_key(&table, key))?;
-        let (mut items, mut unread) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut unread = Vec::new();
         for key in &gets.keys {
             let item = if total.is_too_large() { None } else { db.get_item(&table, key)? };
             let size = item.as_ref().map_or(0, item_size);
@@ -153,7 +156,8 @@ impl TableGets<'_> {
 
 fn batch_write_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     let request = RequestReader::new(body);
-    let (mut capacity, mut collections) = (Capacity::read(&request), CollectionMetrics::read(&request));
+    let mut capacity = Capacity::read(&request);
+    let mut collections = CollectionMetrics::read(&request);
     let writes = read_writes(&request)?;
     let targets = writes.iter().map(|write| Ok((keys::find_table(db, write.table_name)?, &write.write)));
     let targets = targets.collect::<Result<Vec<_>>>()?;
@@ -161,7 +165,8 @@ fn batch_write_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
         return Err(duplicate_keys());
     }
     targets.iter().try_for_each(|(table, write)| check_keys(table, write))?;
-    let (mut unprocessed, earlier_bytes) = (BTreeMap::<_, Vec<_>>::new(), db.rows.write_size().bytes);
+    let mut unprocessed = BTreeMap::<_, Vec<_>>::new();
+    let earlier_bytes = db.rows.write_size().bytes;
     for ((table, write), BatchWrite { table_name, json, .. }) in targets.iter().zip(&writes) {
         if db.rows.write_size().bytes > earlier_bytes + MAX_BYTES {
             unprocessed.entry(*table_name).or_default().push(json);
@@ -244,7 +249,8 @@ mod tests {
     #[test]
     fn long_numbers_fill_a_batch_before_its_items_reach_the_size_limit() {
         let value = AttributeValue::L(vec![AttributeValue::N(Number::parse("1e125").unwrap()); 1000]);
-        let (text, mut total) = (JsonText::new(&value), ReadTotal::default());
+        let text = JsonText::new(&value);
+        let mut total = ReadTotal::default();
         while !total.is_too_large() {
             total.add(value.size(), Some(&text));
         }

@@ -33,7 +33,8 @@ fn get_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     let request = RequestReader::new(body);
     let key = request.item("Key").required();
     let name = keys::read_table_name(&request);
-    let (mut capacity, mode) = (Capacity::read(&request), ReadMode::read(&request));
+    let mut capacity = Capacity::read(&request);
+    let mode = ReadMode::read(&request);
     ExpressionUse::Get.check_types(&request);
     request.finish()?;
     let projection = Expressions::read(body, ExpressionUse::Get)?.projection;
@@ -69,10 +70,12 @@ fn update_item(db: &Database<'_>, body: &Json) -> Result<JsonText> {
 }
 
 fn write_item(db: &Database<'_>, body: &Json, change: ItemChange) -> Result<JsonText> {
-    let (request, is_update) = (RequestReader::new(body), matches!(change, ItemChange::Update(_)));
+    let request = RequestReader::new(body);
+    let is_update = matches!(change, ItemChange::Update(_));
     let name = keys::read_table_name(&request);
     let item = request.item(if matches!(change, ItemChange::Put) { "Item" } else { "Key" }).required();
-    let (mut capacity, returned) = (Capacity::read(&request), ReturnValues::read(&request));
+    let mut capacity = Capacity::read(&request);
+    let returned = ReturnValues::read(&request);
     let mut collections = CollectionMetrics::read(&request);
     let returns_item_on_failure = read_returns_item_on_failure(&request);
     let usage = if is_update { ExpressionUse::Update } else { ExpressionUse::Write };

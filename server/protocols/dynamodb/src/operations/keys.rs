@@ -105,7 +105,9 @@ pub fn check_index_key_type(index: &Index, attribute: &KeyAttribute, value: &Att
     if has_type(attribute, value) {
         return Ok(());
     }
-    let (name, expected, actual) = (&attribute.name, attribute.kind.name(), value.type_name());
+    let name = &attribute.name;
+    let expected = attribute.kind.name();
+    let actual = value.type_name();
     Err(Error::invalid_parameter(format!(
         "Type mismatch for Index Key {name} Expected: {expected} Actual: {actual} IndexName: {}",
         index.name

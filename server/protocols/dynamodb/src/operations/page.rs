@@ -85,12 +85,15 @@ impl PagedRead<'_> {
                 || direction == Direction::Backward
                 || matches!(self.keys, KeyRange::Partition { .. }),
         };
-        let (needs_table, mut page) = (self.needs_table(), ItemPage::default());
-        let (mut entry_bytes, mut is_full) = (0, false);
+        let needs_table = self.needs_table();
+        let mut page = ItemPage::default();
+        let mut entry_bytes = 0;
+        let mut is_full = false;
         for entry in db.items(table, index, range)?.take(limit.unwrap_or(usize::MAX)) {
             let entry = entry?;
             let fetched = if needs_table { db.get_item(table, &entry)? } else { None };
-            let (entry_size, fetched_size) = (item_size(&entry), fetched.as_ref().map(item_size));
+            let entry_size = item_size(&entry);
+            let fetched_size = fetched.as_ref().map(item_size);
             page.scanned_bytes += fetched_size.unwrap_or(entry_size);
             is_full = page.scanned_bytes > MAX_PAGE_BYTES;
             if is_full {

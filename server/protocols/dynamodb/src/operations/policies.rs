@@ -31,7 +31,8 @@ fn put_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
     let mut table = table_with_expected_revision(db, &request)?;
     let policy = next_revision(db, table.settings.policy.take(), document)?;
     let revision = table.settings.policy.insert(policy).revision;
-    db.save_table(&table).map(|()| json!({"RevisionId": revision.to_string()}))
+    db.save_table(&table)?;
+    Ok(json!({"RevisionId": revision.to_string()}))
 }
 
 fn get_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
@@ -43,7 +44,8 @@ fn get_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
 fn delete_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
     let mut table = table_with_expected_revision(db, &RequestReader::new(body))?;
     let revision = table.settings.policy.take().map(|policy| policy.revision.to_string());
-    db.save_table(&table).map(|()| without_nulls(json!({"RevisionId": revision})))
+    db.save_table(&table)?;
+    Ok(without_nulls(json!({"RevisionId": revision})))
 }
 
 pub fn next_revision(db: &Database<'_>, old: Option<Policy>, document: &str) -> Result<Policy> {
@@ -84,7 +86,8 @@ fn check_document(document: &str) -> Result<()> {
 fn table_with_expected_revision(db: &Database<'_>, request: &RequestReader<'_>) -> Result<Table> {
     let expected = request.string("ExpectedRevisionId").length(1..=255).optional();
     let arn = TableArn::finish(request)?;
-    let (name, table) = (arn.table_name, existing_table(db, arn.table_name)?);
+    let name = arn.table_name;
+    let table = existing_table(db, arn.table_name)?;
     match (expected, table.settings.policy.as_ref().map(|policy| policy.revision.to_string())) {
         (None, _) | (Some("NO_POLICY"), None) => Ok(table),
         (Some(expected), Some(actual)) if expected == actual => Ok(table),

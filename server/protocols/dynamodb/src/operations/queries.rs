@@ -123,8 +123,10 @@ impl<'a> ReadRequest<'a> {
         limit: Option<u32>,
         usage: ExpressionUse,
     ) -> Result<(Self, Capacity)> {
-        let (table_name, capacity) = (keys::read_table_name(request), Capacity::read(request));
-        let (index_name, mode) = (request.string("IndexName").name().optional(), ReadMode::read(request));
+        let table_name = keys::read_table_name(request);
+        let capacity = Capacity::read(request);
+        let index_name = request.string("IndexName").name().optional();
+        let mode = ReadMode::read(request);
         usage.check_types(request);
         request.prefer_wrong_types(|request| {
             drop((request.string("Select"), request.item("ExclusiveStartKey")))
@@ -169,7 +171,8 @@ impl<'a> ReadRequest<'a> {
                 .as_ref()
                 .map_or(AttributeSelection::Stored, AttributeSelection::Specific),
         };
-        let (after, filter) = (self.start.as_ref(), self.expressions.condition.as_ref());
+        let after = self.start.as_ref();
+        let filter = self.expressions.condition.as_ref();
         let limit = self.limit.map(|limit| limit as usize);
         Ok(PagedRead { table, index, keys, direction, after, limit, filter, selection, mode: self.mode })
     }

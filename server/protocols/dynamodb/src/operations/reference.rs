@@ -32,7 +32,8 @@ const AWS_OPERATIONS: &str = "\
     UpdateKinesisStreamingDestination UpdateTable UpdateTableReplicaAutoScaling UpdateTimeToLive";
 
 fn reference() -> String {
-    let (mut page, mut operations) = (INTRODUCTION.to_owned(), all().collect::<Vec<_>>());
+    let mut page = INTRODUCTION.to_owned();
+    let mut operations = all().collect::<Vec<_>>();
     operations.sort_by_key(|operation| operation.name);
     for operation in operations {
         assert!(AWS_OPERATIONS.split_whitespace().any(|name| name == operation.name), "{}", operation.name);

@@ -46,7 +46,8 @@ fn execute_statement(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     let request = RequestReader::new(body);
     let limit = request.integer("Limit").range(1..).optional().and_then(|limit| usize::try_from(limit).ok());
     let token = request.string("NextToken").length(1..=32768).optional();
-    let (source, mut capacity) = (StatementSource::read(&request), Capacity::read(&request));
+    let source = StatementSource::read(&request);
+    let mut capacity = Capacity::read(&request);
     request.finish()?;
     let Statement { table, kind } = source.parse_outside_transaction()?;
     let table = keys::find_table(db, &table)?;
@@ -128,8 +129,8 @@ fn execute_transaction(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     let token = RequestToken::read(db, &request, "TransactStatements");
     let elements =
         request.structures("TransactStatements", "ParameterizedStatement").length(1..=100).required();
-    let (sources, mut capacity) =
-        (elements.iter().map(StatementSource::read).collect::<Vec<_>>(), Capacity::read(&request));
+    let sources = elements.iter().map(StatementSource::read).collect::<Vec<_>>();
+    let mut capacity = Capacity::read(&request);
     request.finish()?;
     let prepare = |(position, source): (usize, &StatementSource<'_>)| {
         source.prepare_for_transaction(db).map_err(|error| match error.exception {
@@ -148,7 +149,8 @@ fn execute_transaction(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     }
     check_distinct(prepared.iter().map(|(statement, table)| (&**table, statement.item())))?;
 
-    let (mut writes, mut bytes) = (Vec::new(), 0);
+    let mut writes = Vec::new();
+    let mut bytes = 0;
     let responses = prepared.iter().map(|(statement, table)| {
         let (size, row) = match statement {
             ItemStatement::Read { select, key } => {
@@ -164,7 +166,8 @@ fn execute_transaction(db: &Database<'_>, body: &Json) -> Result<JsonText> {
             }
         };
         bytes += size;
-        check_total_size(bytes).map(|()| row)
+        check_total_size(bytes)?;
+        Ok(row)
     });
     let responses = responses.filter_map(Result::transpose).collect::<Result<JsonText>>()?;
     write_once(db, token.filter(|_| !writes.is_empty()), &mut capacity, |capacity| {

@@ -115,7 +115,9 @@ fn get_records(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     let (arn, position): (_, u64) = parsed.ok_or_else(|| Error::validation("Invalid ShardIterator"))?;
     let stream = find(db, arn)?.stream;
     let end = db.last_change(&stream)? + 1;
-    let (mut records, mut next, mut bytes) = (Vec::new(), position, 0);
+    let mut records = Vec::new();
+    let mut next = position;
+    let mut bytes = 0;
     for change in db.changes(&stream, position).take(limit) {
         let (number, change) = change?;
         bytes += change.size;

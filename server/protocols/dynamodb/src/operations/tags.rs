@@ -29,7 +29,8 @@ fn tag_resource(db: &Database<'_>, body: &Json) -> Result<Json> {
     }
     let mut table = arn.table(db, &arn.not_found())?;
     add(&mut table, &tags)?;
-    db.save_table(&table).map(|()| json!({}))
+    db.save_table(&table)?;
+    Ok(json!({}))
 }
 
 fn untag_resource(db: &Database<'_>, body: &Json) -> Result<Json> {
@@ -41,7 +42,8 @@ fn untag_resource(db: &Database<'_>, body: &Json) -> Result<Json> {
     }
     let mut table = arn.table(db, "Requested resource not found")?;
     table.settings.tags.retain(|key, _| !keys.contains(&key.as_str()));
-    db.save_table(&table).map(|()| json!({}))
+    db.save_table(&table)?;
+    Ok(json!({}))
 }
 
 fn list_tags(db: &Database<'_>, body: &Json) -> Result<Json> {

@@ -56,7 +56,8 @@ fn transact_get_items(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     let gets = gets.map(|get| {
         (get.item("Key").required(), get.string("TableName").table_name_in_transaction().required(), get)
     });
-    let (gets, mut capacity) = (gets.take(MAX_ACTIONS).collect::<Vec<_>>(), Capacity::read(&request));
+    let gets = gets.take(MAX_ACTIONS).collect::<Vec<_>>();
+    let mut capacity = Capacity::read(&request);
     request.finish()?;
     let expressions = gets.iter().map(|(.., get)| Expressions::read(get.json(), ExpressionUse::TransactGet));
     let expressions = expressions.collect::<Result<Vec<_>>>()?;
@@ -65,7 +66,8 @@ fn transact_get_items(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     cancel_on_failure(targets.iter().map(|(table, key)| keys::check_key(table, key)))?;
     check_distinct(targets.iter().map(|(table, key)| (&**table, *key)))?;
 
-    let (mut responses, mut bytes) = (Vec::new(), 0);
+    let mut responses = Vec::new();
+    let mut bytes = 0;
     for ((table, key), Expressions { projection, .. }) in targets.iter().zip(expressions) {
         let item = db.get_item(table, key)?;
         let size = item.as_ref().map_or(0, item_size);
@@ -87,7 +89,8 @@ fn transact_write_items(db: &Database<'_>, body: &Json) -> Result<JsonText> {
         request.structures("TransactItems", "TransactWriteItem").length(1..=MAX_ACTIONS).required();
     let actions: Vec<_> = elements.iter().take(MAX_ACTIONS).map(TransactionItem::read).collect();
     let token = RequestToken::read(db, &request, "TransactItems");
-    let (mut capacity, mut collections) = (Capacity::read(&request), CollectionMetrics::read(&request));
+    let mut capacity = Capacity::read(&request);
+    let mut collections = CollectionMetrics::read(&request);
     request.finish()?;
     let mut actions = actions.into_iter().collect::<Result<Vec<_>>>()?;
     actions.iter_mut().try_for_each(TransactionItem::read_expressions)?;
@@ -187,7 +190,8 @@ pub fn write_all(
 /// Turns the failures of single actions into one `TransactionCanceledException`. Each failure can contain an item, so
 /// the iterator should be lazy.
 pub fn cancel_on_failure<T>(results: impl Iterator<Item = Result<T>>) -> Result<Vec<T>> {
-    let (mut outputs, mut codes) = (Vec::new(), Vec::new());
+    let mut outputs = Vec::new();
+    let mut codes = Vec::new();
     let reasons = results.map(|result| {
         let error = result.map(|output| outputs.push(output)).err();
         let code = match error {
@@ -264,8 +268,8 @@ pub fn write_once(
             "The request uses the same client token as a previous, but non-identical request",
         )),
         None => {
-            let (record, expiry) =
-                (TokenRecord { parameters, items: write(capacity)? }, db.now_ms() + TOKEN_LIFETIME_MS);
+            let record = TokenRecord { parameters, items: write(capacity)? };
+            let expiry = db.now_ms() + TOKEN_LIFETIME_MS;
             db.save_record(RecordKind::RequestToken, &name, &record, Some(expiry))
         }
     }

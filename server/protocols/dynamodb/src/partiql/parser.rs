@@ -47,7 +47,8 @@ pub fn parse(text: &str, parameters: &[&Json]) -> Result<Statement> {
         true => scanner.select().map(|(table, select)| (table, StatementKind::Select(select)))?,
         false => scanner.modification().map(|(table, change)| (table, StatementKind::Modify(change)))?,
     };
-    scanner.finish().map(|()| Statement { table, kind })
+    scanner.finish()?;
+    Ok(Statement { table, kind })
 }
 
 impl Scanner<'_> {
@@ -104,7 +105,8 @@ impl Scanner<'_> {
     fn returning(&mut self, verb: &Verb) -> Result<Returning> {
         let mut either =
             |first, second| if self.skip(first) { Ok(first) } else { self.require(second).map(|_| second) };
-        let (scope, version) = (either("ALL", "MODIFIED")?, either("OLD", "NEW")?);
+        let scope = either("ALL", "MODIFIED")?;
+        let version = either("OLD", "NEW")?;
         self.require("*")?;
         if matches!(verb, Verb::Delete) && (scope, version) != ("ALL", "OLD") {
             return Err(Error::validation(format!(
@@ -136,7 +138,8 @@ impl Scanner<'_> {
         let Some(function) = ["SET_ADD", "SET_DELETE"].into_iter().find(|name| self.skip_call(name)) else {
             return Ok((path, UpdateAction::Set(self.sum()?)));
         };
-        let (target, members) = (self.path()?, self.require(",")?.value()?);
+        let target = self.path()?;
+        let members = self.require(",")?.value()?;
         self.require(")")?;
         let problem = match members.filter(|value| matches!(value.type_name(), "SS" | "NS" | "BS")) {
             _ if target != path => format!("first argument to {function} must equal the assignment value"),
@@ -161,7 +164,8 @@ impl Scanner<'_> {
     fn summand(&mut self) -> Result<Box<UpdateValue>> {
         Ok(Box::new(if self.skip_call("list_append") {
             self.count_operator()?;
-            let (left, right) = (self.nested(Self::summand)?, self.require(",")?.nested(Self::summand)?);
+            let left = self.nested(Self::summand)?;
+            let right = self.require(",")?.nested(Self::summand)?;
             self.require(")").map(|_| UpdateValue::ListAppend(left, right))?
         } else if let Some(value) = self.value()? {
             UpdateValue::Value(value.into())
@@ -209,7 +213,8 @@ impl Scanner<'_> {
         if let Some((_, comparator)) = COMPARATORS.into_iter().find(|(symbol, _)| self.skip(symbol)) {
             return Ok(Condition::Compare(operand, comparator, self.operand()?));
         }
-        let (has_is, is_negated) = (self.skip("IS"), self.skip("NOT"));
+        let has_is = self.skip("IS");
+        let is_negated = self.skip("NOT");
         let condition = match operand {
             Operand::Path(path) if has_is => self.type_test(path)?,
             _ if has_is => return Err(malformed("Expected a path before IS")),

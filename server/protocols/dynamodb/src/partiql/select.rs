@@ -58,12 +58,14 @@ impl Select {
         };
         let projection = self.columns.is_some().then(|| Projection::new(self.attributes().map(Path::new)));
         let selection = projection.as_ref().map_or(AttributeSelection::Stored, AttributeSelection::Specific);
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for (partition, keys) in (0..=u8::MAX).zip(ranges).skip(first.into()) {
             if bytes >= MAX_PAGE_BYTES {
                 return Ok((rows, Some(SelectPosition { partition, after: None })));
             }
-            let (start, filter) = (after.take(), self.filter.as_ref());
+            let start = after.take();
+            let filter = self.filter.as_ref();
             let read = PagedRead {
                 table,
                 index,

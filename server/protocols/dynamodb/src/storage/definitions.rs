@@ -90,7 +90,8 @@ impl Database<'_> {
 
     fn replace_copies(&self, old: Option<&Table>, new: Option<&Table>) -> Result<()> {
         let [old, new] = [old, new].map(|table| table.map(|table| copies(table.essentials())).transpose());
-        let (old, new) = (old?.unwrap_or_default(), new?.unwrap_or_default());
+        let old = old?.unwrap_or_default();
+        let new = new?.unwrap_or_default();
         old.keys().filter(|key| !new.contains_key(*key)).try_for_each(|key| self.rows.delete(key.clone()))?;
         let mut changed = new.into_iter().filter(|(key, value)| old.get(key) != Some(value));
         Ok(changed.try_for_each(|(key, value)| self.rows.put(key, Row { value, expire_at: None }))?)
@@ -114,7 +115,8 @@ pub fn table_spans(hash: &dyn Fn(&[u8]) -> NameHash, definition: &[u8]) -> Optio
     let indexes = table.indexes.iter().filter(|index| index.is_global).map(|index| index.dataset);
     let datasets = indexes.chain([table.dataset]).chain(table.stream.iter().map(|stream| stream.dataset));
     let spans = datasets.flat_map(|dataset| {
-        let (rows, id) = (dataset.rows(), dataset.to_string());
+        let rows = dataset.rows();
+        let id = dataset.to_string();
         [
             Span { start: rows.start, end: rows.end },
             record(RecordKind::DroppedDataset, &id),
@@ -127,7 +129,8 @@ pub fn table_spans(hash: &dyn Fn(&[u8]) -> NameHash, definition: &[u8]) -> Optio
 
 /// The rows of all copies. The bucket of a global index is the home only for reads of that index.
 fn copies(table: Table) -> Result<BTreeMap<Bytes, Bytes>> {
-    let (mut rows, whole) = (BTreeMap::new(), encode_record(&table.name, &table)?);
+    let mut rows = BTreeMap::new();
+    let whole = encode_record(&table.name, &table)?;
     let mut add = |dataset: super::DatasetId, buckets, value: &Bytes| {
         rows.extend((0..buckets).map(|bucket| (dataset.key(bucket, &[DEFINITION_TAG]), value.clone())));
     };

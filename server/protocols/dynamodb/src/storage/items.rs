@@ -92,7 +92,8 @@ impl<'a> Database<'a> {
         }
         let [old_row, new_row] =
             [old, new].map(|item| item.map(|item| ItemRow::of_table(table, item)).transpose());
-        let (old_row, new_row) = (old_row?, new_row?);
+        let old_row = old_row?;
+        let new_row = new_row?;
         let item_row =
             old_row.as_ref().or(new_row.as_ref()).map(|entry| entry.key.clone()).unwrap_or_default();
         let sizes = self.replace((table, &item_row), table.dataset, old_row, new_row)?;
@@ -160,7 +161,8 @@ impl<'a> Database<'a> {
                 Direction::Backward => rows.end = rows.end.min(key),
             }
         }
-        let (transaction, ItemRange { direction, expected, is_validated, .. }) = (self.rows, range);
+        let transaction = self.rows;
+        let ItemRange { direction, expected, is_validated, .. } = range;
         Ok(self
             .scan(rows, ScanOptions { direction, expected, is_validated, only: Some(set) })
             .map(move |row| parse_charged(transaction, &row?.1)))

@@ -313,24 +313,26 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn ranges_contain_exactly_the_matching_sort_keys(sort in bytes(), bounds in any::<(Bound<()>, Bound<()>)>(), low in bytes(), high in bytes()) {
-            let (partition, low_value, high_value) = (binary(b"p"), binary(&low), binary(&high));
-            let contains = |sort_range| {
-                let rows = KeyRange::Partition { key: vec![&partition], sort_prefix: Vec::new(), sort: sort_range }.rows(&SECRET, &DATASET.items()).unwrap();
-                assert!(!rows.contains(&key(b"q", &sort)));
-                rows.contains(&key(b"p", &sort))
-            };
-            let between = SortRange::Between(bounds.0.map(|()| &low_value), bounds.1.map(|()| &high_value));
-            prop_assert_eq!(contains(between), (bounds.0.map(|()| low.clone()), bounds.1.map(|()| high.clone())).contains(&sort));
-            prop_assert_eq!(contains(SortRange::BeginsWith(&low_value)), sort.starts_with(&low));
-            prop_assert_eq!(key(b"p", &low).cmp(&key(b"p", &high)), low.cmp(&high));
-        }
+            #[test]
+            fn ranges_contain_exactly_the_matching_sort_keys(sort in bytes(), bounds in any::<(Bound<()>, Bound<()>)>(), low in bytes(), high in bytes()) {
+    let partition = binary(b"p");
+    let low_value = binary(&low);
+    let high_value = binary(&high);
+                let contains = |sort_range| {
+                    let rows = KeyRange::Partition { key: vec![&partition], sort_prefix: Vec::new(), sort: sort_range }.rows(&SECRET, &DATASET.items()).unwrap();
+                    assert!(!rows.contains(&key(b"q", &sort)));
+                    rows.contains(&key(b"p", &sort))
+                };
+                let between = SortRange::Between(bounds.0.map(|()| &low_value), bounds.1.map(|()| &high_value));
+                prop_assert_eq!(contains(between), (bounds.0.map(|()| low.clone()), bounds.1.map(|()| high.clone())).contains(&sort));
+                prop_assert_eq!(contains(SortRange::BeginsWith(&low_value)), sort.starts_with(&low));
+                prop_assert_eq!(key(b"p", &low).cmp(&key(b"p", &high)), low.cmp(&high));
+            }
 
-        #[test]
-        fn each_item_is_in_one_segment(partition in bytes(), total in 1..20_u32) {
-            let segments = (0..total).map(|number| KeyRange::Segment { number, total }.rows(&SECRET, &DATASET.items()).unwrap());
-            prop_assert_eq!(segments.filter(|rows| rows.contains(&key(&partition, b"s"))).count(), 1);
+            #[test]
+            fn each_item_is_in_one_segment(partition in bytes(), total in 1..20_u32) {
+                let segments = (0..total).map(|number| KeyRange::Segment { number, total }.rows(&SECRET, &DATASET.items()).unwrap());
+                prop_assert_eq!(segments.filter(|rows| rows.contains(&key(&partition, b"s"))).count(), 1);
+            }
         }
-    }
 }

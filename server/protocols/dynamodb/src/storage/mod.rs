@@ -172,7 +172,8 @@ impl<'a> Database<'a> {
         kind: RecordKind,
         after: Option<&str>,
     ) -> impl Iterator<Item = Result<T>> + use<T> {
-        let (mut found, after) = (Vec::new(), after.unwrap_or_default().as_bytes());
+        let mut found = Vec::new();
+        let after = after.unwrap_or_default().as_bytes();
         for row in self.scan(layout::with_prefix(&kind.prefix()), ScanOptions::forward(100)) {
             let value =
                 row.and_then(|(_, value)| Ok(self.rows.meter().charge(value.len()).map(|()| value)?));
@@ -210,7 +211,9 @@ impl<'a> Database<'a> {
         range: Range<Bytes>,
         ScanOptions { direction, expected, is_validated, only }: ScanOptions,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes)>> + use<'a> {
-        let (rows, mut unread, mut wanted) = (self.rows, Some(range), expected.min(MAX_PAGE_ROWS));
+        let rows = self.rows;
+        let mut unread = Some(range);
+        let mut wanted = expected.min(MAX_PAGE_ROWS);
         let pages = std::iter::from_fn(move || {
             let Range { start, end } = unread.take()?;
             let limit = NonZeroUsize::new(wanted).unwrap_or(NonZeroUsize::MIN);

@@ -26,7 +26,8 @@ impl DatasetUsage {
 }
 
 fn parse(row: Option<Row>) -> Result<Vec<(DatasetId, DatasetUsage)>> {
-    let (mut value, mut counters) = (row.map(|row| row.value).unwrap_or_default(), Vec::new());
+    let mut value = row.map(|row| row.value).unwrap_or_default();
+    let mut counters = Vec::new();
     while !value.is_empty() {
         let mut next = || value.try_get_u64().map_err(|_| Error::damaged("the size of a table"));
         counters.push((DatasetId(next()?.to_be_bytes()), DatasetUsage { items: next()?, bytes: next()? }));

@@ -52,7 +52,8 @@ impl Number {
             let factor = 10_u128.checked_pow(number.exponent.abs_diff(exponent).into());
             factor.and_then(|factor| number.coefficient.checked_mul(factor)).ok_or_else(too_precise)
         };
-        let (left, right) = (align(self)?, align(other)?);
+        let left = align(self)?;
+        let right = align(other)?;
         let coefficient = match self.negative == other.negative {
             true => left.checked_add(right).ok_or_else(too_precise)?,
             false => left.abs_diff(right),

@@ -23,7 +23,8 @@ fn item_with_every_type() -> Json {
 
 #[test]
 fn numbers_are_normalized_or_refused() {
-    let (invalid, too_precise) = ("The parameter ca", "Attempting to st");
+    let invalid = "The parameter ca";
+    let too_precise = "Attempting to st";
     let cases = [
         ("+0012.3400", "12.34"),
         ("-.5E-2", "-0.005"),

@@ -30,7 +30,8 @@ impl Parser<'_, '_> {
             return Err(Error::validation("The expression has redundant parentheses;"));
         }
         let condition = self.disjunction()?;
-        self.finish().map(|()| condition)
+        self.finish()?;
+        Ok(condition)
     }
 
     fn disjunction(&mut self) -> Result<Condition> {
@@ -120,7 +121,8 @@ impl Parser<'_, '_> {
             }
             return Ok(Condition::In(operand, list));
         }
-        let (low, high) = (self.operand_after("BETWEEN")?, self.operand_after("AND")?);
+        let low = self.operand_after("BETWEEN")?;
+        let high = self.operand_after("AND")?;
         if let (Operand::Value(low), Operand::Value(high)) = (&low, &high) {
             self.check_bounds(low, high);
         }
@@ -139,7 +141,8 @@ impl Parser<'_, '_> {
         } else {
             return;
         };
-        let (low, high) = (quote(low), quote(high));
+        let low = quote(low);
+        let high = quote(high);
         self.reject(format!(
             "The BETWEEN operator requires {requirement}; lower bound operand: {low}, upper bound operand: {high}"
         ));
@@ -182,7 +185,8 @@ fn join(conditions: Vec<Condition>, combine: fn(Vec<Condition>) -> Condition) ->
 
 /// For example `AttributeValue: {N:1}`.
 fn quote(value: &AttributeValue) -> String {
-    let (kind, json) = (value.type_name(), value.to_json());
+    let kind = value.type_name();
+    let json = value.to_json();
     let content = json.get(kind).and_then(|content| content.as_str());
     format!("AttributeValue: {{{kind}:{}}}", content.unwrap_or_default())
 }

@@ -81,7 +81,8 @@ impl<'a, 'r> Parser<'a, 'r> {
         let near = first
             .zip(last)
             .and_then(|(first, last)| self.source.get(first.start..last.start + last.text.len()));
-        let (token, near) = (token.map_or("<EOF>", |token| token.text), near.unwrap_or(self.source));
+        let token = token.map_or("<EOF>", |token| token.text);
+        let near = near.unwrap_or(self.source);
         Error::validation(format!("Syntax error; token: \"{token}\", near: \"{near}\""))
     }
 

@@ -60,7 +60,8 @@ fn describe_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
 fn delete_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
     let backup = finish_with_backup(db, &RequestReader::new(body))?;
     let description = description(db, &backup, "DELETED")?;
-    db.delete_backup(&backup).map(|()| description)
+    db.delete_backup(&backup)?;
+    Ok(description)
 }
 
 fn list_backups(db: &Database<'_>, body: &Json) -> Result<Json> {
@@ -69,13 +70,14 @@ fn list_backups(db: &Database<'_>, body: &Json) -> Result<Json> {
     let limit = request.integer("Limit").range(1..=MAX_LISTED).optional().unwrap_or(MAX_LISTED) as usize;
     let after = request.string("ExclusiveStartBackupArn").length(37..=1024).optional();
     let kind = request.string("BackupType").one_of(&["USER", "SYSTEM", "AWS_BACKUP", "ALL"]).optional();
-    let (from, until) =
-        (read_time(&request, "TimeRangeLowerBound")?, read_time(&request, "TimeRangeUpperBound")?);
+    let from = read_time(&request, "TimeRangeLowerBound")?;
+    let until = read_time(&request, "TimeRangeUpperBound")?;
     request.finish()?;
 
-    let (first, times) =
-        (table.map(|name| format!("table/{name}/")), from.unwrap_or(0)..until.unwrap_or(u64::MAX));
-    let (mut summaries, mut last) = (Vec::new(), None);
+    let first = table.map(|name| format!("table/{name}/"));
+    let times = from.unwrap_or(0)..until.unwrap_or(u64::MAX);
+    let mut summaries = Vec::new();
+    let mut last = None;
     for backup in db.records::<Backup>(RecordKind::Backup, after.map(resource_of).max(first.as_deref())) {
         let backup = backup?;
         if table.is_some_and(|name| name != backup.source.name)
@@ -140,8 +142,9 @@ fn identify(db: &Database<'_>, table: &Table) -> Json {
 }
 
 fn description(db: &Database<'_>, backup: &Backup, status: &str) -> Result<Json> {
-    let (table, settings, usage) =
-        (&backup.source, &backup.source.settings, db.usage(backup.dataset, backup.dataset)?);
+    let table = &backup.source;
+    let settings = &backup.source.settings;
+    let usage = db.usage(backup.dataset, backup.dataset)?;
     let units = |[read, write]: [i64; 2]| json!({"ReadCapacityUnits": read, "WriteCapacityUnits": write});
     let index = |index: &Index| {
         json!({

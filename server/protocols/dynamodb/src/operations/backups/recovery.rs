@@ -36,7 +36,8 @@ pub fn update(db: &Database<'_>, body: &Json) -> Result<Json> {
     let mut table = source_table(db, name)?;
     let enabled_ms = table.settings.recovery.map_or(db.now_ms(), |recovery| recovery.enabled_ms);
     table.settings.recovery = days.map(|days| Recovery { enabled_ms, days });
-    db.save_table(&table).map(|()| description(db, &table))
+    db.save_table(&table)?;
+    Ok(description(db, &table))
 }
 
 /// The timestamp that includes all writes up to a time.

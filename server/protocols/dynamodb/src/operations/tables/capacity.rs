@@ -158,7 +158,8 @@ pub fn describe_on_demand(capacity: &Capacity) -> Option<Json> {
 
 /// Terraform waits until this member is active, even if its configuration does not mention warm throughput.
 pub fn describe_warm(capacity: &Capacity) -> Json {
-    let ([read, write], initial) = (capacity.warm, capacity.provisioned.unwrap_or(INITIAL_WARM_UNITS));
+    let [read, write] = capacity.warm;
+    let initial = capacity.provisioned.unwrap_or(INITIAL_WARM_UNITS);
     json!({
         "ReadUnitsPerSecond": read.unwrap_or(initial[0]),
         "WriteUnitsPerSecond": write.unwrap_or(initial[1]),

@@ -71,7 +71,8 @@ pub fn new_table(db: &Database<'_>, name: &str, key: KeySchema, attributes: Vec<
         attributes,
         ..TableSettings::default()
     };
-    let (dataset, secret) = (db.new_dataset(), TableSecret(db.random()));
+    let dataset = db.new_dataset();
+    let secret = TableSecret(db.random());
     Table {
         name: name.to_owned(),
         dataset,

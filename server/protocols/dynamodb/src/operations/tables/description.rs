@@ -27,7 +27,8 @@ impl Status {
 }
 
 pub fn describe(db: &Database<'_>, table: &Table, status: Status) -> Result<Json> {
-    let (settings, usage) = (&table.settings, db.usage(table.dataset, table.dataset)?);
+    let settings = &table.settings;
+    let usage = db.usage(table.dataset, table.dataset)?;
     let attribute = |key: &KeyAttribute| json!({"AttributeName": key.name, "AttributeType": key.kind});
     let indexes = |is_global| {
         let indexes = table.indexes.iter().filter(|index| index.is_global == is_global);
@@ -64,8 +65,8 @@ pub fn describe(db: &Database<'_>, table: &Table, status: Status) -> Result<Json
 }
 
 fn describe_index(db: &Database<'_>, table: &Table, index: &Index, table_status: Status) -> Result<Json> {
-    let (usage, capacity) =
-        (db.usage(table.dataset, index.dataset)?, index.is_global.then_some(&index.capacity));
+    let usage = db.usage(table.dataset, index.dataset)?;
+    let capacity = index.is_global.then_some(&index.capacity);
     let is_new = index.backfill.is_some() || table_status == Status::Creating;
     Ok(json!({
         "IndexName": index.name,

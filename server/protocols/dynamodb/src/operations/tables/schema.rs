@@ -156,7 +156,8 @@ impl<'a> IndexDefinition<'a> {
 
     /// Checks the index for a table that does not contain it yet. `attributes` must define its key.
     pub fn resolve(&self, db: &Database<'_>, table: &Table, attributes: &[KeyAttribute]) -> Result<Index> {
-        let (name, is_global) = (self.name, self.key.is_global);
+        let name = self.name;
+        let is_global = self.key.is_global;
         if !is_global && table.key.sort.is_empty() {
             return Err(Error::invalid_parameter(
                 "Table KeySchema does not have a range key, which is required when specifying a LocalSecondaryIndex",
@@ -166,13 +167,15 @@ impl<'a> IndexDefinition<'a> {
         if !is_global {
             check_local_key(name, &key, &table.key)?;
         }
-        let (projection, capacity) = (self.projection()?, Capacity::default());
+        let projection = self.projection()?;
+        let capacity = Capacity::default();
         let dataset = db.new_dataset();
         let mut index =
             Index { name: name.to_owned(), dataset, is_global, key, projection, backfill: None, capacity };
         check_room(table, &index)?;
         let subject = Subject { index: Some(name), is_provisioned: table.is_provisioned(), changed_ms: None };
-        self.capacity.apply(&mut index.capacity, subject).map(|()| index)
+        self.capacity.apply(&mut index.capacity, subject)?;
+        Ok(index)
     }
 
     fn projection(&self) -> Result<IndexProjection> {

@@ -38,7 +38,8 @@ pub fn update_table(db: &Database<'_>, body: &Json) -> Result<Json> {
     let updates: Vec<_> = updates.iter().flatten().map(IndexChange::read).collect();
     let attributes = request.structures("AttributeDefinitions", "AttributeDefinition").optional();
     let attributes = read_attributes(&attributes.unwrap_or_default());
-    let (is_provisioned, options) = (read_billing_mode(&request, "BillingMode"), Options::read(&request));
+    let is_provisioned = read_billing_mode(&request, "BillingMode");
+    let options = Options::read(&request);
     let name = finish_with_table_name(&request)?;
     refuse_members(&request, UNSUPPORTED)?;
     capacity.check_provisioned(None, is_provisioned)?;
@@ -117,7 +118,8 @@ impl<'a> IndexChange<'a> {
         let action = |kind| element.structure(kind, &format!("{kind}GlobalSecondaryIndexAction")).optional();
         let name = |action: &RequestReader<'a>| action.string("IndexName").name().required();
         let update = action("Update").map(|update| {
-            let (name, capacity) = (name(&update), CapacityChange::read(&update, capacity::MEMBERS));
+            let name = name(&update);
+            let capacity = CapacityChange::read(&update, capacity::MEMBERS);
             if capacity.is_empty() {
                 update.structure("ProvisionedThroughput", "ProvisionedThroughput").not_null().optional();
             }
@@ -137,7 +139,8 @@ impl<'a> IndexChange<'a> {
     }
 
     fn apply(&self, db: &Database<'_>, table: &mut Table, attributes: &[KeyAttribute]) -> Result<()> {
-        let (name, is_provisioned) = (self.name(), table.is_provisioned());
+        let name = self.name();
+        let is_provisioned = table.is_provisioned();
         let existing = table.indexes.iter_mut().find(|index| index.name == name && index.is_global);
         match (self, existing) {
             (Self::Update(_, change), _) if change.check_provisioned(Some(name), None).is_err() => {
