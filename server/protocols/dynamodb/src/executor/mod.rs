@@ -1,4 +1,8 @@
 //! Executes operations on the leader of their home, with the [`Executor`] of the store.
+//!
+//! S3 and SQS use [`elastickv_aws::Commands`], whose commands depend only on their arguments and on the rows. An
+//! operation of DynamoDB needs more, so it is a [`Job`] of its own. It uses the caches of the leader, and its body is
+//! parsed once, before it enters a lane. It can also name extra keys for its lane, and decline an outdated route.
 
 mod routing;
 
