@@ -108,7 +108,12 @@ async fn delete_orphans(
 fn is_orphaned(rows: &Transaction, id: CollectionId) -> Result<bool, StoreError> {
     let Some(owner) = rows.get(&id.owner_key())? else { return Ok(false) };
     let root = rows.get(&owner.value)?.map(|row| RootValue::parse(row.value));
-    Ok(!matches!(root, Some(Ok(RootValue::Collection(root))) if root.id == Some(id)))
+    Ok(match root {
+        None | Some(Ok(RootValue::String(_))) => true,
+        Some(Ok(RootValue::Collection(root))) => root.id != Some(id),
+        // The root may still own the pages. They remain until a client deletes or replaces the key.
+        Some(Err(_)) => false,
+    })
 }
 
 /// Deletes some pages, and deletes the owner row together with the last page. Returns where to continue.
