@@ -4,27 +4,43 @@
 //! safe. It also checks the roles and grants of callers. This crate knows no client protocol and no RPC message.
 
 mod access;
+#[path = "kv/across_groups/mod.rs"]
 mod across_groups;
+#[path = "access/requester.rs"]
 mod client_keys;
+#[path = "kv/cluster_clock.rs"]
 mod cluster_clock;
 mod entries;
 mod error;
 mod executor;
+#[path = "access/grants.rs"]
 mod grants;
 mod groups;
+#[path = "calls/leaders.rs"]
 mod leaders;
+#[path = "kv/locking.rs"]
 mod locking;
+#[path = "executor/transaction/meter.rs"]
 mod meter;
 mod names;
+#[path = "groups/log_encryption.rs"]
 mod new_group_encryption;
+#[path = "calls/procedure.rs"]
 mod procedure;
+#[path = "kv/reads.rs"]
 mod reads;
+#[path = "calls/route.rs"]
 mod routing;
+#[path = "kv/scans.rs"]
 mod scans;
+#[path = "executor/transaction/snapshot.rs"]
 mod snapshot;
+#[path = "executor/transaction/mod.rs"]
 mod transaction;
 mod users;
+#[path = "kv/watch/mod.rs"]
 mod watch;
+#[path = "kv/writes.rs"]
 mod writes;
 
 use std::fmt::Debug;

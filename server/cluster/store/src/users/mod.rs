@@ -3,6 +3,7 @@
 //! Every change also writes a *version row*. That row orders the changes, and shows whether a copy is current.
 
 mod change;
+#[path = "../access/limits.rs"]
 mod limits;
 
 use std::collections::{BTreeMap, HashMap};
