@@ -20,7 +20,7 @@ pub struct UserLimits {
 }
 
 #[derive(Default, Debug)]
-pub(super) struct Usage {
+pub(super) struct UserUsage {
     /// Each connection of the user has a clone.
     connections: Arc<()>,
     /// The time at which the admitted requests will have been paid for.

@@ -26,11 +26,11 @@ pub(crate) struct Leaders {
     checks: Mutex<HashMap<(GroupId, FullNodeId), Arc<LastCheck>>>,
 }
 
-type LastCheck = tokio::sync::Mutex<Option<(Instant, Doubt)>>;
+type LastCheck = tokio::sync::Mutex<Option<(Instant, LeaderCheck)>>;
 
 /// Why a node that was asked as the leader may never answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Doubt {
+pub(crate) struct LeaderCheck {
     /// Another replica names another leader.
     pub is_replaced: bool,
     pub is_silent: bool,
@@ -160,7 +160,12 @@ impl Store {
 
     /// Waits until a node that was asked as the leader counts as lost. It may have failed without closing its
     /// connections.
-    pub(crate) async fn leader_lost(&self, id: GroupId, leader: FullNodeId, is_lost: impl Fn(Doubt) -> bool) {
+    pub(crate) async fn leader_lost(
+        &self,
+        id: GroupId,
+        leader: FullNodeId,
+        is_lost: impl Fn(LeaderCheck) -> bool,
+    ) {
         let control = self.groups().control().group();
         if id == GroupId::CONTROL {
             return control.wait_for_leader_change(leader).await;
@@ -181,7 +186,7 @@ impl Store {
         }
     }
 
-    async fn check_leader(&self, id: GroupId, leader: FullNodeId) -> Doubt {
+    async fn check_leader(&self, id: GroupId, leader: FullNodeId) -> LeaderCheck {
         let limit = self.groups().control().group().config().election_timeout / 2;
         let ask = |node| self.call_member(&FindLeader, node, &id, limit);
         let others = self.other_replicas(id).into_iter().filter(|node| *node != leader);
@@ -194,6 +199,6 @@ impl Store {
         if successor.is_some() {
             self.note_wrong_leader(id, leader, successor);
         }
-        Doubt { is_replaced: successor.is_some(), is_silent: own.is_err() }
+        LeaderCheck { is_replaced: successor.is_some(), is_silent: own.is_err() }
     }
 }

@@ -21,7 +21,7 @@ use elastickv_types::{GroupId, LogIndex};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::leaders::Doubt;
+use crate::leaders::LeaderCheck;
 use crate::procedure::Addressee;
 use crate::{Call, EncodedCall, ErrorKind, Procedure, Requester, Role, Store, StoreError, TransportError};
 
@@ -64,7 +64,7 @@ pub enum CallKind {
 }
 
 /// Why an attempt has no result.
-enum Failure {
+enum AttemptFailure {
     /// Nothing was proposed.
     Refused(StoreError),
     Unreachable,
@@ -201,7 +201,7 @@ impl<'a> Route<'a> {
                 Err(error) => error,
             };
             let mut failure = self.classify(refusal.clone(), origin);
-            if matches!(failure, Failure::Refused(_))
+            if matches!(failure, AttemptFailure::Refused(_))
                 && let Some(leader) = self.other_leader()
             {
                 let origin = std::mem::replace(&mut remote_origin, CallOrigin::Repeated);
@@ -217,7 +217,7 @@ impl<'a> Route<'a> {
                 }
             }
             match &failure {
-                Failure::Refused(error) if error.is_moved() => refusal = error.clone(),
+                AttemptFailure::Refused(error) if error.is_moved() => refusal = error.clone(),
                 _ if self.id != GroupId::CONTROL && self.kind.is_long() => {
                     refusal = StoreError::DataGroupUnavailable
                 }
@@ -254,8 +254,10 @@ impl<'a> Route<'a> {
         };
         let to = Addressee::Leader { group: self.id, kind: self.kind, origin };
         Box::pin(self.forward::<P>(leader, to, request)).await.map_err(|failure| match failure {
-            Failure::Refused(error) | Failure::Unanswered(error) | Failure::Final(error) => error,
-            Failure::Unreachable => StoreError::NoLeader,
+            AttemptFailure::Refused(error)
+            | AttemptFailure::Unanswered(error)
+            | AttemptFailure::Final(error) => error,
+            AttemptFailure::Unreachable => StoreError::NoLeader,
         })
     }
 
@@ -301,21 +303,21 @@ impl<'a> Route<'a> {
         leader: Member,
         to: Addressee,
         request: &P::Request,
-    ) -> Result<P::Response, Failure> {
+    ) -> Result<P::Response, AttemptFailure> {
         let (asked, call) = (leader.id(), EncodedCall::new::<P>(to, request, self.request_id));
         // A write to a silent node would have an unknown outcome. One that is not sent has a definite one.
         if !self.kind.is_read() && self.store.is_still_unreachable(asked).await {
             self.store.note_wrong_leader(self.id, asked, None);
-            return Err(Failure::Unreachable);
+            return Err(AttemptFailure::Unreachable);
         }
         let (is_relayed, is_control) = (matches!(to, Addressee::Relay { .. }), self.id == GroupId::CONTROL);
         // A write that cannot be repeated waits for a silent leader as long as possible.
-        let is_lost = |Doubt { is_replaced, is_silent }| {
+        let is_lost = |LeaderCheck { is_replaced, is_silent }| {
             (is_replaced && !is_relayed) || (is_silent && self.kind != CallKind::Write)
         };
         let unanswered = |why| {
             tracing::debug!(why, "a forwarded request got no answer");
-            Failure::Unanswered(self.interrupted(why))
+            AttemptFailure::Unanswered(self.interrupted(why))
         };
         // A leader without a quorum stops its heartbeats, but still refuses calls. Its answer may be on the way.
         let contact_lost = async {
@@ -327,11 +329,11 @@ impl<'a> Route<'a> {
             biased;
             answer = self.store.send(&leader, call) => match answer {
                 Ok(done) => return Ok(done),
-                Err(TransportError::NotSent) => Failure::Unreachable,
-                Err(TransportError::Failed(error @ StoreError::Stopping)) => Failure::Refused(error),
-                Err(TransportError::Failed(error @ StoreError::ReadInterrupted(_))) if !self.kind.is_long() => Failure::Unanswered(error),
+                Err(TransportError::NotSent) => AttemptFailure::Unreachable,
+                Err(TransportError::Failed(error @ StoreError::Stopping)) => AttemptFailure::Refused(error),
+                Err(TransportError::Failed(error @ StoreError::ReadInterrupted(_))) if !self.kind.is_long() => AttemptFailure::Unanswered(error),
                 Err(TransportError::Failed(error)) => self.classify(error, CallOrigin::Forwarded),
-                Err(TransportError::NoMemory) if self.kind.is_read() => Failure::Final(MemoryExhausted.into()),
+                Err(TransportError::NoMemory) if self.kind.is_read() => AttemptFailure::Final(MemoryExhausted.into()),
                 Err(TransportError::NoMemory) => unanswered("this node had no memory for the response"),
                 Err(TransportError::ConnectionLost) => unanswered("the connection to the leader was lost"),
             },
@@ -341,56 +343,58 @@ impl<'a> Route<'a> {
         };
         match &failure {
             _ if is_control => {}
-            Failure::Refused(error) if error.is_moved() => {}
+            AttemptFailure::Refused(error) if error.is_moved() => {}
             // The relay does not know the leader, so the search begins again.
-            Failure::Refused(error) if is_relayed => {
+            AttemptFailure::Refused(error) if is_relayed => {
                 self.store.note_failed_relay(self.id, asked, error.named_leader())
             }
-            Failure::Refused(error) => self.store.note_wrong_leader(self.id, asked, error.named_leader()),
-            Failure::Unreachable | Failure::Unanswered(_) => {
+            AttemptFailure::Refused(error) => {
+                self.store.note_wrong_leader(self.id, asked, error.named_leader())
+            }
+            AttemptFailure::Unreachable | AttemptFailure::Unanswered(_) => {
                 self.store.note_wrong_leader(self.id, asked, None);
                 self.store.suspect_link(asked);
             }
-            Failure::Final(_) => {}
+            AttemptFailure::Final(_) => {}
         }
         Err(failure)
     }
 
-    fn classify(&self, error: StoreError, origin: CallOrigin) -> Failure {
+    fn classify(&self, error: StoreError, origin: CallOrigin) -> AttemptFailure {
         let is_repeatable = self.kind.is_long() && origin != CallOrigin::Local;
         match error.kind() {
             _ if error.needs_leader()
                 || (error.is_moved() && (self.catalog_version.is_some() || self.key.is_some())) =>
             {
-                Failure::Refused(error)
+                AttemptFailure::Refused(error)
             }
             // The other replicas of a data group may have a quorum without the node that was asked.
-            _ if self.id != GroupId::CONTROL && error.lacks_quorum() => Failure::Refused(error),
-            ErrorKind::OutcomeUnknown if is_repeatable => Failure::Unanswered(error),
-            _ => Failure::Final(error),
+            _ if self.id != GroupId::CONTROL && error.lacks_quorum() => AttemptFailure::Refused(error),
+            ErrorKind::OutcomeUnknown if is_repeatable => AttemptFailure::Unanswered(error),
+            _ => AttemptFailure::Final(error),
         }
     }
 
     /// Fails if the request must not be tried again. `refusal` is the error to report at the deadline.
     fn prepare_retry(
         &mut self,
-        failure: Failure,
+        failure: AttemptFailure,
         began: Instant,
         refusal: StoreError,
     ) -> Result<(), StoreError> {
         let now = Instant::now();
         // A client may be blocked through any number of leader changes. All other requests have one deadline.
         let may_block = self.kind == CallKind::BlockingWrite;
-        if may_block && now - began >= LONG_ATTEMPT && !matches!(failure, Failure::Unreachable) {
+        if may_block && now - began >= LONG_ATTEMPT && !matches!(failure, AttemptFailure::Unreachable) {
             self.deadline = None;
         }
         match failure {
-            Failure::Final(error) => return Err(error),
-            Failure::Unanswered(error) if self.kind == CallKind::Write => return Err(error),
-            Failure::Unanswered(_) if !self.kind.is_read() => {
+            AttemptFailure::Final(error) => return Err(error),
+            AttemptFailure::Unanswered(error) if self.kind == CallKind::Write => return Err(error),
+            AttemptFailure::Unanswered(_) if !self.kind.is_read() => {
                 self.in_doubt_since = self.in_doubt_since.or(Some(began))
             }
-            Failure::Unanswered(_) | Failure::Refused(_) | Failure::Unreachable => {}
+            AttemptFailure::Unanswered(_) | AttemptFailure::Refused(_) | AttemptFailure::Unreachable => {}
         }
         let mut deadline = *self.deadline.get_or_insert_with(|| now + self.timeout);
         if let (CallKind::RepeatableWrite, Some(sent)) = (self.kind, self.in_doubt_since) {

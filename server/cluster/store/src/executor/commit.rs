@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
 use super::turns::Turns;
-use crate::across_groups::{Plan, split_write};
+use crate::across_groups::{CommitPlan, split_write};
 use crate::transaction::{FinishedTransaction, PendingTransaction};
 use crate::{Call, ErrorKind, Freshness, Group, Procedure, Store, StoreError};
 
@@ -99,7 +99,7 @@ impl Store {
                 return try_join_all(validations).await.map(drop);
             }
             Some(catalog) if !Self::serves_alone(&group, &write) => {
-                let plan = Plan::for_home(group.id(), &catalog, &write, first_expiry)?;
+                let plan = CommitPlan::for_home(group.id(), &catalog, &write, first_expiry)?;
                 // The participants get the full timeout. If they miss it, the transaction is certainly aborted.
                 timeout(2 * limit, Box::pin(self.commit_across_groups(group, plan))).await
             }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::attempts::Attempts;
 use super::commit::is_contention;
-use super::supervision::JobProgress;
+use super::supervision::BatchProgress;
 use super::turns::Turns;
 use super::waiting::{SeenState, WaitingJobs};
 use super::{AnyJob, ExecutorState, Progress, Wait};
@@ -40,15 +40,15 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Older jobs have lower numbers, and run first.
 pub(super) type JobNumber = u64;
 
-pub(super) struct Entry {
+pub(super) struct QueuedJob {
     pub number: JobNumber,
     pub job: Box<dyn AnyJob>,
     pub attempts: Attempts,
-    pub answer: oneshot::Sender<(Box<dyn AnyJob>, Attempts, Verdict)>,
+    pub answer: oneshot::Sender<(Box<dyn AnyJob>, Attempts, JobOutcome)>,
 }
 
 /// Why a lane returns a job to its caller.
-pub(super) enum Verdict {
+pub(super) enum JobOutcome {
     Done,
     Failed(StoreError),
     Panicked,
@@ -84,8 +84,8 @@ fn is_full(rows: &Transaction, began: Instant) -> bool {
     size.bytes >= BATCH_BYTES || size.rows >= BATCH_ROWS || began.elapsed() >= BATCH_TIME
 }
 
-impl Entry {
-    fn finish(self, verdict: Verdict) {
+impl QueuedJob {
+    fn finish(self, verdict: JobOutcome) {
         // The receiver is gone if the client has disconnected.
         drop(self.answer.send((self.job, self.attempts, verdict)));
     }
@@ -95,20 +95,20 @@ pub(super) struct Lane {
     executor: Arc<ExecutorState>,
     group: Arc<Group>,
     others: BTreeSet<GroupId>,
-    jobs: Jobs,
+    jobs: LaneJobs,
     turns: Option<Turns>,
     freshness: Freshness,
 }
 
 /// The part of a lane that moves to a thread for each batch.
 #[derive(Default)]
-struct Jobs {
-    queue: BTreeMap<JobNumber, Entry>,
+struct LaneJobs {
+    queue: BTreeMap<JobNumber, QueuedJob>,
     waiting: WaitingJobs,
     /// Keys that have changed, and for which jobs are waiting.
     changed_keys: VecDeque<Bytes>,
     /// The jobs that wait for the commit. The last one is running.
-    executed: Vec<(Entry, Verdict)>,
+    executed: Vec<(QueuedJob, JobOutcome)>,
 }
 
 #[expect(clippy::large_enum_variant, reason = "the value is never stored")]
@@ -123,13 +123,13 @@ impl Lane {
             executor,
             group,
             others,
-            jobs: Jobs::default(),
+            jobs: LaneJobs::default(),
             turns: None,
             freshness: Freshness::Acknowledged,
         }
     }
 
-    pub async fn run(mut self, mut incoming: mpsc::UnboundedReceiver<Entry>) {
+    pub async fn run(mut self, mut incoming: mpsc::UnboundedReceiver<QueuedJob>) {
         let (mut seen, mut next_check) = (SeenState::of(&self.group), Instant::now());
         loop {
             self.jobs.enqueue(std::iter::from_fn(|| incoming.try_recv().ok()));
@@ -180,7 +180,7 @@ impl Lane {
 
         // A job that reads from other groups may wait for one of them.
         let progress =
-            Arc::new(JobProgress::new(if is_local { Duration::ZERO } else { store.request_timeout() }));
+            Arc::new(BatchProgress::new(if is_local { Duration::ZERO } else { store.request_timeout() }));
         let (mut jobs, its_progress) = (mem::take(&mut self.jobs), progress.clone());
         let execute = move || {
             let end = catch_unwind(AssertUnwindSafe(|| jobs.execute(pending, freshness, &its_progress)));
@@ -197,7 +197,7 @@ impl Lane {
                 self.jobs.requeue();
                 return mem::take(&mut self.jobs.queue)
                     .into_values()
-                    .for_each(|it| it.finish(Verdict::Panicked));
+                    .for_each(|it| it.finish(JobOutcome::Panicked));
             }
             Some(Ok(BatchEnd::NeedsSettledSnapshot)) => {
                 self.freshness = Freshness::Settled;
@@ -212,7 +212,7 @@ impl Lane {
         }
         for (mut entry, verdict) in mem::take(&mut self.jobs.executed) {
             match &result {
-                Ok(()) if matches!(verdict, Verdict::Done) => {
+                Ok(()) if matches!(verdict, JobOutcome::Done) => {
                     entry.job.committed();
                     entry.finish(verdict);
                 }
@@ -232,10 +232,10 @@ impl Lane {
         mem::take(&mut self.jobs.queue).into_values().for_each(|entry| self.retry_or_fail(entry, error));
     }
 
-    fn retry_or_fail(&mut self, mut entry: Entry, error: &StoreError) {
+    fn retry_or_fail(&mut self, mut entry: QueuedJob, error: &StoreError) {
         let attempts = &mut entry.attempts;
         let runs_again = match error.kind() {
-            _ if error.is_moved() => return entry.finish(Verdict::Obstructed(Obstacles::default())),
+            _ if error.is_moved() => return entry.finish(JobOutcome::Obstructed(Obstacles::default())),
             _ if is_contention(error) => {
                 attempts.is_contended = true;
                 attempts.is_alone |= attempts.setbacks >= SHARED_ATTEMPTS;
@@ -245,12 +245,12 @@ impl Lane {
             ErrorKind::Invalid | ErrorKind::StorageFull => !mem::replace(&mut attempts.is_alone, true),
             _ => false,
         };
-        if runs_again { self.jobs.enqueue([entry]) } else { entry.finish(Verdict::Failed(error.clone())) }
+        if runs_again { self.jobs.enqueue([entry]) } else { entry.finish(JobOutcome::Failed(error.clone())) }
     }
 }
 
-impl Jobs {
-    fn enqueue(&mut self, entries: impl IntoIterator<Item = Entry>) {
+impl LaneJobs {
+    fn enqueue(&mut self, entries: impl IntoIterator<Item = QueuedJob>) {
         self.queue.extend(entries.into_iter().map(|entry| (entry.number, entry)));
     }
 
@@ -275,7 +275,7 @@ impl Jobs {
         &mut self,
         pending: PendingTransaction,
         freshness: Freshness,
-        progress: &JobProgress,
+        progress: &BatchProgress,
     ) -> Result<BatchEnd, StoreError> {
         let rows = pending.open(true)?;
         rows.prefetch(self.queue.values().flat_map(|entry| &entry.attempts.keys).take(MAX_PREFETCHED_KEYS))?;
@@ -299,7 +299,7 @@ impl Jobs {
     }
 
     /// Executes the waiting jobs that can continue, oldest first.
-    fn execute_woken(&mut self, rows: &Transaction, began: Instant, progress: &JobProgress) {
+    fn execute_woken(&mut self, rows: &Transaction, began: Instant, progress: &BatchProgress) {
         while let Some(key) = self.changed_keys.pop_front() {
             let mut from = 0;
             while let Some(waiting) = self.waiting.next_waiting_for(&key, from) {
@@ -317,22 +317,28 @@ impl Jobs {
         }
     }
 
-    fn execute_one(&mut self, rows: &Transaction, entry: Entry, began: Instant, progress: &JobProgress) {
+    fn execute_one(
+        &mut self,
+        rows: &Transaction,
+        entry: QueuedJob,
+        began: Instant,
+        progress: &BatchProgress,
+    ) {
         if entry.answer.is_closed() {
             return;
         }
         let Self { waiting, changed_keys, executed, .. } = self;
         let batch = Batch { rows, waiting, began, is_alone: entry.attempts.is_alone };
         // The job must survive a panic, so that its caller learns the cause.
-        executed.push((entry, Verdict::Done));
-        let Some((Entry { job, .. }, _)) = executed.last_mut() else { return };
+        executed.push((entry, JobOutcome::Done));
+        let Some((QueuedJob { job, .. }, _)) = executed.last_mut() else { return };
         let undone = rows.savepoint(|| {
             let result = progress.supervise(job.time_limit(), || job.run(rows, &batch));
             match (rows.take_obstacles(), result) {
-                (Some(obstacles), _) => Err(Verdict::Obstructed(obstacles)),
-                (None, Err(error)) => Err(Verdict::Failed(error)),
-                (None, Ok(Progress::Declined(()))) => Err(Verdict::Done),
-                (None, Ok(Progress::Waiting(wait))) => Err(Verdict::Waiting(wait, rows.timestamp())),
+                (Some(obstacles), _) => Err(JobOutcome::Obstructed(obstacles)),
+                (None, Err(error)) => Err(JobOutcome::Failed(error)),
+                (None, Ok(Progress::Declined(()))) => Err(JobOutcome::Done),
+                (None, Ok(Progress::Waiting(wait))) => Err(JobOutcome::Waiting(wait, rows.timestamp())),
                 (None, Ok(Progress::Done(()))) => {
                     rows.for_each_written_key(|key| {
                         changed_keys.extend(batch.is_awaited(key).then(|| key.clone()))
@@ -345,10 +351,10 @@ impl Jobs {
         let Some(verdict) = undone.err().filter(|_| rows.check_reads().is_ok()) else { return };
         let Some((entry, _)) = executed.pop() else { return };
         match verdict {
-            Verdict::Waiting(wait, _) if rows.is_local() => {
-                waiting.insert(Entry { attempts: Attempts::default(), ..entry }, wait);
+            JobOutcome::Waiting(wait, _) if rows.is_local() => {
+                waiting.insert(QueuedJob { attempts: Attempts::default(), ..entry }, wait);
             }
-            Verdict::Waiting(..) => executed.push((entry, verdict)),
+            JobOutcome::Waiting(..) => executed.push((entry, verdict)),
             _ => entry.finish(verdict),
         }
     }

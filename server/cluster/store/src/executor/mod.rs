@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 use crate::{Group, Store, StoreError, Transaction};
 use attempts::Attempts;
-use lane::{Entry, Lane, Verdict};
+use lane::{JobOutcome, Lane, QueuedJob};
 use supervision::Supervision;
 
 pub use lane::Batch;
@@ -37,7 +37,7 @@ pub use once::RequestNumber;
 pub use reads::ReadPace;
 pub(crate) use reads::ReadQueues;
 pub use supervision::{WriterFailure, WriterFailures};
-pub(crate) use turns::Gate;
+pub(crate) use turns::TurnGate;
 pub(crate) use waiting::AwaitChange;
 pub use waiting::MAX_AWAITED_KEYS;
 
@@ -127,7 +127,7 @@ struct ExecutorState {
     store: Store,
     supervision: Supervision,
     /// A queue needs no limit, because each connection has at most one request in flight.
-    lanes: Mutex<HashMap<LaneId, mpsc::UnboundedSender<Entry>>>,
+    lanes: Mutex<HashMap<LaneId, mpsc::UnboundedSender<QueuedJob>>>,
     last_job: AtomicU64,
 }
 
@@ -199,7 +199,7 @@ impl Executor {
         let mut job: Box<dyn AnyJob> = Box::new(WithOutput(job, None));
         loop {
             let (answer, answered) = oneshot::channel();
-            self.submit(home.group, Entry { number, job, attempts, answer });
+            self.submit(home.group, QueuedJob { number, job, attempts, answer });
             let verdict;
             (job, attempts, verdict) = tokio::select! {
                 biased;
@@ -209,16 +209,18 @@ impl Executor {
             };
             // The futures for the rare cases are boxed, so that the future of each request stays small.
             match verdict {
-                Verdict::Done => {
+                JobOutcome::Done => {
                     return Ok((job as Box<dyn Any>)
                         .downcast::<WithOutput<J>>()
                         .ok()
                         .and_then(|done| done.1));
                 }
-                Verdict::Panicked => return Ok(None),
-                Verdict::Failed(error) => return Err(error),
-                Verdict::Obstructed(obstacles) => Box::pin(attempts.overcome(store, home, obstacles)).await?,
-                Verdict::Waiting(Wait { keys, until }, at) => {
+                JobOutcome::Panicked => return Ok(None),
+                JobOutcome::Failed(error) => return Err(error),
+                JobOutcome::Obstructed(obstacles) => {
+                    Box::pin(attempts.overcome(store, home, obstacles)).await?
+                }
+                JobOutcome::Waiting(Wait { keys, until }, at) => {
                     store.wait_for_change(&keys, at, until).await;
                     attempts = Attempts::new(store, home, extra_keys.as_ref());
                 }
@@ -227,7 +229,7 @@ impl Executor {
     }
 
     /// A lane exists only while it has jobs.
-    fn submit(&self, group: &Arc<Group>, entry: Entry) {
+    fn submit(&self, group: &Arc<Group>, entry: QueuedJob) {
         let id = (group.id(), entry.attempts.others.clone());
         let mut lanes = self.0.lanes.lock();
         let entry = match lanes.get(&id) {

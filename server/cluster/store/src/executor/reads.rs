@@ -54,7 +54,7 @@ impl Default for ReadQueues {
 }
 
 /// One execution of a read.
-enum Run<T> {
+enum ReadRun<T> {
     Obstructed(Obstacles),
     Ended {
         output: T,
@@ -83,7 +83,7 @@ impl Executor {
             let execute = move |pending: PendingTransaction| run(pending, &keys, is_validated, read);
             let begin = store.begin_transaction(home.group, &attempts.others, freshness, turns.as_mut());
             let error = match self.run_at_pace(home.group, &pace, late_runs, begin, execute).await {
-                Ok(Run::Obstructed(obstacles)) => {
+                Ok(ReadRun::Obstructed(obstacles)) => {
                     Box::pin(attempts.overcome(store, home, obstacles)).await?;
                     if attempts.is_contended {
                         // Some transaction is always prepared. So the next run waits for those before its timestamp.
@@ -91,18 +91,18 @@ impl Executor {
                     }
                     continue;
                 }
-                Ok(Run::Ended { is_late: true, .. }) if late_runs < store.read_queues.0.len() => {
+                Ok(ReadRun::Ended { is_late: true, .. }) if late_runs < store.read_queues.0.len() => {
                     late_runs += 1;
                     continue;
                 }
-                Ok(Run::Ended { needs_settled_snapshot: true, .. })
+                Ok(ReadRun::Ended { needs_settled_snapshot: true, .. })
                     if freshness == Freshness::Acknowledged =>
                 {
                     freshness = Freshness::Settled;
                     continue;
                 }
-                Ok(Run::Ended { output, unvalidated: None, .. }) => return Ok(output),
-                Ok(Run::Ended { output, unvalidated: Some(finished), .. }) => {
+                Ok(ReadRun::Ended { output, unvalidated: None, .. }) => return Ok(output),
+                Ok(ReadRun::Ended { output, unvalidated: Some(finished), .. }) => {
                     match Box::pin(store.commit_transaction(finished)).await {
                         Ok(()) => return Ok(output),
                         Err(error) => error,
@@ -182,7 +182,7 @@ fn run<T>(
     keys: &[Bytes],
     is_validated: bool,
     read: impl FnOnce(&Transaction) -> T,
-) -> Result<Run<T>, StoreError> {
+) -> Result<ReadRun<T>, StoreError> {
     let is_validated = is_validated && !pending.is_local();
     let rows = pending.open(is_validated)?;
     rows.prefetch(keys)?;
@@ -190,9 +190,9 @@ fn run<T>(
     rows.check_reads()?;
     rows.discard_writes();
     if let Some(obstacles) = rows.take_obstacles() {
-        return Ok(Run::Obstructed(obstacles));
+        return Ok(ReadRun::Obstructed(obstacles));
     }
     let (is_late, needs_settled_snapshot) = (rows.meter().is_late(), rows.needs_settled_snapshot());
     let unvalidated = is_validated.then(|| rows.finish()).transpose()?;
-    Ok(Run::Ended { output, is_late, needs_settled_snapshot, unvalidated })
+    Ok(ReadRun::Ended { output, is_late, needs_settled_snapshot, unvalidated })
 }

@@ -49,7 +49,7 @@ struct ReportedFailure(Supervision);
 
 /// Shows whether the thread of a batch still advances.
 #[derive(Debug)]
-pub(super) struct JobProgress {
+pub(super) struct BatchProgress {
     /// The number of changes, and the time limit of the running job.
     state: Mutex<(u64, Option<Duration>)>,
     extra_time: Duration,
@@ -61,7 +61,7 @@ impl Store {
     }
 }
 
-impl JobProgress {
+impl BatchProgress {
     pub fn new(extra_time: Duration) -> Self {
         Self { state: Mutex::default(), extra_time }
     }
@@ -95,7 +95,7 @@ impl Supervision {
     }
 
     /// Waits for the execution of a batch.
-    pub async fn watch<T>(&self, progress: &JobProgress, execution: impl Future<Output = T>) -> T {
+    pub async fn watch<T>(&self, progress: &BatchProgress, execution: impl Future<Output = T>) -> T {
         let (mut execution, mut last, mut unchanged_for, mut stuck) =
             (pin!(execution), (0, None), Duration::ZERO, None);
         loop {

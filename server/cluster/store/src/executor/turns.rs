@@ -27,12 +27,12 @@ type TurnId = u64;
 
 /// The turns of one group, in the order of their arrival.
 #[derive(Default, Debug)]
-pub(crate) struct Gate {
+pub(crate) struct TurnGate {
     lock: Arc<RwLock<()>>,
     turn: Mutex<Option<(TurnId, OwnedRwLockWriteGuard<()>)>>,
 }
 
-impl Gate {
+impl TurnGate {
     /// Waits for the earlier turns. Later turns wait until the result is dropped.
     pub(super) async fn pass(&self) -> Option<OwnedRwLockReadGuard<()>> {
         match self.lock.clone().try_read_owned() {

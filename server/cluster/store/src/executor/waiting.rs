@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select_all};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::lane::{Entry, JobNumber};
+use super::lane::{JobNumber, QueuedJob};
 use super::{Batch, Executor, Home, Job, Progress, Wait};
 use crate::{Call, CallKind, Group, Procedure, Store, StoreError, Transaction};
 
@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct WaitingJobs {
-    jobs: BTreeMap<JobNumber, (Entry, Wait)>,
+    jobs: BTreeMap<JobNumber, (QueuedJob, Wait)>,
     by_key: HashMap<Bytes, BTreeSet<JobNumber>>,
     by_deadline: BTreeSet<(Instant, JobNumber)>,
 }
@@ -37,7 +37,7 @@ impl WaitingJobs {
         self.by_key.contains_key(key)
     }
 
-    pub fn insert(&mut self, entry: Entry, wait: Wait) {
+    pub fn insert(&mut self, entry: QueuedJob, wait: Wait) {
         let number = entry.number;
         for key in &wait.keys {
             self.by_key.entry(key.clone()).or_default().insert(number);
@@ -46,7 +46,7 @@ impl WaitingJobs {
         self.jobs.insert(number, (entry, wait));
     }
 
-    pub fn remove(&mut self, number: JobNumber) -> Option<Entry> {
+    pub fn remove(&mut self, number: JobNumber) -> Option<QueuedJob> {
         let (entry, Wait { keys, until }) = self.jobs.remove(&number)?;
         for key in keys {
             if self.by_key.get_mut(&key).is_some_and(|waiting| waiting.remove(&number) && waiting.is_empty())
@@ -60,14 +60,14 @@ impl WaitingJobs {
         Some(entry)
     }
 
-    pub fn remove_if(&mut self, matches: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+    pub fn remove_if(&mut self, matches: impl Fn(&QueuedJob) -> bool) -> Vec<QueuedJob> {
         let found = self.jobs.values().filter(|(entry, _)| matches(entry));
         let numbers: Vec<_> = found.map(|(entry, _)| entry.number).collect();
         numbers.into_iter().filter_map(|number| self.remove(number)).collect()
     }
 
     /// The oldest job that waits for the key, starting at the number `from`.
-    pub fn next_waiting_for(&self, key: &Bytes, from: JobNumber) -> Option<&Entry> {
+    pub fn next_waiting_for(&self, key: &Bytes, from: JobNumber) -> Option<&QueuedJob> {
         self.jobs.get(self.by_key.get(key)?.range(from..).next()?).map(|(entry, _)| entry)
     }
 
@@ -75,7 +75,7 @@ impl WaitingJobs {
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
-    pub fn pop_expired(&mut self, now: Instant) -> Option<Entry> {
+    pub fn pop_expired(&mut self, now: Instant) -> Option<QueuedJob> {
         let (_, number) = self.by_deadline.first().filter(|(deadline, _)| *deadline <= now)?;
         self.remove(*number)
     }

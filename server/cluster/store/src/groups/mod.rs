@@ -16,7 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::executor::Gate;
+use crate::executor::TurnGate;
 
 /// On average, one of this many served keys becomes a [`Sample`].
 pub const SAMPLE_EVERY: u64 = 64;
@@ -42,7 +42,7 @@ pub struct Group {
     accesses: Mutex<Vec<Access>>,
     /// The transactions whose records are no longer needed.
     pub(crate) settled: Mutex<Vec<TransactionId>>,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) gate: Arc<TurnGate>,
     pub(crate) executed_calls: AtomicU64,
     pub(crate) coordinated: AtomicU64,
     pub(crate) coordinated_in_parallel: AtomicU64,

@@ -12,7 +12,7 @@ use elastickv_txn::{LimitError, TransactionStepError, WriteRequest};
 use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::join_all;
 
-use crate::across_groups::{Plan, Share, split_write};
+use crate::across_groups::{CommitPlan, GroupPart, split_write};
 use crate::{Action, Call, CallKind, Procedure, Requester, Role, Store, StoreError};
 
 /// Why a step had no effect. Fields that do not apply are empty or zero.
@@ -70,9 +70,9 @@ impl Procedure for Prewrite {
     }
 }
 
-struct Commit;
+struct CommitLocks;
 
-impl Procedure for Commit {
+impl Procedure for CommitLocks {
     const NAME: &'static str = "kv.commit";
     type Request = (Timestamp, Vec<Bytes>);
     type Response = CommittedWrite;
@@ -125,7 +125,7 @@ impl Procedure for RollBack {
 pub(crate) fn register(store: &Store) {
     store.register(Arc::new(ReleaseLocks));
     store.register(Arc::new(Prewrite));
-    store.register(Arc::new(Commit));
+    store.register(Arc::new(CommitLocks));
     store.register(Arc::new(RollBack));
 }
 
@@ -172,7 +172,7 @@ impl Store {
         requester.check_may_lock()?;
         requester.check_keys(Action::Write, keys)?;
         self.groups().control().check_commit(keys)?;
-        self.route_to_control(requester, CallKind::Write).run(&Commit, &(start_ts, keys.to_vec())).await
+        self.route_to_control(requester, CallKind::Write).run(&CommitLocks, &(start_ts, keys.to_vec())).await
     }
 
     /// Later steps of the transaction are rejected.
@@ -184,14 +184,14 @@ impl Store {
 }
 
 /// Includes groups that have no ranges. Such a group may have rolled back expired locks before its ranges moved away.
-fn lock_plan(catalog: &Catalog, start_ts: Timestamp, keys: &[Bytes]) -> Result<Plan, LimitError> {
+fn lock_plan(catalog: &Catalog, start_ts: Timestamp, keys: &[Bytes]) -> Result<CommitPlan, LimitError> {
     let share = |id: GroupId| {
         let own_keys = keys.iter().filter(|key| catalog.range_of(key).group == id);
-        Ok::<_, LimitError>(Share::Locks { start_ts, keys: KeyList::of(own_keys.map(|key| &key[..]))? })
+        Ok::<_, LimitError>(GroupPart::Locks { start_ts, keys: KeyList::of(own_keys.map(|key| &key[..]))? })
     };
     let hosted = catalog.groups.iter().filter(|(_, group)| !group.replicas.is_empty());
     let others = hosted.map(|(id, _)| Ok((*id, share(*id)?))).collect::<Result<_, LimitError>>()?;
-    Ok(Plan { own: share(GroupId::CONTROL)?, others, first_expiry: None })
+    Ok(CommitPlan { own: share(GroupId::CONTROL)?, others, first_expiry: None })
 }
 
 impl From<TransactionStepError> for StoreError {

@@ -20,9 +20,9 @@ const MAX_SEGMENTS_PER_PAGE: usize = 32;
 const RENEWALS_PER_LEASE: u32 = 4;
 
 /// Renews a hold, or releases it if the request has no timestamp.
-struct Hold;
+struct HoldTimestamp;
 
-impl Procedure for Hold {
+impl Procedure for HoldTimestamp {
     const NAME: &'static str = "scan.hold";
     type Request = (HoldId, Option<Timestamp>);
     type Response = Option<Timestamp>;
@@ -54,7 +54,7 @@ impl Procedure for Scan {
 }
 
 pub(crate) fn register(store: &Store) {
-    store.register(Arc::new(Hold));
+    store.register(Arc::new(HoldTimestamp));
     store.register(Arc::new(Scan));
 }
 
@@ -163,8 +163,10 @@ impl Store {
             let next = Instant::now() + interval;
             let (catalog, request) = (self.groups().catalog(), (hold, needed()));
             if request.1.is_some() {
-                join_all(catalog.hosted_groups().map(|id| self.call_group(&Hold, id, &request, interval)))
-                    .await;
+                join_all(
+                    catalog.hosted_groups().map(|id| self.call_group(&HoldTimestamp, id, &request, interval)),
+                )
+                .await;
             }
             sleep_until(next).await;
         }
@@ -184,7 +186,8 @@ impl Store {
         let needed = &groups(unread);
         let renew = |id| async move {
             let request = (hold, needed.contains(&id).then_some(at));
-            let until = self.call_group(&Hold, id, &request, self.request_timeout()).await.ok().flatten();
+            let until =
+                self.call_group(&HoldTimestamp, id, &request, self.request_timeout()).await.ok().flatten();
             request.1.map(|_| until)
         };
         join_all(groups(all).into_iter().map(renew)).await.into_iter().flatten().min().flatten()

@@ -13,7 +13,7 @@ use elastickv_sys::pause_point;
 use elastickv_txn::{DeleteRangeResult, KeyCondition, LimitError, WriteError, WriteRequest};
 use elastickv_types::RequestId;
 
-use crate::across_groups::{Plan, Share, first_key, split_write};
+use crate::across_groups::{CommitPlan, GroupPart, first_key, split_write};
 use crate::{Action, Call, CallKind, ErrorKind, Group, Procedure, Requester, Role, Store, StoreError};
 
 /// A group refuses all request ids that are older than the last one that it has evicted. So with many ids from the
@@ -71,9 +71,9 @@ impl Change {
 }
 
 /// The request contains the TTL of each mutation.
-struct Commit;
+struct CommitWrite;
 
-impl Procedure for Commit {
+impl Procedure for CommitWrite {
     const NAME: &'static str = "kv.write";
     type Request = (WriteRequest, Vec<Option<Duration>>);
     type Response = CommittedWrite;
@@ -116,7 +116,7 @@ impl Procedure for DeleteRange {
 }
 
 pub(crate) fn register(store: &Store) {
-    store.register(Arc::new(Commit));
+    store.register(Arc::new(CommitWrite));
     store.register(Arc::new(DeleteRange));
 }
 
@@ -166,7 +166,7 @@ impl Store {
         };
         self.groups().control().check_limits(&request)?;
         let request = &(request, write.changes.iter().map(Change::ttl).collect());
-        self.run_at_key(requester, first_key(&request.0), CallKind::Write, &Commit, request).await
+        self.run_at_key(requester, first_key(&request.0), CallKind::Write, &CommitWrite, request).await
     }
 
     fn check_request_time(&self, requester: Requester<'_>, id: Option<RequestId>) -> Result<(), WriteError> {
@@ -205,9 +205,9 @@ impl Store {
         let mut parts = split_write(&catalog, &request)?;
         let is_coordinator = catalog.range_of(first_key(&request)).group == group.id() && parts.len() > 1;
         let own = parts.remove(&group.id()).filter(|_| is_coordinator).ok_or(WriteError::NotOwner)?;
-        let share = |request| Share::Write { request, is_summarized: false };
+        let share = |request| GroupPart::Write { request, is_summarized: false };
         let others = parts.into_iter().map(|(id, part)| (id, share(part))).collect();
-        let plan = Plan { own: share(own), others, first_expiry: None };
+        let plan = CommitPlan { own: share(own), others, first_expiry: None };
         match self.commit_across_groups(group.clone(), plan).await {
             // An earlier attempt of the request may have caused the error.
             Err(error) if request.request_id.is_some() && error.kind() != ErrorKind::OutcomeUnknown => {

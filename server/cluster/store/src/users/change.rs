@@ -9,7 +9,9 @@ use elastickv_types::{NodeName, Timestamp, millis};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{Directory, Reload, Secrets, TOKEN_PREFIX, USER_TAG, User, UserLimits, VERSION_KEY, hash_token};
+use super::{
+    ReloadUsers, Secrets, TOKEN_PREFIX, USER_TAG, User, UserLimits, UserTable, VERSION_KEY, hash_token,
+};
 use crate::{
     Change, Consistency, ErrorKind, ExpectedKeyState, Expiry, Grant, KeyCondition, Requester, Role, Roles,
     Store, StoreError, Write,
@@ -151,7 +153,7 @@ impl Store {
             }
         };
         let confirm = async |member: crate::MemberInfo| {
-            self.call_member(&Reload, member.id, &(), CONFIRMATION_TIMEOUT)
+            self.call_member(&ReloadUsers, member.id, &(), CONFIRMATION_TIMEOUT)
                 .await
                 .is_err()
                 .then_some(member.name)
@@ -173,7 +175,7 @@ impl Store {
 
     fn plan_user_change(
         &self,
-        all: &Directory,
+        all: &UserTable,
         name: &str,
         change: &UserChange,
     ) -> Result<ChangedUser, UserError> {
@@ -231,7 +233,7 @@ impl Store {
         Ok(ChangedUser { has_changed: user.as_ref() != old, user, secrets, unconfirmed: Vec::new() })
     }
 
-    fn check_new_user(&self, all: &Directory, name: &str) -> Result<(), UserError> {
+    fn check_new_user(&self, all: &UserTable, name: &str) -> Result<(), UserError> {
         if all.by_name.contains_key(name) {
             Err(UserError::Exists(format!("the user {name} already exists")))
         } else if self.parts.authenticator.file_lists(name) {
@@ -260,7 +262,7 @@ impl Store {
     }
 
     /// Fails with a conflict if the directory is outdated.
-    async fn write_user(&self, all: &Directory, name: &str, changed: &ChangedUser) -> Result<(), StoreError> {
+    async fn write_user(&self, all: &UserTable, name: &str, changed: &ChangedUser) -> Result<(), StoreError> {
         let key = |user: &User| [USERS, &[USER_TAG], &user.id].concat().into();
         let change = match (&changed.user, all.by_name.get(name)) {
             (Some(user), _) if changed.has_changed => {

@@ -24,7 +24,7 @@ use crate::{
     AccessKey, Call, Consistency, Direction, Grant, Identity, Permissions, Procedure, RangeScan, ReadAt,
     Requester, Roles, Store, StoreError,
 };
-use limits::Usage;
+use limits::UserUsage;
 
 pub use change::{ChangedUser, NewSecrets, Privileges, UserChange, UserError};
 pub use limits::{ConnectionSlot, UserLimits};
@@ -71,20 +71,20 @@ pub struct ActiveUser {
     pub(crate) roles: Roles,
     pub(crate) permissions: Permissions,
     limits: UserLimits,
-    usage: Arc<Usage>,
+    usage: Arc<UserUsage>,
 }
 
 /// The copy of the users on this node.
 #[derive(derive_more::Debug)]
 #[debug("Users")]
 pub struct Users {
-    directory: RwLock<Arc<Directory>>,
+    directory: RwLock<Arc<UserTable>>,
     loading: tokio::sync::Mutex<()>,
     changes: watch::Sender<()>,
 }
 
 #[derive(Default)]
-struct Directory {
+struct UserTable {
     /// When the version row was written, or zero if it is missing. `None` until the users are loaded.
     version: Option<Timestamp>,
     by_name: BTreeMap<String, (User, Arc<ActiveUser>)>,
@@ -105,7 +105,7 @@ impl Secrets {
     }
 }
 
-impl Directory {
+impl UserTable {
     fn insert(&mut self, user: User, earlier: &Self) {
         let same = earlier.by_name.get(&user.name).filter(|(known, _)| known.id == user.id);
         let active = Arc::new(ActiveUser {
@@ -165,9 +165,9 @@ impl Users {
 }
 
 /// Makes a member load the current users.
-struct Reload;
+struct ReloadUsers;
 
-impl Procedure for Reload {
+impl Procedure for ReloadUsers {
     const NAME: &'static str = "users.reload";
     type Request = ();
     type Response = ();
@@ -178,7 +178,7 @@ impl Procedure for Reload {
 }
 
 pub(crate) fn start(store: &Store) {
-    store.register(Arc::new(Reload));
+    store.register(Arc::new(ReloadUsers));
     if store.requires_authentication() {
         store.supervisor().start("users", store.clone().load_users_regularly());
     }
@@ -218,7 +218,7 @@ impl Store {
         }
     }
 
-    async fn load_users(&self, consistency: Consistency) -> Result<Arc<Directory>, StoreError> {
+    async fn load_users(&self, consistency: Consistency) -> Result<Arc<UserTable>, StoreError> {
         let read = self.get(Requester::INTERNAL, &VERSION_KEY, ReadAt::Newest, consistency).await?;
         let version = Some(read.found.map_or(Timestamp::ZERO, |row| row.commit_ts));
         let _loading = self.users().loading.lock().await;
@@ -226,7 +226,7 @@ impl Store {
         if version <= earlier.version {
             return Ok(earlier);
         }
-        let mut directory = Directory { version, ..Directory::default() };
+        let mut directory = UserTable { version, ..UserTable::default() };
         let mut scan = RangeScan {
             start: [USERS, &[USER_TAG]].concat().into(),
             end: [USERS, &[USER_TAG + 1]].concat().into(),

@@ -52,55 +52,56 @@ pub(crate) struct Obstacles {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum RowLocation {
     Here,
     At(GroupId),
     OutOfReach,
 }
 
 /// The stored rows of a part of a span, and where the rest of the span begins.
-pub(crate) type Page = (Vec<ScannedPair>, Option<Bytes>);
+pub(crate) type StoredPage = (Vec<ScannedPair>, Option<Bytes>);
 
 #[derive(Serialize, Deserialize)]
-enum Query {
+enum RowQuery {
     Values(Vec<Bytes>),
     LastChange(Bytes),
     Page(RangeScan, Gaps),
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Answer {
+struct RowAnswer {
     /// Later keys have no result if the values are large.
     values: Vec<Option<ReadValue>>,
     last_change: Option<Timestamp>,
-    page: Page,
+    page: StoredPage,
 }
 
 struct ReadRows;
 
 impl Procedure for ReadRows {
     const NAME: &'static str = "executor.read";
-    type Request = (Timestamp, Query);
-    type Response = Answer;
+    type Request = (Timestamp, RowQuery);
+    type Response = RowAnswer;
 
     async fn execute(
         &self,
         Call { group, .. }: Call<'_>,
         (at, query): &Self::Request,
-    ) -> Result<Answer, StoreError> {
+    ) -> Result<RowAnswer, StoreError> {
         group.wait_for_leadership().await?;
         group.clock().advance_to(*at);
-        let (at, fresh, mut answer) = (ReadAt::Timestamp(*at), Consistency::Linearizable, Answer::default());
+        let (at, fresh, mut answer) =
+            (ReadAt::Timestamp(*at), Consistency::Linearizable, RowAnswer::default());
         match query {
-            Query::Values(keys) => {
+            RowQuery::Values(keys) => {
                 answer.values = group.get_many(keys, at, fresh).await?.found;
                 keys.iter().for_each(|key| group.sample(key, 0));
             }
-            Query::LastChange(key) => {
+            RowQuery::LastChange(key) => {
                 let history = group.history(key, at, Some(1), fresh).await?.found;
                 answer.last_change = history.versions.first().map(|newest| newest.commit_ts);
             }
-            Query::Page(scan, gaps) => {
+            RowQuery::Page(scan, gaps) => {
                 let page = group.scan_with(scan.clone(), fresh, *gaps).await?.found;
                 answer.page = (page.pairs, page.next.map(|token| token.position().clone()));
             }
@@ -179,29 +180,29 @@ impl Snapshot {
         self.view.check_owner(keys).is_ok()
     }
 
-    fn place_at_home(&self, is_blocking: impl Fn(&PreparedTransaction) -> bool) -> Place {
+    fn place_at_home(&self, is_blocking: impl Fn(&PreparedTransaction) -> bool) -> RowLocation {
         let mut prepared = self.view.applied().state.transactions.prepared.iter();
         match prepared.find(|(_, other)| is_blocking(other)) {
-            None => Place::Here,
-            Some(_) if SafetyRule::PreparedKeys.is_disabled() => Place::Here,
-            Some(_) if !self.is_local() => Place::At(self.group.id()),
+            None => RowLocation::Here,
+            Some(_) if SafetyRule::PreparedKeys.is_disabled() => RowLocation::Here,
+            Some(_) if !self.is_local() => RowLocation::At(self.group.id()),
             Some((id, _)) => {
                 self.obstacles.borrow_mut().prepared.insert(*id);
-                Place::OutOfReach
+                RowLocation::OutOfReach
             }
         }
     }
 
-    fn place_elsewhere(&self, key: &[u8]) -> Place {
+    fn place_elsewhere(&self, key: &[u8]) -> RowLocation {
         let group = self.catalog().range_of(key).group;
         if self.others.contains(&group) {
-            return Place::At(group);
+            return RowLocation::At(group);
         }
         self.obstacles.borrow_mut().groups.insert(group);
-        Place::OutOfReach
+        RowLocation::OutOfReach
     }
 
-    fn place(&self, key: &[u8], is_blocking: fn(&PreparedTransaction, KeySet<'_>) -> bool) -> Place {
+    fn place(&self, key: &[u8], is_blocking: fn(&PreparedTransaction, KeySet<'_>) -> bool) -> RowLocation {
         match self.serves(KeySet::Key(key)) {
             true => self.place_at_home(|other| is_blocking(other, KeySet::Key(key))),
             false => self.place_elsewhere(key),
@@ -224,7 +225,7 @@ impl Snapshot {
         }
     }
 
-    fn ask(&self, queries: Vec<(GroupId, Query)>) -> Result<Vec<Answer>, StoreError> {
+    fn ask(&self, queries: Vec<(GroupId, RowQuery)>) -> Result<Vec<RowAnswer>, StoreError> {
         self.check_reads()?;
         let (store, at) = (self.store.clone(), self.at);
         let answers = task::wait_for(async move {
@@ -238,19 +239,21 @@ impl Snapshot {
         })
     }
 
-    fn ask_one(&self, group: GroupId, query: Query) -> Result<Answer, StoreError> {
+    fn ask_one(&self, group: GroupId, query: RowQuery) -> Result<RowAnswer, StoreError> {
         self.ask(vec![(group, query)])?.pop().ok_or(StoreError::MalformedMessage)
     }
 
     /// The outer `None` means that the row is out of reach.
     pub fn get(&self, key: &Bytes) -> Result<Option<Option<ReadValue>>, StoreError> {
         match self.place(key, PreparedTransaction::writes_any) {
-            Place::Here => {
+            RowLocation::Here => {
                 self.group.sample(key, 0);
                 self.view.rows().get(key, self.at).map(Some).map_err(unreadable)
             }
-            Place::At(group) => Ok(self.ask_one(group, Query::Values(vec![key.clone()]))?.values.pop()),
-            Place::OutOfReach => {
+            RowLocation::At(group) => {
+                Ok(self.ask_one(group, RowQuery::Values(vec![key.clone()]))?.values.pop())
+            }
+            RowLocation::OutOfReach => {
                 let keys = &mut self.obstacles.borrow_mut().keys;
                 keys.extend((keys.len() < MAX_PREFETCHED_KEYS).then(|| key.clone()));
                 Ok(None)
@@ -272,20 +275,20 @@ impl Snapshot {
             return Ok(Vec::new());
         }
         let answers =
-            self.ask(by_group.iter().map(|(id, keys)| (*id, Query::Values(keys.clone()))).collect())?;
-        let pair = |(keys, answer): (Vec<Bytes>, Answer)| keys.into_iter().zip(answer.values);
+            self.ask(by_group.iter().map(|(id, keys)| (*id, RowQuery::Values(keys.clone()))).collect())?;
+        let pair = |(keys, answer): (Vec<Bytes>, RowAnswer)| keys.into_iter().zip(answer.values);
         Ok(by_group.into_values().zip(answers).flat_map(pair).collect())
     }
 
     /// Whether the key has a version after a timestamp. `None` if the row is out of reach.
     pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<Option<bool>, StoreError> {
         let last_change = match self.place(key, PreparedTransaction::writes_any) {
-            Place::Here => {
+            RowLocation::Here => {
                 let rows = self.view.rows();
                 newer_version(rows.view, rows.keyspace, key, timestamp).map_err(unreadable)?
             }
-            Place::At(group) => self.ask_one(group, Query::LastChange(key.clone()))?.last_change,
-            Place::OutOfReach => return Ok(None),
+            RowLocation::At(group) => self.ask_one(group, RowQuery::LastChange(key.clone()))?.last_change,
+            RowLocation::OutOfReach => return Ok(None),
         };
         Ok(Some(last_change > Some(timestamp)))
     }
@@ -298,13 +301,13 @@ impl Snapshot {
         pairs: NonZeroUsize,
         bytes: usize,
         gaps: Gaps,
-    ) -> Result<Page, StoreError> {
+    ) -> Result<StoredPage, StoreError> {
         let (Span { start, end }, boundary) = self.first_segment(span, direction);
         let (keys, keys_only) = (KeySpan { start: &start, end: &end }, false);
         let mut place =
-            if self.serves(KeySet::Span(keys)) { Place::Here } else { self.place_elsewhere(&start) };
-        let mut page = Page::default();
-        if place == Place::Here && !self.has_obstacles() {
+            if self.serves(KeySet::Span(keys)) { RowLocation::Here } else { self.place_elsewhere(&start) };
+        let mut page = StoredPage::default();
+        if place == RowLocation::Here && !self.has_obstacles() {
             let request =
                 ScanRequest { start: start.clone(), end: end.clone(), at: self.at, direction, keys_only };
             let limit = PageLimit { pairs, bytes, visited: PageLimit::VISITED };
@@ -318,12 +321,12 @@ impl Snapshot {
             place = self.place_at_home(|other| other.writes_any(KeySet::Span(covered)));
             self.group.sample(&start, 0);
         }
-        if let Place::At(group) = place
+        if let RowLocation::At(group) = place
             && !self.has_obstacles()
         {
             let (at, limit, token, hold) = (ReadAt::Timestamp(self.at), Some(pairs.get()), None, None);
             let scan = RangeScan { start, end, at, direction, keys_only, limit, token, resumes: true, hold };
-            page = self.ask_one(group, Query::Page(scan, gaps))?.page;
+            page = self.ask_one(group, RowQuery::Page(scan, gaps))?.page;
         }
         Ok((page.0, page.1.or(boundary)))
     }

@@ -39,15 +39,15 @@ const MAX_BACKOFF: Duration = Duration::from_millis(20);
 
 /// What a transaction does in one group.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum Share {
+pub(crate) enum GroupPart {
     Write { request: WriteRequest, is_summarized: bool },
     Locks { start_ts: Timestamp, keys: KeyList },
 }
 
-pub(crate) struct Plan {
+pub(crate) struct CommitPlan {
     /// The share of the coordinator's group.
-    pub own: Share,
-    pub others: BTreeMap<GroupId, Share>,
+    pub own: GroupPart,
+    pub others: BTreeMap<GroupId, GroupPart>,
     /// The earliest expiry in the summarized read sets.
     pub first_expiry: Option<ValueExpiry>,
 }
@@ -68,7 +68,7 @@ struct Prepare;
 impl Procedure for Prepare {
     const NAME: &'static str = "transaction.prepare";
     const KIND: CallKind = CallKind::Write;
-    type Request = (TransactionId, GroupId, Share);
+    type Request = (TransactionId, GroupId, GroupPart);
     type Response = Vote;
 
     async fn execute(
@@ -106,16 +106,16 @@ impl Procedure for Settle {
     }
 }
 
-async fn validate(group: &Group, id: TransactionId, share: &Share) -> Result<ValidatedPart, StoreError> {
+async fn validate(group: &Group, id: TransactionId, share: &GroupPart) -> Result<ValidatedPart, StoreError> {
     match share {
-        Share::Write { request, is_summarized } => {
+        GroupPart::Write { request, is_summarized } => {
             let limits = group.limits().for_locks();
             request.mutations.iter().try_for_each(|mutation| limits.check_key(mutation.key()))?;
             check_size(request)?;
             group.sample_writes(&request.mutations);
             Ok(group.validate(id, request, *is_summarized).await?)
         }
-        Share::Locks { start_ts, keys } => {
+        GroupPart::Locks { start_ts, keys } => {
             let part = TransactionPart::Locks { start_ts: *start_ts, keys: keys.clone() };
             Ok(ValidatedPart { part, first_expiry: None })
         }
@@ -135,7 +135,7 @@ fn check_size(request: &WriteRequest) -> Result<(), LimitError> {
     if found > limit { Err(LimitError::WriteTooLarge { found, limit }) } else { Ok(()) }
 }
 
-impl Plan {
+impl CommitPlan {
     /// The plan for a [`Transaction`](crate::Transaction). Its home group coordinates it, even without a key.
     pub fn for_home(
         home: GroupId,
@@ -143,7 +143,7 @@ impl Plan {
         request: &WriteRequest,
         first_expiry: Option<ValueExpiry>,
     ) -> Result<Self, LimitError> {
-        let share = |request| Share::Write { request, is_summarized: true };
+        let share = |request| GroupPart::Write { request, is_summarized: true };
         let mut parts = split_write(catalog, request)?;
         let own = share(parts.remove(&home).unwrap_or_default());
         Ok(Self {
@@ -155,8 +155,7 @@ impl Plan {
 
     /// Whether a new attempt may succeed. Without a read set, conditions are checked again at a later time.
     fn may_retry_after(&self, error: &StoreError) -> bool {
-        let has_no_read_set =
-            matches!(&self.own, Share::Write { request, is_summarized: false } if request.reads.is_none());
+        let has_no_read_set = matches!(&self.own, GroupPart::Write { request, is_summarized: false } if request.reads.is_none());
         // A participant may have changed its leader during the attempt.
         matches!(error, StoreError::NoLeader)
             || error.kind() == ErrorKind::Busy
@@ -186,7 +185,7 @@ impl Store {
     pub(crate) async fn commit_across_groups(
         &self,
         group: Arc<Group>,
-        plan: Plan,
+        plan: CommitPlan,
     ) -> Result<CommittedWrite, StoreError> {
         let (store, deadline) = (self.clone(), Instant::now() + self.request_timeout());
         // An attempt must continue if the client goes away, because only the attempt knows its outcome.
@@ -211,7 +210,7 @@ impl Store {
     async fn attempt(
         &self,
         group: &Arc<Group>,
-        plan: &Plan,
+        plan: &CommitPlan,
         deadline: Instant,
     ) -> Result<CommittedWrite, StoreError> {
         let transaction = group.begin_transaction().await?;
@@ -251,11 +250,11 @@ impl Store {
         &self,
         group: &Group,
         transaction: &RunningTransaction,
-        plan: &Plan,
+        plan: &CommitPlan,
         deadline: Instant,
     ) -> (Vec<GroupId>, Result<CommittedWrite, StoreError>) {
         let (id, timeout) = (transaction.id, deadline.saturating_duration_since(Instant::now()));
-        let prepare = |(participant, share): (&GroupId, &Share)| {
+        let prepare = |(participant, share): (&GroupId, &GroupPart)| {
             let (participant, request) = (*participant, (id, group.id(), share.clone()));
             async move { self.call_group(&Prepare, participant, &request, timeout).await }
         };

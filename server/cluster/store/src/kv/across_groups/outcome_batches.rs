@@ -23,18 +23,22 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a report of contention stops the batches.
 const SUSPENSION: Duration = Duration::from_millis(20);
 
-type Commit = (TransactionId, Timestamp);
+type DecidedCommit = (TransactionId, Timestamp);
 /// Each sender gets a message when its commit is settled. The sender is dropped if the batch fails.
-type Batch = (Vec<Commit>, Vec<oneshot::Sender<()>>);
+type CommitBatch = (Vec<DecidedCommit>, Vec<oneshot::Sender<()>>);
 
 struct SettleBatch;
 
 impl Procedure for SettleBatch {
     const NAME: &'static str = "transaction.settle-commits";
-    type Request = Vec<Commit>;
+    type Request = Vec<DecidedCommit>;
     type Response = ();
 
-    async fn execute(&self, Call { group, .. }: Call<'_>, commits: &Vec<Commit>) -> Result<(), StoreError> {
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        commits: &Vec<DecidedCommit>,
+    ) -> Result<(), StoreError> {
         let results =
             join_all(commits.iter().map(|&(id, commit_ts)| group.settle(id, Some(commit_ts)))).await;
         Ok(results.into_iter().collect::<Result<(), _>>()?)
@@ -81,7 +85,7 @@ async fn report_contention(store: Store) {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct OutcomeBatches {
     /// The next batch for each group. Each entry has a task that sends its batches and finally removes the entry.
-    next: Arc<Mutex<HashMap<GroupId, Batch>>>,
+    next: Arc<Mutex<HashMap<GroupId, CommitBatch>>>,
     suspended_at: watch::Sender<Option<Instant>>,
 }
 
@@ -104,8 +108,8 @@ impl OutcomeBatches {
     async fn add<F>(
         &self,
         group: GroupId,
-        commit: Commit,
-        send: impl Fn(Vec<Commit>) -> F + Send + 'static,
+        commit: DecidedCommit,
+        send: impl Fn(Vec<DecidedCommit>) -> F + Send + 'static,
     ) -> bool
     where
         F: Future<Output = Result<(), StoreError>> + Send + 'static,
@@ -118,7 +122,7 @@ impl OutcomeBatches {
             let mut batches = self.next.lock();
             let (commits, senders) = batches.entry(group).or_insert_with(|| {
                 task::spawn(self.clone().send_batches(group, send));
-                Batch::default()
+                CommitBatch::default()
             });
             commits.push(commit);
             senders.push(done);
@@ -126,7 +130,7 @@ impl OutcomeBatches {
         settled.await.is_ok()
     }
 
-    async fn send_batches<F>(self, group: GroupId, send: impl Fn(Vec<Commit>) -> F)
+    async fn send_batches<F>(self, group: GroupId, send: impl Fn(Vec<DecidedCommit>) -> F)
     where
         F: Future<Output = Result<(), StoreError>>,
     {
@@ -139,17 +143,17 @@ impl OutcomeBatches {
         }
     }
 
-    fn take_or_remove(&self, group: GroupId) -> Option<Batch> {
+    fn take_or_remove(&self, group: GroupId) -> Option<CommitBatch> {
         let mut batches = self.next.lock();
         let batch = batches.remove(&group).filter(|(commits, _)| !commits.is_empty())?;
-        batches.insert(group, Batch::default());
+        batches.insert(group, CommitBatch::default());
         Some(batch)
     }
 }
 
 impl Store {
     /// Returns whether the commit is settled. If it is not, the caller must send it alone.
-    pub(super) async fn settle_in_batch(&self, group: GroupId, commit: Commit) -> bool {
+    pub(super) async fn settle_in_batch(&self, group: GroupId, commit: DecidedCommit) -> bool {
         let store = self.clone();
         let send = move |commits| {
             let store = store.clone();
@@ -182,7 +186,7 @@ mod tests {
         let add = async |time: &u64| {
             sleep_until(start + Duration::from_millis(*time)).await;
             let sent = sent.clone();
-            let send = move |commits: Vec<Commit>| {
+            let send = move |commits: Vec<DecidedCommit>| {
                 sent.lock().push((start.elapsed().as_millis(), commits.len()));
                 ready(succeeds(start.elapsed().as_millis()).then_some(()).ok_or(StoreError::NoLeader))
             };

@@ -19,7 +19,7 @@ use elastickv_txn::{TransactionStatus, WriteError};
 use elastickv_types::{GroupId, Timestamp, TransactionId, millis};
 use futures_util::future::join_all;
 
-use super::{Plan, Share, validate};
+use super::{CommitPlan, GroupPart, validate};
 use crate::{Call, CallKind, ErrorKind, Group, Procedure, Store, StoreError};
 
 /// All groups must prepare within this time. It also limits how long a slow participant keeps the keys of the
@@ -34,7 +34,7 @@ struct PrepareBefore;
 impl Procedure for PrepareBefore {
     const NAME: &'static str = "transaction.prepare-before";
     const KIND: CallKind = CallKind::Write;
-    type Request = (Timestamp, TransactionId, GroupId, Share);
+    type Request = (Timestamp, TransactionId, GroupId, GroupPart);
     type Response = Timestamp;
 
     async fn execute(
@@ -90,13 +90,13 @@ pub(super) fn start(store: &Store) {
 
 impl Store {
     /// The deadline for a parallel commit, or `None` if the transaction should use two rounds.
-    pub(super) fn parallel_deadline(&self, group: &Group, plan: &Plan) -> Option<Timestamp> {
+    pub(super) fn parallel_deadline(&self, group: &Group, plan: &CommitPlan) -> Option<Timestamp> {
         let deadline = group.clock().now().saturating_add_ms(millis(PREPARE_WINDOW));
         // A parallel commit locks more keys for longer, and two of them can deadlock.
         let is_contended = self.outcome_batches.is_suspended();
         let bytes = plan.others.values().chain([&plan.own]).map(|share| match share {
-            Share::Write { request, .. } => Some(request.mutations.encoded_len()),
-            Share::Locks { .. } => None,
+            GroupPart::Write { request, .. } => Some(request.mutations.encoded_len()),
+            GroupPart::Locks { .. } => None,
         });
         let is_suitable = bytes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= MAX_BYTES)
             && (!is_contended || SafetyRule::ContentionFallback.is_disabled());
@@ -106,7 +106,7 @@ impl Store {
     pub(super) async fn attempt_in_parallel(
         &self,
         group: &Arc<Group>,
-        plan: &Plan,
+        plan: &CommitPlan,
         deadline: Timestamp,
     ) -> Result<CommittedWrite, StoreError> {
         let transaction = group.begin_transaction().await?;
@@ -116,7 +116,7 @@ impl Store {
             part.first_expiry = ValueExpiry::earliest(part.first_expiry, plan.first_expiry.clone());
             Ok::<_, StoreError>(group.stage(deadline, &transaction, participants.clone(), part).await?)
         };
-        let prepare = |(participant, share): (&GroupId, &Share)| {
+        let prepare = |(participant, share): (&GroupId, &GroupPart)| {
             let (participant, request) = (*participant, (deadline, id, group.id(), share.clone()));
             async move { self.call_group(&PrepareBefore, participant, &request, PREPARE_WINDOW).await }
         };

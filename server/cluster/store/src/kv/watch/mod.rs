@@ -25,8 +25,8 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::time::{Instant, sleep};
 
 use crate::{Action, ChangedVersion, ReadAt, Requester, Role, Store, StoreError};
+use source::ChangeSource;
 pub(crate) use source::ReadChanges;
-use source::Source;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a retry while a range is moving.
@@ -84,7 +84,7 @@ struct Watch {
     store: Store,
     span: Span,
     request_id: String,
-    sources: Vec<Source>,
+    sources: Vec<ChangeSource>,
     /// The changes that the sources have returned and the client has not received, in order.
     pending: VecDeque<ChangedVersion>,
     delivered: FeedPosition,
@@ -109,7 +109,7 @@ impl Watch {
 
     /// This node must have applied the entries of the control group up to the timestamp `closed`.
     fn choose_sources(&mut self, closed: Timestamp) {
-        let source = |(group, spans)| Source::new(group, spans, self.delivered.clone(), closed);
+        let source = |(group, spans)| ChangeSource::new(group, spans, self.delivered.clone(), closed);
         self.sources = self.store.spans_by_group(&self.span).into_iter().map(source).collect();
         self.pending.clear();
     }
@@ -166,7 +166,7 @@ impl Watch {
 
     /// The position up to which all sources have returned their changes.
     fn frontier(&self) -> &FeedPosition {
-        self.sources.iter().map(Source::position).min().unwrap_or(&self.delivered)
+        self.sources.iter().map(ChangeSource::position).min().unwrap_or(&self.delivered)
     }
 
     fn take_batch(&mut self) -> ChangeBatch {

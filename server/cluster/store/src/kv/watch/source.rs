@@ -21,12 +21,12 @@ use crate::{Call, ChangedVersion, Consistency, Group, Procedure, ReadAt, Request
 const MIN_IDLE_TIME: Duration = Duration::from_millis(10);
 const MAX_PARKED_FEEDS: usize = 8;
 
-pub(super) enum Source {
+pub(super) enum ChangeSource {
     Control(LocalFeed),
     Data(GroupId, ChangesRequest),
 }
 
-impl Source {
+impl ChangeSource {
     pub fn new(group: GroupId, spans: Vec<Span>, position: FeedPosition, closed: Timestamp) -> Self {
         match group {
             GroupId::CONTROL => Self::Control(LocalFeed::new(spans, position, closed)),
