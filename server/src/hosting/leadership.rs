@@ -89,7 +89,7 @@ impl Hosting {
     }
 
     pub(super) async fn follow_writer_failures(self: Arc<Self>) {
-        let mut failures = self.store.writer_failures();
+        let mut failures = self.store.executors().writer_failures();
         while failures.changed().await.is_ok() {
             let has_failed = !failures.borrow_and_update().is_empty();
             self.set_obstacle(LeadershipObstacle::FailedWriter, has_failed);

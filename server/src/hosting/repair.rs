@@ -44,11 +44,11 @@ impl Procedure for PrepareCopy {
 
     async fn execute(
         &self,
-        Call { store, .. }: Call<'_>,
+        Call { router, .. }: Call<'_>,
         (group, needed): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         let Some(replica) =
-            store.groups().by_id(*group).filter(|replica| replica.group().applied_end() > *needed)
+            router.groups().by_id(*group).filter(|replica| replica.group().applied_end() > *needed)
         else {
             return Ok(Err(format!("it has no replica that has applied index {needed}")));
         };
@@ -68,10 +68,10 @@ impl Procedure for ReadCopy {
 
     async fn execute(
         &self,
-        Call { store, .. }: Call<'_>,
+        Call { router, .. }: Call<'_>,
         &(group, id, offset): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
-        let replica = store.groups().by_id(group);
+        let replica = router.groups().by_id(group);
         let read = move || {
             replica?.group().snapshot_bytes(SnapshotId::from_slice(&id)?).ok()??.read_chunk(offset).ok()
         };

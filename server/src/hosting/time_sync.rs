@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{Call, Procedure, Store, StoreError};
+use elastickv_store::{Call, Procedure, Router, Store, StoreError};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -88,16 +88,16 @@ impl Procedure for ReadSystemClock {
     type Request = ();
     type Response = u64;
 
-    async fn execute(&self, Call { store, .. }: Call<'_>, (): &()) -> Result<u64, StoreError> {
+    async fn execute(&self, Call { router, .. }: Call<'_>, (): &()) -> Result<u64, StoreError> {
         // If the only voter's clock jumps, no other clock can confirm the jump. So it is ignored until a restart.
-        let is_alone = voters(store).len() == 1;
-        Ok(if is_alone { store.groups().control().clock().wall_time().unix_ms() } else { self.0.unix_ms() })
+        let is_alone = voters(router).len() == 1;
+        Ok(if is_alone { router.groups().control().clock().wall_time().unix_ms() } else { self.0.unix_ms() })
     }
 }
 
 /// Empty until this node is a member. Before that, it may know only the voters of a long time ago.
-fn voters(store: &Store) -> Vec<FullNodeId> {
-    let members = store.members();
+fn voters(router: &Router) -> Vec<FullNodeId> {
+    let members = router.members();
     if !members.iter().any(|member| member.is_me) {
         return Vec::new();
     }

@@ -83,7 +83,7 @@ impl Node {
             reasons
                 .push(NotReadyReason::new("CatchingUp", format!("the replica of group {group} is opening")));
         }
-        for failure in self.store.writer_failures().borrow().values() {
+        for failure in self.store.executors().writer_failures().borrow().values() {
             reasons.push(NotReadyReason::new("WriterFailed", failure));
         }
         if state.is_stopping() {

@@ -60,7 +60,7 @@ pub fn accept<F: Future<Output = ()> + Send + 'static>(
     let listener = Listener { socket, certificates: node.authorizer.certificates(), tls_config, limit };
     let store = node.store.clone();
     task::spawn(async move {
-        store.wait_for_users().await;
+        store.users().wait_until_loaded().await;
         let mut connections = pin!(listener.connections());
         while let Some(Ok(connection)) = connections.next().await {
             let (stream, info, permit) = connection.into_parts();

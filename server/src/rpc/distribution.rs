@@ -101,7 +101,7 @@ impl Distribution for Node {
     async fn get_timestamp(&self, request: Request<GetTimestampRequest>) -> RpcResult<GetTimestampResponse> {
         let (caller, message) = Caller::with_message(request);
         let count = NonZeroU32::new(message.count).unwrap_or(NonZeroU32::MIN);
-        let first = self.store.allocate_timestamps(caller.requester(), count).await;
+        let first = self.store.kv().allocate_timestamps(caller.requester(), count).await;
         let first = first.map_err(|error| self.refusal(error))?;
         Ok(Response::new(GetTimestampResponse { timestamp: first.get(), count: count.get() }))
     }

@@ -40,7 +40,7 @@ impl RawKv for Node {
         let (caller, message) = Caller::with_message(request);
         wire::check_group(self, message.group_id)?;
         let (at, consistency) = (wire::read_at(message.ts), consistency(message.consistency)?);
-        let read = self.store.get(caller.requester(), &message.key, at, consistency).await;
+        let read = self.store.kv().get(caller.requester(), &message.key, at, consistency).await;
         let read = read.map_err(|error| self.refusal(error))?;
         let (read_at_index, read_ts) = (read.index.get(), read.at.get());
         Ok(Response::new(match read.found {
@@ -57,7 +57,8 @@ impl RawKv for Node {
         request: Request<RawLatestCommitTsRequest>,
     ) -> RpcResult<RawLatestCommitTsResponse> {
         let (caller, RawLatestCommitTsRequest { key }) = Caller::with_message(request);
-        let read = self.store.get(caller.requester(), &key, ReadAt::Newest, Consistency::Linearizable).await;
+        let read =
+            self.store.kv().get(caller.requester(), &key, ReadAt::Newest, Consistency::Linearizable).await;
         let found = read.map_err(|error| self.refusal(error))?.found;
         let ts = found.as_ref().map_or(0, |found| found.commit_ts.get());
         Ok(Response::new(RawLatestCommitTsResponse { ts, exists: found.is_some() }))
@@ -78,7 +79,7 @@ impl RawKv for Node {
             resumes: message.pages || !message.token.is_empty(),
             hold: None,
         };
-        let read = self.store.scan(caller.requester(), &scan, consistency).await;
+        let read = self.store.kv().scan(caller.requester(), &scan, consistency).await;
         let read = read.map_err(|error| self.refusal(error))?;
         let pair = |pair: ScannedPair| RawKvPair { key: pair.key, value: pair.value };
         Ok(Response::new(RawScanAtResponse {

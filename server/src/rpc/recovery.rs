@@ -38,7 +38,7 @@ impl RecoveryService {
             leader.assign(&unowned, leader.create_group_for_lost_keys().await?).await?;
         }
         if declares_empty || !unowned.contains(NAME_SECRET) {
-            self.node.store.rescue_name_secret().await?;
+            self.node.store.names().rescue().await?;
         }
         self.backups.start_over().await.map_err(failed)?;
         Ok(unowned)

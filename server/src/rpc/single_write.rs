@@ -35,6 +35,7 @@ pub async fn write<T: WriteResponse>(
     change: Change,
 ) -> RpcResult<T> {
     let write = Write { request_id: wire::request_id(request_id)?, changes: &[change], ..Write::default() };
-    let done = node.store.write(caller.requester(), &write).await.map_err(|error| node.refusal(error))?;
+    let done =
+        node.store.kv().write(caller.requester(), &write).await.map_err(|error| node.refusal(error))?;
     Ok(Response::new(T::of(done)))
 }

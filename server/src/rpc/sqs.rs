@@ -18,7 +18,7 @@ impl DataService {
 
     fn audit(&self, caller: &Caller) {
         if let Some(address) = caller.address {
-            self.node.store.audit_change(&caller.actor, address, &caller.path, &caller.request_id);
+            self.node.store.access().audit_change(&caller.actor, address, &caller.path, &caller.request_id);
         }
     }
 }

@@ -78,8 +78,8 @@ impl Users for Node {
     async fn list_users(&self, request: Request<v1::ListUsersRequest>) -> RpcResult<v1::ListUsersResponse> {
         let v1::ListUsersRequest { name, after } = request.into_inner();
         let all = match name.as_str() {
-            "" => self.store.list_users().await.map_err(|error| self.refusal(error))?,
-            name => vec![self.store.user(name).await.map_err(|error| self.user_refusal(error))?],
+            "" => self.store.users().list().await.map_err(|error| self.refusal(error))?,
+            name => vec![self.store.users().get(name).await.map_err(|error| self.user_refusal(error))?],
         };
         let page = all.iter().filter(|user| user.name > after).take(PAGE_USERS);
         let users: Vec<_> = page.map(|user| self.user_message(user)).collect();
@@ -96,7 +96,7 @@ impl Users for Node {
         let (change, verb, privileges) = parse_change(change).map_err(|error| self.user_refusal(error))?;
         caller.set_subject([vec![verb.to_owned(), name.clone()], privileges].concat().join(" "));
         let ChangedUser { user, has_changed, secrets, unconfirmed } =
-            self.store.change_user(&name, &change).await.map_err(|error| self.user_refusal(error))?;
+            self.store.users().change(&name, &change).await.map_err(|error| self.user_refusal(error))?;
         let (token, secret_access_key) =
             secrets.map(|it| (it.token, it.secret_access_key)).unwrap_or_default();
         Ok(Response::new(v1::ChangeUserResponse {
@@ -106,7 +106,7 @@ impl Users for Node {
             secret_access_key: secret_access_key.unwrap_or_default(),
             unconfirmed_members: texts(unconfirmed),
             encrypted: self.store.encrypts_new_data(),
-            authenticates: self.store.requires_authentication(),
+            authenticates: self.store.access().requires_authentication(),
         }))
     }
 
@@ -118,7 +118,7 @@ impl Users for Node {
         let invalid = |text| self.user_refusal(UserError::Invalid(text));
         let action: Action = action.parse().map_err(invalid)?;
         let resource = Resource::parse(&resource).map_err(invalid)?;
-        let user = self.store.user(&name).await.map_err(|error| self.user_refusal(error))?;
+        let user = self.store.users().get(&name).await.map_err(|error| self.user_refusal(error))?;
         let allowed_by = user.grants.iter().find(|grant| grant.allows(action, resource));
         Ok(Response::new(v1::CheckAccessResponse {
             allowed_by: allowed_by.map(ToString::to_string).unwrap_or_default(),

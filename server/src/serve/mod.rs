@@ -162,7 +162,7 @@ async fn become_ready(node: &Arc<Node>) -> Result<(), StopReason> {
     while !node.reasons().iter().all(|reason| reason.name == "Starting") {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    node.store.wait_for_users().await;
+    node.store.users().wait_until_loaded().await;
     node.serving_state.set_serving();
     let cluster = node.identity.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
     let cipher = elastickv_crypto::cipher_name();

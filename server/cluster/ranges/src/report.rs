@@ -104,7 +104,7 @@ impl Procedure for Reporter {
 
     async fn execute(
         &self,
-        Call { store, .. }: Call<'_>,
+        Call { router, .. }: Call<'_>,
         known_hash: &Option<u64>,
     ) -> Result<Report, StoreError> {
         let usage = self.statistics.ranges();
@@ -119,7 +119,7 @@ impl Procedure for Reporter {
         }
         let mut all_goals = self.catch_up_goals.lock();
         let mut earlier_goals = std::mem::take(&mut *all_goals);
-        for group in store.groups().all() {
+        for group in router.groups().all() {
             let (group, status) = (group.group(), group.group().status());
             if status.leading_for.is_some() && status.has_quorum {
                 let goals = earlier_goals.remove(&group.group()).unwrap_or_default();

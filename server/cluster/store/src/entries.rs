@@ -5,7 +5,7 @@ use elastickv_types::key_spaces::{
     DYNAMODB_DATASETS, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS, partition_of, tag_of,
 };
 
-use crate::{Consistency, ErrorKind, ReadAt, Requester, Store, StoreError};
+use crate::error::{ErrorKind, StoreError};
 
 /// The tags of the rows with Redis keys, items and objects.
 const ENTRY_TAGS: [(&[u8], u8); 3] = [(REDIS_KEYS, b'k'), (DYNAMODB_DATASETS, b'i'), (S3_SHARDS, b'k')];
@@ -99,14 +99,6 @@ impl EntryContent {
             content.fields.push((name, value));
         }
         content
-    }
-}
-
-impl Store {
-    /// The value of any row, without a check of grants. `None` if it is missing or unavailable.
-    pub async fn peek_row(&self, key: &Bytes) -> Option<Bytes> {
-        let read = self.get(Requester::INTERNAL, key, ReadAt::Newest, Consistency::Linearizable).await;
-        Some(read.ok()?.found?.value)
     }
 }
 

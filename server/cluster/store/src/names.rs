@@ -7,20 +7,25 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
+use elastickv_sys::random::SharedRandom;
+use elastickv_txn::{Consistency, ExpectedKeyState, KeyCondition, ReadAt};
 use elastickv_types::key_spaces::NAME_SECRET;
 use futures_util::future::join_all;
 use zeroize::Zeroizing;
 
-use crate::{
-    Call, Change, Consistency, ErrorKind, ExpectedKeyState, Expiry, KeyCondition, Procedure, ReadAt,
-    Requester, Store, StoreError, Write,
-};
+use crate::access::Requester;
+use crate::calls::{Call, Procedure};
+use crate::error::{ErrorKind, StoreError};
+use crate::kv::{Change, Expiry, KeyValues, Write};
 
 pub type NameHash = [u8; 16];
 
-#[derive(Default, derive_more::Debug)]
+/// The secret with which the cluster hashes names. A node loads it on first use.
+#[derive(derive_more::Debug)]
 #[debug("NameSecret")]
-pub(crate) struct NameSecret {
+pub struct NameSecret {
+    kv: KeyValues,
+    random: SharedRandom,
     known: ArcSwapOption<NameHasher>,
     loading: tokio::sync::Mutex<()>,
 }
@@ -42,13 +47,6 @@ impl NameHasher {
     }
 }
 
-impl NameSecret {
-    /// Returns `None` until the secret is loaded.
-    pub fn hash(&self, name: &[u8]) -> Option<NameHash> {
-        self.known.load().as_ref().map(|hasher| hasher.hash(name))
-    }
-}
-
 /// Returns the secret that a member has loaded. If the request has a secret, the member first adopts it.
 impl Procedure for NameSecret {
     const NAME: &'static str = "names.secret";
@@ -60,84 +58,107 @@ impl Procedure for NameSecret {
             let _loading = self.loading.lock().await;
             self.known.store(Some(Arc::new(NameHasher::new(secret))));
         }
-        Ok(self.known.load().as_ref().map(|hasher| Bytes::copy_from_slice(&hasher.secret)))
+        Ok(self.loaded())
     }
 }
 
-pub(crate) fn register(store: &Store) {
-    store.register(Arc::clone(&store.name_secret));
-}
+impl NameSecret {
+    pub(crate) fn start(kv: &KeyValues, random: SharedRandom) -> Arc<Self> {
+        let secret = Arc::new(Self {
+            kv: kv.clone(),
+            random,
+            known: ArcSwapOption::empty(),
+            loading: tokio::sync::Mutex::default(),
+        });
+        kv.router().register(secret.clone());
+        secret
+    }
 
-impl Store {
+    /// Returns `None` until the secret is loaded.
+    pub(crate) fn hash(&self, name: &[u8]) -> Option<NameHash> {
+        self.known.load().as_ref().map(|hasher| hasher.hash(name))
+    }
+
+    fn loaded(&self) -> Option<Bytes> {
+        self.known.load().as_ref().map(|hasher| Bytes::copy_from_slice(&hasher.secret))
+    }
+
+    async fn ask_members(&self) -> Option<Bytes> {
+        let answers = self.kv.router().call_members::<Self>(&None).await;
+        answers.into_iter().find_map(|(_, secret)| secret)
+    }
+
     /// For the node of a client, which needs a hash to find the home of a request.
-    pub async fn name_hasher(&self) -> Result<Arc<NameHasher>, StoreError> {
+    pub async fn hasher(&self) -> Result<Arc<NameHasher>, StoreError> {
         loop {
-            match self.name_secret.known.load_full() {
+            match self.known.load_full() {
                 Some(hasher) => return Ok(hasher),
-                None => Box::pin(self.load_name_secret()).await?,
+                None => Box::pin(self.load()).await?,
             }
         }
     }
 
-    pub(crate) async fn load_name_secret(&self) -> Result<(), StoreError> {
-        let NameSecret { known, loading } = &*self.name_secret;
+    pub(crate) async fn load(&self) -> Result<(), StoreError> {
+        let Self { known, loading, .. } = self;
         let load = async {
             let _loading = loading.lock().await;
             if known.load().is_none() {
-                let secret = self.find_name_secret().await?;
+                let secret = self.find().await?;
                 known.store(Some(Arc::new(NameHasher::new(&secret))));
             }
             Ok(())
         };
-        tokio::time::timeout(self.request_timeout(), load).await.unwrap_or(Err(StoreError::NoLeader))
+        tokio::time::timeout(self.kv.router().request_timeout(), load)
+            .await
+            .unwrap_or(Err(StoreError::NoLeader))
     }
 
-    async fn find_name_secret(&self) -> Result<Bytes, StoreError> {
+    async fn find(&self) -> Result<Bytes, StoreError> {
         // The group that stores the row may be down, and that must not stop the keys of other groups.
-        if self.is_distributed()
-            && let Some(secret) =
-                self.call_members::<NameSecret>(&None).await.into_iter().find_map(|(_, it)| it)
+        if self.kv.router().is_distributed()
+            && let Some(secret) = self.ask_members().await
         {
             return Ok(secret);
         }
         let mut value = vec![0; 32];
-        self.parts.random.fill(&mut value);
-        self.stored_name_secret(value.into()).await
+        self.random.fill(&mut value);
+        self.read_or_create(value.into()).await
     }
 
     /// Makes all members use the secret of a restored cluster. No client may use the adapters meanwhile.
-    pub async fn replace_name_secret(&self, secret: Bytes) -> Result<(), StoreError> {
-        let (request, members) = (Some(secret), self.members());
+    pub async fn replace(&self, secret: Bytes) -> Result<(), StoreError> {
+        let (request, members) = (Some(secret), self.kv.router().members());
         // A member that restarts during the first round may get the old secret from a member that still has it.
         for _ in 0..2 {
-            let calls = members
-                .iter()
-                .map(|it| self.call_member(&*self.name_secret, it.id, &request, self.request_timeout()));
+            let calls = members.iter().map(|it| {
+                self.kv.router().call_member(self, it.id, &request, self.kv.router().request_timeout())
+            });
             join_all(calls).await.into_iter().try_for_each(|answer| answer.map(drop))?;
         }
         Ok(())
     }
 
     /// Writes the row again if a recovery has lost it. The keys of other groups still depend on the secret.
-    pub async fn rescue_name_secret(&self) -> Result<(), StoreError> {
-        let own = self.name_secret.execute(self.local_call(self.groups().control()), &None).await?;
-        let others = self.call_members::<NameSecret>(&None).await.into_iter().find_map(|(_, it)| it);
+    pub async fn rescue(&self) -> Result<(), StoreError> {
+        let own = self.loaded();
+        let others = self.ask_members().await;
         let Some(secret) = own.or(others) else { return Ok(()) };
-        self.stored_name_secret(secret).await.map(drop)
+        self.read_or_create(secret).await.map(drop)
     }
 
     /// Reads the row. If it is absent, creates it with `value`.
-    async fn stored_name_secret(&self, value: Bytes) -> Result<Bytes, StoreError> {
+    async fn read_or_create(&self, value: Bytes) -> Result<Bytes, StoreError> {
         let key = Bytes::from_static(NAME_SECRET);
         loop {
             let stored =
-                self.get(Requester::INTERNAL, &key, ReadAt::Newest, Consistency::Linearizable).await?;
+                self.kv.get(Requester::INTERNAL, &key, ReadAt::Newest, Consistency::Linearizable).await?;
             if let Some(stored) = stored.found {
                 return Ok(stored.value);
             }
             let conditions = &[KeyCondition { key: key.clone(), expected: ExpectedKeyState::Absent }];
             let changes = &[Change::Put { key: key.clone(), value: value.clone(), expiry: Expiry::Never }];
-            match self.write(Requester::INTERNAL, &Write { conditions, changes, ..Write::default() }).await {
+            match self.kv.write(Requester::INTERNAL, &Write { conditions, changes, ..Write::default() }).await
+            {
                 Err(error) if !matches!(error.kind(), ErrorKind::Conflict | ErrorKind::OutcomeUnknown) => {
                     return Err(error);
                 }

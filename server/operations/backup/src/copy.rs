@@ -60,7 +60,7 @@ impl Backups {
 
     /// A timestamp at or above all acknowledged writes.
     pub(crate) async fn cluster_timestamp(&self) -> Result<Timestamp> {
-        self.store().begin(Requester::INTERNAL, ReadAt::Newest).await.map_err(unavailable)
+        self.store().kv().begin(Requester::INTERNAL, ReadAt::Newest).await.map_err(unavailable)
     }
 
     /// Starts a backup by hand. It continues an unfinished one in the same target.
@@ -120,7 +120,7 @@ impl Backups {
         };
         tokio::select! {
             known = copy => known,
-            never = self.store().keep_readable(hold, || Some(from)) => match never {},
+            never = self.store().kv().keep_readable(hold, || Some(from)) => match never {},
         }
     }
 
@@ -250,7 +250,7 @@ impl Backups {
         let options = CopyOptions { progress: &Progress::default(), rate: None, patience: MANUAL_PATIENCE };
         tokio::select! {
             read = self.copy(None, Selection::Values { at, unexpired_at }, &draft, options) => read?,
-            never = self.store().keep_readable(HoldId::from_bytes(id), || Some(at)) => match never {},
+            never = self.store().kv().keep_readable(HoldId::from_bytes(id), || Some(at)) => match never {},
         }
         Ok(draft.into_inner().manifest.digest)
     }

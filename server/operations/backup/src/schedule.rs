@@ -114,7 +114,7 @@ impl Backups {
                 () = self.wait_for_state(|state| state.schedule.as_ref() != Some(&schedule)) => {}
                 never = self.repeat(Work::Increments, &schedule, &progress) => match never {},
                 never = self.repeat(Work::FullCopies, &schedule, &progress) => match never {},
-                never = self.store().keep_readable(HoldId::from_bytes(HOLD), needed) => match never {},
+                never = self.store().kv().keep_readable(HoldId::from_bytes(HOLD), needed) => match never {},
             }
         }
     }

@@ -95,7 +95,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
 
 impl<S: CommandSet> Commands<S> {
     pub fn start(set: S, store: &Store) -> Arc<Self> {
-        let executor = Executor::new(store.clone(), S::WRITER);
+        let executor = Executor::new(store.executors(), S::WRITER);
         let directory_changes = watch::Sender::new(());
         let commands = Arc::new(Self { store: store.clone(), executor, directory_changes, _set: set });
         store.register(commands.clone());

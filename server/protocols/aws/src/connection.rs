@@ -172,7 +172,7 @@ impl Port {
         let mut closing = self.closing.subscribe();
         let state = ConnectionState {
             requests: 0,
-            is_trusted: !self.store.requires_authentication(),
+            is_trusted: !self.store.access().requires_authentication(),
             deadline: Instant::now() + AUTHENTICATION_TIMEOUT,
         };
         let session = self.random.bytes16();
@@ -235,7 +235,7 @@ impl HttpConnection {
         call: &str,
     ) -> Result<Identity, Refusal> {
         let request @ http::request::Parts { method, headers, .. } = signature.request;
-        if !self.port.store.requires_authentication() {
+        if !self.port.store.access().requires_authentication() {
             let is_program = method == Method::POST
                 || (headers.contains_key(header::AUTHORIZATION) && is_local_host(request));
             if !is_program || headers.contains_key(header::ORIGIN) {
@@ -256,10 +256,10 @@ impl HttpConnection {
         verify: impl FnOnce(Option<&[u8]>, u64) -> Result<T, Refusal>,
     ) -> Result<(Identity, T), Refusal> {
         let Port { store, clock, .. } = &*self.port;
-        if !store.requires_authentication() {
+        if !store.access().requires_authentication() {
             return Ok((Identity::Anonymous, T::default()));
         }
-        let key = store.access_key(key_id);
+        let key = store.access().access_key(key_id);
         let verified = match verify(key.as_ref().map(|key| key.secret.as_slice()), clock.unix_ms()) {
             Err(_) if key.is_some() && SafetyRule::Signatures.is_disabled() => Ok(T::default()),
             verified => verified,
@@ -270,7 +270,7 @@ impl HttpConnection {
             // The audit line does not name the key: a client that swaps its id and its secret would leak the secret.
             let refusal =
                 AuthenticationError { why: "InvalidSignature", message: String::new(), actor: None };
-            drop(store.authorize_identified(Err(refusal), &[], call, self.address));
+            drop(store.access().authorize_identified(Err(refusal), &[], call, self.address));
         }
         let verified = verified?;
         let identity = key.ok_or_else(|| Refusal::new(RefusalKind::UnrecognizedClient, ""))?.identity;
@@ -288,7 +288,7 @@ impl HttpConnection {
     pub fn interruption(&self) -> Interruption {
         Interruption {
             closing: self.port.closing.subscribe(),
-            access_changes: self.port.store.access_changes(),
+            access_changes: self.port.store.access().changes(),
         }
     }
 

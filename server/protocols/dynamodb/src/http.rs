@@ -121,7 +121,11 @@ impl Exchange<'_> {
             Ok((call, access, identity)) => {
                 let response = self.service.executor.call(call, access).await;
                 if let Some(operation) = self.operation.filter(|_| response.is(Exception::AccessDenied)) {
-                    self.service.port.store.audit_refusal(&identity, self.connection.address, operation.name);
+                    self.service.port.store.access().audit_refusal(
+                        &identity,
+                        self.connection.address,
+                        operation.name,
+                    );
                 }
                 response
             }
@@ -164,16 +168,17 @@ impl Exchange<'_> {
         let address = &self.connection.address;
         let is_read = matches!(access, TableAccess::Read | TableAccess::Scan);
         let roles: &[Role] = if is_read { &[Role::Read] } else { &[Role::Read, Role::Write] };
-        let identity = service.port.store.authorize_identified(Ok(identity), roles, call, *address).map_err(
-            |reason| {
-                Error::new(
-                    Exception::AccessDenied,
-                    format!("User is not authorized to perform: dynamodb:{call} ({reason})"),
-                )
-            },
-        )?;
+        let identity =
+            service.port.store.access().authorize_identified(Ok(identity), roles, call, *address).map_err(
+                |reason| {
+                    Error::new(
+                        Exception::AccessDenied,
+                        format!("User is not authorized to perform: dynamodb:{call} ({reason})"),
+                    )
+                },
+            )?;
         if access == TableAccess::Schema {
-            service.port.store.audit_change(&identity, *address, call, self.request_id);
+            service.port.store.access().audit_change(&identity, *address, call, self.request_id);
         }
         Ok(())
     }

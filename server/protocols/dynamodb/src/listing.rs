@@ -162,9 +162,9 @@ impl DynamodbService {
     /// `None` if the caller may not read the table of this row.
     pub async fn name_of(&self, permissions: &Permissions, row: &Bytes) -> Option<EntryName> {
         let store = &self.port.store;
-        let table: Table = parse_record(&store.peek_row(&definition_copy_key(row)).await?).ok()?;
+        let table: Table = parse_record(&store.kv().peek_row(&definition_copy_key(row)).await?).ok()?;
         permissions.check(Action::Read, Resource::named(ResourceKind::Table, table.name.as_bytes())).ok()?;
-        let name = store.peek_row(row).await.and_then(|value| decode_item(&value)).map(|mut item| {
+        let name = store.kv().peek_row(row).await.and_then(|value| decode_item(&value)).map(|mut item| {
             item.retain(|name, _| table.key.contains(name));
             item_to_json(&item).to_string().into()
         });

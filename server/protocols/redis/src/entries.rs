@@ -188,7 +188,7 @@ impl RedisService {
     /// `None` if the caller may not read the key of this root row.
     pub async fn name_of(&self, permissions: &Permissions, row: &Bytes) -> Option<EntryName> {
         let database = database_of_root(row)?;
-        let name = self.store.peek_row(row).await.and_then(|value| Some(split_name(value).ok()?.0));
+        let name = self.store.kv().peek_row(row).await.and_then(|value| Some(split_name(value).ok()?.0));
         let whole_database = Resource::all(ResourceKind::Redis(Some(database)));
         let resource = name.as_ref().map_or(whole_database, |name| grants::key(database, name));
         permissions

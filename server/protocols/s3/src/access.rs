@@ -46,7 +46,7 @@ impl Caller {
     /// A long transfer ends if its access key is replaced, or if its user loses a privilege.
     pub fn check_still_allowed(&self, store: &Store) -> Result<()> {
         let Some((id, earlier)) = &self.key else { return Ok(()) };
-        let current = store.access_key(id).ok_or(Code::AccessDenied)?;
+        let current = store.access().access_key(id).ok_or(Code::AccessDenied)?;
         let has_lost = |role| earlier.identity.has(role) && !current.identity.has(role);
         let keeps_grants = current.identity.permissions().includes(earlier.identity.permissions());
         if current.secret != earlier.secret || !keeps_grants || has_lost(Role::Read) || has_lost(Role::Write)
@@ -66,7 +66,8 @@ impl Caller {
 impl S3Request<'_> {
     /// Verifies the signature of the head. The returned verifier checks the signatures in a chunked body.
     pub fn authenticate(&self, signature: &S3Signature<'_>) -> Result<(Caller, Option<ChunkVerifier>)> {
-        let key = self.store().access_key(&signature.key_id).map(|key| (signature.key_id.clone(), key));
+        let key =
+            self.store().access().access_key(&signature.key_id).map(|key| (signature.key_id.clone(), key));
         let verify = |secret: Option<&[u8]>, now_ms| signature.verify(secret, now_ms);
         let (identity, verifier) =
             self.connection.identify(&signature.key_id, self.operation.name, verify)?;
@@ -92,7 +93,8 @@ impl S3Request<'_> {
             RequiredGrant::Batch | RequiredGrant::Write | RequiredGrant::Manage | RequiredGrant::Drop
         );
         let roles: &[Role] = if is_write { &[Role::Read, Role::Write] } else { &[Role::Read] };
-        let has_roles = self.store().authorize_identified(Ok(caller.identity.clone()), roles, call, address);
+        let has_roles =
+            self.store().access().authorize_identified(Ok(caller.identity.clone()), roles, call, address);
         has_roles.map_err(|reason| Code::AccessDenied.with(reason))?;
         let permissions = caller.identity.permissions();
         let bucket = Resource::named(ResourceKind::Bucket, self.bucket.as_bytes());
@@ -111,7 +113,7 @@ impl S3Request<'_> {
             RequiredGrant::Manage | RequiredGrant::Drop => {
                 let action = if access == RequiredGrant::Drop { Action::Drop } else { Action::Manage };
                 caller.check(action, &self.bucket)?;
-                self.store().audit_change(&caller.identity, address, call, &self.id);
+                self.store().access().audit_change(&caller.identity, address, call, &self.id);
                 Ok(())
             }
         }

@@ -94,13 +94,13 @@ impl Procedure for Chunks {
 
     async fn execute(
         &self,
-        Call { store, group, .. }: Call<'_>,
+        Call { router, group, .. }: Call<'_>,
         WriteChunk { key, value, after, until_ms }: &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         group.wait_for_leadership().await?;
         let new = || Arc::new(Semaphore::new(CHUNKS_PER_GROUP));
         let permits = self.permits.lock().entry(group.id()).or_insert_with(new).clone();
-        let _permit = timeout(store.request_timeout(), permits.acquire())
+        let _permit = timeout(router.request_timeout(), permits.acquire())
             .await
             .map_err(|_| StoreError::TooManyCalls)?;
         if group.clock().wall_time().unix_ms() >= *until_ms && !SafetyRule::UploadFence.is_disabled() {
@@ -249,7 +249,7 @@ impl Chunks {
     /// A chunk never changes, so any replica that has it can answer.
     async fn read_one(&self, key: Bytes) -> Result<Option<Bytes>> {
         let get = async |consistency| {
-            let read = self.store.get(Requester::INTERNAL, &key, ReadAt::Newest, consistency).await?;
+            let read = self.store.kv().get(Requester::INTERNAL, &key, ReadAt::Newest, consistency).await?;
             Ok(read.found.map(|found| found.value))
         };
         if let Ok(Some(chunk)) = get(Consistency::Stale).await {

@@ -186,7 +186,7 @@ impl S3Request<'_> {
         };
         // A web page can make its own name resolve to this node. It then needs no CORS, and sends no origin.
         let is_known_host = in_host.is_some() || Some(name.as_str()) == domain || aws::is_local_host(parts);
-        if !is_known_host && !self.store().requires_authentication() {
+        if !is_known_host && !self.store().access().requires_authentication() {
             let text = "A node without authentication refuses unknown host names. Use an IP address, or set s3-domain.";
             return Err(Code::AccessDenied.with(text));
         }
@@ -221,7 +221,7 @@ impl S3Request<'_> {
         let rules = bucket.as_ref().and_then(|bucket| bucket.documents.get(&Setting::Cors));
         match rules.and_then(|rules| cors_headers(rules, origin, method, headers)) {
             Some(headers) => Ok(headers),
-            None if is_preflight || !self.store().requires_authentication() => {
+            None if is_preflight || !self.store().access().requires_authentication() => {
                 Err(Code::AccessForbidden.into())
             }
             None => Ok(Vec::new()),
@@ -254,7 +254,7 @@ impl S3Request<'_> {
         let Port { clock, statistics, store, .. } = &*self.service.port;
         let operation = self.operation.name;
         if let (Some(caller), Err(Error { code: Code::AccessDenied, .. })) = (&self.caller, result) {
-            store.audit_refusal(&caller.identity, self.connection.address, operation);
+            store.access().audit_refusal(&caller.identity, self.connection.address, operation);
         }
         let is_quick =
             ["PutObject", "DeleteObject"].contains(&operation) && self.payload.position <= MAX_INLINE_BYTES;

@@ -121,7 +121,7 @@ impl S3Service {
 
     /// Computes the id for a name. The bucket need not exist.
     pub(crate) async fn bucket_id(&self, name: &str) -> Result<BucketId> {
-        let hasher = self.port.store.name_hasher().await?;
+        let hasher = self.port.store.names().hasher().await?;
         Ok(BucketId::new(|name| hasher.hash(name), name))
     }
 

@@ -42,7 +42,7 @@ impl Calls {
 
     /// Computes the id for a name. The queue need not exist.
     pub async fn queue(&self, name: &str) -> Result<QueueName> {
-        let hasher = self.store.name_hasher().await?;
+        let hasher = self.store.names().hasher().await?;
         Ok(QueueName::new(|name| hasher.hash(name), name))
     }
 

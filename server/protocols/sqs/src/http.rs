@@ -151,7 +151,7 @@ impl Exchange<'_> {
         };
         let result = (operation.run)(client, parameters).await;
         if result.as_ref().is_err_and(|error| error.code == Code::AccessDenied) {
-            store.audit_refusal(&identity, connection.address, operation.name);
+            store.access().audit_refusal(&identity, connection.address, operation.name);
         }
         result
     }
@@ -166,12 +166,12 @@ impl Exchange<'_> {
         let address = self.connection.address;
         let roles: &[Role] =
             if *access == OperationClass::Read { &[Role::Read] } else { &[Role::Read, Role::Write] };
-        let identity = store.authorize_identified(Ok(identity), roles, name, address);
+        let identity = store.access().authorize_identified(Ok(identity), roles, name, address);
         let identity = identity.map_err(|reason| {
             Code::AccessDenied.with(format!("User is not authorized to perform: sqs:{name} ({reason})"))
         })?;
         if *access == OperationClass::Definition {
-            store.audit_change(&identity, address, name, self.request_id);
+            store.access().audit_change(&identity, address, name, self.request_id);
         }
         Ok(identity)
     }

@@ -218,7 +218,7 @@ fn watch(calls: &Calls, received: Received) -> Watch {
     let until = next_in_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
     Box::pin(async move {
         if next_in_ms != Some(0) {
-            store.wait_for_change(&watched_keys, read_at, until).await;
+            store.executors().wait_for_change(&watched_keys, read_at, until).await;
         }
     })
 }

@@ -34,7 +34,8 @@ impl TransactionalKv for Node {
 
     async fn get(&self, request: Request<GetRequest>) -> RpcResult<GetResponse> {
         let (caller, GetRequest { key }) = Caller::with_message(request);
-        let read = self.store.get(caller.requester(), &key, ReadAt::Newest, Consistency::Linearizable).await;
+        let read =
+            self.store.kv().get(caller.requester(), &key, ReadAt::Newest, Consistency::Linearizable).await;
         let read = read.map_err(|error| self.refusal(error))?;
         let (read_at_index, read_ts, exists) = (read.index.get(), read.at.get(), read.found.is_some());
         let (value, commit_ts) =
@@ -55,7 +56,7 @@ impl TransactionalKv for Node {
             resumes: false,
             hold: None,
         };
-        let read = self.store.scan(caller.requester(), &scan, Consistency::Linearizable).await;
+        let read = self.store.kv().scan(caller.requester(), &scan, Consistency::Linearizable).await;
         let read = read.map_err(|error| self.refusal(error))?;
         let pair = |ScannedPair { key, value, .. }| Kv { key, value, ..Kv::default() };
         Ok(Response::new(ScanResponse {
@@ -70,16 +71,18 @@ impl TransactionalKv for Node {
         let start_ts = request::start(message.start_ts)?;
         let ttl = (message.lock_ttl > 0).then(|| Duration::from_millis(message.lock_ttl));
         let mutations = request::mutations(&message.mutations)?;
-        Ok(Response::new(match self.store.prewrite(caller.requester(), start_ts, ttl, &mutations).await {
-            Ok(()) => PreCommitResponse::default(),
-            Err(error) => PreCommitResponse { errors: key_errors(self, error)? },
-        }))
+        Ok(Response::new(
+            match self.store.kv().prewrite(caller.requester(), start_ts, ttl, &mutations).await {
+                Ok(()) => PreCommitResponse::default(),
+                Err(error) => PreCommitResponse { errors: key_errors(self, error)? },
+            },
+        ))
     }
 
     async fn commit(&self, request: Request<CommitRequest>) -> RpcResult<CommitResponse> {
         let (caller, message) = Caller::with_message(request);
         let start_ts = request::start(message.start_ts)?;
-        Ok(Response::new(match self.store.commit(caller.requester(), start_ts, &message.keys).await {
+        Ok(Response::new(match self.store.kv().commit(caller.requester(), start_ts, &message.keys).await {
             Ok(done) => CommitResponse {
                 commit_index: done.index.get(),
                 success: true,
@@ -94,7 +97,7 @@ impl TransactionalKv for Node {
     async fn rollback(&self, request: Request<RollbackRequest>) -> RpcResult<RollbackResponse> {
         let (caller, message) = Caller::with_message(request);
         let start_ts = request::start(message.start_ts)?;
-        self.store.roll_back(caller.requester(), start_ts).await.map_err(|error| self.refusal(error))?;
+        self.store.kv().roll_back(caller.requester(), start_ts).await.map_err(|error| self.refusal(error))?;
         Ok(Response::new(RollbackResponse { success: true }))
     }
 }

@@ -30,14 +30,14 @@ pub struct TxnService {
 impl Txn for TxnService {
     async fn begin(&self, request: Request<BeginRequest>) -> RpcResult<BeginResponse> {
         let (caller, message) = Caller::with_message(request);
-        let begun = self.node.store.begin(caller.requester(), wire::read_at(message.at)).await;
+        let begun = self.node.store.kv().begin(caller.requester(), wire::read_at(message.at)).await;
         let ts = begun.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(BeginResponse { ts: ts.get() }))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> RpcResult<ReadResponse> {
         let (caller, ReadRequest { ts, keys }) = Caller::with_message(request);
-        let read = self.node.store.get_many(caller.requester(), &keys, wire::read_at(ts)).await;
+        let read = self.node.store.kv().get_many(caller.requester(), &keys, wire::read_at(ts)).await;
         let read = read.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(ReadResponse {
             results: read.found.into_iter().map(result).collect(),
@@ -60,7 +60,7 @@ impl Txn for TxnService {
             resumes: true,
             hold: wire::hold(&message.hold)?,
         };
-        let read = self.node.store.scan(caller.requester(), &scan, Consistency::Linearizable).await;
+        let read = self.node.store.kv().scan(caller.requester(), &scan, Consistency::Linearizable).await;
         let read = read.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(ScanResponse {
             pairs: read.found.pairs.into_iter().map(pair).collect(),
@@ -78,7 +78,7 @@ impl Txn for TxnService {
             message.conditions.into_iter().map(commit::condition).collect::<Result<Vec<_>, _>>()?;
         let changes = message.mutations.into_iter().map(commit::change).collect::<Result<Vec<_>, _>>()?;
         let write = Write { request_id, reads, conditions: &conditions, changes: &changes };
-        let done = self.node.store.write(caller.requester(), &write).await;
+        let done = self.node.store.kv().write(caller.requester(), &write).await;
         let done = done.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(CommitResponse {
             commit_ts: done.commit_ts.get(),
@@ -90,7 +90,7 @@ impl Txn for TxnService {
     async fn history(&self, request: Request<HistoryRequest>) -> RpcResult<HistoryResponse> {
         let (caller, message) = Caller::with_message(request);
         let (from, limit) = (wire::read_at(message.from), wire::limit(message.limit));
-        let read = self.node.store.history(caller.requester(), &message.key, from, limit).await;
+        let read = self.node.store.kv().history(caller.requester(), &message.key, from, limit).await;
         let (history, index) = read.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(HistoryResponse {
             versions: history.versions.into_iter().map(version).collect(),
@@ -103,7 +103,7 @@ impl Txn for TxnService {
         let (caller, message) = Caller::with_message(request);
         let (range, request_id) = (message.range.unwrap_or_default(), wire::request_id(&message.request_id)?);
         let page =
-            self.node.store.delete_range(caller.requester(), request_id, &range.start, &range.end).await;
+            self.node.store.kv().delete_range(caller.requester(), request_id, &range.start, &range.end).await;
         let page = page.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(DeleteRangeResponse {
             deleted: page.keys as u64,
@@ -121,7 +121,7 @@ impl Txn for TxnService {
         let (caller, message) = Caller::with_message(request);
         let (range, after) = (message.range.unwrap_or_default(), wire::read_at(message.after_ts));
         let node = self.node.clone();
-        let batches = node.store.watch(caller.requester(), &range.start, &range.end, after).await;
+        let batches = node.store.kv().watch(caller.requester(), &range.start, &range.end, after).await;
         let batches = batches.map_err(|error| node.refusal(error))?;
         Ok(Response::new(
             batches.map(move |batch| batch.map(changes).map_err(|error| node.refusal(error))).boxed(),

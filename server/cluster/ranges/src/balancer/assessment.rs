@@ -79,9 +79,14 @@ impl Procedure for Inspect {
     type Request = ();
     type Response = MemberFacts;
 
-    async fn execute(&self, Call { store, .. }: Call<'_>, (): &()) -> Result<MemberFacts, StoreError> {
+    async fn execute(&self, Call { router, .. }: Call<'_>, (): &()) -> Result<MemberFacts, StoreError> {
         Ok(MemberFacts {
-            running: store.groups().all().iter().map(|group| (group.id(), ReplicaFacts::of(group))).collect(),
+            running: router
+                .groups()
+                .all()
+                .iter()
+                .map(|group| (group.id(), ReplicaFacts::of(group)))
+                .collect(),
             broken: self.0.facts().problems.into_keys().map(|(group, _)| group).collect(),
         })
     }

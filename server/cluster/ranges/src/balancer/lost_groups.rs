@@ -66,7 +66,7 @@ impl ControlLeader {
         if self.catalog().groups_in_use().any(|used| used == group) {
             return Ok(false);
         }
-        if self.parts.store.awaits_coordinator(group).await.map_err(RangesError::failed)? {
+        if self.parts.store.kv().committer().awaits_coordinator(group).await.map_err(RangesError::failed)? {
             return Err(RangesError::failed(
                 "the group has lost its quorum, and a transaction waits for its decision",
             ));

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use elastickv_consensus::{GroupHandle, Member, MemberAdmission, MembershipChangeError};
 use elastickv_fsm::{CatalogCommand, DataGroup, ReplicaState};
-use elastickv_store::{Call, Procedure, Store, StoreError, replica_store_id};
+use elastickv_store::{Call, Procedure, Router, StoreError, replica_store_id};
 use elastickv_types::{FullNodeId, GroupId, LogIndex, ReplicaId};
 use serde::{Deserialize, Serialize};
 
@@ -172,10 +172,10 @@ impl Procedure for MembershipSteps {
 
     async fn execute(
         &self,
-        Call { store, group, .. }: Call<'_>,
+        Call { router, group, .. }: Call<'_>,
         request: &StepRequest,
     ) -> Result<Self::Response, StoreError> {
-        Ok(match execute_step(store, group.group(), request).await {
+        Ok(match execute_step(router, group.group(), request).await {
             Err(MembershipChangeError::Conflict { .. } | MembershipChangeError::InProgress) => Ok(false),
             result => result.map_err(|error| error.to_string()),
         })
@@ -183,7 +183,7 @@ impl Procedure for MembershipSteps {
 }
 
 async fn execute_step(
-    store: &Store,
+    router: &Router,
     group: &GroupHandle,
     &StepRequest { membership, step }: &StepRequest,
 ) -> Result<bool, MembershipChangeError> {
@@ -206,7 +206,7 @@ async fn execute_step(
         }
         MembershipStep::Activate(..) | MembershipStep::Forget(..) => {}
         MembershipStep::AddLearner(node, replica) => {
-            let member = store.groups().control().group().member(node);
+            let member = router.groups().control().group().member(node);
             let member = member.ok_or_else(|| MembershipChangeError::UnknownMember(node.to_string()))?;
             let member = Member { store_id: replica_store_id(group.group(), replica), ..member };
             group.add_learner(member, expected, admission).await?;

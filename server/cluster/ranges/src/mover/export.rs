@@ -11,7 +11,7 @@ use elastickv_fsm::{
     EmptyKey, Mutation, Mutations, OwnershipCommand, RangeMove, RangeRejection, UnixMillis, Write, Writes,
 };
 use elastickv_mvcc::{ChangeFeed, ChangedVersion, FeedLimits, RowError, RowReader, VersionExport};
-use elastickv_store::{Call, CallKind, Group, Procedure, ReadAt, Store, StoreError};
+use elastickv_store::{Call, CallKind, Group, Procedure, ReadAt, Router, StoreError};
 use elastickv_sys::pause_point;
 use elastickv_txn::below_prepared;
 use elastickv_types::{GroupId, MoveId, Span, Term, Timestamp, millis};
@@ -51,18 +51,18 @@ impl Procedure for ExportRanges {
 
     async fn execute(
         &self,
-        Call { store, group, .. }: Call<'_>,
+        Call { router, group, .. }: Call<'_>,
         (id, RangeMove { span, to, .. }): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         let term = group.group().leading_term().ok_or(StoreError::NoLeader)?;
-        Ok(Export { store, group, term, id: *id, span, to: *to, copied_bytes: &self.copied_bytes }
+        Ok(Export { router, group, term, id: *id, span, to: *to, copied_bytes: &self.copied_bytes }
             .run()
             .await)
     }
 }
 
 struct Export<'a> {
-    store: &'a Store,
+    router: &'a Router,
     group: &'a Group,
     term: Term,
     id: MoveId,
@@ -248,7 +248,7 @@ impl Export<'_> {
         if self.group.group().leading_term() != Some(self.term) {
             return Err(MoveError::LeaderChanged);
         }
-        proposal::propose(self.store, self.to, &command).await
+        proposal::propose(self.router, self.to, &command).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Proposes the commands of a move on the leader of a group.
 
 use elastickv_fsm::{Command, CommandAnswer, OwnershipCommand, RangeRejection};
-use elastickv_store::{Call, Group, Procedure, Store, StoreError};
+use elastickv_store::{Call, Group, Procedure, Router, StoreError};
 use elastickv_txn::{DiskUse, WriteError};
 use elastickv_types::GroupId;
 
@@ -18,7 +18,7 @@ impl Procedure for ProposeOwnership {
 
     async fn execute(
         &self,
-        Call { store, group, .. }: Call<'_>,
+        Call { router, group, .. }: Call<'_>,
         command: &OwnershipCommand,
     ) -> Result<Self::Response, StoreError> {
         match command {
@@ -26,15 +26,15 @@ impl Procedure for ProposeOwnership {
                 // The keys may have left this group only a moment ago.
                 garbage::clear(group, span).await?;
                 group.check_admission(DiskUse::Grows).map_err(WriteError::from)?;
-                store.encrypt_new_group(group).await?;
+                router.groups().encrypt_new_group(group).await?;
             }
             OwnershipCommand::Adopt { up_to, .. } => {
-                store.encrypt_new_group(group).await?;
+                router.groups().encrypt_new_group(group).await?;
                 // The source may have served reads up to this timestamp, so new writes need higher timestamps.
                 group.clock().advance_to(*up_to);
             }
             OwnershipCommand::Reassign { .. } if group.id() != GroupId::CONTROL => {
-                store.encrypt_new_group(group).await?
+                router.groups().encrypt_new_group(group).await?
             }
             OwnershipCommand::EndRestore { commit_ts, .. } => group.clock().advance_to(*commit_ts),
             _ => {}
@@ -55,6 +55,6 @@ pub async fn propose_here(
 }
 
 /// Proposes a command to any group.
-pub async fn propose(store: &Store, group: GroupId, command: &OwnershipCommand) -> Result<(), MoveError> {
-    Ok(store.call_group(&ProposeOwnership, group, command, store.request_timeout()).await??)
+pub async fn propose(router: &Router, group: GroupId, command: &OwnershipCommand) -> Result<(), MoveError> {
+    Ok(router.call_group(&ProposeOwnership, group, command, router.request_timeout()).await??)
 }

@@ -9,22 +9,11 @@ use std::sync::Arc;
 use elastickv_sys::safety_rules::SafetyRule;
 use serde::{Deserialize, Serialize};
 
-use crate::StoreError;
+use crate::error::StoreError;
+use crate::privilege::Action;
 
 const REDIS_DATABASES: u8 = 16;
 const MAX_NAME_BYTES: usize = 256;
-
-/// Only `Write` includes another action: conditions and return values reveal data, so it includes `Read`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
-#[display(rename_all = "lowercase")]
-pub enum Action {
-    Read,
-    Write,
-    /// Creates and changes tables, queues, buckets, backups and functions.
-    Manage,
-    /// Deletes a whole table, queue, bucket, backup, database or range of keys, or a version of an object.
-    Drop,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ResourceKind {
@@ -84,23 +73,6 @@ struct UserGrants {
 /// The permissions of the server itself, and of callers that have roles instead of grants.
 pub static UNRESTRICTED: Permissions = Permissions(Allowed::Everything);
 pub(crate) static NO_PERMISSIONS: Permissions = Permissions(Allowed::Nothing);
-
-impl Action {
-    const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Manage, Self::Drop];
-
-    fn bit(self) -> u8 {
-        1 << self as u8
-    }
-}
-
-impl FromStr for Action {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|action| action.to_string() == text);
-        found.ok_or_else(|| format!("{text:?} is not an action; use read, write, manage or drop"))
-    }
-}
 
 impl ResourceKind {
     fn contains(self, other: Self) -> bool {

@@ -1,31 +1,16 @@
 //! Limits for the connections and requests of a user. Each node counts only its own clients.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::{Identity, StoreError};
+use super::identity::Identity;
+use crate::error::StoreError;
 
 /// After a pause, a user can send the requests of this much time at once.
 const BURST: Duration = Duration::from_secs(1);
-
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct UserLimits {
-    pub connections: Option<NonZeroU32>,
-    pub requests_per_second: Option<NonZeroU32>,
-}
-
-#[derive(Default, Debug)]
-pub(super) struct UserUsage {
-    /// Each connection of the user has a clone.
-    connections: Arc<()>,
-    /// The time at which the admitted requests will have been paid for.
-    paid_at: Mutex<Option<Instant>>,
-}
 
 /// Counts a connection for the user of its last request, until this value is dropped.
 #[derive(Default, Debug)]
@@ -78,7 +63,7 @@ impl Identity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ActiveUser;
+    use crate::access::ActiveUser;
 
     fn limited(connections: u32, rate: u32) -> Identity {
         let limits = UserLimits {

@@ -4,16 +4,33 @@
 //! The node of the client applies this rule. Members trust the requests that they forward to each other.
 
 use bytes::Bytes;
-use elastickv_fsm::{KeySpan, ReadSet};
+use elastickv_fsm::ReadSet;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::LimitError;
+use elastickv_types::KeySpan;
 use elastickv_types::key_spaces::RESERVED_PREFIX;
 
-use crate::{Action, Requester, Resource, ResourceKind, StoreError};
+use super::grants::{Resource, ResourceKind};
+use super::identity::Identity;
+use crate::error::StoreError;
+use crate::privilege::Action;
 
 const CLIENT_KEYS: KeySpan<'static> = KeySpan { start: &[], end: RESERVED_PREFIX };
 
+/// The client on whose behalf the node reads or writes.
+#[derive(Clone, Copy, Debug)]
+pub struct Requester<'a> {
+    pub identity: &'a Identity,
+    /// Identifies the request in the logs of all nodes that handle it.
+    pub request_id: &'a str,
+    /// The request comes from the code of this server, not from a client.
+    pub is_internal: bool,
+}
+
 impl Requester<'_> {
+    /// The server itself. It has already checked the role of the client, if there is one.
+    pub const INTERNAL: Self = Self { identity: &Identity::Anonymous, request_id: "", is_internal: true };
+
     fn may_use_reserved_keys(self) -> bool {
         self.is_internal || SafetyRule::ReservedKeys.is_disabled()
     }

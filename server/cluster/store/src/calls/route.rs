@@ -9,59 +9,29 @@
 //! was routed by its keys starts again when the catalog changes.
 
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_consensus::{GroupError, Member};
 use elastickv_fsm::Catalog;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_txn::{Consistency, MemoryExhausted, ReadFailure, WriteError};
+use elastickv_txn::{MemoryExhausted, ReadFailure, WriteError};
 use elastickv_types::{GroupId, LogIndex};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::leaders::LeaderCheck;
-use crate::procedure::Addressee;
-use crate::{Call, EncodedCall, ErrorKind, Procedure, Requester, Role, Store, StoreError, TransportError};
+use super::Router;
+use super::kind::{CallKind, CallOrigin, REPEAT_WINDOW};
+use super::leaders::LeaderCheck;
+use super::links::{is_still_unreachable, leader_lost, suspect_link};
+use super::procedure::{Addressee, Call, EncodedCall, Procedure, TransportError};
+use crate::error::{ErrorKind, StoreError};
 
-/// A forwarded [`CallKind::RepeatableWrite`] is repeated only within this time after it was first sent.
-pub const REPEAT_WINDOW: Duration = Duration::from_secs(30);
 /// The delay before a retry during an election.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The delay before a retry that is likely to succeed.
-const SHORT_RETRY_DELAY: Duration = Duration::from_millis(2);
+pub(crate) const SHORT_RETRY_DELAY: Duration = Duration::from_millis(2);
 /// If a blocking procedure fails after it has run for this time, the search for a leader gets a new deadline.
 const LONG_ATTEMPT: Duration = Duration::from_secs(1);
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum CallOrigin {
-    Local,
-    /// Another member has sent the request.
-    Forwarded,
-    /// An earlier attempt of this procedure call was forwarded, and may still take effect.
-    Repeated,
-}
-
-/// Decides how long a call may run, and whether it is repeated if its outcome is unknown.
-///
-/// For the last three kinds, the timeout applies only to the search for a leader. Their execution ends when the
-/// procedure returns, the quorum is lost, or the leader changes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum CallKind {
-    /// A repeated call has no further effect.
-    Read,
-    /// Like `Read`, but any replica may answer.
-    StaleRead,
-    /// Never repeated after an unknown outcome.
-    Write,
-    LongRead,
-    /// A forwarded call is repeated within [`REPEAT_WINDOW`]. So the procedure must deduplicate all calls whose origin is
-    /// not [`CallOrigin::Local`]. After an unknown outcome, every failure has the kind [`ErrorKind::OutcomeUnknown`].
-    RepeatableWrite,
-    /// Like `RepeatableWrite`, but the call may block indefinitely before it writes. So the window does not apply.
-    BlockingWrite,
-}
 
 /// Why an attempt has no result.
 enum AttemptFailure {
@@ -73,23 +43,9 @@ enum AttemptFailure {
     Final(StoreError),
 }
 
-impl CallKind {
-    pub(crate) fn read(consistency: Consistency) -> Self {
-        if consistency == Consistency::Stale { Self::StaleRead } else { Self::Read }
-    }
-
-    fn is_read(self) -> bool {
-        matches!(self, Self::Read | Self::StaleRead | Self::LongRead)
-    }
-
-    fn is_long(self) -> bool {
-        matches!(self, Self::LongRead | Self::RepeatableWrite | Self::BlockingWrite)
-    }
-}
-
 /// The state of one request to a group, across its attempts.
 pub(crate) struct Route<'a> {
-    store: &'a Store,
+    router: &'a Router,
     id: GroupId,
     /// The version of the catalog in which the group was found. `None` if the caller has named the group.
     catalog_version: Option<LogIndex>,
@@ -104,70 +60,11 @@ pub(crate) struct Route<'a> {
     in_doubt_since: Option<Instant>,
 }
 
-impl Store {
-    /// Checks the role of the client, and runs its request. If a range has moved, the request runs again with the
-    /// current catalog.
-    pub(crate) async fn with_catalog<T, F>(
-        &self,
-        requester: Requester<'_>,
-        needs: Role,
-        request: impl Fn(Arc<Catalog>) -> F,
-    ) -> Result<T, StoreError>
-    where
-        F: Future<Output = Result<T, StoreError>>,
-    {
-        requester.identity.require(needs)?;
-        // A route gives up shortly before the timeout. It must not start again with a new timeout then.
-        let deadline = Instant::now() + self.request_timeout().saturating_sub(RETRY_DELAY);
-        loop {
-            match request(self.groups().catalog()).await {
-                Err(error) if error.is_moved() && Instant::now() < deadline => {}
-                result => return result,
-            }
-            sleep(SHORT_RETRY_DELAY).await;
-        }
-    }
-
-    /// The route to a group that was found in `catalog`.
-    pub(crate) fn route<'a>(
-        &'a self,
-        requester: Requester<'a>,
-        catalog: &Catalog,
-        id: GroupId,
-        kind: CallKind,
-    ) -> Route<'a> {
-        Route { id, catalog_version: Some(catalog.version), ..self.route_to_control(requester, kind) }
-    }
-
-    pub(crate) fn route_to_control<'a>(&'a self, requester: Requester<'a>, kind: CallKind) -> Route<'a> {
-        Route {
-            request_id: requester.request_id,
-            ..Route::new(self, GroupId::CONTROL, kind, self.request_timeout())
-        }
-    }
-
-    /// Checks the role of the client, and runs its request in the group of a key.
-    pub(crate) async fn run_at_key<P: Procedure>(
-        &self,
-        requester: Requester<'_>,
-        key: &[u8],
-        kind: CallKind,
-        procedure: &P,
-        request: &P::Request,
-    ) -> Result<P::Response, StoreError> {
-        let needs = if kind.is_read() { Role::Read } else { Role::Write };
-        let run = |catalog: Arc<Catalog>| {
-            self.route(requester, &catalog, catalog.range_of(key).group, kind).run(procedure, request)
-        };
-        self.with_catalog(requester, needs, run).await
-    }
-}
-
 impl<'a> Route<'a> {
-    pub fn new(store: &'a Store, id: GroupId, kind: CallKind, timeout: Duration) -> Self {
+    pub fn new(router: &'a Router, id: GroupId, kind: CallKind, timeout: Duration) -> Self {
         let deadline = Instant::now().checked_add(timeout).filter(|_| !kind.is_long());
         Self {
-            store,
+            router,
             id,
             catalog_version: None,
             key: None,
@@ -179,9 +76,19 @@ impl<'a> Route<'a> {
         }
     }
 
-    pub fn to_key(store: &'a Store, key: &'a [u8], kind: CallKind) -> Self {
-        let id = store.groups().catalog().range_of(key).group;
-        Self { key: Some(key), ..Self::new(store, id, kind, store.request_timeout()) }
+    pub fn to_key(router: &'a Router, key: &'a [u8], kind: CallKind) -> Self {
+        let id = router.groups().catalog().range_of(key).group;
+        Self { key: Some(key), ..Self::new(router, id, kind, router.request_timeout()) }
+    }
+
+    /// Makes the route fail with a moved range if the catalog changes before a retry.
+    pub fn found_in(self, catalog: &Catalog) -> Self {
+        Self { catalog_version: Some(catalog.version), ..self }
+    }
+
+    /// Sets the id under which the leader logs the request.
+    pub fn with_request_id(self, request_id: &'a str) -> Self {
+        Self { request_id, ..self }
     }
 
     /// Executes a procedure on this node, or on the leader if that is another member.
@@ -206,7 +113,7 @@ impl<'a> Route<'a> {
             {
                 let origin = std::mem::replace(&mut remote_origin, CallOrigin::Repeated);
                 let (group, kind) = (self.id, self.kind);
-                let (receiver, to) = match self.store.relay_to(group, leader.id()) {
+                let (receiver, to) = match self.router.leaders().relay_to(group, leader.id()) {
                     Some(relay) => (relay, Addressee::Relay { group, kind, origin }),
                     None => (leader, Addressee::Leader { group, kind, origin }),
                 };
@@ -234,10 +141,10 @@ impl<'a> Route<'a> {
             }
             sleep(delay).await;
             delay = RETRY_DELAY.min(delay * 2);
-            if self.catalog_version.is_some_and(|version| version != self.store.groups().catalog().version) {
+            if self.catalog_version.is_some_and(|version| version != self.router.groups().catalog().version) {
                 return Err(WriteError::NotOwner.into());
             }
-            self.id = self.key.map_or(self.id, |key| self.store.groups().catalog().range_of(key).group);
+            self.id = self.key.map_or(self.id, |key| self.router.groups().catalog().range_of(key).group);
         }
     }
 
@@ -248,8 +155,8 @@ impl<'a> Route<'a> {
         request: &P::Request,
         origin: CallOrigin,
     ) -> Result<P::Response, StoreError> {
-        let leader = self.store.known_leader(self.id).filter(|leader| *leader != self.store.me());
-        let Some(leader) = leader.and_then(|leader| self.store.member(leader)) else {
+        let leader = self.router.leaders().known_leader(self.id).filter(|leader| *leader != self.router.me());
+        let Some(leader) = leader.and_then(|leader| self.router.member(leader)) else {
             return self.attempt_locally(procedure, request, origin).await;
         };
         let to = Addressee::Leader { group: self.id, kind: self.kind, origin };
@@ -267,7 +174,7 @@ impl<'a> Route<'a> {
         request: &P::Request,
         origin: CallOrigin,
     ) -> Result<P::Response, StoreError> {
-        let group = &self.store.groups().by_id(self.id).ok_or(StoreError::NoLeader)?;
+        let group = &self.router.groups().by_id(self.id).ok_or(StoreError::NoLeader)?;
         let term = group.group().leading_term();
         let may_follow = self.kind == CallKind::StaleRead || SafetyRule::FreshReads.is_disabled();
         // A leader that has lost its quorum refuses a long call at once. If it were interrupted later, the caller could
@@ -278,7 +185,7 @@ impl<'a> Route<'a> {
         }
         group.executed_calls.fetch_add(1, Ordering::Relaxed);
         // Without the box, this large future would be a part of all enclosing futures. Each of them would copy it.
-        let attempt = Box::pin(procedure.execute(Call { store: self.store, group, origin }, request));
+        let attempt = Box::pin(procedure.execute(Call { router: self.router, group, origin }, request));
         let result = tokio::select! {
             biased;
             result = attempt => result,
@@ -306,8 +213,8 @@ impl<'a> Route<'a> {
     ) -> Result<P::Response, AttemptFailure> {
         let (asked, call) = (leader.id(), EncodedCall::new::<P>(to, request, self.request_id));
         // A write to a silent node would have an unknown outcome. One that is not sent has a definite one.
-        if !self.kind.is_read() && self.store.is_still_unreachable(asked).await {
-            self.store.note_wrong_leader(self.id, asked, None);
+        if !self.kind.is_read() && is_still_unreachable(self.router, asked).await {
+            self.router.leaders().note_wrong_leader(self.id, asked, None);
             return Err(AttemptFailure::Unreachable);
         }
         let (is_relayed, is_control) = (matches!(to, Addressee::Relay { .. }), self.id == GroupId::CONTROL);
@@ -321,13 +228,13 @@ impl<'a> Route<'a> {
         };
         // A leader without a quorum stops its heartbeats, but still refuses calls. Its answer may be on the way.
         let contact_lost = async {
-            let control = self.store.groups().control();
+            let control = self.router.groups().control();
             control.quorum_lost().await;
             sleep(control.group().config().election_timeout / 2).await;
         };
         let failure = tokio::select! {
             biased;
-            answer = self.store.send(&leader, call) => match answer {
+            answer = self.router.send(&leader, call) => match answer {
                 Ok(done) => return Ok(done),
                 Err(TransportError::NotSent) => AttemptFailure::Unreachable,
                 Err(TransportError::Failed(error @ StoreError::Stopping)) => AttemptFailure::Refused(error),
@@ -337,7 +244,7 @@ impl<'a> Route<'a> {
                 Err(TransportError::NoMemory) => unanswered("this node had no memory for the response"),
                 Err(TransportError::ConnectionLost) => unanswered("the connection to the leader was lost"),
             },
-            () = self.store.leader_lost(self.id, asked, is_lost) => unanswered("the leader changed"),
+            () = leader_lost(self.router, self.id, asked, is_lost) => unanswered("the leader changed"),
             () = contact_lost, if is_control && self.kind.is_long() => unanswered("the quorum was lost"),
             () = self.time_limit() => unanswered("the leader did not answer in time"),
         };
@@ -346,14 +253,14 @@ impl<'a> Route<'a> {
             AttemptFailure::Refused(error) if error.is_moved() => {}
             // The relay does not know the leader, so the search begins again.
             AttemptFailure::Refused(error) if is_relayed => {
-                self.store.note_failed_relay(self.id, asked, error.named_leader())
+                self.router.leaders().note_failed_relay(self.id, asked, error.named_leader())
             }
             AttemptFailure::Refused(error) => {
-                self.store.note_wrong_leader(self.id, asked, error.named_leader())
+                self.router.leaders().note_wrong_leader(self.id, asked, error.named_leader())
             }
             AttemptFailure::Unreachable | AttemptFailure::Unanswered(_) => {
-                self.store.note_wrong_leader(self.id, asked, None);
-                self.store.suspect_link(asked);
+                self.router.leaders().note_wrong_leader(self.id, asked, None);
+                suspect_link(self.router, asked);
             }
             AttemptFailure::Final(_) => {}
         }
@@ -404,9 +311,9 @@ impl<'a> Route<'a> {
     }
 
     fn other_leader(&self) -> Option<Member> {
-        let group = self.store.groups().control().group();
+        let group = self.router.groups().control().group();
         if self.id != GroupId::CONTROL {
-            return group.member(self.store.likely_leader(self.id).filter(|leader| *leader != group.me())?);
+            return group.member(self.router.likely_leader(self.id).filter(|leader| *leader != group.me())?);
         }
         // A long call has no time limit. So it must not wait for a leader that this node no longer hears from.
         let may_wait = !self.kind.is_long() || group.has_quorum();

@@ -1,15 +1,22 @@
-//! The errors of the store. Their texts contain no keys and no values.
+//! The errors of this crate. Their texts contain no keys and no values.
+//!
+//! A [`StoreError`] travels unchanged from the leader to the node of the client. Each protocol then chooses its own
+//! error by the [`ErrorKind`]. Only [`ErrorKind::OutcomeUnknown`] means that a failed write may still take effect.
+
+mod rejection;
 
 use std::borrow::Cow;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use elastickv_consensus::GroupError;
-use elastickv_txn::{LimitError, MemoryExhausted, ReadFailure, WriteError};
+use elastickv_txn::{LimitError, MemoryExhausted, ReadFailure, TransactionStepError, WriteError};
 use elastickv_types::FullNodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::{Action, Role, StepRejection};
+use crate::privilege::{Action, Role};
+
+pub use rejection::StepRejection;
 
 /// What a client can do about an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -176,5 +183,16 @@ fn write_kind(error: &WriteError) -> ErrorKind {
         | WriteError::TooMuchRead { .. }
         | WriteError::ReadInFuture { .. } => ErrorKind::Invalid,
         WriteError::Damaged(_) => ErrorKind::Damaged,
+    }
+}
+
+impl From<TransactionStepError> for StoreError {
+    fn from(error: TransactionStepError) -> Self {
+        match error {
+            TransactionStepError::Write(error) => error.into(),
+            TransactionStepError::Rejected(rejections) => {
+                Self::Rejected(rejections.iter().map(Into::into).collect())
+            }
+        }
     }
 }

@@ -9,9 +9,11 @@ use elastickv_txn::{ReadFailure, WriteError};
 use elastickv_types::{GroupId, Span};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::Home;
-use crate::snapshot::{MAX_PREFETCHED_KEYS, Obstacles};
-use crate::{Store, StoreError};
+use super::Executors;
+use super::job::Home;
+use super::transaction::{MAX_PREFETCHED_KEYS, Obstacles};
+use crate::calls::Router;
+use crate::error::StoreError;
 
 /// Even a request whose runs are slow gets this many runs.
 const MIN_RUNS: u32 = 3;
@@ -35,27 +37,28 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    pub fn new(store: &Store, home: Home<'_>, extra_keys: Option<&Span>) -> Self {
-        let segments = extra_keys.into_iter().flat_map(|span| store.groups().catalog().segments(span.keys()));
+    pub fn new(router: &Router, home: Home<'_>, extra_keys: Option<&Span>) -> Self {
+        let segments =
+            extra_keys.into_iter().flat_map(|span| router.groups().catalog().segments(span.keys()));
         let others =
             segments.map(|segment| segment.group).filter(|group| *group != home.group.id()).collect();
         Self { others, ..Self::default() }
     }
 
     /// Returns whether the request may run again.
-    pub fn count_setback(&mut self, store: &Store) -> bool {
+    pub fn count_setback(&mut self, router: &Router) -> bool {
         self.setbacks += 1;
-        Instant::now() < self.deadline(store) || self.setbacks < MIN_RUNS
+        Instant::now() < self.deadline(router) || self.setbacks < MIN_RUNS
     }
 
-    fn deadline(&mut self, store: &Store) -> Instant {
-        *self.deadline.get_or_insert_with(|| Instant::now() + store.request_timeout())
+    fn deadline(&mut self, router: &Router) -> Instant {
+        *self.deadline.get_or_insert_with(|| Instant::now() + router.request_timeout())
     }
 
     /// Prepares the next run. No obstacles mean that a group has refused the keys of the last run.
     pub async fn overcome(
         &mut self,
-        store: &Store,
+        Executors { router, names, .. }: &Executors,
         home: Home<'_>,
         Obstacles { groups, prepared, needs_name_secret, keys }: Obstacles,
     ) -> Result<(), StoreError> {
@@ -63,7 +66,7 @@ impl Attempts {
             return Err(WriteError::NotOwner.into());
         }
         if needs_name_secret {
-            return store.load_name_secret().await;
+            return names.load().await;
         }
         let known = self.others.len();
         self.others.extend(groups.into_iter().filter(|group| *group != home.group.id()));
@@ -71,7 +74,7 @@ impl Attempts {
         if self.others.len() > known {
             return Ok(());
         }
-        if !self.count_setback(store) {
+        if !self.count_setback(router) {
             return Err(StoreError::DataGroupUnavailable);
         }
         if prepared.is_empty() {
@@ -82,7 +85,7 @@ impl Attempts {
         }
         self.is_contended |= self.setbacks > 1;
         let settled =
-            timeout_at(self.deadline(store), home.group.wait_until_settled(&Vec::from_iter(prepared))).await;
+            timeout_at(self.deadline(router), home.group.wait_until_settled(&Vec::from_iter(prepared))).await;
         Ok(settled.map_err(|_| StoreError::DataGroupUnavailable)?.map_err(ReadFailure::from)?)
     }
 }

@@ -11,10 +11,13 @@ use elastickv_types::GroupId;
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
-use super::turns::Turns;
-use crate::across_groups::{CommitPlan, split_write};
-use crate::transaction::{FinishedTransaction, PendingTransaction};
-use crate::{Call, ErrorKind, Freshness, Group, Procedure, Store, StoreError};
+use super::Executors;
+use super::transaction::{FinishedTransaction, Freshness, PendingTransaction};
+use super::turns::{Turns, enter_groups};
+use crate::calls::{Call, Procedure, Router};
+use crate::error::{ErrorKind, StoreError};
+use crate::groups::Group;
+use crate::kv::{CommitPlan, split_write};
 
 /// Fails with a conflict if a key of a read set has changed, or if a value has expired. It writes no log entry.
 struct Validate;
@@ -39,8 +42,8 @@ impl Procedure for Validate {
     }
 }
 
-pub(super) fn register(store: &Store) {
-    store.register(Arc::new(Validate));
+pub(super) fn register(router: &Router) {
+    router.register(Arc::new(Validate));
 }
 
 /// Whether a commit has failed because of other requests, so that a new run may succeed.
@@ -49,7 +52,7 @@ pub(super) fn is_contention(error: &StoreError) -> bool {
         || matches!(error, StoreError::Write(WriteError::Prepared(_) | WriteError::ReadInFuture { .. }))
 }
 
-impl Store {
+impl Executors {
     pub(super) async fn begin_transaction(
         &self,
         group: &Arc<Group>,
@@ -63,7 +66,7 @@ impl Store {
         }
         let entered = match others.is_empty() && turns.is_none() {
             true => None,
-            false => Some(Box::pin(self.enter(group.id(), others, turns)).await?),
+            false => Some(Box::pin(enter_groups(&self.router, group.id(), others, turns)).await?),
         };
         let wall_times = [group.clock().wall_time(), group.clock().latest_wall_time()];
         let point = match (entered.filter(|_| !others.is_empty()), freshness) {
@@ -72,7 +75,14 @@ impl Store {
             (None, Freshness::Acknowledged) => group.read_point(Consistency::Linearizable).await?,
             (None, Freshness::Settled) => group.settled_read_point().await?,
         };
-        Ok(PendingTransaction::new(self.clone(), group.clone(), others.clone(), point, wall_times))
+        Ok(PendingTransaction::new(
+            self.router.clone(),
+            self.names.clone(),
+            group.clone(),
+            others.clone(),
+            point,
+            wall_times,
+        ))
     }
 
     /// Commits the writes of a transaction, and waits until a majority has stored them.
@@ -81,7 +91,7 @@ impl Store {
     /// their locks, or they never commit.
     pub(super) async fn commit_transaction(&self, finished: FinishedTransaction) -> Result<(), StoreError> {
         let FinishedTransaction { group, catalog, write, first_expiry } = finished;
-        let limit = self.request_timeout();
+        let limit = self.router.request_timeout();
         let committed = match catalog {
             None if write.mutations.is_empty() => return Ok(()),
             // Each value was still current when its group answered. So all were current after the last read.
@@ -95,13 +105,13 @@ impl Store {
                     })
                     .collect();
                 let validations =
-                    parts.iter().map(|(id, reads)| self.call_other_group(&Validate, *id, reads));
+                    parts.iter().map(|(id, reads)| self.router.call_other_group(&Validate, *id, reads));
                 return try_join_all(validations).await.map(drop);
             }
-            Some(catalog) if !Self::serves_alone(&group, &write) => {
+            Some(catalog) if !group.serves_alone(&write) => {
                 let plan = CommitPlan::for_home(group.id(), &catalog, &write, first_expiry)?;
                 // The participants get the full timeout. If they miss it, the transaction is certainly aborted.
-                timeout(2 * limit, Box::pin(self.commit_across_groups(group, plan))).await
+                timeout(2 * limit, Box::pin(self.committer.commit(group, plan))).await
             }
             _ => timeout(limit, group.write_alone(write, first_expiry)).await,
         };

@@ -14,82 +14,28 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_sys::task;
-use elastickv_types::{GroupId, Timestamp};
-use tokio::sync::{mpsc, oneshot};
+use elastickv_types::GroupId;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
+use super::ExecutorState;
 use super::attempts::Attempts;
 use super::commit::is_contention;
+use super::job::{Batch, JobNumber, Progress, is_full};
+use super::queued_job::{JobOutcome, QueuedJob};
 use super::supervision::BatchProgress;
+use super::transaction::{
+    FinishedTransaction, Freshness, MAX_PREFETCHED_KEYS, Obstacles, PendingTransaction, Transaction,
+};
 use super::turns::Turns;
 use super::waiting::{SeenState, WaitingJobs};
-use super::{AnyJob, ExecutorState, Progress, Wait};
-use crate::snapshot::{MAX_PREFETCHED_KEYS, Obstacles};
-use crate::transaction::{FinishedTransaction, PendingTransaction};
-use crate::{ErrorKind, Freshness, Group, StoreError, Transaction};
+use crate::error::{ErrorKind, StoreError};
+use crate::groups::Group;
 
-/// A batch ends when its writes reach one of these sizes, or when it has run for this time.
-const BATCH_BYTES: usize = 1 << 20;
-const BATCH_ROWS: usize = 5_000;
-const BATCH_TIME: Duration = Duration::from_millis(20);
 /// After this many setbacks, a job that has a conflict gets its own batch.
 const SHARED_ATTEMPTS: u32 = 4;
 /// How often a lane with waiting jobs checks whether this node still leads, and whether their callers still wait.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Older jobs have lower numbers, and run first.
-pub(super) type JobNumber = u64;
-
-pub(super) struct QueuedJob {
-    pub number: JobNumber,
-    pub job: Box<dyn AnyJob>,
-    pub attempts: Attempts,
-    pub answer: oneshot::Sender<(Box<dyn AnyJob>, Attempts, JobOutcome)>,
-}
-
-/// Why a lane returns a job to its caller.
-pub(super) enum JobOutcome {
-    Done,
-    Failed(StoreError),
-    Panicked,
-    Obstructed(Obstacles),
-    /// The job waits for a change after this timestamp, and the lane cannot see all changes.
-    Waiting(Wait, Timestamp),
-}
-
-/// What a running job knows about its batch.
-#[derive(derive_more::Debug)]
-#[debug("Batch")]
-pub struct Batch<'a> {
-    rows: &'a Transaction,
-    waiting: &'a WaitingJobs,
-    began: Instant,
-    is_alone: bool,
-}
-
-impl Batch<'_> {
-    /// Whether a job that consists of independent steps should end after the current step.
-    pub fn is_full(&self) -> bool {
-        self.is_alone || is_full(self.rows, self.began)
-    }
-
-    /// Whether another job waits for a change of this key.
-    pub fn is_awaited(&self, key: &Bytes) -> bool {
-        self.waiting.is_awaited(key)
-    }
-}
-
-fn is_full(rows: &Transaction, began: Instant) -> bool {
-    let size = rows.write_size();
-    size.bytes >= BATCH_BYTES || size.rows >= BATCH_ROWS || began.elapsed() >= BATCH_TIME
-}
-
-impl QueuedJob {
-    fn finish(self, verdict: JobOutcome) {
-        // The receiver is gone if the client has disconnected.
-        drop(self.answer.send((self.job, self.attempts, verdict)));
-    }
-}
 
 pub(super) struct Lane {
     executor: Arc<ExecutorState>,
@@ -167,20 +113,23 @@ impl Lane {
     /// The snapshot is taken after all jobs in the queue have arrived, so it contains all writes that they must see.
     async fn run_batch(&mut self) {
         let (executor, is_local) = (self.executor.clone(), self.others.is_empty());
-        let store = &executor.store;
+        let shared = &executor.shared;
         let is_contended = self.jobs.queue.values().next().is_some_and(|oldest| oldest.attempts.is_contended);
-        self.turns = self.turns.take().or_else(|| Turns::new(store).filter(|_| is_contended));
+        self.turns = self.turns.take().or_else(|| Turns::new(&shared.router).filter(|_| is_contended));
         let _pass = if is_local && self.turns.is_none() { self.group.gate.pass().await } else { None };
         let freshness = mem::replace(&mut self.freshness, Freshness::Acknowledged);
         let pending =
-            match store.begin_transaction(&self.group, &self.others, freshness, self.turns.as_mut()).await {
+            match shared.begin_transaction(&self.group, &self.others, freshness, self.turns.as_mut()).await {
                 Ok(pending) => pending,
                 Err(error) => return self.fail_all(&error),
             };
 
         // A job that reads from other groups may wait for one of them.
-        let progress =
-            Arc::new(BatchProgress::new(if is_local { Duration::ZERO } else { store.request_timeout() }));
+        let progress = Arc::new(BatchProgress::new(if is_local {
+            Duration::ZERO
+        } else {
+            shared.router.request_timeout()
+        }));
         let (mut jobs, its_progress) = (mem::take(&mut self.jobs), progress.clone());
         let execute = move || {
             let end = catch_unwind(AssertUnwindSafe(|| jobs.execute(pending, freshness, &its_progress)));
@@ -203,7 +152,7 @@ impl Lane {
                 self.freshness = Freshness::Settled;
                 return self.jobs.requeue();
             }
-            Some(Ok(BatchEnd::Commit(finished))) => store.commit_transaction(finished).await,
+            Some(Ok(BatchEnd::Commit(finished))) => shared.commit_transaction(finished).await,
             Some(Err(error)) if self.jobs.executed.is_empty() => return self.fail_all(&error),
             Some(Err(error)) => Err(error),
         };
@@ -239,7 +188,7 @@ impl Lane {
             _ if is_contention(error) => {
                 attempts.is_contended = true;
                 attempts.is_alone |= attempts.setbacks >= SHARED_ATTEMPTS;
-                attempts.count_setback(&self.executor.store)
+                attempts.count_setback(&self.executor.shared.router)
             }
             // Another job, or a later step of this job, may have caused the error of the whole batch.
             ErrorKind::Invalid | ErrorKind::StorageFull => !mem::replace(&mut attempts.is_alone, true),
@@ -328,7 +277,7 @@ impl LaneJobs {
             return;
         }
         let Self { waiting, changed_keys, executed, .. } = self;
-        let batch = Batch { rows, waiting, began, is_alone: entry.attempts.is_alone };
+        let batch = Batch { rows, awaited: waiting.awaited(), began, is_alone: entry.attempts.is_alone };
         // The job must survive a panic, so that its caller learns the cause.
         executed.push((entry, JobOutcome::Done));
         let Some((QueuedJob { job, .. }, _)) = executed.last_mut() else { return };

@@ -8,111 +8,80 @@
 
 mod attempts;
 mod commit;
+mod job;
+mod key_watcher;
 mod lane;
 mod once;
+mod queued_job;
 mod reads;
 mod supervision;
+mod transaction;
 mod turns;
 mod waiting;
 
 use std::any::Any;
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
-use elastickv_types::{GroupId, Span};
+use elastickv_types::GroupId;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::{Group, Store, StoreError, Transaction};
+use crate::calls::Router;
+use crate::error::StoreError;
+use crate::groups::Group;
+use crate::kv::{CrossGroupCommitter, KeyValues};
+use crate::names::NameSecret;
 use attempts::Attempts;
-use lane::{JobOutcome, Lane, QueuedJob};
+use key_watcher::AwaitChange;
+use lane::Lane;
+use queued_job::{AnyJob, JobOutcome, QueuedJob, WithOutput};
+use reads::ReadQueues;
 use supervision::Supervision;
 
-pub use lane::Batch;
+pub use job::{Batch, Home, Job, Progress, Wait, Work};
+pub use key_watcher::MAX_AWAITED_KEYS;
 pub use once::RequestNumber;
 pub use reads::ReadPace;
-pub(crate) use reads::ReadQueues;
 pub use supervision::{WriterFailure, WriterFailures};
-pub(crate) use turns::TurnGate;
-pub(crate) use waiting::AwaitChange;
-pub use waiting::MAX_AWAITED_KEYS;
+pub use transaction::{Freshness, Meter, Row, RowPage, Transaction, WriteSize};
 
-/// Where a request runs.
-#[derive(Clone, Copy, derive_more::Debug)]
-#[debug("Home({group:?})")]
-pub struct Home<'a> {
-    /// A group that this node leads.
-    pub group: &'a Arc<Group>,
-    /// If the group no longer serves this partition, the request fails, so that it is routed again.
-    pub partition: &'a [u8],
-}
-
-/// A request that may write.
-pub trait Job: Send + 'static {
-    type Output: Send + 'static;
-
-    /// Runs any number of times, and must have no effect outside of the transaction. An error undoes its writes.
-    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Progress<Self::Output>, StoreError>;
-
-    /// Each run must end by itself after this time. Otherwise, the node counts as failed (ADR 67).
-    fn time_limit(&self) -> Duration;
-
-    /// Whether a waiting job should run again, now that this key has changed.
-    fn is_ready(&self, _rows: &Transaction, _key: &Bytes) -> bool {
-        true
-    }
-
-    /// The last run is committed. The jobs of a lane get this call in the order of their runs.
-    fn committed(&mut self) {}
-
-    /// Jobs that write the same row should also have the same groups, so that they share a lane. Such a job names keys
-    /// whose groups it gets from the start.
-    fn extra_keys(&self) -> Option<Span> {
-        None
-    }
-}
-
-/// A [`Job`] that never waits.
-#[derive(Debug)]
-pub struct Work<F> {
-    pub work: F,
-    pub time_limit: Duration,
-}
-
-impl<T: Send + 'static, F: Fn(&Transaction) -> Result<T, StoreError> + Send + 'static> Job for Work<F> {
-    type Output = T;
-
-    fn run(&mut self, rows: &Transaction, _: &Batch<'_>) -> Result<Progress<T>, StoreError> {
-        (self.work)(rows).map(Progress::Done)
-    }
-
-    fn time_limit(&self) -> Duration {
-        self.time_limit
-    }
-}
-
-/// The result of one run of a [`Job`]. Only `Done` keeps the writes of the run.
+/// What all executors of a node share.
 #[derive(derive_more::Debug)]
-pub enum Progress<T> {
-    /// The caller gets the output after the commit.
-    #[debug("Done")]
-    Done(T),
-    /// The caller gets the output at once, so it must not depend on any row.
-    #[debug("Declined")]
-    Declined(T),
-    Waiting(Wait),
+#[debug("Executors")]
+pub struct Executors {
+    router: Router,
+    committer: CrossGroupCommitter,
+    names: Arc<NameSecret>,
+    read_queues: ReadQueues,
+    writer_failures: watch::Sender<WriterFailures>,
+    /// Runs the jobs of [`Self::wait_for_change`].
+    key_watcher: OnceLock<Executor>,
 }
 
-/// The job runs again after a change of one of the keys, or at a time. It must have read the keys.
-#[derive(derive_more::Debug)]
-#[debug("Wait({} keys, until {until:?})", keys.len())]
-pub struct Wait {
-    pub keys: Vec<Bytes>,
-    pub until: Option<Instant>,
+impl Executors {
+    pub(crate) fn start(kv: &KeyValues, names: Arc<NameSecret>) -> Arc<Self> {
+        let router = kv.router();
+        let executors = Arc::new(Self {
+            router: router.clone(),
+            committer: kv.committer().clone(),
+            names,
+            read_queues: ReadQueues::default(),
+            writer_failures: watch::Sender::default(),
+            key_watcher: OnceLock::new(),
+        });
+        transaction::register(router);
+        commit::register(router);
+        turns::register(router);
+        router.register(Arc::new(AwaitChange(executors.clone())));
+        executors
+    }
+
+    /// The executors in which a job hangs or has panicked. While there is one, the node should not lead any group.
+    pub fn writer_failures(&self) -> watch::Receiver<WriterFailures> {
+        self.writer_failures.subscribe()
+    }
 }
 
 /// Each adapter has its own executor, so a slow job delays no other protocol.
@@ -124,66 +93,23 @@ pub struct Executor(Arc<ExecutorState>);
 type LaneId = (GroupId, BTreeSet<GroupId>);
 
 struct ExecutorState {
-    store: Store,
+    shared: Arc<Executors>,
     supervision: Supervision,
     /// A queue needs no limit, because each connection has at most one request in flight.
     lanes: Mutex<HashMap<LaneId, mpsc::UnboundedSender<QueuedJob>>>,
     last_job: AtomicU64,
 }
 
-/// A [`Job`] that keeps its output, so that a lane can have jobs of different types.
-trait AnyJob: Any + Send {
-    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Progress<()>, StoreError>;
-    fn time_limit(&self) -> Duration;
-    fn is_ready(&self, rows: &Transaction, key: &Bytes) -> bool;
-    fn committed(&mut self);
-}
-
-struct WithOutput<J: Job>(J, Option<J::Output>);
-
-impl<J: Job> AnyJob for WithOutput<J> {
-    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Progress<()>, StoreError> {
-        Ok(self.0.run(rows, batch)?.map(|output| self.1 = Some(output)))
-    }
-
-    fn time_limit(&self) -> Duration {
-        self.0.time_limit()
-    }
-
-    fn is_ready(&self, rows: &Transaction, key: &Bytes) -> bool {
-        self.0.is_ready(rows, key)
-    }
-
-    fn committed(&mut self) {
-        self.0.committed();
-    }
-}
-
-impl<T> Progress<T> {
-    fn map<U>(self, convert: impl FnOnce(T) -> U) -> Progress<U> {
-        match self {
-            Self::Done(output) => Progress::Done(convert(output)),
-            Self::Declined(output) => Progress::Declined(convert(output)),
-            Self::Waiting(wait) => Progress::Waiting(wait),
-        }
-    }
-}
-
-pub(crate) fn register(store: &Store) {
-    commit::register(store);
-    turns::register(store);
-    store.register(store.await_change.clone());
-}
-
 impl Executor {
     /// `name` appears in the log and in the readiness of the node if a job hangs or panics.
-    pub fn new(store: Store, name: &'static str) -> Self {
-        let (lanes, last_job) = Default::default();
+    pub fn new(shared: &Arc<Executors>, name: &'static str) -> Self {
+        let supervision =
+            Supervision::new(name, shared.router.supervisor().clone(), shared.writer_failures.clone());
         Self(Arc::new(ExecutorState {
-            supervision: Supervision::new(store.clone(), name),
-            store,
-            lanes,
-            last_job,
+            shared: shared.clone(),
+            supervision,
+            lanes: Mutex::default(),
+            last_job: AtomicU64::new(0),
         }))
     }
 
@@ -192,11 +118,11 @@ impl Executor {
     /// Returns `None` if a job has hung or panicked meanwhile. The outcome is then unknown. The caller must not repeat
     /// the job on the next leader, because the job may have caused the failure.
     pub async fn write<J: Job>(&self, home: Home<'_>, job: J) -> Result<Option<J::Output>, StoreError> {
-        let ExecutorState { store, supervision, last_job, .. } = &*self.0;
+        let ExecutorState { shared, supervision, last_job, .. } = &*self.0;
         let mut failure = supervision.subscribe()?;
         let (number, extra_keys) = (last_job.fetch_add(1, Ordering::Relaxed), job.extra_keys());
-        let mut attempts = Attempts::new(store, home, extra_keys.as_ref());
-        let mut job: Box<dyn AnyJob> = Box::new(WithOutput(job, None));
+        let mut attempts = Attempts::new(&shared.router, home, extra_keys.as_ref());
+        let mut job: Box<dyn AnyJob> = Box::new(WithOutput { job, output: None });
         loop {
             let (answer, answered) = oneshot::channel();
             self.submit(home.group, QueuedJob { number, job, attempts, answer });
@@ -213,16 +139,16 @@ impl Executor {
                     return Ok((job as Box<dyn Any>)
                         .downcast::<WithOutput<J>>()
                         .ok()
-                        .and_then(|done| done.1));
+                        .and_then(|done| done.output));
                 }
                 JobOutcome::Panicked => return Ok(None),
                 JobOutcome::Failed(error) => return Err(error),
                 JobOutcome::Obstructed(obstacles) => {
-                    Box::pin(attempts.overcome(store, home, obstacles)).await?
+                    Box::pin(attempts.overcome(shared, home, obstacles)).await?
                 }
                 JobOutcome::Waiting(Wait { keys, until }, at) => {
-                    store.wait_for_change(&keys, at, until).await;
-                    attempts = Attempts::new(store, home, extra_keys.as_ref());
+                    shared.wait_for_change(&keys, at, until).await;
+                    attempts = Attempts::new(&shared.router, home, extra_keys.as_ref());
                 }
             }
         }

@@ -22,8 +22,11 @@ use elastickv_types::{Span, millis};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Batch, Executor, Home, Job, Progress};
-use crate::{CallOrigin, REPEAT_WINDOW, Row, StoreError, Transaction};
+use super::Executor;
+use super::job::{Batch, Home, Job, Progress};
+use super::transaction::{Row, Transaction};
+use crate::calls::{CallOrigin, REPEAT_WINDOW};
+use crate::error::StoreError;
 
 /// Larger responses are not stored. If such a response is lost, the outcome is unknown to the client.
 const MAX_STORED_BYTES: usize = 4 << 20;

@@ -17,13 +17,14 @@ use elastickv_txn::ReadFailure;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::Executor;
 use super::attempts::Attempts;
 use super::commit::is_contention;
+use super::job::Home;
+use super::transaction::{FinishedTransaction, Freshness, Obstacles, PendingTransaction, Transaction};
 use super::turns::Turns;
-use super::{Executor, Home};
-use crate::snapshot::Obstacles;
-use crate::transaction::{FinishedTransaction, PendingTransaction};
-use crate::{Freshness, Group, StoreError, Transaction};
+use crate::error::StoreError;
+use crate::groups::Group;
 
 const FIRST_SLICE: Duration = Duration::from_millis(10);
 /// A read of several groups spends most of its time waiting for other nodes, on a thread of its own.
@@ -75,23 +76,23 @@ impl Executor {
         pace: ReadPace,
         read: impl Fn(&Transaction) -> T + Clone + Send + 'static,
     ) -> Result<T, StoreError> {
-        let store = &self.0.store;
+        let shared = &self.0.shared;
         let (mut attempts, mut turns, mut late_runs) = (Attempts::default(), None, 0_usize);
         loop {
             let (is_validated, read) = (freshness != Freshness::Stale, read.clone());
             let keys = attempts.keys.clone();
             let execute = move |pending: PendingTransaction| run(pending, &keys, is_validated, read);
-            let begin = store.begin_transaction(home.group, &attempts.others, freshness, turns.as_mut());
+            let begin = shared.begin_transaction(home.group, &attempts.others, freshness, turns.as_mut());
             let error = match self.run_at_pace(home.group, &pace, late_runs, begin, execute).await {
                 Ok(ReadRun::Obstructed(obstacles)) => {
-                    Box::pin(attempts.overcome(store, home, obstacles)).await?;
+                    Box::pin(attempts.overcome(shared, home, obstacles)).await?;
                     if attempts.is_contended {
                         // Some transaction is always prepared. So the next run waits for those before its timestamp.
                         attempts.others.insert(home.group.id());
                     }
                     continue;
                 }
-                Ok(ReadRun::Ended { is_late: true, .. }) if late_runs < store.read_queues.0.len() => {
+                Ok(ReadRun::Ended { is_late: true, .. }) if late_runs < shared.read_queues.0.len() => {
                     late_runs += 1;
                     continue;
                 }
@@ -103,7 +104,7 @@ impl Executor {
                 }
                 Ok(ReadRun::Ended { output, unvalidated: None, .. }) => return Ok(output),
                 Ok(ReadRun::Ended { output, unvalidated: Some(finished), .. }) => {
-                    match Box::pin(store.commit_transaction(finished)).await {
+                    match Box::pin(shared.commit_transaction(finished)).await {
                         Ok(()) => return Ok(output),
                         Err(error) => error,
                     }
@@ -111,9 +112,9 @@ impl Executor {
                 Err(error) => error,
             };
             if error.is_moved() {
-                Box::pin(attempts.overcome(store, home, Obstacles::default())).await?;
-            } else if is_contention(&error) && attempts.count_setback(store) {
-                turns = turns.or_else(|| Turns::new(store));
+                Box::pin(attempts.overcome(shared, home, Obstacles::default())).await?;
+            } else if is_contention(&error) && attempts.count_setback(&shared.router) {
+                turns = turns.or_else(|| Turns::new(&shared.router));
             } else {
                 return Err(error);
             }
@@ -128,7 +129,7 @@ impl Executor {
         begin: impl Future<Output = Result<PendingTransaction, StoreError>>,
         execute: impl FnOnce(PendingTransaction) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let store = &self.0.store;
+        let shared = &self.0.shared;
         let acquire =
             async |permits: &Arc<Semaphore>, limit| timeout(limit, permits.clone().acquire_owned()).await;
         let output = match *pace {
@@ -138,15 +139,17 @@ impl Executor {
             }
             ReadPace::Queued { ref permits, time_limit } => {
                 let pending = begin.await?;
-                let permit = acquire(permits, time_limit.saturating_add(store.request_timeout())).await;
+                let permit =
+                    acquire(permits, time_limit.saturating_add(shared.router.request_timeout())).await;
                 let permit = permit.map_err(|_| StoreError::TooManyCalls)?;
                 let running = task::blocking(move || (execute(pending), permit).0);
                 timeout(time_limit, running).await.map_err(|_| StoreError::ReadTimedOut(time_limit))?.ok()
             }
             ReadPace::Sliced(time_limit) => {
-                let permit = match late_runs.checked_sub(1).and_then(|index| store.read_queues.0.get(index)) {
+                let permit = match late_runs.checked_sub(1).and_then(|index| shared.read_queues.0.get(index))
+                {
                     Some(queue) => {
-                        let permit = acquire(queue, store.request_timeout()).await;
+                        let permit = acquire(queue, shared.router.request_timeout()).await;
                         permit.map_err(|_| StoreError::TooManyLongReads)?.ok()
                     }
                     None => None,

@@ -1,6 +1,6 @@
 //! Detects jobs that hang or panic (ADR 67).
 //!
-//! Such a job stops its lane, but Raft still works, so the other members would keep this leader. Therefore, the store
+//! Such a job stops its lane, but Raft still works, so the other members would keep this leader. Therefore, the executor
 //! reports the failure to the server. The node then transfers its leaderships, and is not ready.
 //!
 //! Only the execution of a job has a time limit. A lane that waits for a commit is not stuck.
@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use elastickv_consensus::GroupError;
 use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::supervisor::Supervisor;
 use elastickv_txn::ReadFailure;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::{Store, StoreError};
+use crate::error::StoreError;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A lane is stuck if a job exceeds its own time limit by this much.
@@ -38,7 +39,8 @@ pub type WriterFailures = BTreeMap<&'static str, WriterFailure>;
 
 #[derive(Clone, Debug)]
 pub(super) struct Supervision {
-    store: Store,
+    supervisor: Supervisor,
+    node_failures: watch::Sender<WriterFailures>,
     pub name: &'static str,
     /// The number of current failures.
     failures: Arc<watch::Sender<usize>>,
@@ -53,12 +55,6 @@ pub(super) struct BatchProgress {
     /// The number of changes, and the time limit of the running job.
     state: Mutex<(u64, Option<Duration>)>,
     extra_time: Duration,
-}
-
-impl Store {
-    pub fn writer_failures(&self) -> watch::Receiver<WriterFailures> {
-        self.writer_failures.subscribe()
-    }
 }
 
 impl BatchProgress {
@@ -79,8 +75,12 @@ impl BatchProgress {
 }
 
 impl Supervision {
-    pub fn new(store: Store, name: &'static str) -> Self {
-        Self { store, name, failures: Arc::default() }
+    pub fn new(
+        name: &'static str,
+        supervisor: Supervisor,
+        node_failures: watch::Sender<WriterFailures>,
+    ) -> Self {
+        Self { supervisor, node_failures, name, failures: Arc::default() }
     }
 
     /// The receiver signals the next failure. During a failure, the caller retries until another node leads.
@@ -114,7 +114,7 @@ impl Supervision {
 
     pub fn report_panic(&self) {
         let failure = self.report(WriterFailure::Panicked(self.name));
-        self.store.supervisor().start(self.name, async move {
+        self.supervisor.start(self.name, async move {
             sleep(RESTART_DELAY).await;
             drop(failure);
         });
@@ -127,7 +127,7 @@ impl Supervision {
         tracing::error!(%failure, "a writer has failed");
         self.failures.send_modify(|count| {
             *count += 1;
-            self.store.writer_failures.send_modify(|all| _ = all.insert(self.name, failure));
+            self.node_failures.send_modify(|all| _ = all.insert(self.name, failure));
         });
         Some(ReportedFailure(self.clone()))
     }
@@ -135,12 +135,12 @@ impl Supervision {
 
 impl Drop for ReportedFailure {
     fn drop(&mut self) {
-        let Supervision { store, name, failures } = &self.0;
+        let Supervision { node_failures, name, failures, .. } = &self.0;
         failures.send_if_modified(|count| {
             *count -= 1;
             if *count == 0 {
                 tracing::info!(writer = name, "the writer works again");
-                store.writer_failures.send_modify(|all| _ = all.remove(name));
+                node_failures.send_modify(|all| _ = all.remove(name));
             }
             false
         });

@@ -12,53 +12,14 @@ use elastickv_sys::{random, task};
 use elastickv_txn::ReadFailure;
 use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::try_join_all;
-use parking_lot::Mutex;
-use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::{Call, Procedure, Store, StoreError};
+use crate::calls::{Call, Procedure, Router};
+use crate::error::StoreError;
+use crate::groups::{TURN_TIME, TurnId};
 
-/// The longest turn, and the longest wait for the turns of others.
-const TURN_TIME: Duration = Duration::from_secs(1);
 /// How long a turn waits for the transactions that were prepared before it.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
-
-type TurnId = u64;
-
-/// The turns of one group, in the order of their arrival.
-#[derive(Default, Debug)]
-pub(crate) struct TurnGate {
-    lock: Arc<RwLock<()>>,
-    turn: Mutex<Option<(TurnId, OwnedRwLockWriteGuard<()>)>>,
-}
-
-impl TurnGate {
-    /// Waits for the earlier turns. Later turns wait until the result is dropped.
-    pub(super) async fn pass(&self) -> Option<OwnedRwLockReadGuard<()>> {
-        match self.lock.clone().try_read_owned() {
-            Ok(guard) => Some(guard),
-            Err(_) => timeout(TURN_TIME, self.lock.clone().read_owned()).await.ok(),
-        }
-    }
-
-    async fn begin_turn(self: &Arc<Self>, id: TurnId) {
-        if self.turn.lock().as_ref().is_some_and(|(current, _)| *current == id) {
-            return;
-        }
-        if let Ok(guard) = timeout(TURN_TIME, self.lock.clone().write_owned()).await {
-            *self.turn.lock() = Some((id, guard));
-            let gate = self.clone();
-            task::spawn(async move {
-                sleep(TURN_TIME).await;
-                gate.end_turn(id);
-            });
-        }
-    }
-
-    fn end_turn(&self, id: TurnId) {
-        self.turn.lock().take_if(|(current, _)| *current == id);
-    }
-}
 
 /// Passes the gate of a group or takes a turn there. Returns the time of its leader.
 struct Enter;
@@ -98,22 +59,22 @@ impl Procedure for EndTurn {
     }
 }
 
-pub(super) fn register(store: &Store) {
-    store.register(Arc::new(Enter));
-    store.register(Arc::new(EndTurn));
+pub(super) fn register(router: &Router) {
+    router.register(Arc::new(Enter));
+    router.register(Arc::new(EndTurn));
 }
 
 /// The turns of one batch. They last through its retries, and end when this value is dropped.
 #[derive(Debug)]
 pub(super) struct Turns {
-    store: Store,
+    router: Router,
     id: TurnId,
     groups: BTreeSet<GroupId>,
 }
 
 impl Turns {
-    pub fn new(store: &Store) -> Option<Self> {
-        let turns = || Self { store: store.clone(), id: random::fast_u64(), groups: BTreeSet::new() };
+    pub fn new(router: &Router) -> Option<Self> {
+        let turns = || Self { router: router.clone(), id: random::fast_u64(), groups: BTreeSet::new() };
         (!SafetyRule::Turns.is_disabled()).then(turns)
     }
 }
@@ -121,37 +82,35 @@ impl Turns {
 impl Drop for Turns {
     fn drop(&mut self) {
         for &group in &self.groups {
-            let (store, id) = (self.store.clone(), self.id);
-            task::spawn(async move { store.call_group(&EndTurn, group, &id, TURN_TIME).await });
+            let (router, id) = (self.router.clone(), self.id);
+            task::spawn(async move { router.call_group(&EndTurn, group, &id, TURN_TIME).await });
         }
     }
 }
 
-impl Store {
-    /// Waits until a batch may begin in its groups. Returns a timestamp at or above all their commits.
-    pub(super) async fn enter(
-        &self,
-        home: GroupId,
-        others: &BTreeSet<GroupId>,
-        turns: Option<&mut Turns>,
-    ) -> Result<Timestamp, StoreError> {
-        let groups: BTreeSet<_> = others.iter().copied().chain([home]).collect();
-        let enter = |id: GroupId, turn| async move {
-            match self.groups().by_id(id).filter(|_| id == home) {
-                Some(group) => Enter.execute(self.local_call(&group), &turn).await,
-                None => self.call_other_group(&Enter, id, &turn).await,
-            }
-        };
-        let mut times = Vec::new();
-        if let Some(turns) = turns {
-            // All batches take their turns in the same order, so they cannot deadlock.
-            for id in groups {
-                turns.groups.insert(id);
-                times.push(enter(id, Some(turns.id)).await?);
-            }
-        } else {
-            times = try_join_all(groups.into_iter().map(|id| enter(id, None))).await?;
+/// Waits until a batch may begin in its groups. Returns a timestamp at or above all their commits.
+pub(super) async fn enter_groups(
+    router: &Router,
+    home: GroupId,
+    others: &BTreeSet<GroupId>,
+    turns: Option<&mut Turns>,
+) -> Result<Timestamp, StoreError> {
+    let groups: BTreeSet<_> = others.iter().copied().chain([home]).collect();
+    let enter = |id: GroupId, turn| async move {
+        match router.groups().by_id(id).filter(|_| id == home) {
+            Some(group) => Enter.execute(router.local_call(&group), &turn).await,
+            None => router.call_other_group(&Enter, id, &turn).await,
         }
-        Ok(times.into_iter().max().unwrap_or_default())
+    };
+    let mut times = Vec::new();
+    if let Some(turns) = turns {
+        // All batches take their turns in the same order, so they cannot deadlock.
+        for id in groups {
+            turns.groups.insert(id);
+            times.push(enter(id, Some(turns.id)).await?);
+        }
+    } else {
+        times = try_join_all(groups.into_iter().map(|id| enter(id, None))).await?;
     }
+    Ok(times.into_iter().max().unwrap_or_default())
 }

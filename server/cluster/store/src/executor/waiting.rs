@@ -1,36 +1,34 @@
-//! Jobs and requests that wait for a change of a key.
+//! The jobs of a lane that wait for a change of a key.
+//!
+//! Writers do not notify the lane. Instead, the lane compares the applied state of its group with the state that it saw
+//! last. It therefore also notices the writes of other lanes and other protocols.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_fsm::{CrossGroupTransactions, Ownership};
 use elastickv_types::{LogIndex, Term, Timestamp};
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, select_all};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::Instant;
 
-use super::lane::{JobNumber, QueuedJob};
-use super::{Batch, Executor, Home, Job, Progress, Wait};
-use crate::{Call, CallKind, Group, Procedure, Store, StoreError, Transaction};
-
-/// A request that waits for more keys is not woken. It runs again regularly.
-pub const MAX_AWAITED_KEYS: usize = 10_000;
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a wait that has ended without a change, for example because a range has moved.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+use super::job::{AwaitedKeys, JobNumber, Wait};
+use super::queued_job::QueuedJob;
+use crate::groups::Group;
 
 #[derive(Default)]
 pub(super) struct WaitingJobs {
     jobs: BTreeMap<JobNumber, (QueuedJob, Wait)>,
-    by_key: HashMap<Bytes, BTreeSet<JobNumber>>,
+    by_key: AwaitedKeys,
     by_deadline: BTreeSet<(Instant, JobNumber)>,
 }
 
 impl WaitingJobs {
     pub fn is_empty(&self) -> bool {
         self.jobs.is_empty()
+    }
+
+    pub fn awaited(&self) -> &AwaitedKeys {
+        &self.by_key
     }
 
     pub fn is_awaited(&self, key: &Bytes) -> bool {
@@ -119,82 +117,5 @@ impl SeenState {
             .filter(|(id, _)| !self.transactions.prepared.contains_key(id));
         keys.extend(ended.flat_map(|(_, ended)| ended.writes.iter().cloned()));
         Some(keys)
-    }
-}
-
-/// Waits until one of the keys may have changed after a timestamp. Returns false if the group does not serve all keys.
-#[derive(Default, Debug)]
-pub(crate) struct AwaitChange(OnceLock<Executor>);
-
-struct WaitForChange {
-    keys: Vec<Bytes>,
-    after: Timestamp,
-    time_limit: Duration,
-}
-
-impl Job for WaitForChange {
-    type Output = bool;
-
-    fn run(&mut self, rows: &Transaction, _: &Batch<'_>) -> Result<Progress<bool>, StoreError> {
-        for key in &self.keys {
-            if !rows.is_at_home(key) || rows.changed_after(key, self.after)? {
-                return Ok(Progress::Declined(rows.is_at_home(key)));
-            }
-        }
-        Ok(Progress::Waiting(Wait { keys: self.keys.clone(), until: None }))
-    }
-
-    fn time_limit(&self) -> Duration {
-        self.time_limit
-    }
-}
-
-impl Procedure for AwaitChange {
-    const NAME: &'static str = "executor.await-change";
-    type Request = (Vec<Bytes>, Timestamp);
-    type Response = bool;
-
-    async fn execute(
-        &self,
-        Call { store, group, .. }: Call<'_>,
-        (keys, after): &Self::Request,
-    ) -> Result<bool, StoreError> {
-        let executor = self.0.get_or_init(|| Executor::new(store.clone(), "key-watcher"));
-        let home = Home { group, partition: keys.first().map_or(&[], |key| key) };
-        let job = WaitForChange { keys: keys.clone(), after: *after, time_limit: store.request_timeout() };
-        Ok(executor.write(home, job).await? == Some(true))
-    }
-}
-
-impl Store {
-    /// Waits until one of the keys has changed after a timestamp, or until a time. The keys can be in any groups. The
-    /// wait can also end for other reasons, so the caller must read the keys again.
-    pub fn wait_for_change<'a>(
-        &'a self,
-        keys: &'a [Bytes],
-        after: Timestamp,
-        until: Option<Instant>,
-    ) -> BoxFuture<'a, ()> {
-        let wait = async move {
-            if keys.is_empty() || keys.len() > MAX_AWAITED_KEYS {
-                return sleep(POLL_INTERVAL).await;
-            }
-            let (catalog, mut by_group) = (self.groups().catalog(), BTreeMap::<_, Vec<_>>::new());
-            keys.iter()
-                .for_each(|key| by_group.entry(catalog.range_of(key).group).or_default().push(key.clone()));
-            let waits = by_group.into_values().map(|keys| {
-                Box::pin(async move {
-                    let first = keys.first().cloned().unwrap_or_default();
-                    self.call_home(&*self.await_change, &first, &(keys, after), CallKind::LongRead).await
-                })
-            });
-            if !matches!(select_all(waits).await.0, Ok(true)) {
-                sleep(RETRY_PAUSE).await;
-            }
-        };
-        match until {
-            Some(until) => timeout_at(until, wait).map(drop).boxed(),
-            None => wait.boxed(),
-        }
     }
 }

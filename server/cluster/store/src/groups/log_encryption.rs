@@ -8,39 +8,41 @@ use elastickv_fsm::{
 };
 use elastickv_types::{GroupId, OperationId, Purpose};
 
-use crate::{Group, Store, StoreError};
+use super::Groups;
+use super::replica::Group;
+use crate::error::StoreError;
 
 /// A cutover is rejected if the membership of the group changes at the same time.
 const CUTOVER_ATTEMPTS: usize = 3;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Failed attempts are repeated. An operation that waits for a group reports that group.
-pub(crate) fn start(store: &Store, group: &Arc<Group>) {
+pub(super) fn start(groups: &Arc<Groups>, group: &Arc<Group>, timeout: Duration) {
     if group.id() == GroupId::CONTROL {
         return;
     }
-    let context = (store.clone(), group.clone());
+    let context = (groups.clone(), group.clone());
     group.group().repeat_while_leading(
         "log encryption",
         FOLLOW_INTERVAL,
         context,
-        |(store, group)| async move {
+        move |(groups, group)| async move {
             let follow = async {
-                store.encrypt_new_group(&group).await?;
-                store.raise_key_floor(&group).await
+                groups.encrypt_new_group(&group).await?;
+                groups.raise_key_floor(&group).await
             };
-            drop(tokio::time::timeout(store.request_timeout(), follow).await);
+            drop(tokio::time::timeout(timeout, follow).await);
         },
     );
 }
 
-impl Store {
+impl Groups {
     /// Starts to encrypt the log of a data group, if the cluster encrypts its logs. This node must lead the group.
     ///
     /// If this node does not know of the cluster's cutover yet, the group is older than that cutover. The operation
     /// that enables the encryption then waits for the group.
     pub async fn encrypt_new_group(&self, group: &Arc<Group>) -> Result<(), StoreError> {
-        if self.groups().control().group().applied().state.raft.cutover.is_none() {
+        if self.control().group().applied().state.raft.cutover.is_none() {
             return Ok(());
         }
         for _ in 0..CUTOVER_ATTEMPTS {
@@ -57,7 +59,7 @@ impl Store {
     /// Makes a data group with an encrypted log reject the raft keys that are closed. This node must lead the group.
     async fn raise_key_floor(&self, group: &Arc<Group>) -> Result<(), StoreError> {
         let raft = group.group().applied().state.raft;
-        let control = self.groups().control().group().applied().state.control;
+        let control = self.control().group().applied().state.control;
         let Some(control) = control.filter(|_| raft.cutover.is_some()) else { return Ok(()) };
         let closed = control.keys.iter().filter(|(key, row)| {
             row.purpose == Purpose::Raft

@@ -1,78 +1,38 @@
-//! The table of the Raft groups that this node hosts.
+//! The Raft groups that this node hosts.
+//!
+//! Every node has a replica of the control group. Replicas of data groups come and go as the balancer moves them. This
+//! module knows only local replicas, and never calls another member.
+
+mod gate;
+mod leader_tasks;
+mod log_encryption;
+mod replica;
 
 use std::collections::BTreeMap;
-use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use bytes::Bytes;
-use elastickv_consensus::GroupHandle;
-use elastickv_fsm::{Catalog, KeySet, Mutations};
-use elastickv_sys::{periodic, random};
+use elastickv_fsm::Catalog;
 use elastickv_txn::Coordinator;
-use elastickv_types::key_spaces::{RESERVED_PREFIX, S3_CHUNKS, partition_of};
-use elastickv_types::{GroupId, KeySpan, ReplicaId, Span, StoreId, TransactionId};
+use elastickv_types::GroupId;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::watch;
-use tokio::time::Instant;
 
-use crate::executor::TurnGate;
+use leader_tasks::LeaderTasks;
 
-/// On average, one of this many served keys becomes a [`Sample`].
-pub const SAMPLE_EVERY: u64 = 64;
-/// Limits for the samples that wait to be taken. Longer keys are truncated.
-const MAX_SAMPLES: usize = 8192;
-const MAX_SAMPLE_KEY_BYTES: usize = 256;
-/// Enough for the row of an object with the longest key, and of an item with the longest sort key.
-pub const MAX_ACCESS_KEY_BYTES: usize = 1100;
+pub(crate) use gate::{TURN_TIME, TurnId};
+pub(crate) use replica::is_sampled;
+pub use replica::{Access, Group, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
 
 #[derive(Debug)]
 pub struct Groups {
-    pub(crate) control: Arc<Group>,
+    control: Arc<Group>,
     data: RwLock<BTreeMap<GroupId, Arc<Group>>>,
-}
-
-/// The replica of a group on this node.
-#[derive(derive_more::Debug)]
-#[debug("{:?}", coordinator.group())]
-pub struct Group {
-    coordinator: Coordinator,
-    quorum: watch::Receiver<bool>,
-    samples: Mutex<Vec<Sample>>,
-    accesses: Mutex<Vec<Access>>,
-    /// The transactions whose records are no longer needed.
-    pub(crate) settled: Mutex<Vec<TransactionId>>,
-    pub(crate) gate: Arc<TurnGate>,
-    pub(crate) executed_calls: AtomicU64,
-    pub(crate) coordinated: AtomicU64,
-    pub(crate) coordinated_in_parallel: AtomicU64,
-}
-
-/// A key that was read or written, or its partition.
-#[derive(Clone, derive_more::Debug)]
-#[debug("Sample({written_bytes} bytes written)")]
-pub struct Sample {
-    pub key: Bytes,
-    pub written_bytes: usize,
-}
-
-/// A sampled use of a row by one request. A batch of requests has only one [`Sample`] for a row that they all use.
-#[derive(Clone, derive_more::Debug)]
-#[debug("Access")]
-pub struct Access {
-    pub key: Bytes,
-    pub is_write: bool,
-}
-
-/// The store id of a replica in the membership of a data group. A node may leave a group and join it again. Its new
-/// replica has forgotten all votes and entries, so it must not answer messages for the old one.
-pub fn replica_store_id(group: GroupId, replica: ReplicaId) -> StoreId {
-    StoreId::from_bytes((u128::from(group.get()) << 64 | u128::from(replica.get())).to_be_bytes())
+    leader_tasks: Mutex<LeaderTasks>,
 }
 
 impl Groups {
     pub fn start(control: Coordinator) -> Self {
-        Self { control: Group::start(control), data: RwLock::default() }
+        Self { control: Group::start(control), data: RwLock::default(), leader_tasks: Mutex::default() }
     }
 
     /// The group that stores the membership, the encryption state and the catalog of the cluster.
@@ -99,147 +59,23 @@ impl Groups {
         self.data.write().remove(&id)
     }
 
+    /// Starts the background work for a replica. `timeout` limits each of its proposals.
+    pub(crate) fn start_tasks(self: &Arc<Self>, group: &Arc<Group>, timeout: Duration) {
+        self.leader_tasks.lock().add_group(group);
+        log_encryption::start(self, group, timeout);
+    }
+
+    /// Starts `work` each time this node becomes the leader of any group, and cancels it when that term ends.
+    pub(crate) fn while_leading<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        name: &'static str,
+        work: impl Fn(Arc<Group>) -> F + Send + Sync + 'static,
+    ) {
+        self.leader_tasks.lock().add_task(name, Arc::new(move |group| Box::pin(work(group))));
+    }
+
     /// The catalog as far as this node has applied it. It may be outdated.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.control.group().with_state(|state| state.catalog.clone())
     }
-}
-
-impl Deref for Group {
-    type Target = Coordinator;
-
-    fn deref(&self) -> &Coordinator {
-        &self.coordinator
-    }
-}
-
-impl Group {
-    fn start(coordinator: Coordinator) -> Arc<Self> {
-        let quorum = watch_quorum(coordinator.group());
-        Arc::new(Self {
-            coordinator,
-            quorum,
-            samples: Mutex::default(),
-            accesses: Mutex::default(),
-            settled: Mutex::default(),
-            gate: Arc::default(),
-            executed_calls: AtomicU64::new(0),
-            coordinated: AtomicU64::new(0),
-            coordinated_in_parallel: AtomicU64::new(0),
-        })
-    }
-
-    pub fn id(&self) -> GroupId {
-        self.group().group()
-    }
-
-    /// The first part of a span that this replica owns.
-    pub fn next_owned(&self, keys: KeySpan<'_>) -> Option<Span> {
-        let ownership = self.group().with_state(|state| state.ownership.clone());
-        ownership.owned.iter().find_map(|span| span.keys().intersection(keys)).map(|common| common.to_span())
-    }
-
-    /// Waits until this replica serves a key, or until it no longer does.
-    pub async fn wait_until_serving(&self, key: &[u8], is_serving: bool) {
-        let served =
-            self.group().wait_for_state(|state| state.ownership.serves(KeySet::Key(key)) == is_serving);
-        // If the group has failed, its supervisor cancels the caller.
-        if served.await.is_err() {
-            std::future::pending().await
-        }
-    }
-
-    /// The number of procedure calls that this replica has executed for its group. They include all requests of clients.
-    pub fn executed_calls(&self) -> u64 {
-        self.executed_calls.load(Ordering::Relaxed)
-    }
-
-    /// The number of transactions across groups that this replica has committed as their coordinator.
-    pub fn cross_group_commits(&self) -> u64 {
-        self.coordinated.load(Ordering::Relaxed)
-    }
-
-    /// How many of these transactions needed only one round of replication.
-    pub fn parallel_commits(&self) -> u64 {
-        self.coordinated_in_parallel.load(Ordering::Relaxed)
-    }
-
-    /// The samples since the last call.
-    pub fn take_samples(&self) -> Vec<Sample> {
-        std::mem::take(&mut self.samples.lock())
-    }
-
-    pub(crate) fn sample_writes(&self, mutations: &Mutations) {
-        mutations.iter().for_each(|mutation| self.sample(mutation.key(), mutation.bytes()));
-    }
-
-    pub(crate) fn sample(&self, key: &[u8], written_bytes: usize) {
-        if is_sampled() {
-            push_sample(
-                &self.samples,
-                Sample { key: shortened(partition_of(key), MAX_SAMPLE_KEY_BYTES), written_bytes },
-            );
-            // The other rows are used in transactions, which sample each request.
-            if !key.starts_with(RESERVED_PREFIX) || key.starts_with(S3_CHUNKS) {
-                self.record_access(key, written_bytes > 0);
-            }
-        }
-    }
-
-    pub(crate) fn record_access(&self, key: &[u8], is_write: bool) {
-        push_sample(&self.accesses, Access { key: shortened(key, MAX_ACCESS_KEY_BYTES), is_write });
-    }
-
-    /// The accesses since the last call.
-    pub fn take_accesses(&self) -> Vec<Access> {
-        std::mem::take(&mut self.accesses.lock())
-    }
-
-    /// Waits until the group loses its quorum. A quorum that is already lost does not count, because the group itself
-    /// then rejects the request.
-    pub(crate) async fn quorum_lost(&self) {
-        let mut quorum = self.quorum.clone();
-        quorum.mark_unchanged();
-        while quorum.changed().await.is_ok() {
-            if !*quorum.borrow() {
-                return;
-            }
-        }
-        std::future::pending().await
-    }
-}
-
-pub(crate) fn is_sampled() -> bool {
-    random::fast_u64().is_multiple_of(SAMPLE_EVERY)
-}
-
-fn shortened(key: &[u8], limit: usize) -> Bytes {
-    Bytes::copy_from_slice(key.get(..limit).unwrap_or(key))
-}
-
-fn push_sample<T>(samples: &Mutex<Vec<T>>, sample: T) {
-    let mut samples = samples.lock();
-    if samples.len() < MAX_SAMPLES {
-        samples.push(sample);
-    }
-}
-
-/// A leader that has just voted for its successor hears from no leader. That is not a loss of the quorum, unless it lasts
-/// for an election timeout.
-fn watch_quorum(group: &GroupHandle) -> watch::Receiver<bool> {
-    let (sender, receiver) = watch::channel(group.has_quorum());
-    let its_group = group.clone();
-    group.supervisor().start("quorum", async move {
-        let (config, mut last_led) = (its_group.config(), None::<Instant>);
-        loop {
-            periodic::sleep(config.heartbeat).await;
-            let mut has_quorum = its_group.has_quorum();
-            match its_group.is_leader() {
-                true => last_led = has_quorum.then(Instant::now),
-                false => has_quorum |= last_led.is_some_and(|at| at.elapsed() < config.election_timeout),
-            }
-            sender.send_if_modified(|current| std::mem::replace(current, has_quorum) != has_quorum);
-        }
-    });
-    receiver
 }

@@ -12,10 +12,12 @@ use elastickv_txn::{ReadAt, ReadFailure};
 use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::{join_all, try_join_all};
 
-use crate::{Call, Procedure, Store, StoreError};
+use crate::calls::{Call, Procedure, Router};
+use crate::error::StoreError;
 
-#[derive(Default, Debug)]
-pub(crate) struct ClusterClock {
+#[derive(Debug)]
+pub(super) struct ClusterClock {
+    router: Router,
     /// The number of exchanges that have begun.
     begun: AtomicU64,
     /// The number and the result of the last successful exchange. The lock is held during an exchange.
@@ -53,7 +55,7 @@ impl Procedure for ReadClocks {
 
     async fn execute(&self, call: Call<'_>, (ids, to): &Self::Request) -> Result<Timestamp, StoreError> {
         let read = |id: &GroupId| {
-            let group = call.store.groups().by_id(*id).ok_or(StoreError::NoLeader);
+            let group = call.router.groups().by_id(*id).ok_or(StoreError::NoLeader);
             async move { ReadClock.execute(Call { group: &group?, ..call }, to).await }
         };
         Ok(latest(try_join_all(ids.iter().map(read)).await?))
@@ -64,41 +66,47 @@ fn latest(times: Vec<Timestamp>) -> Timestamp {
     times.into_iter().max().unwrap_or_default()
 }
 
-impl Store {
-    pub(crate) fn register_clock_calls(&self) {
-        self.register(Arc::new(ReadClock));
-        self.register(Arc::new(ReadClocks));
+impl ClusterClock {
+    pub fn start(router: &Router) -> Arc<Self> {
+        router.register(Arc::new(ReadClock));
+        router.register(Arc::new(ReadClocks));
+        Arc::new(Self {
+            router: router.clone(),
+            begun: AtomicU64::new(0),
+            last: tokio::sync::Mutex::default(),
+        })
     }
 
     /// A timestamp at or above all acknowledged commits, and below all future commits. This node must lead the control
     /// group.
-    pub(crate) async fn cluster_timestamp(&self) -> Result<Timestamp, StoreError> {
-        if !self.is_distributed() {
-            let at = self.groups().control().begin(ReadAt::Newest).await?;
+    pub async fn timestamp(&self) -> Result<Timestamp, StoreError> {
+        if !self.router.is_distributed() {
+            let at = self.router.groups().control().begin(ReadAt::Newest).await?;
             // Only a confirmed leader knows that its catalog is current.
-            if !self.is_distributed() {
+            if !self.router.is_distributed() {
                 return Ok(at);
             }
         }
-        let clock = &self.cluster_clock;
-        let too_early = clock.begun.load(Ordering::SeqCst);
-        self.groups().control().wait_for_leadership().await?;
+        let too_early = self.begun.load(Ordering::SeqCst);
+        self.router.groups().control().wait_for_leadership().await?;
         let exchange = async {
-            let mut last = clock.last.lock().await;
+            let mut last = self.last.lock().await;
             if last.0 <= too_early {
-                let number = clock.begun.fetch_add(1, Ordering::SeqCst) + 1;
+                let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
                 *last = (number, Box::pin(self.exchange_times()).await?);
             }
             Ok(last.1)
         };
         // The limit includes the wait for the lock. Otherwise, each caller would wait for the timeouts of all others.
-        tokio::time::timeout(self.request_timeout(), exchange).await.unwrap_or(Err(StoreError::NoLeader))
+        tokio::time::timeout(self.router.request_timeout(), exchange)
+            .await
+            .unwrap_or(Err(StoreError::NoLeader))
     }
 
     async fn exchange_times(&self) -> Result<Timestamp, StoreError> {
-        let control = self.groups().control();
+        let control = self.router.groups().control();
         control.leader_time().await.map_err(ReadFailure::from)?;
-        let groups: Vec<_> = self.groups().catalog().groups_in_use().collect();
+        let groups: Vec<_> = self.router.groups().catalog().groups_in_use().collect();
         let latest = self.read_clocks(&groups, None).await?;
         let at = control.advance_time(latest).await.map_err(ReadFailure::from)?;
         let (own, others) = tokio::join!(control.advance_time(at), self.read_clocks(&groups, Some(at)));
@@ -109,17 +117,19 @@ impl Store {
     /// Sends one call to each likely leader. If that fails, each group of that node gets its own call.
     async fn read_clocks(&self, groups: &[GroupId], to: Option<Timestamp>) -> Result<Timestamp, StoreError> {
         let mut by_leader = BTreeMap::<_, Vec<GroupId>>::new();
-        groups.iter().for_each(|id| by_leader.entry(self.likely_leader(*id)).or_default().push(*id));
-        let timeout = self.groups().control().group().config().election_timeout;
+        groups.iter().for_each(|id| by_leader.entry(self.router.likely_leader(*id)).or_default().push(*id));
+        let timeout = self.router.groups().control().group().config().election_timeout;
         let ask = |(leader, ids): (Option<_>, Vec<GroupId>)| async move {
             let request = (ids, to);
             if let Some(leader) = leader
-                && let Ok(time) = self.call_member(&ReadClocks, leader, &request, timeout).await
+                && let Ok(time) = self.router.call_member(&ReadClocks, leader, &request, timeout).await
             {
                 return Ok(time);
             }
-            let calls =
-                request.0.iter().map(|id| self.call_group(&ReadClock, *id, &to, self.request_timeout()));
+            let calls = request
+                .0
+                .iter()
+                .map(|id| self.router.call_group(&ReadClock, *id, &to, self.router.request_timeout()));
             try_join_all(calls).await.map(latest)
         };
         join_all(by_leader.into_iter().map(ask)).await.into_iter().collect::<Result<_, _>>().map(latest)

@@ -12,11 +12,16 @@ use elastickv_txn::{Consistency, ReadAt, ReadOutput};
 use elastickv_types::{GroupId, LogIndex, Timestamp};
 use futures_util::future::try_join_all;
 
-use crate::{Action, Call, CallKind, Procedure, Requester, Role, Store, StoreError};
+use super::KeyValues;
+use super::cluster_clock::ClusterClock;
+use crate::access::Requester;
+use crate::calls::{Call, CallKind, Procedure};
+use crate::error::StoreError;
+use crate::privilege::{Action, Role};
 
 type Values = ReadOutput<Vec<Option<ReadValue>>>;
 
-struct Begin;
+struct Begin(Arc<ClusterClock>);
 
 impl Procedure for Begin {
     const NAME: &'static str = "kv.begin";
@@ -25,17 +30,17 @@ impl Procedure for Begin {
 
     async fn execute(
         &self,
-        Call { store, group, .. }: Call<'_>,
+        Call { group, .. }: Call<'_>,
         at: &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         match at {
-            ReadAt::Newest => store.cluster_timestamp().await,
+            ReadAt::Newest => self.0.timestamp().await,
             ReadAt::Timestamp(_) => Ok(group.begin(*at).await?),
         }
     }
 }
 
-struct AllocateTimestamps;
+struct AllocateTimestamps(Arc<ClusterClock>);
 
 impl Procedure for AllocateTimestamps {
     const NAME: &'static str = "kv.allocate-timestamps";
@@ -44,11 +49,11 @@ impl Procedure for AllocateTimestamps {
 
     async fn execute(
         &self,
-        Call { store, group, .. }: Call<'_>,
+        Call { router, group, .. }: Call<'_>,
         count: &Self::Request,
     ) -> Result<Self::Response, StoreError> {
-        if store.is_distributed() {
-            store.cluster_timestamp().await?;
+        if router.is_distributed() {
+            self.0.timestamp().await?;
         }
         Ok(group.allocate_timestamps(*count).await?.first)
     }
@@ -107,19 +112,19 @@ impl Procedure for History {
     }
 }
 
-pub(crate) fn register(store: &Store) {
-    store.register(Arc::new(Begin));
-    store.register(Arc::new(AllocateTimestamps));
-    store.register(Arc::new(Get));
-    store.register(Arc::new(GetMany));
-    store.register(Arc::new(History));
+pub(super) fn register(kv: &KeyValues) {
+    kv.router.register(Arc::new(Begin(kv.clock.clone())));
+    kv.router.register(Arc::new(AllocateTimestamps(kv.clock.clone())));
+    kv.router.register(Arc::new(Get));
+    kv.router.register(Arc::new(GetMany));
+    kv.router.register(Arc::new(History));
 }
 
-impl Store {
+impl KeyValues {
     /// Returns a timestamp for repeatable reads, and for the start of a transaction.
     pub async fn begin(&self, requester: Requester<'_>, at: ReadAt) -> Result<Timestamp, StoreError> {
         requester.identity.require(Role::Read)?;
-        self.route_to_control(requester, CallKind::Read).run(&Begin, &at).await
+        self.route_to_control(requester, CallKind::Read).run(&Begin(self.clock.clone()), &at).await
     }
 
     /// The timestamp at which a read of several groups takes place.
@@ -140,7 +145,9 @@ impl Store {
         requester: Requester<'_>,
         count: NonZeroU32,
     ) -> Result<Timestamp, StoreError> {
-        self.route_to_control(requester, CallKind::Read).run(&AllocateTimestamps, &count).await
+        self.route_to_control(requester, CallKind::Read)
+            .run(&AllocateTimestamps(self.clock.clone()), &count)
+            .await
     }
 
     pub async fn get(
@@ -155,6 +162,12 @@ impl Store {
             .await
     }
 
+    /// The value of any row, without a check of grants. `None` if it is missing or unavailable.
+    pub async fn peek_row(&self, key: &Bytes) -> Option<Bytes> {
+        let read = self.get(Requester::INTERNAL, key, ReadAt::Newest, Consistency::Linearizable).await;
+        Some(read.ok()?.found?.value)
+    }
+
     /// Reads several keys at one timestamp. If the values do not fit into one page, the last keys have no result.
     pub async fn get_many(
         &self,
@@ -163,7 +176,7 @@ impl Store {
         at: ReadAt,
     ) -> Result<Values, StoreError> {
         requester.check_keys(Action::Read, keys)?;
-        self.groups().control().limits().check_keys(keys)?;
+        self.router.groups().control().limits().check_keys(keys)?;
         self.with_catalog(requester, Role::Read, |catalog| async move {
             let first = keys.first().map_or(GroupId::CONTROL, |key| catalog.range_of(key).group);
             let is_one_group =
@@ -183,7 +196,7 @@ impl Store {
         keys: &[Bytes],
         at: ReadAt,
     ) -> Result<Values, StoreError> {
-        let limits = self.groups().control().limits();
+        let limits = self.router.groups().control().limits();
         let at = self.fixed_timestamp(requester, at).await?;
         let mut by_group = BTreeMap::<_, Vec<Bytes>>::new();
         keys.iter()

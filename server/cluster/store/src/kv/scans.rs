@@ -12,7 +12,11 @@ use elastickv_types::{LogIndex, Span, Timestamp};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
-use crate::{Action, Call, CallKind, Procedure, Requester, Role, Store, StoreError};
+use super::KeyValues;
+use crate::access::Requester;
+use crate::calls::{Call, CallKind, Procedure};
+use crate::error::StoreError;
+use crate::privilege::{Action, Role};
 
 /// A page ends after this many calls to groups, if the client supports tokens.
 const MAX_SEGMENTS_PER_PAGE: usize = 32;
@@ -53,12 +57,12 @@ impl Procedure for Scan {
     }
 }
 
-pub(crate) fn register(store: &Store) {
-    store.register(Arc::new(HoldTimestamp));
-    store.register(Arc::new(Scan));
+pub(super) fn register(kv: &KeyValues) {
+    kv.router.register(Arc::new(HoldTimestamp));
+    kv.router.register(Arc::new(Scan));
 }
 
-impl Store {
+impl KeyValues {
     pub async fn scan(
         &self,
         requester: Requester<'_>,
@@ -98,7 +102,7 @@ impl Store {
         if direction == Direction::Backward {
             segments.reverse();
         }
-        let (limits, wanted) = (*self.groups().control().limits(), scan.limit.unwrap_or(usize::MAX));
+        let (limits, wanted) = (*self.router.groups().control().limits(), scan.limit.unwrap_or(usize::MAX));
         let (mut pairs, mut bytes, mut unread) = (Vec::new(), 0, &segments[..]);
         let position = loop {
             let [Segment { span: Span { start, end }, group }, later @ ..] = unread else { break None };
@@ -158,13 +162,15 @@ impl Store {
 
     /// Keeps a timestamp readable in all groups, including those to which ranges may move. Never returns.
     pub async fn keep_readable(&self, hold: HoldId, needed: impl Fn() -> Option<Timestamp>) -> Infallible {
-        let interval = self.parts.retention.min(MAX_LEASE) / RENEWALS_PER_LEASE;
+        let interval = self.retention.min(MAX_LEASE) / RENEWALS_PER_LEASE;
         loop {
             let next = Instant::now() + interval;
-            let (catalog, request) = (self.groups().catalog(), (hold, needed()));
+            let (catalog, request) = (self.router.groups().catalog(), (hold, needed()));
             if request.1.is_some() {
                 join_all(
-                    catalog.hosted_groups().map(|id| self.call_group(&HoldTimestamp, id, &request, interval)),
+                    catalog
+                        .hosted_groups()
+                        .map(|id| self.router.call_group(&HoldTimestamp, id, &request, interval)),
                 )
                 .await;
             }
@@ -186,8 +192,12 @@ impl Store {
         let needed = &groups(unread);
         let renew = |id| async move {
             let request = (hold, needed.contains(&id).then_some(at));
-            let until =
-                self.call_group(&HoldTimestamp, id, &request, self.request_timeout()).await.ok().flatten();
+            let until = self
+                .router
+                .call_group(&HoldTimestamp, id, &request, self.router.request_timeout())
+                .await
+                .ok()
+                .flatten();
             request.1.map(|_| until)
         };
         join_all(groups(all).into_iter().map(renew)).await.into_iter().flatten().min().flatten()

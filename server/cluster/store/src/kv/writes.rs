@@ -1,20 +1,23 @@
-//! Atomic writes. If the outcome of a write is unknown, the store does not repeat it. The client can repeat a write
+//! Atomic writes. If the outcome of a write is unknown, the node does not repeat it. The client can repeat a write
 //! safely if the write has a request id.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_fsm::{
-    CommittedWrite, KeySet, KeySpan, Mutation, Mutations, ReadSet, UnixMillis, request_created_at,
-};
-use elastickv_mvcc::{ValueExpiry, expiry};
+use elastickv_fsm::{CommittedWrite, KeySet, Mutation, Mutations, ReadSet, UnixMillis};
+use elastickv_mvcc::expiry;
 use elastickv_sys::pause_point;
 use elastickv_txn::{DeleteRangeResult, KeyCondition, LimitError, WriteError, WriteRequest};
-use elastickv_types::RequestId;
+use elastickv_types::{KeySpan, RequestId};
 
-use crate::across_groups::{CommitPlan, GroupPart, first_key, split_write};
-use crate::{Action, Call, CallKind, ErrorKind, Group, Procedure, Requester, Role, Store, StoreError};
+use super::KeyValues;
+use super::across_groups::{CommitPlan, CrossGroupCommitter, GroupPart, first_key, split_write};
+use crate::access::Requester;
+use crate::calls::{Call, CallKind, Procedure};
+use crate::error::{ErrorKind, StoreError};
+use crate::groups::Group;
+use crate::privilege::{Action, Role};
 
 /// A group refuses all request ids that are older than the last one that it has evicted. So with many ids from the
 /// future, one user could block the writes of all others. A group cannot fill its table of ids within this time.
@@ -71,7 +74,7 @@ impl Change {
 }
 
 /// The request contains the TTL of each mutation.
-struct CommitWrite;
+struct CommitWrite(CrossGroupCommitter);
 
 impl Procedure for CommitWrite {
     const NAME: &'static str = "kv.write";
@@ -80,7 +83,7 @@ impl Procedure for CommitWrite {
 
     async fn execute(
         &self,
-        Call { store, group, .. }: Call<'_>,
+        Call { group, .. }: Call<'_>,
         (request, ttls): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         let mut timed = request.clone();
@@ -95,7 +98,47 @@ impl Procedure for CommitWrite {
             });
             timed.mutations = Mutations::of(mutations).map_err(LimitError::from)?;
         }
-        store.write_on_leader(group, timed).await
+        self.write_on_leader(group, timed).await
+    }
+}
+
+impl CommitWrite {
+    /// Commits a write whose first key belongs to `group`.
+    async fn write_on_leader(
+        &self,
+        group: &Arc<Group>,
+        request: WriteRequest,
+    ) -> Result<CommittedWrite, StoreError> {
+        if !group.serves_alone(&request) {
+            return Box::pin(self.write_across_groups(group, request)).await;
+        }
+        pause_point!(WriteRouted);
+        let mutations = request.mutations.clone();
+        let done = group.write(request).await?;
+        group.sample_writes(&mutations);
+        Ok(done)
+    }
+
+    async fn write_across_groups(
+        &self,
+        group: &Arc<Group>,
+        request: WriteRequest,
+    ) -> Result<CommittedWrite, StoreError> {
+        group.wait_for_leadership().await?;
+        let catalog = self.0.router.groups().catalog();
+        let mut parts = split_write(&catalog, &request)?;
+        let is_coordinator = catalog.range_of(first_key(&request)).group == group.id() && parts.len() > 1;
+        let own = parts.remove(&group.id()).filter(|_| is_coordinator).ok_or(WriteError::NotOwner)?;
+        let share = |request| GroupPart::Write { request, is_summarized: false };
+        let others = parts.into_iter().map(|(id, part)| (id, share(part))).collect();
+        let plan = CommitPlan { own: share(own), others, first_expiry: None };
+        match self.0.commit(group.clone(), plan).await {
+            // An earlier attempt of the request may have caused the error.
+            Err(error) if request.request_id.is_some() && error.kind() != ErrorKind::OutcomeUnknown => {
+                group.look_up_result(request.request_id, KeySet::Key(first_key(&request))).await?.ok_or(error)
+            }
+            result => result,
+        }
     }
 }
 
@@ -115,36 +158,12 @@ impl Procedure for DeleteRange {
     }
 }
 
-pub(crate) fn register(store: &Store) {
-    store.register(Arc::new(CommitWrite));
-    store.register(Arc::new(DeleteRange));
+pub(super) fn register(kv: &KeyValues) {
+    kv.router.register(Arc::new(CommitWrite(kv.committer.clone())));
+    kv.router.register(Arc::new(DeleteRange));
 }
 
-impl Group {
-    /// Writes one value for the server itself. Unlike [`Store::write`], it never tries again, and never on another node.
-    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<CommittedWrite, StoreError> {
-        let mutations = Mutations::of([Mutation::Put { key, value, expire_at: expiry::NEVER }])
-            .map_err(LimitError::from)?;
-        let done =
-            self.write(WriteRequest { mutations: mutations.clone(), ..WriteRequest::default() }).await?;
-        self.sample_writes(&mutations);
-        Ok(done)
-    }
-
-    /// Commits a write whose limits are checked, and whose reads are known to be valid until `first_expiry`.
-    pub(crate) async fn write_alone(
-        &self,
-        request: WriteRequest,
-        first_expiry: Option<ValueExpiry>,
-    ) -> Result<CommittedWrite, StoreError> {
-        pause_point!(WriteRouted);
-        let done = self.write_summarized(request.reads, first_expiry, request.mutations.clone()).await?;
-        self.sample_writes(&request.mutations);
-        Ok(done)
-    }
-}
-
-impl Store {
+impl KeyValues {
     /// Returns after a majority has stored the write, and later reads are certain to see it.
     pub async fn write(
         &self,
@@ -164,57 +183,26 @@ impl Store {
             conditions: write.conditions.to_vec(),
             mutations,
         };
-        self.groups().control().check_limits(&request)?;
+        self.router.groups().control().check_limits(&request)?;
         let request = &(request, write.changes.iter().map(Change::ttl).collect());
-        self.run_at_key(requester, first_key(&request.0), CallKind::Write, &CommitWrite, request).await
+        self.run_at_key(
+            requester,
+            first_key(&request.0),
+            CallKind::Write,
+            &CommitWrite(self.committer.clone()),
+            request,
+        )
+        .await
     }
 
     fn check_request_time(&self, requester: Requester<'_>, id: Option<RequestId>) -> Result<(), WriteError> {
         let id = id.filter(|_| requester.identity.permissions().user().is_some());
         let Some(created) = id.as_ref().and_then(request_created_at) else { return Ok(()) };
-        let at = UnixMillis::new(self.groups().control().clock().wall_time().unix_ms());
+        let at = UnixMillis::new(self.router.groups().control().clock().wall_time().unix_ms());
         if created > at.saturating_add(MAX_USER_CLOCK_LEAD_MS) {
             return Err(WriteError::RequestAhead { created, at });
         }
         Ok(())
-    }
-
-    /// Commits a write whose first key belongs to `group`.
-    async fn write_on_leader(
-        &self,
-        group: &Arc<Group>,
-        request: WriteRequest,
-    ) -> Result<CommittedWrite, StoreError> {
-        if !Self::serves_alone(group, &request) {
-            return Box::pin(self.write_across_groups(group, request)).await;
-        }
-        pause_point!(WriteRouted);
-        let mutations = request.mutations.clone();
-        let done = group.write(request).await?;
-        group.sample_writes(&mutations);
-        Ok(done)
-    }
-
-    async fn write_across_groups(
-        &self,
-        group: &Arc<Group>,
-        request: WriteRequest,
-    ) -> Result<CommittedWrite, StoreError> {
-        group.wait_for_leadership().await?;
-        let catalog = self.groups().catalog();
-        let mut parts = split_write(&catalog, &request)?;
-        let is_coordinator = catalog.range_of(first_key(&request)).group == group.id() && parts.len() > 1;
-        let own = parts.remove(&group.id()).filter(|_| is_coordinator).ok_or(WriteError::NotOwner)?;
-        let share = |request| GroupPart::Write { request, is_summarized: false };
-        let others = parts.into_iter().map(|(id, part)| (id, share(part))).collect();
-        let plan = CommitPlan { own: share(own), others, first_expiry: None };
-        match self.commit_across_groups(group.clone(), plan).await {
-            // An earlier attempt of the request may have caused the error.
-            Err(error) if request.request_id.is_some() && error.kind() != ErrorKind::OutcomeUnknown => {
-                group.look_up_result(request.request_id, KeySet::Key(first_key(&request))).await?.ok_or(error)
-            }
-            result => result,
-        }
     }
 
     /// Deletes the first keys of a range, at most as many as one write of one group can contain.

@@ -4,18 +4,18 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use elastickv_fsm::serialized;
+use elastickv_txn::{Consistency, ExpectedKeyState, KeyCondition};
 use elastickv_types::key_spaces::USERS;
 use elastickv_types::{NodeName, Timestamp, millis};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{
-    ReloadUsers, Secrets, TOKEN_PREFIX, USER_TAG, User, UserLimits, UserTable, VERSION_KEY, hash_token,
-};
-use crate::{
-    Change, Consistency, ErrorKind, ExpectedKeyState, Expiry, Grant, KeyCondition, Requester, Role, Roles,
-    Store, StoreError, Write,
-};
+use super::{ReloadUsers, USER_TAG, UserRegistry, VERSION_KEY};
+use crate::access::{Grant, Requester, Secrets, User, UserLimits, UserTable, hash_token};
+use crate::calls::MemberInfo;
+use crate::error::{ErrorKind, StoreError};
+use crate::kv::{Change, Expiry, Write};
+use crate::privilege::{Role, Roles};
 
 const MAX_USERS: usize = 10_000;
 /// Each request of a user carries all its grants.
@@ -139,32 +139,38 @@ fn check_name(name: &str) -> Result<(), UserError> {
     )))
 }
 
-impl Store {
+impl UserRegistry {
     /// Returns after the members that answer have loaded the change.
-    pub async fn change_user(&self, name: &str, change: &UserChange) -> Result<ChangedUser, UserError> {
+    pub async fn change(&self, name: &str, change: &UserChange) -> Result<ChangedUser, UserError> {
         check_name(name)?;
-        let deadline = Instant::now() + self.request_timeout();
+        let deadline = Instant::now() + self.kv.router().request_timeout();
         let mut changed = loop {
-            let directory = self.load_users(Consistency::Linearizable).await?;
-            let changed = self.plan_user_change(&directory, name, change)?;
-            match self.write_user(&directory, name, &changed).await {
+            let table = self.load(Consistency::Linearizable).await?;
+            let changed = self.plan_change(&table, name, change)?;
+            match self.write_user(&table, name, &changed).await {
                 Err(error) if error.kind() == ErrorKind::Conflict && Instant::now() < deadline => {}
                 result => break result.map(|()| changed)?,
             }
         };
-        let confirm = async |member: crate::MemberInfo| {
-            self.call_member(&ReloadUsers, member.id, &(), CONFIRMATION_TIMEOUT)
+        let reload = ReloadUsers(self.clone());
+        let confirm = async |member: MemberInfo| {
+            self.kv
+                .router()
+                .call_member(&reload, member.id, &(), CONFIRMATION_TIMEOUT)
                 .await
                 .is_err()
                 .then_some(member.name)
         };
-        changed.unconfirmed =
-            join_all(self.members().into_iter().map(confirm)).await.into_iter().flatten().collect();
+        changed.unconfirmed = join_all(self.kv.router().members().into_iter().map(confirm))
+            .await
+            .into_iter()
+            .flatten()
+            .collect();
         Ok(changed)
     }
 
     pub(super) fn unknown_user(&self, name: &str) -> UserError {
-        UserError::Unknown(if self.parts.authenticator.file_lists(name) {
+        UserError::Unknown(if self.authenticator.file_lists(name) {
             format!(
                 "{name} is not a user of the cluster, but an entry of the access file; edit that file instead"
             )
@@ -173,20 +179,20 @@ impl Store {
         })
     }
 
-    fn plan_user_change(
+    fn plan_change(
         &self,
         all: &UserTable,
         name: &str,
         change: &UserChange,
     ) -> Result<ChangedUser, UserError> {
-        let now_ms = self.groups().control().clock().wall_time().unix_ms();
-        let old = all.by_name.get(name).map(|(user, _)| user);
+        let now_ms = self.kv.router().groups().control().clock().wall_time().unix_ms();
+        let old = all.get(name);
         let (mut user, mut secrets) = match change {
             UserChange::Add { certificate, access_key, .. } => {
                 self.check_new_user(all, name)?;
                 let (stored, shown) = self.new_secrets(*access_key, now_ms);
                 let user = User {
-                    id: self.parts.random.bytes16(),
+                    id: self.random.bytes16(),
                     name: name.to_owned(),
                     roles: Roles::new(),
                     grants: Vec::new(),
@@ -224,8 +230,8 @@ impl Store {
         let user = Some(user).filter(|_| !matches!(change, UserChange::Remove));
         let is_admin = |user: &User| user.roles.contains(&Role::Admin);
         let has_other_admin = || {
-            self.parts.authenticator.file_has_administrator()
-                || all.by_name.values().any(|(other, _)| other.name != name && is_admin(other))
+            self.authenticator.file_has_administrator()
+                || all.users().any(|other| other.name != name && is_admin(other))
         };
         if old.is_some_and(is_admin) && !user.as_ref().is_some_and(is_admin) && !has_other_admin() {
             return Err(UserError::LastAdministrator(name.to_owned()));
@@ -234,11 +240,11 @@ impl Store {
     }
 
     fn check_new_user(&self, all: &UserTable, name: &str) -> Result<(), UserError> {
-        if all.by_name.contains_key(name) {
+        if all.get(name).is_some() {
             Err(UserError::Exists(format!("the user {name} already exists")))
-        } else if self.parts.authenticator.file_lists(name) {
+        } else if self.authenticator.file_lists(name) {
             Err(UserError::Exists(format!("the access file already lists {name}")))
-        } else if all.by_name.len() >= MAX_USERS {
+        } else if all.users().len() >= MAX_USERS {
             Err(UserError::Invalid(format!("a cluster can have at most {MAX_USERS} users")))
         } else {
             Ok(())
@@ -248,7 +254,7 @@ impl Store {
     fn new_secrets(&self, has_access_key: bool, created_ms: u64) -> (Secrets, NewSecrets) {
         let random = |length| {
             let mut bytes = vec![0; length];
-            self.parts.random.fill(&mut bytes);
+            self.random.fill(&mut bytes);
             hex::encode(bytes)
         };
         let token = format!("{TOKEN_PREFIX}{}", random(24));
@@ -261,14 +267,14 @@ impl Store {
         )
     }
 
-    /// Fails with a conflict if the directory is outdated.
+    /// Fails with a conflict if the table is outdated.
     async fn write_user(&self, all: &UserTable, name: &str, changed: &ChangedUser) -> Result<(), StoreError> {
         let key = |user: &User| [USERS, &[USER_TAG], &user.id].concat().into();
-        let change = match (&changed.user, all.by_name.get(name)) {
+        let change = match (&changed.user, all.get(name)) {
             (Some(user), _) if changed.has_changed => {
                 Change::Put { key: key(user), value: serialized::encode(user), expiry: Expiry::Never }
             }
-            (None, Some((removed, _))) => Change::Delete { key: key(removed) },
+            (None, Some(removed)) => Change::Delete { key: key(removed) },
             _ => return Ok(()),
         };
         let version = all.version.filter(|version| *version > Timestamp::ZERO);
@@ -276,6 +282,6 @@ impl Store {
         let conditions = &[KeyCondition { key: VERSION_KEY, expected }];
         let changes =
             &[Change::Put { key: VERSION_KEY, value: bytes::Bytes::new(), expiry: Expiry::Never }, change];
-        self.write(Requester::INTERNAL, &Write { conditions, changes, ..Write::default() }).await.map(drop)
+        self.kv.write(Requester::INTERNAL, &Write { conditions, changes, ..Write::default() }).await.map(drop)
     }
 }

@@ -54,11 +54,11 @@ impl Procedure for Block {
 
     async fn execute(
         &self,
-        Call { store, group, .. }: Call<'_>,
+        Call { router, group, .. }: Call<'_>,
         (id, spans): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         if group.id() != GroupId::CONTROL {
-            store.encrypt_new_group(group).await?;
+            router.groups().encrypt_new_group(group).await?;
         }
         let command = OwnershipCommand::BeginRestore { id: *id, spans: spans.clone() };
         if let Err(rejection) = mover::propose_here(group, command).await? {

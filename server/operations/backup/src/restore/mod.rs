@@ -344,7 +344,7 @@ impl Backups {
             blocked => blocked?.into_values().find_map(|part| part.name_secret),
         };
         let Some(secret) = secret else { return Ok(()) };
-        match self.store().replace_name_secret(secret).await {
+        match self.store().names().replace(secret).await {
             Err(error) if restore.replaces_secret => {
                 Err(unavailable(format!("all members must answer: {error}")))
             }

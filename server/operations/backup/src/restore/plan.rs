@@ -137,6 +137,7 @@ impl Backups {
         let key = Bytes::copy_from_slice(key);
         let read = || async {
             self.store()
+                .kv()
                 .get(Requester::INTERNAL, &key, ReadAt::Newest, Consistency::Linearizable)
                 .await
                 .map_err(unavailable)
@@ -235,6 +236,7 @@ impl Backups {
         };
         let page = self
             .store()
+            .kv()
             .scan(Requester::INTERNAL, &scan, Consistency::Linearizable)
             .await
             .map_err(unavailable)?;

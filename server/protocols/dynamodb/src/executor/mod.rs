@@ -99,7 +99,7 @@ impl From<Error> for OperationResponse {
 impl RunOperation {
     pub fn start(store: Store, random: SharedRandom, gc_retention: Duration) -> Arc<Self> {
         let shared = Arc::new(DatabaseContext::new(random, gc_retention, store.request_timeout()));
-        let executor = Executor::new(store.clone(), "dynamodb-writer");
+        let executor = Executor::new(store.executors(), "dynamodb-writer");
         let tables = TableCache::start(&store, executor.clone(), shared.clone());
         let procedure = Arc::new(Self { store, executor, shared, tables, schema_changes: Notify::new() });
         procedure.store.register(procedure.clone());

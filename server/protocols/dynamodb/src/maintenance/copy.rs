@@ -103,7 +103,8 @@ impl Job {
     /// Such a job would find no items at its timestamp. Only a restore makes the secret newer than a table.
     async fn is_from_another_cluster(&self, store: &Store) -> Result<bool, StoreError> {
         let key = Bytes::from_static(elastickv_types::key_spaces::NAME_SECRET);
-        let secret = store.get(Requester::INTERNAL, &key, ReadAt::Newest, Consistency::Linearizable).await?;
+        let secret =
+            store.kv().get(Requester::INTERNAL, &key, ReadAt::Newest, Consistency::Linearizable).await?;
         Ok(secret.found.is_some_and(|secret| secret.commit_ts > self.at))
     }
 
@@ -162,7 +163,7 @@ impl Job {
             hold,
         };
         let (mut page, items) = (
-            store.scan(Requester::INTERNAL, &scan, Consistency::Linearizable).await?.found,
+            store.kv().scan(Requester::INTERNAL, &scan, Consistency::Linearizable).await?.found,
             self.source.items(),
         );
         page.pairs.retain(|pair| items.contains(&pair.key));

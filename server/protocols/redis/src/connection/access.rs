@@ -48,7 +48,7 @@ pub fn required_roles(command: &Command) -> Option<&'static [Role]> {
 impl Access {
     pub fn new(store: Store, client: Arc<Client>) -> Self {
         let mut access = Self {
-            changes: store.access_changes(),
+            changes: store.access().changes(),
             store,
             client,
             credentials: Credentials::default(),
@@ -91,11 +91,11 @@ impl Access {
 
     /// Writes the audit line for an authorized command.
     pub fn audit(&self, command: &str) {
-        self.store.audit_change(&self.identity, self.client.origin.address, command, "");
+        self.store.access().audit_change(&self.identity, self.client.origin.address, command, "");
     }
 
     pub fn audit_refusal(&self, command: &str) {
-        self.store.audit_refusal(&self.identity, self.client.origin.address, command);
+        self.store.access().audit_refusal(&self.identity, self.client.origin.address, command);
     }
 
     pub fn permissions(&self) -> &Permissions {
@@ -132,7 +132,8 @@ impl Access {
             return Ok(());
         }
         let Credentials { certificate, token } = &self.credentials;
-        let is_anonymous = certificate.is_none() && token.is_none() && self.store.requires_authentication();
+        let is_anonymous =
+            certificate.is_none() && token.is_none() && self.store.access().requires_authentication();
         match (!is_anonymous).then(|| self.ask_store(&self.credentials, roles, call)) {
             Some(Ok(identity)) => self.accept(identity),
             Some(Err(AccessError::Denied(reason))) if !roles.is_empty() => Err(CommandError::new(format!(
@@ -173,7 +174,7 @@ impl Access {
         roles: &[Role],
         call: &str,
     ) -> Result<Identity, AccessError> {
-        self.store.authorize(credentials, roles, call, self.client.origin.address)
+        self.store.access().authorize(credentials, roles, call, self.client.origin.address)
     }
 
     fn accept(&mut self, identity: Identity) -> Result<()> {

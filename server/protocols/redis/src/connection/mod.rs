@@ -218,7 +218,7 @@ impl<S: Transport> Connection<S> {
     fn check_deadlines(&mut self) -> Result<Option<Instant>, Disconnect> {
         let Session { service, access, subscriptions, .. } = &mut self.session;
         if self.is_blocked || !subscriptions.is_empty() {
-            if !service.store.requires_authentication() {
+            if !service.store.access().requires_authentication() {
                 return Ok(None);
             }
             if self.next_authorization <= Instant::now() {

@@ -69,7 +69,7 @@ impl RedisService {
             }
             waits.mark_blocked(request.number);
             tokio::select! {
-                () = self.store.wait_for_change(&rows, at, deadline) => {}
+                () = self.store.executors().wait_for_change(&rows, at, deadline) => {}
                 _ = registration.unblocked.changed() => {}
             }
         }

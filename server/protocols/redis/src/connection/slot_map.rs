@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{Call, Procedure, Store, StoreError};
+use elastickv_store::{Call, Procedure, Router, Store, StoreError};
 use elastickv_sys::periodic;
 use elastickv_types::{GroupId, LogIndex, PeerAddress, Term};
 use parking_lot::RwLock;
@@ -138,13 +138,13 @@ impl SlotDirectory {
         map
     }
 
-    fn report(&self, store: &Store) -> Report {
-        let groups = store.groups().all();
+    fn report(&self, router: &Router) -> Report {
+        let groups = router.groups().all();
         let led = groups.iter().filter_map(|group| Some((group.id(), group.group().leading_term()?)));
         (
             self.own_address.as_ref().map(ToString::to_string).unwrap_or_default(),
             led.collect(),
-            store.groups().catalog().version,
+            router.groups().catalog().version,
         )
     }
 }
@@ -154,7 +154,7 @@ impl Procedure for SlotDirectory {
     type Request = ();
     type Response = Report;
 
-    async fn execute(&self, Call { store, .. }: Call<'_>, (): &()) -> Result<Self::Response, StoreError> {
-        Ok(self.report(store))
+    async fn execute(&self, Call { router, .. }: Call<'_>, (): &()) -> Result<Self::Response, StoreError> {
+        Ok(self.report(router))
     }
 }

@@ -82,7 +82,7 @@ impl RunRequest {
         });
         store.register(shared.scripts.clone());
         store.register(shared.waits.clone());
-        let executor = Executor::new(store.clone(), "redis-writer");
+        let executor = Executor::new(store.executors(), "redis-writer");
         let its_executor = executor.clone();
         store.while_leading("Redis orphans", move |group| collect_orphans(its_executor.clone(), group));
         let (its_executor, its_state) = (executor.clone(), shared.clone());
@@ -136,7 +136,7 @@ impl Procedure for RunRequest {
 
     async fn execute(
         &self,
-        Call { store, group, origin }: Call<'_>,
+        Call { router, group, origin }: Call<'_>,
         request: &Arc<Request>,
     ) -> Result<Response, StoreError> {
         let home = Home { group, partition: &request.home };
@@ -148,7 +148,7 @@ impl Procedure for RunRequest {
             self.read(home, request.clone()).await
         };
         if self.shared.scripts.has_unshared_changes() {
-            Box::pin(self.shared.scripts.share_changes(store)).await;
+            Box::pin(self.shared.scripts.share_changes(router)).await;
         }
         response
     }

@@ -111,7 +111,7 @@ impl Waits {
         if request.may_write() {
             let (key, value) = (Unblock::key(&request), vec![how as u8].into());
             let changes = &[Change::Put { key, value, expiry: Expiry::After(UNBLOCK_LIFETIME) }];
-            store.write(Requester::INTERNAL, &Write { changes, ..Write::default() }).await?;
+            store.kv().write(Requester::INTERNAL, &Write { changes, ..Write::default() }).await?;
         }
         Ok(true)
     }

@@ -89,8 +89,12 @@ struct Timers {
 
 impl Follower<'_> {
     async fn run(self, after: ReadAt) -> Result<(), StoreError> {
-        let mut batches =
-            self.shared.store.watch(Requester::INTERNAL, &self.span.start, &self.span.end, after).await?;
+        let mut batches = self
+            .shared
+            .store
+            .kv()
+            .watch(Requester::INTERNAL, &self.span.start, &self.span.end, after)
+            .await?;
         let (mut timers, mut next_scan, mut interval) =
             (Timers::default(), Instant::now(), MIN_SCAN_INTERVAL);
         while let Some(batch) = batches.next().await.transpose()? {

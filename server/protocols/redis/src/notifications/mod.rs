@@ -94,7 +94,8 @@ impl Notifications {
     pub async fn change(&self, store: &Store, flags: EventFlags) -> Result<(), StoreError> {
         let changes =
             &[Change::Put { key: EVENTS_KEY, value: flags.to_string().into(), expiry: Expiry::Never }];
-        let at = store.write(Requester::INTERNAL, &Write { changes, ..Write::default() }).await?.commit_ts;
+        let at =
+            store.kv().write(Requester::INTERNAL, &Write { changes, ..Write::default() }).await?.commit_ts;
         self.adopt((flags, at));
         store.call_members::<Self>(&(flags, at)).await;
         Ok(())
@@ -106,7 +107,8 @@ impl Notifications {
 
     async fn check_regularly(self: Arc<Self>, store: Store) {
         loop {
-            let read = store.get(Requester::INTERNAL, &EVENTS_KEY, ReadAt::Newest, Consistency::Stale).await;
+            let read =
+                store.kv().get(Requester::INTERNAL, &EVENTS_KEY, ReadAt::Newest, Consistency::Stale).await;
             let pause = if read.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL };
             if let Some(row) = read.ok().and_then(|read| read.found) {
                 self.adopt((EventFlags::parse(&row.value).unwrap_or_default(), row.commit_ts));

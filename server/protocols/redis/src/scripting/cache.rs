@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use bytes::Bytes;
-use elastickv_store::{Call, Procedure, Store, StoreError};
+use elastickv_store::{Call, Procedure, Router, Store, StoreError};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -88,10 +88,10 @@ impl ScriptCache {
         self.unshared.lock().is_some()
     }
 
-    pub async fn share_changes(&self, store: &Store) {
+    pub async fn share_changes(&self, router: &Router) {
         let changes = self.unshared.lock().take();
-        if let Some(changes) = changes.filter(|changes| changes.is_cleared || store.is_distributed()) {
-            store.call_members::<Self>(&changes).await;
+        if let Some(changes) = changes.filter(|changes| changes.is_cleared || router.is_distributed()) {
+            router.call_members::<Self>(&changes).await;
         }
     }
 

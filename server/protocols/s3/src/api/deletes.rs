@@ -72,7 +72,7 @@ pub async fn delete_many(request: &mut S3Request<'_>) -> Result<S3Reply> {
         }
     }
     if results.values().any(|result| matches!(result, Err(Error { code: Code::AccessDenied, .. }))) {
-        request.store().audit_refusal(
+        request.store().access().audit_refusal(
             &request.caller()?.identity,
             request.connection.address,
             request.operation.name,

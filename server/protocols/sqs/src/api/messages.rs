@@ -173,7 +173,7 @@ impl Client<'_> {
         if is_fifo(&queue.name)
             && let Some(group) = first.and_then(|first| first.message.group_id.as_deref())
         {
-            let hasher = calls.store.name_hasher().await?;
+            let hasher = calls.store.names().hasher().await?;
             let [first, ..] = queue.id.hash(|name| hasher.hash(name), &[group]);
             return Ok(first % calls.shard_count(queue.id));
         }

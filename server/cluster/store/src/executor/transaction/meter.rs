@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use elastickv_mvcc::ReadValue;
 use elastickv_txn::{LargeKeys, MemoryAccount, MemoryCharge, MemoryExhausted};
 use tokio::time::Instant;
 
-use crate::{ReadValue, StoreError};
+use crate::error::StoreError;
 
 /// A read that consists of independent steps returns its first results after this time.
 const YIELD_TIME: Duration = Duration::from_millis(50);

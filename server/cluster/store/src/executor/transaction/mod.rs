@@ -9,6 +9,9 @@
 //!
 //! The buffer is a stack of layers, one for each open savepoint. A read searches the layers from the top.
 
+mod meter;
+mod snapshot;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroUsize;
@@ -17,16 +20,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_engine::Direction;
-use elastickv_fsm::{Catalog, KeySet, KeySpan, Mutation, Mutations, ReadSet};
+use elastickv_fsm::{Catalog, KeySet, Mutation, Mutations, ReadSet};
 use elastickv_mvcc::{Gaps, ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{LimitError, Limits, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::key_spaces::DYNAMODB_DATASETS;
-use elastickv_types::{GroupId, Span, Timestamp};
+use elastickv_types::{GroupId, KeySpan, Span, Timestamp};
 
-use crate::groups::is_sampled;
-use crate::snapshot::{Obstacles, Snapshot};
-use crate::{Access, Group, Meter, NameHash, Store, StoreError, entry_of};
+use crate::calls::Router;
+use crate::entries::entry_of;
+use crate::error::StoreError;
+use crate::groups::{Access, Group, is_sampled};
+use crate::names::{NameHash, NameSecret};
+use snapshot::Snapshot;
+
+pub use meter::Meter;
+pub(super) use snapshot::{MAX_PREFETCHED_KEYS, Obstacles, register};
 
 /// The maximum number of rows that the open savepoints may change together.
 const MAX_SAVEPOINT_ROWS: usize = 250_000;
@@ -117,7 +126,8 @@ pub struct Transaction {
 /// A transaction whose timestamp is chosen, but whose snapshot is not open yet.
 #[derive(Debug)]
 pub(crate) struct PendingTransaction {
-    store: Store,
+    router: Router,
+    names: Arc<NameSecret>,
     group: Arc<Group>,
     others: BTreeSet<GroupId>,
     point: ReadPoint,
@@ -139,20 +149,30 @@ pub(crate) struct FinishedTransaction {
 
 impl PendingTransaction {
     pub fn new(
-        store: Store,
+        router: Router,
+        names: Arc<NameSecret>,
         group: Arc<Group>,
         others: BTreeSet<GroupId>,
         point: ReadPoint,
         wall_times: [Timestamp; 2],
     ) -> Self {
-        Self { meter: Meter::new(&store.memory().new_account()), store, group, others, point, wall_times }
+        Self {
+            meter: Meter::new(&router.groups().control().memory().new_account()),
+            router,
+            names,
+            group,
+            others,
+            point,
+            wall_times,
+        }
     }
 
     /// Opens the snapshot. May block the thread.
     pub fn open(self, records_reads: bool) -> Result<Transaction, StoreError> {
-        let Self { store, group, others, point, wall_times: [wall_time, latest_wall_time], meter } = self;
+        let Self { router, names, group, others, point, wall_times: [wall_time, latest_wall_time], meter } =
+            self;
         let limits = *group.limits();
-        let view = Snapshot::new(store, group, point.open()?, others);
+        let view = Snapshot::new(router, names, group, point.open()?, others);
         let now_ms = view.now().max(wall_time).unix_ms();
         Ok(Transaction {
             view,

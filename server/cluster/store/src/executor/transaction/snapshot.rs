@@ -11,23 +11,27 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_engine::Direction;
-use elastickv_fsm::{Catalog, KeySet, KeySpan, PreparedTransaction};
+use elastickv_fsm::{Catalog, KeySet, PreparedTransaction};
 use elastickv_mvcc::{Gaps, PageLimit, ReadValue, RowError, ScanRequest, ScannedPair, newer_version};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
 use elastickv_txn::{Consistency, RangeScan, ReadAt, ReadFailure, TimestampedView};
-use elastickv_types::{GroupId, Span, Timestamp, TransactionId};
+use elastickv_types::{GroupId, KeySpan, Span, Timestamp, TransactionId};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::{Call, ErrorKind, Group, NameHash, Procedure, Store, StoreError};
+use crate::calls::{Call, Procedure, Router};
+use crate::error::{ErrorKind, StoreError};
+use crate::groups::Group;
+use crate::names::{NameHash, NameSecret};
 
 /// The most keys that are read in advance from other groups.
 pub(crate) const MAX_PREFETCHED_KEYS: usize = 10_000;
 
 #[derive(Debug)]
 pub(crate) struct Snapshot {
-    store: Store,
+    router: Router,
+    names: Arc<NameSecret>,
     pub group: Arc<Group>,
     view: TimestampedView,
     /// The groups that may be asked. If there is one, the snapshot also waits for the prepared transactions at home.
@@ -110,8 +114,8 @@ impl Procedure for ReadRows {
     }
 }
 
-pub(crate) fn register(store: &Store) {
-    store.register(Arc::new(ReadRows));
+pub(crate) fn register(router: &Router) {
+    router.register(Arc::new(ReadRows));
 }
 
 fn unreadable(error: RowError) -> StoreError {
@@ -125,13 +129,19 @@ impl Obstacles {
 }
 
 impl Snapshot {
-    pub fn new(store: Store, group: Arc<Group>, view: TimestampedView, others: BTreeSet<GroupId>) -> Self {
+    pub fn new(
+        router: Router,
+        names: Arc<NameSecret>,
+        group: Arc<Group>,
+        view: TimestampedView,
+        others: BTreeSet<GroupId>,
+    ) -> Self {
         // A transaction may have been settled after the timestamp of the view was chosen, and above it. Its client may
         // have had the answer long before.
         let newest = view.settled.max(view.applied().state.last_commit_ts);
         let at = if others.is_empty() { newest } else { view.settled };
         let (catalog, obstacles, failure) = Default::default();
-        Self { store, group, view, others, at, catalog, obstacles, failure }
+        Self { router, names, group, view, others, at, catalog, obstacles, failure }
     }
 
     pub fn is_local(&self) -> bool {
@@ -152,7 +162,7 @@ impl Snapshot {
     }
 
     pub fn catalog(&self) -> &Arc<Catalog> {
-        self.catalog.get_or_init(|| self.store.groups().catalog())
+        self.catalog.get_or_init(|| self.router.groups().catalog())
     }
 
     pub fn has_obstacles(&self) -> bool {
@@ -170,7 +180,7 @@ impl Snapshot {
     }
 
     pub fn hash_name(&self, name: &[u8]) -> NameHash {
-        self.store.name_secret.hash(name).unwrap_or_else(|| {
+        self.names.hash(name).unwrap_or_else(|| {
             self.obstacles.borrow_mut().needs_name_secret = true;
             NameHash::default()
         })
@@ -227,9 +237,9 @@ impl Snapshot {
 
     fn ask(&self, queries: Vec<(GroupId, RowQuery)>) -> Result<Vec<RowAnswer>, StoreError> {
         self.check_reads()?;
-        let (store, at) = (self.store.clone(), self.at);
+        let (router, at) = (self.router.clone(), self.at);
         let answers = task::wait_for(async move {
-            let ask = async |(group, query)| store.call_other_group(&ReadRows, group, &(at, query)).await;
+            let ask = async |(group, query)| router.call_other_group(&ReadRows, group, &(at, query)).await;
             try_join_all(queries.into_iter().map(ask).collect::<Vec<_>>()).await
         });
         answers.unwrap_or(Err(StoreError::Stopping)).inspect_err(|error| {

@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_fsm::{
-    Catalog, CommittedWrite, CrossGroupTransactions, KeyList, KeySet, LockRejection, LockTable, ReadSet,
+    Catalog, CommittedWrite, CrossGroupTransactions, KeyList, LockRejection, LockTable, ReadSet,
     TransactionPart,
 };
 use elastickv_mvcc::ValueExpiry;
@@ -30,8 +30,11 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::{Call, CallKind, ErrorKind, Group, Procedure, StepRejection, Store, StoreError};
-pub(crate) use outcome_batches::OutcomeBatches;
+use crate::calls::{Call, CallKind, Procedure, Router};
+use crate::error::{ErrorKind, StepRejection, StoreError};
+use crate::groups::Group;
+use outcome_batches::OutcomeBatches;
+
 pub(crate) use split::{first_key, split_write};
 
 /// The longest pause before a transaction is tried again, after it had to give way to another one.
@@ -163,38 +166,37 @@ impl CommitPlan {
     }
 }
 
-impl Store {
-    pub(crate) fn start_transactions(&self) {
-        self.register(Arc::new(Prepare));
-        self.register(Arc::new(Settle));
-        outcome_batches::start(self);
-        parallel::start(self);
-        recovery::start(self);
-    }
+/// Coordinates the transactions across groups that begin on this node. Clones share their state.
+#[derive(Clone, Debug)]
+pub struct CrossGroupCommitter {
+    pub(super) router: Router,
+    outcome_batches: OutcomeBatches,
+}
 
-    /// Whether a group can commit a write alone.
-    pub(crate) fn serves_alone(group: &Group, request: &WriteRequest) -> bool {
-        let ownership = group.group().with_state(|state| state.ownership.clone());
-        ownership.serves_all()
-            || (ownership.serves(KeySet::Writes(&request.mutations))
-                && request.reads.iter().all(|reads| ownership.serves(KeySet::Reads(reads)))
-                && request.conditions.iter().all(|condition| ownership.serves(KeySet::Key(&condition.key))))
+impl CrossGroupCommitter {
+    pub(super) fn start(router: &Router) -> Self {
+        router.register(Arc::new(Prepare));
+        router.register(Arc::new(Settle));
+        parallel::register(router);
+        let committer = Self { router: router.clone(), outcome_batches: OutcomeBatches::start(router) };
+        recovery::start(&committer);
+        committer
     }
 
     /// Commits a transaction. This node must lead `group`, which stores the transaction record.
-    pub(crate) async fn commit_across_groups(
+    pub(crate) async fn commit(
         &self,
         group: Arc<Group>,
         plan: CommitPlan,
     ) -> Result<CommittedWrite, StoreError> {
-        let (store, deadline) = (self.clone(), Instant::now() + self.request_timeout());
+        let (committer, deadline) = (self.clone(), Instant::now() + self.router.request_timeout());
         // An attempt must continue if the client goes away, because only the attempt knows its outcome.
         let attempts = task::spawn(async move {
-            let mut parallel_deadline = store.parallel_deadline(&group, &plan);
+            let mut parallel_deadline = committer.parallel_deadline(&group, &plan);
             loop {
                 let result = match parallel_deadline.take() {
-                    Some(before) => store.attempt_in_parallel(&group, &plan, before).await,
-                    None => store.attempt(&group, &plan, deadline).await,
+                    Some(before) => committer.attempt_in_parallel(&group, &plan, before).await,
+                    None => committer.attempt(&group, &plan, deadline).await,
                 };
                 match result {
                     Err(error) if plan.may_retry_after(&error) && Instant::now() + MAX_BACKOFF < deadline => {
@@ -235,11 +237,11 @@ impl Store {
         is_staged: bool,
     ) {
         group.coordinated.fetch_add(commit_ts.is_some().into(), Ordering::Relaxed);
-        let (store, group) = (self.clone(), group.clone());
+        let (committer, group) = (self.clone(), group.clone());
         task::spawn(async move {
-            if !is_staged || store.settle(group.id(), transaction.id, commit_ts).await {
+            if !is_staged || committer.settle(group.id(), transaction.id, commit_ts).await {
                 pause_point!(TransactionDecided);
-                store.settle_all(&group, transaction.id, &participants, commit_ts).await;
+                committer.settle_all(&group, transaction.id, &participants, commit_ts).await;
             }
             drop(transaction);
         });
@@ -256,7 +258,7 @@ impl Store {
         let (id, timeout) = (transaction.id, deadline.saturating_duration_since(Instant::now()));
         let prepare = |(participant, share): (&GroupId, &GroupPart)| {
             let (participant, request) = (*participant, (id, group.id(), share.clone()));
-            async move { self.call_group(&Prepare, participant, &request, timeout).await }
+            async move { self.router.call_group(&Prepare, participant, &request, timeout).await }
         };
         let (own, votes) =
             tokio::join!(validate(group, id, &plan.own), join_all(plan.others.iter().map(prepare)));
@@ -290,11 +292,11 @@ impl Store {
     /// Tells one group the outcome, and returns whether the group has stored it.
     async fn settle(&self, group: GroupId, id: TransactionId, commit_ts: Option<Timestamp>) -> bool {
         if let Some(commit_ts) = commit_ts
-            && self.settle_in_batch(group, (id, commit_ts)).await
+            && self.outcome_batches.settle(&self.router, group, (id, commit_ts)).await
         {
             return true;
         }
-        self.call_group(&Settle, group, &(id, commit_ts), self.request_timeout()).await.is_ok()
+        self.router.call_group(&Settle, group, &(id, commit_ts), self.router.request_timeout()).await.is_ok()
     }
 }
 

@@ -16,7 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::{Call, Procedure, Store, StoreError};
+use crate::calls::{Call, Procedure, Router};
+use crate::error::StoreError;
 
 /// The pause after a batch. If no commit arrives during the pause, the next commit is sent at once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
@@ -45,37 +46,31 @@ impl Procedure for SettleBatch {
     }
 }
 
-struct ReportContention;
+/// Tells a coordinator that a request waits for one of its transactions.
+struct ReportContention(OutcomeBatches);
 
 impl Procedure for ReportContention {
     const NAME: &'static str = "transaction.contention";
     type Request = ();
     type Response = ();
 
-    async fn execute(&self, Call { store, .. }: Call<'_>, (): &()) -> Result<(), StoreError> {
-        store.outcome_batches.suspend();
+    async fn execute(&self, _: Call<'_>, (): &()) -> Result<(), StoreError> {
+        self.0.suspend();
         Ok(())
     }
 }
 
-pub(super) fn start(store: &Store) {
-    store.register(Arc::new(SettleBatch));
-    store.register(Arc::new(ReportContention));
-    store.supervisor().start("contention", report_contention(store.clone()));
-}
-
 /// Combines the reports of all waiting requests. A lost report only delays the waiting request until the next batch.
-async fn report_contention(store: Store) {
+async fn report_contention(router: Router, report: Arc<ReportContention>) {
     let mut reported = HashMap::<GroupId, Instant>::new();
     loop {
-        let coordinators = store.groups().control().lock_waits().next_coordinators().await;
+        let coordinators = router.groups().control().lock_waits().next_coordinators().await;
         reported.retain(|_, at| at.elapsed() < LockWaits::REPORT_INTERVAL);
         for coordinator in coordinators {
             reported.entry(coordinator).or_insert_with(|| {
-                let store = store.clone();
-                task::spawn(async move {
-                    store.call_group(&ReportContention, coordinator, &(), SUSPENSION).await
-                });
+                let router = router.clone();
+                let report = report.clone();
+                task::spawn(async move { router.call_group(&*report, coordinator, &(), SUSPENSION).await });
                 Instant::now()
             });
         }
@@ -83,7 +78,7 @@ async fn report_contention(store: Store) {
 }
 
 #[derive(Clone, Default, Debug)]
-pub(crate) struct OutcomeBatches {
+pub(super) struct OutcomeBatches {
     /// The next batch for each group. Each entry has a task that sends its batches and finally removes the entry.
     next: Arc<Mutex<HashMap<GroupId, CommitBatch>>>,
     suspended_at: watch::Sender<Option<Instant>>,
@@ -94,6 +89,25 @@ fn is_recent(suspended_at: &Option<Instant>) -> bool {
 }
 
 impl OutcomeBatches {
+    pub fn start(router: &Router) -> Self {
+        let batches = Self::default();
+        let report = Arc::new(ReportContention(batches.clone()));
+        router.register(Arc::new(SettleBatch));
+        router.register(report.clone());
+        router.supervisor().start("contention", report_contention(router.clone(), report));
+        batches
+    }
+
+    /// Returns whether the commit is settled. If it is not, the caller must send it alone.
+    pub async fn settle(&self, router: &Router, group: GroupId, commit: DecidedCommit) -> bool {
+        let router = router.clone();
+        let send = move |commits| {
+            let router = router.clone();
+            async move { router.call_group(&SettleBatch, group, &commits, router.request_timeout()).await }
+        };
+        self.add(group, commit, send).await
+    }
+
     /// Stops batching for a short time, and sends the waiting batches.
     fn suspend(&self) {
         self.suspended_at.send_replace(Some(Instant::now()));
@@ -104,7 +118,7 @@ impl OutcomeBatches {
         is_recent(&self.suspended_at.borrow())
     }
 
-    /// Returns whether the commit is settled. If it is not, the caller must send it alone.
+    /// Adds a commit to the next batch of a group, and waits for the result of that batch.
     async fn add<F>(
         &self,
         group: GroupId,
@@ -148,18 +162,6 @@ impl OutcomeBatches {
         let batch = batches.remove(&group).filter(|(commits, _)| !commits.is_empty())?;
         batches.insert(group, CommitBatch::default());
         Some(batch)
-    }
-}
-
-impl Store {
-    /// Returns whether the commit is settled. If it is not, the caller must send it alone.
-    pub(super) async fn settle_in_batch(&self, group: GroupId, commit: DecidedCommit) -> bool {
-        let store = self.clone();
-        let send = move |commits| {
-            let store = store.clone();
-            async move { store.call_group(&SettleBatch, group, &commits, store.request_timeout()).await }
-        };
-        self.outcome_batches.add(group, commit, send).await
     }
 }
 

@@ -19,8 +19,10 @@ use elastickv_txn::{TransactionStatus, WriteError};
 use elastickv_types::{GroupId, Timestamp, TransactionId, millis};
 use futures_util::future::join_all;
 
-use super::{CommitPlan, GroupPart, validate};
-use crate::{Call, CallKind, ErrorKind, Group, Procedure, Store, StoreError};
+use super::{CommitPlan, CrossGroupCommitter, GroupPart, validate};
+use crate::calls::{Call, CallKind, Procedure, Router};
+use crate::error::{ErrorKind, StoreError};
+use crate::groups::Group;
 
 /// All groups must prepare within this time. It also limits how long a slow participant keeps the keys of the
 /// coordinator's group locked.
@@ -83,12 +85,12 @@ impl Procedure for FinalVote {
     }
 }
 
-pub(super) fn start(store: &Store) {
-    store.register(Arc::new(PrepareBefore));
-    store.register(Arc::new(FinalVote));
+pub(super) fn register(router: &Router) {
+    router.register(Arc::new(PrepareBefore));
+    router.register(Arc::new(FinalVote));
 }
 
-impl Store {
+impl CrossGroupCommitter {
     /// The deadline for a parallel commit, or `None` if the transaction should use two rounds.
     pub(super) fn parallel_deadline(&self, group: &Group, plan: &CommitPlan) -> Option<Timestamp> {
         let deadline = group.clock().now().saturating_add_ms(millis(PREPARE_WINDOW));
@@ -118,7 +120,7 @@ impl Store {
         };
         let prepare = |(participant, share): (&GroupId, &GroupPart)| {
             let (participant, request) = (*participant, (deadline, id, group.id(), share.clone()));
-            async move { self.call_group(&PrepareBefore, participant, &request, PREPARE_WINDOW).await }
+            async move { self.router.call_group(&PrepareBefore, participant, &request, PREPARE_WINDOW).await }
         };
         let (staged, votes) = tokio::join!(stage, join_all(plan.others.iter().map(prepare)));
         let is_staged = matches!(staged, Ok(CommittedWrite { repeated: false, .. }));
@@ -161,7 +163,9 @@ impl Store {
         let request = &(id, staged.deadline);
         let ask = async |participant: &GroupId| match self.was_given_up(*participant) {
             true => Ok(None),
-            false => self.call_group(&FinalVote, *participant, request, self.request_timeout()).await,
+            false => {
+                self.router.call_group(&FinalVote, *participant, request, self.router.request_timeout()).await
+            }
         };
         let votes = join_all(staged.participants.iter().map(ask)).await;
         // One missing prepare decides the outcome, even if other participants do not answer.

@@ -8,14 +8,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_sys::task::{self, JoinHandle};
+use elastickv_sys::task::JoinHandle;
+use elastickv_sys::{periodic, task};
 use elastickv_txn::{ReadFailure, TransactionStatus};
 use elastickv_types::{GroupId, TransactionId, millis};
 use futures_util::future::try_join_all;
 
-use crate::{Call, Group, Procedure, Store, StoreError};
+use super::CrossGroupCommitter;
+use crate::calls::{Call, Procedure};
+use crate::error::StoreError;
+use crate::groups::Group;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -49,17 +52,19 @@ impl Procedure for AwaitsCoordinator {
     }
 }
 
-impl Store {
+impl CrossGroupCommitter {
     /// Whether a participant may still need a transaction record of this group. A group without ranges commits no
     /// further transactions. So it may be given up if this returns false.
     pub async fn awaits_coordinator(&self, coordinator: GroupId) -> Result<bool, StoreError> {
-        let groups: Vec<_> = self.groups().catalog().groups_in_use().chain([GroupId::CONTROL]).collect();
-        let ask = |id| self.call_group(&AwaitsCoordinator, id, &coordinator, self.request_timeout());
+        let groups: Vec<_> =
+            self.router.groups().catalog().groups_in_use().chain([GroupId::CONTROL]).collect();
+        let ask =
+            |id| self.router.call_group(&AwaitsCoordinator, id, &coordinator, self.router.request_timeout());
         Ok(try_join_all(groups.into_iter().map(ask)).await?.contains(&true))
     }
 
     pub(super) fn was_given_up(&self, id: GroupId) -> bool {
-        self.groups().catalog().groups.get(&id).is_some_and(|group| group.replicas.is_empty())
+        self.router.groups().catalog().groups.get(&id).is_some_and(|group| group.replicas.is_empty())
     }
 
     async fn ask_status(
@@ -71,26 +76,28 @@ impl Store {
         if self.was_given_up(coordinator) {
             return Ok(TransactionStatus::Aborted);
         }
-        self.call_group(&AskStatus, coordinator, &id, self.request_timeout()).await
+        self.router.call_group(&AskStatus, coordinator, &id, self.router.request_timeout()).await
     }
 }
 
-pub(super) fn start(store: &Store) {
-    store.register(Arc::new(AwaitsCoordinator));
-    store.register(Arc::new(AskStatus));
-    let its_store = store.clone();
-    store.while_leading("transaction recovery", move |group| recover_transactions(its_store.clone(), group));
+pub(super) fn start(committer: &CrossGroupCommitter) {
+    committer.router.register(Arc::new(AwaitsCoordinator));
+    committer.router.register(Arc::new(AskStatus));
+    let its_committer = committer.clone();
+    committer.router.groups().while_leading("transaction recovery", move |group| {
+        recover_transactions(its_committer.clone(), group)
+    });
 }
 
 /// Runs while this node leads the group.
-async fn recover_transactions(store: Store, group: Arc<Group>) {
+async fn recover_transactions(committer: CrossGroupCommitter, group: Arc<Group>) {
     // One task for each transaction. So a group without a leader delays only its own transactions.
     let mut tasks = HashMap::<TransactionId, JoinHandle<()>>::new();
     loop {
         periodic::sleep(INTERVAL).await;
         tasks.retain(|_, task| !task.is_finished());
         for id in unfinished(&group) {
-            tasks.entry(id).or_insert_with(|| task::spawn(finish(store.clone(), group.clone(), id)));
+            tasks.entry(id).or_insert_with(|| task::spawn(finish(committer.clone(), group.clone(), id)));
         }
         // After a failure, the records are settled and deleted again.
         let ids = std::mem::take(&mut *group.settled.lock());
@@ -111,18 +118,18 @@ fn unfinished(group: &Group) -> Vec<TransactionId> {
 }
 
 /// After a failure, the next check starts this task again.
-async fn finish(store: Store, group: Arc<Group>, id: TransactionId) {
+async fn finish(committer: CrossGroupCommitter, group: Arc<Group>, id: TransactionId) {
     let transactions = group.group().with_state(|state| state.transactions.clone());
     if let Some(record) =
         transactions.records.get(&id).filter(|_| !SafetyRule::TransactionRecord.is_disabled())
     {
-        store.settle_all(&group, id, &record.participants, Some(record.commit_ts)).await;
+        committer.settle_all(&group, id, &record.participants, Some(record.commit_ts)).await;
     }
     if let Some(prepared) = transactions.prepared.get(&id) {
         let status = match transactions.staged.get(&id) {
             Some(_) if group.is_coordinating(id) => return,
-            Some(staged) => store.collect_final_votes(id, staged, prepared.earliest_commit()).await,
-            None => store.ask_status(prepared.coordinator, id).await,
+            Some(staged) => committer.collect_final_votes(id, staged, prepared.earliest_commit()).await,
+            None => committer.ask_status(prepared.coordinator, id).await,
         };
         let commit_ts = match status {
             Ok(TransactionStatus::Committed(commit_ts)) => Some(commit_ts),

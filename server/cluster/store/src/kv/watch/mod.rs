@@ -18,15 +18,21 @@ mod source;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use elastickv_mvcc::{FeedLimits, FeedPosition};
+use elastickv_mvcc::{ChangedVersion, FeedLimits, FeedPosition};
+use elastickv_txn::{ReadAt, ReadFailure};
 use elastickv_types::{GroupId, KeySpan, Span, Timestamp};
 use futures_util::future::{select_all, try_join_all};
-use futures_util::stream::{self, BoxStream, StreamExt};
-use tokio::time::{Instant, sleep};
+use futures_util::stream;
+use futures_util::stream::{BoxStream, StreamExt};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::{Action, ChangedVersion, ReadAt, Requester, Role, Store, StoreError};
+use super::KeyValues;
+use crate::access::Requester;
+use crate::error::StoreError;
+use crate::privilege::{Action, Role};
 use source::ChangeSource;
-pub(crate) use source::ReadChanges;
+
+pub(super) use source::{ParkedFeeds, ReadChanges};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a retry while a range is moving.
@@ -39,7 +45,7 @@ pub struct ChangeBatch {
     pub resolved: Timestamp,
 }
 
-impl Store {
+impl KeyValues {
     /// Streams the changes of `start..end` after a timestamp. The first batch is ready at once.
     pub async fn watch(
         &self,
@@ -55,10 +61,10 @@ impl Store {
             true => self.catch_up(&request_id, after).await.map(|at| (at, at))?,
             false => (self.fixed_timestamp(requester, after).await?, Timestamp::ZERO),
         };
-        let (store, delivered) = (self.clone(), FeedPosition::after(after));
+        let (kv, delivered) = (self.clone(), FeedPosition::after(after));
         let (sources, pending) = Default::default();
         let mut watch =
-            Watch { store, span, request_id, sources, pending, delivered, wanted: after, is_started: false };
+            Watch { kv, span, request_id, sources, pending, delivered, wanted: after, is_started: false };
         watch.choose_sources(closed);
         watch.fetch_despite_moves().await?;
         let first = watch.take_batch();
@@ -69,19 +75,28 @@ impl Store {
     /// The result is never empty, because even a watch of no keys needs heartbeats.
     fn spans_by_group(&self, span: &Span) -> BTreeMap<GroupId, Vec<Span>> {
         let mut spans = BTreeMap::<_, Vec<Span>>::new();
-        for segment in self.groups().catalog().segments(span.keys()) {
+        for segment in self.router.groups().catalog().segments(span.keys()) {
             spans.entry(segment.group).or_default().push(segment.span);
         }
         if spans.is_empty() { [(GroupId::CONTROL, Vec::new())].into() } else { spans }
     }
 
+    /// Waits until this node has applied all entries of the control group up to a timestamp. Returns that timestamp.
+    async fn catch_up(&self, request_id: &str, at: ReadAt) -> Result<Timestamp, StoreError> {
+        let read = self.get_many(Requester { request_id, ..Requester::INTERNAL }, &[], at).await?;
+        let applied = self.router.groups().control().group().wait_applied(read.index);
+        let applied = timeout(self.router.request_timeout(), applied).await;
+        applied.map_err(|_| StoreError::Lagging)?.map_err(ReadFailure::from)?;
+        Ok(read.at)
+    }
+
     fn next_heartbeat(&self) -> Instant {
-        Instant::now() + HEARTBEAT_INTERVAL.min(self.parts.retention / 4)
+        Instant::now() + HEARTBEAT_INTERVAL.min(self.retention / 4)
     }
 }
 
 struct Watch {
-    store: Store,
+    kv: KeyValues,
     span: Span,
     request_id: String,
     sources: Vec<ChangeSource>,
@@ -97,7 +112,7 @@ struct Watch {
 impl Watch {
     /// Waits for changes, or returns a heartbeat.
     async fn next(&mut self) -> Result<ChangeBatch, StoreError> {
-        let heartbeat = self.store.next_heartbeat();
+        let heartbeat = self.kv.next_heartbeat();
         loop {
             let batch = self.take_batch();
             if !batch.changes.is_empty() || Instant::now() >= heartbeat {
@@ -110,12 +125,12 @@ impl Watch {
     /// This node must have applied the entries of the control group up to the timestamp `closed`.
     fn choose_sources(&mut self, closed: Timestamp) {
         let source = |(group, spans)| ChangeSource::new(group, spans, self.delivered.clone(), closed);
-        self.sources = self.store.spans_by_group(&self.span).into_iter().map(source).collect();
+        self.sources = self.kv.spans_by_group(&self.span).into_iter().map(source).collect();
         self.pending.clear();
     }
 
     async fn fetch_despite_moves(&mut self) -> Result<(), StoreError> {
-        let deadline = Instant::now() + self.store.request_timeout();
+        let deadline = Instant::now() + self.kv.router.request_timeout();
         loop {
             match self.fetch().await {
                 Err(error) if error.is_moved() && Instant::now() < deadline => sleep(MOVE_RETRY_DELAY).await,
@@ -127,7 +142,7 @@ impl Watch {
 
     /// Reads from the sources that delay the next change. If there is no such change, waits for one first.
     async fn fetch(&mut self) -> Result<(), StoreError> {
-        if self.store.is_stopping() {
+        if self.kv.node.is_stopping() {
             return Err(StoreError::Stopping);
         }
         if self.is_started && self.pending.is_empty() && self.frontier().resolved() >= self.wanted {
@@ -135,7 +150,7 @@ impl Watch {
         }
         let needed = self.pending.front().map_or(FeedPosition::after(self.wanted), ChangedVersion::position);
         let behind = self.sources.iter_mut().filter(|source| !self.is_started || *source.position() < needed);
-        let reads = behind.map(|source| source.read(&self.store, &self.request_id, Some(self.wanted)));
+        let reads = behind.map(|source| source.read(&self.kv, &self.request_id, Some(self.wanted)));
         let pages = try_join_all(reads).await?;
         self.add_pending(pages.into_iter().flatten());
         self.is_started = true;
@@ -144,7 +159,7 @@ impl Watch {
 
     async fn wait_for_any_source(&mut self) -> Result<(), StoreError> {
         let reads =
-            self.sources.iter_mut().map(|source| Box::pin(source.read(&self.store, &self.request_id, None)));
+            self.sources.iter_mut().map(|source| Box::pin(source.read(&self.kv, &self.request_id, None)));
         let (page, index, others) = select_all(reads).await;
         drop(others);
         self.add_pending(page?);

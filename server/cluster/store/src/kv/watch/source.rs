@@ -7,15 +7,18 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use elastickv_mvcc::{ChangeFeed, FeedLimits, FeedPosition};
-use elastickv_txn::ReadFailure;
+use elastickv_mvcc::{ChangeFeed, ChangedVersion, FeedLimits, FeedPosition};
+use elastickv_txn::{Consistency, ReadAt, ReadFailure};
 use elastickv_types::{GroupId, Span, Timestamp};
 use futures_util::future::join;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::{Call, ChangedVersion, Consistency, Group, Procedure, ReadAt, Requester, Store, StoreError};
+use crate::calls::{Call, Procedure};
+use crate::error::StoreError;
+use crate::groups::Group;
+use crate::kv::KeyValues;
 
 /// The minimum pause between reads. Without this pause, the watch would read again after every write to any key.
 const MIN_IDLE_TIME: Duration = Duration::from_millis(10);
@@ -44,17 +47,17 @@ impl ChangeSource {
     /// See [`LocalFeed::read`].
     pub async fn read(
         &mut self,
-        store: &Store,
+        kv: &KeyValues,
         request_id: &str,
         until: Option<Timestamp>,
     ) -> Result<Vec<ChangedVersion>, StoreError> {
         match self {
-            Self::Control(local) => local.read(store, store.groups().control(), request_id, until).await,
+            Self::Control(local) => local.read(kv, kv.router.groups().control(), request_id, until).await,
             Self::Data(group, request) => {
                 request.until = until;
-                let limit = store.request_timeout() + super::HEARTBEAT_INTERVAL;
+                let limit = kv.router.request_timeout() + super::HEARTBEAT_INTERVAL;
                 let (changes, position) =
-                    store.call_group(&*store.read_changes, *group, &*request, limit).await?;
+                    kv.router.call_group(&ReadChanges(kv.clone()), *group, &*request, limit).await?;
                 request.position = position;
                 Ok(changes)
             }
@@ -80,12 +83,12 @@ impl LocalFeed {
     /// Cancellation loses no changes.
     async fn read(
         &mut self,
-        store: &Store,
+        kv: &KeyValues,
         group: &Group,
         request_id: &str,
         until: Option<Timestamp>,
     ) -> Result<Vec<ChangedVersion>, StoreError> {
-        let heartbeat = store.next_heartbeat();
+        let heartbeat = kv.next_heartbeat();
         while Instant::now() < heartbeat {
             let read = group.changes(&mut self.feed, &self.spans, self.closed).await?;
             if !read.found.is_empty() || until.is_some_and(|until| until <= self.feed.resolved().min(read.at))
@@ -95,7 +98,7 @@ impl LocalFeed {
             if self.feed.resolved() < read.at {
                 tokio::task::yield_now().await;
             } else if let Some(until) = until.filter(|until| *until > self.closed) {
-                self.close(store, group, request_id, ReadAt::Timestamp(until)).await?;
+                self.close(kv, group, request_id, ReadAt::Timestamp(until)).await?;
             } else {
                 let next_entry = group.group().wait_applied(read.index.next());
                 if let Ok((applied, ())) = timeout_at(heartbeat, join(next_entry, sleep(MIN_IDLE_TIME))).await
@@ -104,35 +107,24 @@ impl LocalFeed {
                 }
             }
         }
-        self.close(store, group, request_id, ReadAt::Newest).await?;
+        self.close(kv, group, request_id, ReadAt::Newest).await?;
         Ok(group.changes(&mut self.feed, &self.spans, self.closed).await?.found)
     }
 
     /// Makes the leader promise that new entries get timestamps above `at`.
     async fn close(
         &mut self,
-        store: &Store,
+        kv: &KeyValues,
         group: &Group,
         request_id: &str,
         at: ReadAt,
     ) -> Result<(), StoreError> {
         let closed = match group.id() {
-            GroupId::CONTROL => store.catch_up(request_id, at).await?,
+            GroupId::CONTROL => kv.catch_up(request_id, at).await?,
             _ => group.get_many(&[], at, Consistency::Linearizable).await?.at,
         };
         self.closed = self.closed.max(closed);
         Ok(())
-    }
-}
-
-impl Store {
-    /// Waits until this node has applied all entries of the control group up to a timestamp. Returns that timestamp.
-    pub(crate) async fn catch_up(&self, request_id: &str, at: ReadAt) -> Result<Timestamp, StoreError> {
-        let read = self.get_many(Requester { request_id, ..Requester::INTERNAL }, &[], at).await?;
-        let applied = self.groups().control().group().wait_applied(read.index);
-        let applied = timeout(self.request_timeout(), applied).await;
-        applied.map_err(|_| StoreError::Lagging)?.map_err(ReadFailure::from)?;
-        Ok(read.at)
     }
 }
 
@@ -144,15 +136,21 @@ pub(crate) struct ChangesRequest {
 }
 
 /// Returns the next changes of a data group, and the position after them.
-#[derive(Debug, Default)]
-pub(crate) struct ReadChanges {
-    /// Feeds that are far behind, between two calls. A new feed would have to scan its spans again for each page.
-    parked: Mutex<VecDeque<(GroupId, LocalFeed)>>,
-}
+pub(crate) struct ReadChanges(pub KeyValues);
 
-impl ReadChanges {
-    fn take_parked(&self, group: GroupId, request: &ChangesRequest) -> Option<LocalFeed> {
-        let mut parked = self.parked.lock();
+/// Feeds that are far behind, between two calls. A new feed would have to scan its spans again for each page.
+#[derive(Debug, Default)]
+pub(crate) struct ParkedFeeds(Mutex<VecDeque<(GroupId, LocalFeed)>>);
+
+impl ParkedFeeds {
+    fn park(&self, group: GroupId, feed: LocalFeed) {
+        let mut parked = self.0.lock();
+        parked.truncate(MAX_PARKED_FEEDS - 1);
+        parked.push_front((group, feed));
+    }
+
+    fn take(&self, group: GroupId, request: &ChangesRequest) -> Option<LocalFeed> {
+        let mut parked = self.0.lock();
         let index = parked.iter().position(|(id, local)| {
             *id == group && *local.feed.position() == request.position && local.spans == request.spans
         })?;
@@ -167,17 +165,16 @@ impl Procedure for ReadChanges {
 
     async fn execute(
         &self,
-        Call { store, group, .. }: Call<'_>,
+        Call { group, .. }: Call<'_>,
         request: &ChangesRequest,
     ) -> Result<Self::Response, StoreError> {
+        let kv = &self.0;
         let new_feed = || LocalFeed::new(request.spans.clone(), request.position.clone(), Timestamp::ZERO);
-        let mut local = self.take_parked(group.id(), request).unwrap_or_else(new_feed);
-        let changes = local.read(store, group, "", request.until).await?;
+        let mut local = kv.parked_feeds.take(group.id(), request).unwrap_or_else(new_feed);
+        let changes = local.read(kv, group, "", request.until).await?;
         let position = local.feed.position().clone();
         if local.feed.has_open_window() {
-            let mut parked = self.parked.lock();
-            parked.truncate(MAX_PARKED_FEEDS - 1);
-            parked.push_front((group.id(), local));
+            kv.parked_feeds.park(group.id(), local);
         }
         Ok((changes, position))
     }

@@ -46,7 +46,7 @@ pub const COMMANDS: &[Command] = &[
 
 async fn auth(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     match args.rest() {
-        [_] if !session.store().requires_authentication() => Err(CommandError::fixed(
+        [_] if !session.store().access().requires_authentication() => Err(CommandError::fixed(
             "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
              configuration is correct?",
         )),

@@ -1,0 +1,117 @@
+//! The copy of all users in the memory of a node. With it, authentication needs neither a disk nor a leader.
+//!
+//! The copy is an immutable table. After a change, the node builds a new table and replaces the old one.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use elastickv_types::Timestamp;
+use parking_lot::RwLock;
+use tokio::sync::watch;
+
+use super::grants::Permissions;
+use super::identity::{AccessKey, ActiveUser, Identity};
+use super::user::{TOKEN_PREFIX, User, hash_token};
+
+/// The copy of the users on this node.
+#[derive(derive_more::Debug)]
+#[debug("Users")]
+pub struct Users {
+    table: RwLock<Arc<UserTable>>,
+
+    changes: watch::Sender<()>,
+}
+
+/// All users at one version, with an index for each kind of credential.
+#[derive(Default)]
+pub(crate) struct UserTable {
+    /// When the version row was written, or zero if it is missing. `None` until the users are loaded.
+    pub version: Option<Timestamp>,
+    by_name: BTreeMap<String, (User, Arc<ActiveUser>)>,
+    /// The values include the time of expiry.
+    by_token: HashMap<[u8; 32], (Identity, u64)>,
+    by_access_key: HashMap<String, (AccessKey, u64)>,
+}
+
+impl UserTable {
+    pub fn new(version: Timestamp) -> Self {
+        Self { version: Some(version), ..Self::default() }
+    }
+
+    pub fn get(&self, name: &str) -> Option<&User> {
+        self.by_name.get(name).map(|(user, _)| user)
+    }
+
+    /// The users in the order of their names.
+    pub fn users(&self) -> impl ExactSizeIterator<Item = &User> {
+        self.by_name.values().map(|(user, _)| user)
+    }
+
+    /// If `earlier` has the same user, its connections and requests still count towards the limits.
+    pub fn insert(&mut self, user: User, earlier: &Self) {
+        let same = earlier.by_name.get(&user.name).filter(|(known, _)| known.id == user.id);
+        let active = Arc::new(ActiveUser {
+            name: user.name.clone(),
+            roles: user.roles.clone(),
+            permissions: Permissions::of_user(user.name.clone(), user.grants.clone()),
+            limits: user.limits,
+            usage: same.map(|(_, active)| active.usage.clone()).unwrap_or_default(),
+        });
+        let old = user.old_secrets.iter().map(|(secrets, until)| (secrets, *until));
+        for (secrets, until) in old.chain([(&user.secrets, u64::MAX)]) {
+            let identity = Identity::User(active.clone());
+            self.by_token.insert(secrets.token_hash, (identity.clone(), until));
+            if let Some((id, secret)) = &secrets.access_key {
+                let secret = Arc::new(secret.as_bytes().to_vec().into());
+                self.by_access_key.insert(id.clone(), (AccessKey { identity, secret }, until));
+            }
+        }
+        self.by_name.insert(user.name.clone(), (user, active));
+    }
+}
+
+impl Users {
+    /// `changes` gets a signal after each change.
+    pub fn new(changes: watch::Sender<()>) -> Self {
+        Self { table: RwLock::default(), changes }
+    }
+
+    pub fn by_token(&self, token: &str, now_ms: u64) -> Option<Identity> {
+        let hash = token.starts_with(TOKEN_PREFIX).then(|| hash_token(token))?;
+        let table = self.table.read();
+        table.by_token.get(&hash).filter(|(_, until)| now_ms < *until).map(|(identity, _)| identity.clone())
+    }
+
+    pub fn by_access_key(&self, id: &str, now_ms: u64) -> Option<AccessKey> {
+        let table = self.table.read();
+        table.by_access_key.get(id).filter(|(_, until)| now_ms < *until).map(|(key, _)| key.clone())
+    }
+
+    pub fn by_certificate(&self, common_name: &str) -> Option<Identity> {
+        let table = self.table.read();
+        let (_, active) = table.by_name.get(common_name).filter(|(user, _)| user.accepts_certificate)?;
+        Some(Identity::User(active.clone()))
+    }
+
+    pub fn count(&self) -> usize {
+        self.table.read().by_name.len()
+    }
+
+    pub(crate) fn table(&self) -> Arc<UserTable> {
+        self.table.read().clone()
+    }
+
+    pub(crate) fn replace(&self, table: Arc<UserTable>) {
+        *self.table.write() = table;
+        self.changes.send_replace(());
+    }
+
+    pub(crate) async fn wait_until_loaded(&self) {
+        // The wait cannot fail, because `self` owns the sender.
+        let _ = self.changes.subscribe().wait_for(|()| self.is_loaded()).await;
+    }
+
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.table.read().version.is_some()
+    }
+}

@@ -1,0 +1,133 @@
+//! Who a caller is, and which roles it has.
+//!
+//! An identity is the result of one authentication, and never changes. A request that waits must authenticate again to
+//! notice a revocation.
+
+use std::sync::Arc;
+
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_types::NodeName;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use super::grants::{NO_PERMISSIONS, Permissions, UNRESTRICTED};
+use super::user::UserLimits;
+use crate::error::StoreError;
+use crate::privilege::{Action, Role, Roles};
+
+#[derive(Clone, Debug, Default, derive_more::Display)]
+pub enum Identity {
+    /// The credentials of the caller are not checked yet. It has no role and no grant.
+    #[default]
+    #[display("unidentified")]
+    Unidentified,
+    /// The node does not require authentication.
+    #[display("anonymous")]
+    Anonymous,
+    /// A member, or a node that is about to join.
+    #[display("node:{_0}")]
+    Node(NodeName),
+    #[display("certificate:{_0}")]
+    Certificate(Arc<str>, Roles),
+    #[display("token:{_0}")]
+    Token(Arc<str>, Roles),
+    #[display("access-key:{_0}")]
+    AccessKey(Arc<str>, Roles),
+    /// A user that the cluster stores. The three identities above come from the access file.
+    #[display("user:{}", _0.name)]
+    User(Arc<ActiveUser>),
+}
+
+/// A key with which the clients of the AWS protocols sign their requests.
+#[derive(Clone, derive_more::Debug)]
+#[debug("AccessKey({identity})")]
+pub struct AccessKey {
+    pub identity: Identity,
+    pub secret: Arc<Zeroizing<Vec<u8>>>,
+}
+
+/// A user as the identity of a client. It contains no secrets.
+#[derive(Debug)]
+pub struct ActiveUser {
+    pub name: String,
+    pub(crate) roles: Roles,
+    pub(crate) permissions: Permissions,
+    pub(super) limits: UserLimits,
+    pub(super) usage: Arc<UserUsage>,
+}
+
+/// What a user consumes on this node. It survives changes of the user.
+#[derive(Default, Debug)]
+pub(super) struct UserUsage {
+    /// Each connection of the user has a clone.
+    pub connections: Arc<()>,
+    /// The time at which the admitted requests will have been paid for.
+    pub paid_at: Mutex<Option<Instant>>,
+}
+
+impl Identity {
+    /// `None` for an anonymous caller.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Identity::Unidentified | Identity::Anonymous => None,
+            Identity::Node(name) => Some(name.as_str()),
+            Identity::User(user) => Some(&user.name),
+            Identity::Certificate(name, _) | Identity::Token(name, _) | Identity::AccessKey(name, _) => {
+                Some(name)
+            }
+        }
+    }
+
+    /// Without authentication, every caller has all roles. A node has no role of its own.
+    ///
+    /// A user has `Read` and `Write` if any of its grants may apply. So the caller must also check
+    /// [`Self::permissions`].
+    pub fn has(&self, role: Role) -> bool {
+        match self {
+            Identity::Anonymous => true,
+            Identity::Unidentified | Identity::Node(_) => false,
+            Identity::User(user) => match role {
+                Role::Read => user.permissions.allows_anything(),
+                Role::Write => user.permissions.allows_changes(),
+                _ => user.roles.contains(&role),
+            },
+            Identity::Certificate(_, roles) | Identity::Token(_, roles) | Identity::AccessKey(_, roles) => {
+                roles.contains(&role)
+            }
+        }
+    }
+
+    pub fn require(&self, needs: Role) -> Result<(), StoreError> {
+        if self.has(needs) || SafetyRule::Roles.is_disabled() {
+            return Ok(());
+        }
+        Err(match (self, needs) {
+            (Identity::User(user), Role::Read) => user.permissions.refusal(Action::Read, "data"),
+            (Identity::User(user), Role::Write) => user.permissions.refusal(Action::Write, "data"),
+            _ => StoreError::Denied { identity: self.to_string(), needs },
+        })
+    }
+
+    pub fn permissions(&self) -> &Permissions {
+        match self {
+            Identity::User(user) => &user.permissions,
+            Identity::Unidentified => &NO_PERMISSIONS,
+            _ => &UNRESTRICTED,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_identity_may_do_nothing() {
+        let identity = Identity::default();
+        for role in [Role::Read, Role::Write, Role::Operate, Role::Admin, Role::Monitor] {
+            assert!(identity.require(role).is_err());
+        }
+        assert!(!identity.permissions().allows_anything());
+    }
+}

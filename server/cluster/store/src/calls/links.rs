@@ -1,0 +1,123 @@
+//! Detects members that do not answer.
+//!
+//! A member can fail, or a link can be cut, while the connection stays open. A call would then wait until its timeout.
+//! To avoid that, the node tests its links in the background, and asks the other replicas about a slow leader.
+
+use std::time::Duration;
+
+use elastickv_sys::periodic;
+use elastickv_types::{FullNodeId, GroupId};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::Router;
+use super::leaders::LeaderCheck;
+use super::procedure::{Call, Procedure};
+use crate::error::StoreError;
+
+const LINK_TEST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Asks a member which node leads a group.
+pub(super) struct FindLeader;
+
+impl Procedure for FindLeader {
+    const NAME: &'static str = "group.leader";
+    type Request = GroupId;
+    type Response = Option<FullNodeId>;
+
+    async fn execute(
+        &self,
+        Call { router, .. }: Call<'_>,
+        id: &GroupId,
+    ) -> Result<Self::Response, StoreError> {
+        Ok(router.leaders().known_leader(*id))
+    }
+}
+
+/// Calls one member after the other, so that a cut link is known before a request needs it.
+pub(super) async fn test_links(router: Router) {
+    let control = router.groups().control().group();
+    for turn in 0_usize.. {
+        periodic::sleep(LINK_TEST_INTERVAL).await;
+        let members = control.status().membership.members;
+        if let Some(&node) = members.keys().nth(turn % members.len().max(1))
+            && router.is_distributed()
+            && !router.leaders().unreachable.lock().contains(&node)
+            && router
+                .call_member(&FindLeader, node, &GroupId::CONTROL, control.config().election_timeout)
+                .await
+                .is_err()
+        {
+            suspect_link(&router, node);
+        }
+    }
+}
+
+/// Tests the link to a member again, if it has failed recently.
+pub(super) async fn is_still_unreachable(router: &Router, node: FullNodeId) -> bool {
+    let limit = router.groups().control().group().config().election_timeout / 2;
+    let is_suspect = router.leaders().unreachable.lock().contains(&node);
+    is_suspect && router.call_member(&FindLeader, node, &GroupId::CONTROL, limit).await.is_err()
+}
+
+/// Avoids a member until it answers again.
+pub(super) fn suspect_link(router: &Router, node: FullNodeId) {
+    if !router.leaders().unreachable.lock().insert(node) {
+        return;
+    }
+    let its_router = router.clone();
+    router.supervisor().start("link test", async move {
+        let router = its_router;
+        let limit = router.groups().control().group().config().election_timeout;
+        while router.call_member(&FindLeader, node, &GroupId::CONTROL, limit).await.is_err()
+            && router.member(node).is_some()
+        {
+            sleep(limit / 4).await;
+        }
+        router.leaders().unreachable.lock().remove(&node);
+    });
+}
+
+/// Waits until a node that was asked as the leader counts as lost. It may have failed without closing its
+/// connections.
+pub(super) async fn leader_lost(
+    router: &Router,
+    id: GroupId,
+    leader: FullNodeId,
+    is_lost: impl Fn(LeaderCheck) -> bool,
+) {
+    let control = router.groups().control().group();
+    if id == GroupId::CONTROL {
+        return control.wait_for_leader_change(leader).await;
+    }
+    // After a regular transfer of the leadership, the answer arrives during the first pause.
+    let pause = control.config().election_timeout;
+    loop {
+        sleep(pause).await;
+        let last = router.leaders().checks.lock().entry((id, leader)).or_default().clone();
+        let mut last = last.lock().await;
+        if last.is_none_or(|(at, _)| at.elapsed() > pause / 2) {
+            let doubt = check_leader(router, id, leader).await;
+            *last = Some((Instant::now(), doubt));
+        }
+        if last.is_some_and(|(_, doubt)| is_lost(doubt)) {
+            return;
+        }
+    }
+}
+
+async fn check_leader(router: &Router, id: GroupId, leader: FullNodeId) -> LeaderCheck {
+    let limit = router.groups().control().group().config().election_timeout / 2;
+    let ask = |node| router.call_member(&FindLeader, node, &id, limit);
+    let others = router.leaders().other_replicas(id).into_iter().filter(|node| *node != leader);
+    let (own, others) = tokio::join!(ask(leader), join_all(others.map(ask)));
+    if own.is_err() {
+        suspect_link(router, leader);
+    }
+    let mut named = others.into_iter().flatten().chain([router.leaders().known_leader(id)]).flatten();
+    let successor = named.find(|named| *named != leader);
+    if successor.is_some() {
+        router.leaders().note_wrong_leader(id, leader, successor);
+    }
+    LeaderCheck { is_replaced: successor.is_some(), is_silent: own.is_err() }
+}

@@ -1,0 +1,10 @@
+//! What this crate needs to know about the program that runs it.
+
+use std::fmt::Debug;
+
+/// The state of this node.
+pub trait NodeState: Debug + Send + Sync {
+    /// `None` until the node has created or joined a cluster.
+    fn cluster_name(&self) -> Option<String>;
+    fn is_stopping(&self) -> bool;
+}
