@@ -57,7 +57,7 @@ impl Node {
     }
 
     fn user_message(&self, user: &User) -> v1::User {
-        let old_until = user.old_secrets.as_ref().map(|(_, until)| *until);
+        let old_until = user.old_secrets.as_ref().map(|old| old.expires_ms);
         v1::User {
             name: user.name.clone(),
             roles: texts(&user.roles),

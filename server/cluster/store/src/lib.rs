@@ -44,8 +44,8 @@ pub use elastickv_txn::{
 
 pub use access::{
     AUDIT_TARGET, AccessControl, AccessError, AccessKey, ActiveUser, AuditLine, AuthenticationError,
-    Authenticator, ConnectionSlot, Credentials, Grant, Identity, Permissions, Requester, Resource,
-    ResourceKind, Secrets, UNRESTRICTED, User, UserLimits, Users, get, insert, users,
+    Authenticator, ConnectionSlot, Credentials, Grant, Identity, OldSecrets, Permissions, Requester,
+    Resource, ResourceKind, Secrets, UNRESTRICTED, User, UserLimits, Users, get, insert, users,
 };
 pub use calls::{
     Call, CallKind, CallOrigin, EncodedCall, MemberInfo, Procedure, REPEAT_WINDOW, Router, Transport,

@@ -5,13 +5,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use elastickv_fsm::record;
 use elastickv_types::Timestamp;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::grants::Permissions;
 use super::identity::{AccessKey, ActiveUser, Identity};
-use super::user::{TOKEN_PREFIX, User, hash_token};
+use super::user::{StoredAccessKey, TOKEN_PREFIX, User, hash_token};
+use crate::error::StoreError;
 
 /// The copy of the users on this node.
 #[derive(derive_more::Debug)]
@@ -31,6 +33,7 @@ pub(crate) struct UserTable {
     /// The values include the time of expiry.
     by_token: HashMap<[u8; 32], (Identity, u64)>,
     by_access_key: HashMap<String, (AccessKey, u64)>,
+    has_damaged_row: bool,
 }
 
 impl UserTable {
@@ -47,8 +50,24 @@ impl UserTable {
         self.by_name.values().map(|(user, _)| user)
     }
 
+    /// Fails if a user is missing because its row cannot be decoded.
+    pub fn check_complete(&self) -> Result<(), StoreError> {
+        if self.has_damaged_row { Err(StoreError::undecodable("a user")) } else { Ok(()) }
+    }
+
+    /// A damaged row locks out only its own user. If it stopped the whole load, no revocation would take effect.
+    pub fn add_row(&mut self, row: &[u8], earlier: &Self) {
+        match record::decode(row) {
+            Ok(user) => self.insert(user, earlier),
+            Err(_) => {
+                tracing::error!("the row of a user is invalid; this user is rejected");
+                self.has_damaged_row = true;
+            }
+        }
+    }
+
     /// If `earlier` has the same user, its connections and requests still count towards the limits.
-    pub fn insert(&mut self, user: User, earlier: &Self) {
+    fn insert(&mut self, user: User, earlier: &Self) {
         let same = earlier.by_name.get(&user.name).filter(|(known, _)| known.id == user.id);
         let active = Arc::new(ActiveUser {
             name: user.name.clone(),
@@ -57,11 +76,11 @@ impl UserTable {
             limits: user.limits,
             usage: same.map(|(_, active)| active.usage.clone()).unwrap_or_default(),
         });
-        let old = user.old_secrets.iter().map(|(secrets, until)| (secrets, *until));
+        let old = user.old_secrets.iter().map(|old| (&old.secrets, old.expires_ms));
         for (secrets, until) in old.chain([(&user.secrets, u64::MAX)]) {
             let identity = Identity::User(active.clone());
             self.by_token.insert(secrets.token_hash, (identity.clone(), until));
-            if let Some((id, secret)) = &secrets.access_key {
+            if let Some(StoredAccessKey { id, secret }) = &secrets.access_key {
                 let secret = Arc::new(secret.as_bytes().to_vec().into());
                 self.by_access_key.insert(id.clone(), (AccessKey { identity, secret }, until));
             }
@@ -113,5 +132,23 @@ impl Users {
 
     pub(crate) fn is_loaded(&self) -> bool {
         self.table.read().version.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::user::tests::shop;
+    use crate::error::ErrorKind;
+
+    #[test]
+    fn a_damaged_row_is_an_error_but_other_users_are_loaded() {
+        let row = record::encode(&shop());
+        let mut table = UserTable::default();
+        assert!(table.check_complete().is_ok());
+        table.add_row(&row[1..], &UserTable::default());
+        table.add_row(&row, &UserTable::default());
+        assert_eq!(table.check_complete().unwrap_err().kind(), ErrorKind::Damaged);
+        assert_eq!(Vec::from_iter(table.users()), [&shop()]);
     }
 }

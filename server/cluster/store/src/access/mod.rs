@@ -33,8 +33,8 @@ pub use grants::{Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
 pub use identity::{AccessKey, ActiveUser, Identity};
 pub use limits::ConnectionSlot;
 pub use requester::Requester;
-pub use user::{Secrets, User, UserLimits};
-pub(crate) use user::{TOKEN_PREFIX, hash_token};
+pub use user::{OldSecrets, Secrets, User, UserLimits};
+pub(crate) use user::{StoredAccessKey, TOKEN_PREFIX, hash_token};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AccessError {

@@ -15,6 +15,7 @@ pub(crate) const TOKEN_PREFIX: &str = "ekv_";
 #[debug("User({name})")]
 pub struct User {
     /// The key of the row contains this random id, because keys are not encrypted.
+    #[serde(with = "serde_bytes")]
     pub(crate) id: [u8; 16],
     pub name: String,
     pub roles: Roles,
@@ -24,8 +25,7 @@ pub struct User {
     pub limits: UserLimits,
     pub created_ms: u64,
     pub secrets: Secrets,
-    /// The secrets before the last rotation, and the Unix time in milliseconds at which they expire.
-    pub old_secrets: Option<(Secrets, u64)>,
+    pub old_secrets: Option<OldSecrets>,
 }
 
 #[derive(Clone, PartialEq, derive_more::Debug, Serialize, Deserialize)]
@@ -33,9 +33,24 @@ pub struct User {
 pub struct Secrets {
     pub created_ms: u64,
     /// A token is random and cannot be guessed, so no slow hash is needed.
+    #[serde(with = "serde_bytes")]
     pub(crate) token_hash: [u8; 32],
-    /// The id and the secret. A node needs the secret itself to check a signature.
-    pub(crate) access_key: Option<(String, String)>,
+    pub(crate) access_key: Option<StoredAccessKey>,
+}
+
+/// The secrets before the last rotation. They stay valid for a while, so that clients can switch without downtime.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct OldSecrets {
+    pub(crate) secrets: Secrets,
+    /// Unix time in milliseconds.
+    pub expires_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StoredAccessKey {
+    pub id: String,
+    /// A hash would not be enough, because a node needs the secret itself to check a signature.
+    pub secret: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -52,6 +67,50 @@ pub(crate) fn hash_token(token: &str) -> [u8; 32] {
 
 impl Secrets {
     pub fn access_key_id(&self) -> Option<&str> {
-        self.access_key.as_ref().map(|(id, _)| id.as_str())
+        self.access_key.as_ref().map(|key| key.id.as_str())
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use elastickv_fsm::record::assert_format;
+
+    use super::*;
+    use crate::privilege::Role;
+
+    const ACCESS_KEY: &[u8] = b"\x92\xa3EK1\xa6secret";
+    const GRANT: &[u8] = b"\x94\x03\x81\xa5Redis\x02\xa4cart\xc3";
+    const LIMITS: &[u8] = b"\x92\x0a\xc0";
+
+    pub fn shop() -> User {
+        let access_key = Some(StoredAccessKey { id: "EK1".into(), secret: "secret".into() });
+        let secrets = Secrets { created_ms: 5, token_hash: [0xaa; 32], access_key };
+        User {
+            id: *b"0123456789abcdef",
+            name: "shop".into(),
+            roles: [Role::Monitor].into(),
+            grants: vec!["read,write=redis/2:cart*".parse().unwrap()],
+            accepts_certificate: true,
+            limits: UserLimits { connections: NonZeroU32::new(10), requests_per_second: None },
+            created_ms: 4,
+            secrets: secrets.clone(),
+            old_secrets: Some(OldSecrets { secrets, expires_ms: 9 }),
+        }
+    }
+
+    #[test]
+    fn a_user_and_its_parts_keep_their_format() {
+        let user = shop();
+        assert_format(&user.grants[0], GRANT);
+        assert_format(&user.limits, LIMITS);
+        assert_format(user.secrets.access_key.as_ref().unwrap(), ACCESS_KEY);
+
+        let secrets = [&b"\x93\x05\xc4\x20"[..], &[0xaa; 32], ACCESS_KEY].concat();
+        assert_format(&user.secrets, &secrets);
+        let old_secrets = [&b"\x92"[..], &secrets, b"\x09"].concat();
+        assert_format(user.old_secrets.as_ref().unwrap(), &old_secrets);
+
+        let start: &[u8] = b"\x99\xc4\x100123456789abcdef\xa4shop\x91\xa7monitor\x91";
+        assert_format(&user, &[start, GRANT, b"\xc3", LIMITS, b"\x04", &secrets, &old_secrets].concat());
     }
 }

@@ -91,6 +91,11 @@ impl StoreError {
         WriteError::OutcomeUnknown.into()
     }
 
+    /// The error of the decoder is left out, because it can quote the record.
+    pub(crate) fn undecodable(record: &str) -> Self {
+        ReadFailure::Damaged(format!("cannot decode the stored record of {record}")).into()
+    }
+
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Read(failure) => read_kind(failure),

@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_fsm::serialized;
+use elastickv_fsm::{record, serialized};
 use elastickv_sys::misbehavior;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::key_spaces::RESPONSE_TAG;
@@ -30,6 +30,8 @@ use crate::error::StoreError;
 
 /// Larger responses are not stored. If such a response is lost, the outcome is unknown to the client.
 const MAX_STORED_BYTES: usize = 4 << 20;
+/// A response must outlive all attempts of its request, even if the clocks of two leaders differ.
+const RESPONSE_LIFETIME: Duration = REPEAT_WINDOW.saturating_mul(10);
 
 /// Identifies a request across its attempts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -38,6 +40,14 @@ pub struct RequestNumber {
     pub session: [u8; 16],
     /// Increases with each request of the connection. A connection has at most one request in flight.
     pub sequence: u64,
+}
+
+/// The record of the last request that a connection has committed in a partition.
+#[derive(Serialize, Deserialize)]
+struct StoredResponse {
+    sequence: u64,
+    /// The output of the job, in the encoding of calls. `None` if it is too large.
+    output: Option<Bytes>,
 }
 
 struct AtMostOnce<J> {
@@ -78,10 +88,15 @@ impl<J: Job<Output: Serialize + DeserializeOwned>> Job for AtMostOnce<J> {
         let Some(key) = &self.response_key else { return Ok(self.job.run(rows, batch)?.map(Some)) };
         let row = rows.get(key)?.filter(|_| !SafetyRule::StoredResponses.is_disabled());
         self.was_answered = true;
-        if let Some((stored, response)) = row.as_ref().and_then(|row| row.value.split_first_chunk()) {
-            match u64::from_be_bytes(*stored).cmp(&self.sequence) {
+        if let Some(row) = row {
+            let stored: StoredResponse =
+                record::decode(&row.value).map_err(|_| StoreError::undecodable("a response"))?;
+            // Without an output, the client gets the error that the outcome is unknown.
+            match stored.sequence.cmp(&self.sequence) {
                 Ordering::Less => {}
-                Ordering::Equal => return Ok(Progress::Done(serialized::decode(response))),
+                Ordering::Equal => {
+                    return Ok(Progress::Done(stored.output.as_deref().and_then(serialized::decode)));
+                }
                 Ordering::Greater => return Ok(Progress::Done(None)),
             }
         }
@@ -94,13 +109,10 @@ impl<J: Job<Output: Serialize + DeserializeOwned>> Job for AtMostOnce<J> {
         if let Progress::Done(response) = &progress
             && (self.is_repeated || rows.has_written_since_savepoint())
         {
-            let response = Some(serialized::encode(response)).filter(|bytes| bytes.len() <= MAX_STORED_BYTES);
-            let value =
-                [self.sequence.to_be_bytes().as_slice(), &response.unwrap_or_default()].concat().into();
-            rows.put(
-                key.clone(),
-                Row { value, expire_at: Some(rows.now_ms() + 10 * millis(REPEAT_WINDOW)) },
-            )?;
+            let output = Some(serialized::encode(response)).filter(|bytes| bytes.len() <= MAX_STORED_BYTES);
+            let value = record::encode(&StoredResponse { sequence: self.sequence, output });
+            let expire_at = Some(rows.now_ms() + millis(RESPONSE_LIFETIME));
+            rows.put(key.clone(), Row { value, expire_at })?;
         }
         Ok(progress.map(Some))
     }
@@ -121,5 +133,19 @@ impl<J: Job<Output: Serialize + DeserializeOwned>> Job for AtMostOnce<J> {
 
     fn extra_keys(&self) -> Option<Span> {
         self.job.extra_keys()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_response_keeps_its_format() {
+        record::assert_format(
+            &StoredResponse { sequence: 7, output: Some("ok".into()) },
+            b"\x92\x07\xc4\x02ok",
+        );
+        record::assert_format(&StoredResponse { sequence: 7, output: None }, b"\x92\x07\xc0");
     }
 }

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use elastickv_fsm::serialized;
+use elastickv_fsm::record;
 use elastickv_txn::{Consistency, ExpectedKeyState, KeyCondition};
 use elastickv_types::key_spaces::USERS;
 use elastickv_types::{NodeName, Timestamp, millis};
@@ -11,7 +11,9 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{ReloadUsers, USER_TAG, UserRegistry, VERSION_KEY};
-use crate::access::{Grant, Requester, Secrets, User, UserLimits, UserTable, hash_token};
+use crate::access::{
+    Grant, OldSecrets, Requester, Secrets, StoredAccessKey, User, UserLimits, UserTable, hash_token,
+};
 use crate::calls::MemberInfo;
 use crate::error::{ErrorKind, StoreError};
 use crate::kv::{Change, Expiry, Write};
@@ -169,7 +171,10 @@ impl UserRegistry {
         Ok(changed)
     }
 
-    pub(super) fn unknown_user(&self, name: &str) -> UserError {
+    pub(super) fn unknown_user(&self, all: &UserTable, name: &str) -> UserError {
+        if let Err(damage) = all.check_complete() {
+            return damage.into();
+        }
         UserError::Unknown(if self.authenticator.file_lists(name) {
             format!(
                 "{name} is not a user of the cluster, but an entry of the access file; edit that file instead"
@@ -204,7 +209,7 @@ impl UserRegistry {
                 };
                 (user, Some(shown))
             }
-            _ => (old.cloned().ok_or_else(|| self.unknown_user(name))?, None),
+            _ => (old.cloned().ok_or_else(|| self.unknown_user(all, name))?, None),
         };
         match change {
             UserChange::Add { privileges, .. } | UserChange::Grant(privileges) => {
@@ -215,8 +220,9 @@ impl UserRegistry {
                 let (stored, shown) =
                     self.new_secrets(*access_key || user.secrets.access_key.is_some(), now_ms);
                 let replaced = std::mem::replace(&mut user.secrets, stored);
+                let expires_ms = now_ms.saturating_add(millis(*keep_old));
                 user.old_secrets =
-                    (!keep_old.is_zero()).then(|| (replaced, now_ms.saturating_add(millis(*keep_old))));
+                    (!keep_old.is_zero()).then_some(OldSecrets { secrets: replaced, expires_ms });
                 secrets = Some(shown);
             }
             UserChange::Limit { connections, requests_per_second } => {
@@ -259,8 +265,9 @@ impl UserRegistry {
         };
         let token = format!("{TOKEN_PREFIX}{}", random(24));
         // The id and the secret have the same lengths as on AWS.
-        let access_key = has_access_key.then(|| (format!("EK{}", random(9).to_uppercase()), random(20)));
-        let secret_access_key = access_key.as_ref().map(|(_, secret)| secret.clone());
+        let access_key = has_access_key
+            .then(|| StoredAccessKey { id: format!("EK{}", random(9).to_uppercase()), secret: random(20) });
+        let secret_access_key = access_key.as_ref().map(|key| key.secret.clone());
         (
             Secrets { created_ms, token_hash: hash_token(&token), access_key },
             NewSecrets { token, secret_access_key },
@@ -272,7 +279,7 @@ impl UserRegistry {
         let key = |user: &User| [USERS, &[USER_TAG], &user.id].concat().into();
         let change = match (&changed.user, all.get(name)) {
             (Some(user), _) if changed.has_changed => {
-                Change::Put { key: key(user), value: serialized::encode(user), expiry: Expiry::Never }
+                Change::Put { key: key(user), value: record::encode(user), expiry: Expiry::Never }
             }
             (None, Some(removed)) => Change::Delete { key: key(removed) },
             _ => return Ok(()),

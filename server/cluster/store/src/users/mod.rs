@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_engine::Direction;
-use elastickv_fsm::serialized;
 use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
 use elastickv_txn::{Consistency, RangeScan, ReadAt};
@@ -78,12 +77,13 @@ impl UserRegistry {
     /// The current users, in the order of their names.
     pub async fn list(&self) -> Result<Vec<User>, StoreError> {
         let table = self.load(Consistency::Linearizable).await?;
+        table.check_complete()?;
         Ok(table.users().cloned().collect())
     }
 
     pub async fn get(&self, name: &str) -> Result<User, UserError> {
         let table = self.load(Consistency::Linearizable).await?;
-        table.get(name).cloned().ok_or_else(|| self.unknown_user(name))
+        table.get(name).cloned().ok_or_else(|| self.unknown_user(&table, name))
     }
 
     /// While the group of the users is down, the node keeps its copy. So the keys of other groups stay available.
@@ -121,10 +121,7 @@ impl UserRegistry {
         loop {
             let page = self.kv.scan(Requester::INTERNAL, &scan, consistency).await?.found;
             for row in page.pairs {
-                match serialized::decode(&row.value) {
-                    Some(user) => table.insert(user, &earlier),
-                    None => tracing::error!("the row of a user is invalid; this user is rejected"),
-                }
+                table.add_row(&row.value, &earlier);
             }
             (scan.at, scan.token) = (ReadAt::Timestamp(page.at), page.next);
             if scan.token.is_none() {
