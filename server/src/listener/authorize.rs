@@ -51,7 +51,7 @@ impl<'a> AuthorizationRequest<'a> {
         Self { class, path: request.uri().path(), connection, headers: request.headers() }
     }
 
-    /// The store checks the same roles. But this check rejects a call before its body is read.
+    /// `KeyValues` checks the same roles. But this check rejects a call before its body is read.
     fn is_allowed_for(&self, actor: &Identity) -> bool {
         match (actor, self.class) {
             (_, AccessClass::Open) => true,

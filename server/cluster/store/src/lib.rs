@@ -45,25 +45,22 @@ pub use elastickv_txn::{
 pub use access::{
     AUDIT_TARGET, AccessControl, AccessError, AccessKey, ActiveUser, AuditLine, AuthenticationError,
     Authenticator, ConnectionSlot, Credentials, Grant, Identity, OldSecrets, Permissions, Requester,
-    Resource, ResourceKind, Secrets, UNRESTRICTED, User, UserLimits, Users, get, insert, users,
+    Resource, ResourceKind, Secrets, UNRESTRICTED, User, UserLimits, Users,
 };
 pub use calls::{
     Call, CallKind, CallOrigin, EncodedCall, MemberInfo, Procedure, REPEAT_WINDOW, Router, Transport,
-    TransportError, found_in, new, unreachable_members, with_request_id,
+    TransportError,
 };
 pub use entries::{EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ListedEntry, entry_of};
 pub use error::{ErrorKind, StepRejection, StoreError};
 pub use executor::{
     Batch, Executor, Executors, Freshness, Home, Job, MAX_AWAITED_KEYS, Meter, Progress, ReadPace,
     RequestNumber, Row, RowPage, Transaction, Wait, Work, WriteSize, WriterFailure, WriterFailures,
-    is_awaited, writer_failures,
 };
-pub use groups::{
-    Access, Group, Groups, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, add_group, add_task, replica_store_id,
-};
-pub use kv::{Change, ChangeBatch, CrossGroupCommitter, Expiry, KeyValues, Write, committer, start};
+pub use groups::{Access, Group, Groups, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
+pub use kv::{Change, ChangeBatch, CrossGroupCommitter, Expiry, KeyValues, Write};
 pub use names::{NameHash, NameHasher, NameSecret};
 pub use node::NodeState;
 pub use privilege::{Action, Role, Roles};
-pub use store::{Store, StoreParts, access, executors, kv, names, new, start_tasks, users};
+pub use store::{Store, StoreParts};
 pub use users::{ChangedUser, NewSecrets, Privileges, UserChange, UserError, UserRegistry};

@@ -30,6 +30,7 @@ pub struct NameSecret {
     loading: tokio::sync::Mutex<()>,
 }
 
+/// HMAC-SHA256 with the secret of a cluster, truncated to a [`NameHash`].
 #[derive(derive_more::Debug)]
 #[debug("NameHasher")]
 pub struct NameHasher {
@@ -43,7 +44,7 @@ impl NameHasher {
     }
 
     pub fn hash(&self, name: &[u8]) -> NameHash {
-        hmac::sign(&self.key, name).as_ref().first_chunk().copied().unwrap_or_default()
+        *hmac::sign(&self.key, name).as_ref().first_chunk().expect("SHA-256 is longer than a name hash")
     }
 }
 
@@ -127,7 +128,8 @@ impl NameSecret {
 
     /// Makes all members use the secret of a restored cluster. No client may use the adapters meanwhile.
     pub async fn replace(&self, secret: Bytes) -> Result<(), StoreError> {
-        let (request, members) = (Some(secret), self.kv.router().members());
+        let request = Some(secret);
+        let members = self.kv.router().members();
         // A member that restarts during the first round may get the old secret from a member that still has it.
         for _ in 0..2 {
             let calls = members.iter().map(|it| {

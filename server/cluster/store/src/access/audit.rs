@@ -42,7 +42,8 @@ impl AuditLine<'_> {
     pub fn write(self) {
         let Self { actor, address, call, subject, request_id, result, reason } = self;
         let address = address.map(|address| address.to_string()).unwrap_or_default();
-        let [subject, reason] = [subject, reason].map(|text| Some(text).filter(|text| !text.is_empty()));
+        let subject = (!subject.is_empty()).then_some(subject);
+        let reason = (!reason.is_empty()).then_some(reason);
         tracing::info!(target: AUDIT_TARGET, actor, address, call, subject, request_id, result, reason, "audit");
     }
 }

@@ -450,7 +450,8 @@ mod tests {
     #[test]
     fn a_revocation_covers_narrower_grants_and_notices_wider_ones() {
         let revoke = |held: &str, revoked: &str| {
-            let (mut held, revoked) = (grants(held), revoked.parse::<Grant>().unwrap());
+            let mut held = grants(held);
+            let revoked = revoked.parse::<Grant>().unwrap();
             revoked.remove_from(&mut held);
             let remaining = revoked.remains_in(&held).map(Grant::to_string);
             (held, remaining)

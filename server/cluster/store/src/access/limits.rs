@@ -33,8 +33,10 @@ impl ConnectionSlot {
             return Ok(());
         }
         let slot = user.usage.connections.clone();
-        if let Some(limit) =
-            user.limits.connections.filter(|limit| Arc::strong_count(&slot) - 1 > limit.get() as usize)
+        // One reference belongs to the user. The others are connections, including this one.
+        let connections = Arc::strong_count(&slot) - 1;
+        if let Some(limit) = user.limits.connections
+            && connections > limit.get() as usize
         {
             return Err(StoreError::UserLimit { user: user.name.clone(), limit, unit: "connections".into() });
         }
@@ -48,7 +50,8 @@ impl Identity {
     pub fn admit_request(&self) -> Result<(), (Duration, StoreError)> {
         let Self::User(user) = self else { return Ok(()) };
         let Some(limit) = user.limits.requests_per_second else { return Ok(()) };
-        let (now, mut paid_at) = (Instant::now(), user.usage.paid_at.lock());
+        let now = Instant::now();
+        let mut paid_at = user.usage.paid_at.lock();
         let next = paid_at.map_or(now, |at| at.max(now)) + Duration::from_secs(1) / limit.get();
         if next > now + BURST {
             let error =
@@ -62,21 +65,30 @@ impl Identity {
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU32;
+
     use super::*;
-    use crate::access::ActiveUser;
+    use crate::access::{ActiveUser, UserLimits};
 
     fn limited(connections: u32, rate: u32) -> Identity {
         let limits = UserLimits {
             connections: NonZeroU32::new(connections),
             requests_per_second: NonZeroU32::new(rate),
         };
-        let (name, roles, permissions, usage) = Default::default();
-        Identity::User(Arc::new(ActiveUser { name, roles, permissions, limits, usage }))
+        Identity::User(Arc::new(ActiveUser {
+            name: "shop".into(),
+            roles: Default::default(),
+            permissions: Default::default(),
+            limits,
+            usage: Arc::default(),
+        }))
     }
 
     #[test]
     fn a_closed_connection_frees_its_slot() {
-        let (user, first, second) = (limited(1, 0), ConnectionSlot::default(), ConnectionSlot::default());
+        let user = limited(1, 0);
+        let first = ConnectionSlot::default();
+        let second = ConnectionSlot::default();
         assert!(first.claim(&user).is_ok() && first.claim(&user).is_ok());
         assert!(second.claim(&user).is_err());
         drop(first);

@@ -66,14 +66,16 @@ impl AccessControl {
 
     /// Logs an accepted call that deletes many keys, or that changes tables or stored code.
     pub fn audit_change(&self, identity: &Identity, address: SocketAddr, call: &str, request_id: &str) {
-        let (actor, address) = (&identity.to_string(), Some(address));
+        let actor = &identity.to_string();
+        let address = Some(address);
         AuditLine { actor, address, call, request_id, result: "Accepted", ..AuditLine::default() }
             .write_change(&*self.authenticator);
     }
 
     /// Logs a call for which a user has no grant.
     pub fn audit_refusal(&self, identity: &Identity, address: SocketAddr, call: &str) {
-        let (actor, address) = (&identity.to_string(), Some(address));
+        let actor = &identity.to_string();
+        let address = Some(address);
         AuditLine { actor, address, call, result: "NotPermitted", ..AuditLine::default() }
             .write_refusal(&*self.authenticator);
     }

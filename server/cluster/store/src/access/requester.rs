@@ -1,6 +1,8 @@
 //! Decides which keys a gRPC client may use. A user needs a grant, and no client reaches the rows of the adapters.
 //!
-//! Their keys start with [`RESERVED_PREFIX`], and sort after all other keys. So a range of a client ends before them, and a key among them is an error.
+//! Their keys start with [`RESERVED_PREFIX`], and sort after all other keys. A range of a client ends before
+//! them, and a single key among them is an error.
+//!
 //! The node of the client applies this rule. Members trust the requests that they forward to each other.
 
 use bytes::Bytes;

@@ -43,10 +43,7 @@ pub(super) async fn test_links(router: Router) {
         if let Some(&node) = members.keys().nth(turn % members.len().max(1))
             && router.is_distributed()
             && !router.leaders().unreachable.lock().contains(&node)
-            && router
-                .call_member(&FindLeader, node, &GroupId::CONTROL, control.config().election_timeout)
-                .await
-                .is_err()
+            && !answers(&router, node, control.config().election_timeout).await
         {
             suspect_link(&router, node);
         }
@@ -57,7 +54,7 @@ pub(super) async fn test_links(router: Router) {
 pub(super) async fn is_still_unreachable(router: &Router, node: FullNodeId) -> bool {
     let limit = router.groups().control().group().config().election_timeout / 2;
     let is_suspect = router.leaders().unreachable.lock().contains(&node);
-    is_suspect && router.call_member(&FindLeader, node, &GroupId::CONTROL, limit).await.is_err()
+    is_suspect && !answers(router, node, limit).await
 }
 
 /// Avoids a member until it answers again.
@@ -69,9 +66,7 @@ pub(super) fn suspect_link(router: &Router, node: FullNodeId) {
     router.supervisor().start("link test", async move {
         let router = its_router;
         let limit = router.groups().control().group().config().election_timeout;
-        while router.call_member(&FindLeader, node, &GroupId::CONTROL, limit).await.is_err()
-            && router.member(node).is_some()
-        {
+        while !answers(&router, node, limit).await && router.member(node).is_some() {
             sleep(limit / 4).await;
         }
         router.leaders().unreachable.lock().remove(&node);
@@ -97,15 +92,21 @@ pub(super) async fn leader_lost(
         let last = router.leaders().checks.lock().entry((id, leader)).or_default().clone();
         let mut last = last.lock().await;
         if last.is_none_or(|(at, _)| at.elapsed() > pause / 2) {
-            let doubt = check_leader(router, id, leader).await;
-            *last = Some((Instant::now(), doubt));
+            let check = check_leader(router, id, leader).await;
+            *last = Some((Instant::now(), check));
         }
-        if last.is_some_and(|(_, doubt)| is_lost(doubt)) {
+        if last.is_some_and(|(_, check)| is_lost(check)) {
             return;
         }
     }
 }
 
+/// Whether a member answers a trivial call in time.
+async fn answers(router: &Router, node: FullNodeId, limit: Duration) -> bool {
+    router.call_member(&FindLeader, node, &GroupId::CONTROL, limit).await.is_ok()
+}
+
+/// Asks all replicas of a group for its leader, and records what they say.
 async fn check_leader(router: &Router, id: GroupId, leader: FullNodeId) -> LeaderCheck {
     let limit = router.groups().control().group().config().election_timeout / 2;
     let ask = |node| router.call_member(&FindLeader, node, &id, limit);

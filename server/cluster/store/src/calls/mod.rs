@@ -224,7 +224,9 @@ impl Router {
         for (id, member) in members.into_iter().filter(|(id, _)| *id != self.me()) {
             let is_silent = self.0.silent_members.lock().contains(&id);
             let response = task::spawn(self.clone().send_with_timeout(member, call.clone()));
-            calls.extend((!is_silent).then_some(response));
+            if !is_silent {
+                calls.push(response);
+            }
         }
         let mut responses = Vec::new();
         for response in calls {

@@ -64,6 +64,7 @@ impl dyn Transport {
     }
 }
 
+/// Why a call has no response.
 #[derive(Debug)]
 pub enum TransportError {
     /// The member is unreachable or not ready, so the call had no effect.

@@ -16,7 +16,7 @@ use elastickv_consensus::{GroupError, Member};
 use elastickv_fsm::Catalog;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{MemoryExhausted, ReadFailure, WriteError};
-use elastickv_types::{GroupId, LogIndex};
+use elastickv_types::{FullNodeId, GroupId, LogIndex};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Router;
@@ -37,9 +37,11 @@ const LONG_ATTEMPT: Duration = Duration::from_secs(1);
 enum AttemptFailure {
     /// Nothing was proposed.
     Refused(StoreError),
+    /// The call was not sent.
     Unreachable,
     /// The attempt may have taken effect.
     Unanswered(StoreError),
+    /// The procedure has failed, and the route must not retry.
     Final(StoreError),
 }
 
@@ -76,6 +78,7 @@ impl<'a> Route<'a> {
         }
     }
 
+    /// A route that follows a key if its range moves.
     pub fn to_key(router: &'a Router, key: &'a [u8], kind: CallKind) -> Self {
         let id = router.groups().catalog().range_of(key).group;
         Self { key: Some(key), ..Self::new(router, id, kind, router.request_timeout()) }
@@ -103,7 +106,7 @@ impl<'a> Route<'a> {
         loop {
             let began = Instant::now();
             let origin = if self.in_doubt_since.is_some() { CallOrigin::Repeated } else { CallOrigin::Local };
-            let mut refusal = match self.attempt_locally(procedure, request, origin).await {
+            let refusal = match self.attempt_locally(procedure, request, origin).await {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
             };
@@ -111,8 +114,10 @@ impl<'a> Route<'a> {
             if matches!(failure, AttemptFailure::Refused(_))
                 && let Some(leader) = self.other_leader()
             {
-                let origin = std::mem::replace(&mut remote_origin, CallOrigin::Repeated);
-                let (group, kind) = (self.id, self.kind);
+                let origin = remote_origin;
+                remote_origin = CallOrigin::Repeated;
+                let group = self.id;
+                let kind = self.kind;
                 let (receiver, to) = match self.router.leaders().relay_to(group, leader.id()) {
                     Some(relay) => (relay, Addressee::Relay { group, kind, origin }),
                     None => (leader, Addressee::Leader { group, kind, origin }),
@@ -123,15 +128,7 @@ impl<'a> Route<'a> {
                     Err(remote_failure) => failure = remote_failure,
                 }
             }
-            match &failure {
-                AttemptFailure::Refused(error) if error.is_moved() => refusal = error.clone(),
-                _ if self.id != GroupId::CONTROL && self.kind.is_long() => {
-                    refusal = StoreError::DataGroupUnavailable
-                }
-                // Only a gRPC client can act on the name of a leader, and only for the control group.
-                _ if self.id != GroupId::CONTROL || self.kind.is_long() => refusal = StoreError::NoLeader,
-                _ => {}
-            }
+            let refusal = self.error_at_deadline(&failure, refusal);
             if let Err(error) = self.prepare_retry(failure, began, refusal) {
                 return Err(if self.in_doubt_since.is_some() {
                     StoreError::outcome_unknown()
@@ -145,6 +142,24 @@ impl<'a> Route<'a> {
                 return Err(WriteError::NotOwner.into());
             }
             self.id = self.key.map_or(self.id, |key| self.router.groups().catalog().range_of(key).group);
+        }
+    }
+
+    /// The error that the caller gets if there is no time for another attempt.
+    fn error_at_deadline(&self, failure: &AttemptFailure, local_refusal: StoreError) -> StoreError {
+        if let AttemptFailure::Refused(error) = failure
+            && error.is_moved()
+        {
+            return error.clone();
+        }
+        let is_control = self.id == GroupId::CONTROL;
+        if is_control && !self.kind.is_long() {
+            // Only a gRPC client can act on the name of a leader, and only for the control group.
+            local_refusal
+        } else if !is_control && self.kind.is_long() {
+            StoreError::DataGroupUnavailable
+        } else {
+            StoreError::NoLeader
         }
     }
 
@@ -168,6 +183,7 @@ impl<'a> Route<'a> {
         })
     }
 
+    /// Makes one attempt on the replica of this node. A follower refuses all calls except stale reads.
     pub async fn attempt_locally<P: Procedure>(
         &self,
         procedure: &P,
@@ -189,11 +205,7 @@ impl<'a> Route<'a> {
         let result = tokio::select! {
             biased;
             result = attempt => result,
-            () = group.quorum_lost() => Err(match self.kind.is_read() && self.id != GroupId::CONTROL {
-                // The read starts again, because the group may be back before the deadline.
-                true => ReadFailure::from(GroupError::NoQuorum).into(),
-                false => self.interrupted("the quorum was lost"),
-            }),
+            () = group.quorum_lost() => Err(self.quorum_loss()),
             () = self.time_limit() => Err(self.interrupted("the deadline passed")),
         };
         match result {
@@ -205,26 +217,25 @@ impl<'a> Route<'a> {
         }
     }
 
+    /// Makes one attempt on another member, and waits until it answers or counts as lost.
     async fn forward<P: Procedure>(
         &self,
         leader: Member,
         to: Addressee,
         request: &P::Request,
     ) -> Result<P::Response, AttemptFailure> {
-        let (asked, call) = (leader.id(), EncodedCall::new::<P>(to, request, self.request_id));
+        let asked = leader.id();
+        let call = EncodedCall::new::<P>(to, request, self.request_id);
         // A write to a silent node would have an unknown outcome. One that is not sent has a definite one.
         if !self.kind.is_read() && is_still_unreachable(self.router, asked).await {
             self.router.leaders().note_wrong_leader(self.id, asked, None);
             return Err(AttemptFailure::Unreachable);
         }
-        let (is_relayed, is_control) = (matches!(to, Addressee::Relay { .. }), self.id == GroupId::CONTROL);
+        let is_relayed = matches!(to, Addressee::Relay { .. });
+        let is_control = self.id == GroupId::CONTROL;
         // A write that cannot be repeated waits for a silent leader as long as possible.
         let is_lost = |LeaderCheck { is_replaced, is_silent }| {
             (is_replaced && !is_relayed) || (is_silent && self.kind != CallKind::Write)
-        };
-        let unanswered = |why| {
-            tracing::debug!(why, "a forwarded request got no answer");
-            AttemptFailure::Unanswered(self.interrupted(why))
         };
         // A leader without a quorum stops its heartbeats, but still refuses calls. Its answer may be on the way.
         let contact_lost = async {
@@ -236,20 +247,21 @@ impl<'a> Route<'a> {
             biased;
             answer = self.router.send(&leader, call) => match answer {
                 Ok(done) => return Ok(done),
-                Err(TransportError::NotSent) => AttemptFailure::Unreachable,
-                Err(TransportError::Failed(error @ StoreError::Stopping)) => AttemptFailure::Refused(error),
-                Err(TransportError::Failed(error @ StoreError::ReadInterrupted(_))) if !self.kind.is_long() => AttemptFailure::Unanswered(error),
-                Err(TransportError::Failed(error)) => self.classify(error, CallOrigin::Forwarded),
-                Err(TransportError::NoMemory) if self.kind.is_read() => AttemptFailure::Final(MemoryExhausted.into()),
-                Err(TransportError::NoMemory) => unanswered("this node had no memory for the response"),
-                Err(TransportError::ConnectionLost) => unanswered("the connection to the leader was lost"),
+                Err(error) => self.classify_remote(error),
             },
-            () = leader_lost(self.router, self.id, asked, is_lost) => unanswered("the leader changed"),
-            () = contact_lost, if is_control && self.kind.is_long() => unanswered("the quorum was lost"),
-            () = self.time_limit() => unanswered("the leader did not answer in time"),
+            () = leader_lost(self.router, self.id, asked, is_lost) => self.unanswered("the leader changed"),
+            () = contact_lost, if is_control && self.kind.is_long() => self.unanswered("the quorum was lost"),
+            () = self.time_limit() => self.unanswered("the leader did not answer in time"),
         };
-        match &failure {
-            _ if is_control => {}
+        if !is_control {
+            self.update_leader_hint(&failure, asked, is_relayed);
+        }
+        Err(failure)
+    }
+
+    /// Makes the next attempt for a data group go to a better member.
+    fn update_leader_hint(&self, failure: &AttemptFailure, asked: FullNodeId, is_relayed: bool) {
+        match failure {
             AttemptFailure::Refused(error) if error.is_moved() => {}
             // The relay does not know the leader, so the search begins again.
             AttemptFailure::Refused(error) if is_relayed => {
@@ -264,21 +276,33 @@ impl<'a> Route<'a> {
             }
             AttemptFailure::Final(_) => {}
         }
-        Err(failure)
+    }
+
+    fn classify_remote(&self, error: TransportError) -> AttemptFailure {
+        match error {
+            TransportError::NotSent => AttemptFailure::Unreachable,
+            TransportError::Failed(error @ StoreError::Stopping) => AttemptFailure::Refused(error),
+            TransportError::Failed(error @ StoreError::ReadInterrupted(_)) if !self.kind.is_long() => {
+                AttemptFailure::Unanswered(error)
+            }
+            TransportError::Failed(error) => self.classify(error, CallOrigin::Forwarded),
+            TransportError::NoMemory if self.kind.is_read() => AttemptFailure::Final(MemoryExhausted.into()),
+            TransportError::NoMemory => self.unanswered("this node had no memory for the response"),
+            TransportError::ConnectionLost => self.unanswered("the connection to the leader was lost"),
+        }
     }
 
     fn classify(&self, error: StoreError, origin: CallOrigin) -> AttemptFailure {
         let is_repeatable = self.kind.is_long() && origin != CallOrigin::Local;
-        match error.kind() {
-            _ if error.needs_leader()
-                || (error.is_moved() && (self.catalog_version.is_some() || self.key.is_some())) =>
-            {
-                AttemptFailure::Refused(error)
-            }
-            // The other replicas of a data group may have a quorum without the node that was asked.
-            _ if self.id != GroupId::CONTROL && error.lacks_quorum() => AttemptFailure::Refused(error),
-            ErrorKind::OutcomeUnknown if is_repeatable => AttemptFailure::Unanswered(error),
-            _ => AttemptFailure::Final(error),
+        let follows_moves = self.catalog_version.is_some() || self.key.is_some();
+        // The other replicas of a data group may have a quorum without the node that was asked.
+        let may_have_quorum_elsewhere = self.id != GroupId::CONTROL && error.lacks_quorum();
+        if error.needs_leader() || (error.is_moved() && follows_moves) || may_have_quorum_elsewhere {
+            AttemptFailure::Refused(error)
+        } else if error.kind() == ErrorKind::OutcomeUnknown && is_repeatable {
+            AttemptFailure::Unanswered(error)
+        } else {
+            AttemptFailure::Final(error)
         }
     }
 
@@ -310,6 +334,7 @@ impl<'a> Route<'a> {
         if now + RETRY_DELAY < deadline { Ok(()) } else { Err(refusal) }
     }
 
+    /// The member to which the next attempt should go, unless that is this node.
     fn other_leader(&self) -> Option<Member> {
         let group = self.router.groups().control().group();
         if self.id != GroupId::CONTROL {
@@ -326,6 +351,20 @@ impl<'a> Route<'a> {
             Some(deadline) if !self.kind.is_long() => sleep_until(deadline).await,
             _ => pending().await,
         }
+    }
+
+    fn quorum_loss(&self) -> StoreError {
+        if self.kind.is_read() && self.id != GroupId::CONTROL {
+            // The read starts again, because the group may be back before the deadline.
+            ReadFailure::from(GroupError::NoQuorum).into()
+        } else {
+            self.interrupted("the quorum was lost")
+        }
+    }
+
+    fn unanswered(&self, why: &'static str) -> AttemptFailure {
+        tracing::debug!(why, "a forwarded request got no answer");
+        AttemptFailure::Unanswered(self.interrupted(why))
     }
 
     fn interrupted(&self, why: &'static str) -> StoreError {

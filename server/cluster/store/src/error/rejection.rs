@@ -70,6 +70,7 @@ impl From<&LockRejection> for StepRejection {
 #[cfg(test)]
 mod tests {
     use elastickv_fsm::UnixMillis;
+    use elastickv_types::Timestamp;
 
     use super::*;
 
@@ -77,7 +78,8 @@ mod tests {
 
     #[test]
     fn error_messages_do_not_contain_keys() {
-        let (start_ts, expires_at) = (Timestamp::from_u64(7), UnixMillis::new(9));
+        let start_ts = Timestamp::from_u64(7);
+        let expires_at = UnixMillis::new(9);
         let locked = LockRejection::Write(WriteRejection::KeyLocked { key: KEY, start_ts, expires_at });
         let changed = LockRejection::Write(WriteRejection::Conflict { key: KEY, commit_ts: start_ts });
         for (rejection, wanted) in [

@@ -1,4 +1,7 @@
 //! What a request learns from its failed runs.
+//!
+//! A run that finds a new group is progress, and the number of groups limits such runs. A run that meets a conflict, a
+//! prepared transaction or a moving range is a *setback*. The request timeout limits the setbacks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -79,7 +82,8 @@ impl Attempts {
         }
         if prepared.is_empty() {
             // The next run finds its groups again. One of the old groups may be gone.
-            (self.others, self.keys) = Default::default();
+            self.others.clear();
+            self.keys.clear();
             sleep(MOVE_PAUSE).await;
             return Ok(());
         }

@@ -1,18 +1,23 @@
-//! Begins and ends the transactions of the executor.
+//! Begins and ends the transactions of the executor. The cost of a commit depends on what the transaction has used:
+//!
+//! | | only the home group | several groups |
+//! |---|---|---|
+//! | only reads | nothing | one validation in each group, without a log entry |
+//! | writes | one log entry | two-phase commit |
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_fsm::ReadSet;
+use elastickv_fsm::{Catalog, ReadSet};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_txn::{Consistency, WriteError};
+use elastickv_txn::{Consistency, WriteError, WriteRequest};
 use elastickv_types::GroupId;
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
 use super::Executors;
-use super::transaction::{FinishedTransaction, Freshness, PendingTransaction};
+use super::transaction::{FinishedTransaction, Freshness, PendingTransaction, WallTimes};
 use super::turns::{Turns, enter_groups};
 use crate::calls::{Call, Procedure, Router};
 use crate::error::{ErrorKind, StoreError};
@@ -35,9 +40,10 @@ impl Procedure for Validate {
     ) -> Result<(), StoreError> {
         group.check_unchanged(reads).await?;
         let commit_ts = group.clock().now();
-        match expiry.is_some_and(|at| at <= commit_ts.unix_ms()) {
-            true => Err(WriteError::Conflict { key: Bytes::new(), commit_ts }.into()),
-            false => Ok(()),
+        if expiry.is_some_and(|at| at <= commit_ts.unix_ms()) {
+            Err(WriteError::Conflict { key: Bytes::new(), commit_ts }.into())
+        } else {
+            Ok(())
         }
     }
 }
@@ -53,6 +59,7 @@ pub(super) fn is_contention(error: &StoreError) -> bool {
 }
 
 impl Executors {
+    /// Chooses the timestamp of a transaction. With other groups, it is at or above the commits of all of them.
     pub(super) async fn begin_transaction(
         &self,
         group: &Arc<Group>,
@@ -64,11 +71,13 @@ impl Executors {
             // Before this, the clock may not be synchronized.
             group.wait_for_leadership().await?;
         }
-        let entered = match others.is_empty() && turns.is_none() {
-            true => None,
-            false => Some(Box::pin(enter_groups(&self.router, group.id(), others, turns)).await?),
+        let entered = if others.is_empty() && turns.is_none() {
+            None
+        } else {
+            Some(Box::pin(enter_groups(&self.router, group.id(), others, turns)).await?)
         };
-        let wall_times = [group.clock().wall_time(), group.clock().latest_wall_time()];
+        let wall_times =
+            WallTimes { current: group.clock().wall_time(), latest: group.clock().latest_wall_time() };
         let point = match (entered.filter(|_| !others.is_empty()), freshness) {
             (Some(at), _) => Box::pin(group.read_point_at(at.max(group.clock().now()))).await?,
             (None, Freshness::Stale) => group.read_point(Consistency::Stale).await?,
@@ -94,19 +103,8 @@ impl Executors {
         let limit = self.router.request_timeout();
         let committed = match catalog {
             None if write.mutations.is_empty() => return Ok(()),
-            // Each value was still current when its group answered. So all were current after the last read.
             Some(catalog) if write.mutations.is_empty() => {
-                let (parts, expiry) =
-                    (split_write(&catalog, &write)?.into_iter(), first_expiry.map(|it| it.at));
-                let parts = parts.filter(|_| !SafetyRule::ValidatedReads.is_disabled());
-                let parts: Vec<_> = parts
-                    .filter_map(|(id, part)| {
-                        Some((id, (part.reads.filter(|reads| reads.encoded_len() > 0)?, expiry)))
-                    })
-                    .collect();
-                let validations =
-                    parts.iter().map(|(id, reads)| self.router.call_other_group(&Validate, *id, reads));
-                return try_join_all(validations).await.map(drop);
+                return self.validate_reads(&catalog, &write, first_expiry.map(|expiry| expiry.at)).await;
             }
             Some(catalog) if !group.serves_alone(&write) => {
                 let plan = CommitPlan::for_home(group.id(), &catalog, &write, first_expiry)?;
@@ -116,5 +114,26 @@ impl Executors {
             _ => timeout(limit, group.write_alone(write, first_expiry)).await,
         };
         committed.unwrap_or(Err(StoreError::outcome_unknown())).map(drop)
+    }
+
+    /// If each value is still current when its group answers, then all values were current after the last read.
+    async fn validate_reads(
+        &self,
+        catalog: &Catalog,
+        request: &WriteRequest,
+        first_expiry: Option<u64>,
+    ) -> Result<(), StoreError> {
+        if SafetyRule::ValidatedReads.is_disabled() {
+            return Ok(());
+        }
+        let mut requests = Vec::new();
+        for (id, part) in split_write(catalog, request)? {
+            if let Some(reads) = part.reads.filter(|reads| reads.encoded_len() > 0) {
+                requests.push((id, (reads, first_expiry)));
+            }
+        }
+        let validations =
+            requests.iter().map(|(id, reads)| self.router.call_other_group(&Validate, *id, reads));
+        try_join_all(validations).await.map(drop)
     }
 }

@@ -81,12 +81,14 @@ impl Executors {
             if keys.is_empty() || keys.len() > MAX_AWAITED_KEYS {
                 return sleep(POLL_INTERVAL).await;
             }
-            let (catalog, mut by_group) = (self.router.groups().catalog(), BTreeMap::<_, Vec<_>>::new());
-            keys.iter()
-                .for_each(|key| by_group.entry(catalog.range_of(key).group).or_default().push(key.clone()));
+            let catalog = self.router.groups().catalog();
+            let mut by_group = BTreeMap::<_, Vec<_>>::new();
+            for key in keys {
+                by_group.entry(catalog.range_of(key).group).or_default().push(key.clone());
+            }
             let waits = by_group.into_values().map(|keys| {
                 Box::pin(async move {
-                    let first = keys.first().cloned().unwrap_or_default();
+                    let first = keys.first().expect("a group is listed only with a key").clone();
                     self.router
                         .call_home(&AwaitChange(self.clone()), &first, &(keys, after), CallKind::LongRead)
                         .await

@@ -57,10 +57,13 @@ struct LaneJobs {
     executed: Vec<(QueuedJob, JobOutcome)>,
 }
 
+/// How the execution of a batch has ended.
 #[expect(clippy::large_enum_variant, reason = "the value is never stored")]
 enum BatchEnd {
     Commit(FinishedTransaction),
     NeedsSettledSnapshot,
+    Failed(StoreError),
+    Panicked,
 }
 
 impl Lane {
@@ -75,8 +78,10 @@ impl Lane {
         }
     }
 
+    /// Runs until the lane has no jobs left.
     pub async fn run(mut self, mut incoming: mpsc::UnboundedReceiver<QueuedJob>) {
-        let (mut seen, mut next_check) = (SeenState::of(&self.group), Instant::now());
+        let mut seen = SeenState::of(&self.group);
+        let mut next_check = Instant::now();
         loop {
             self.jobs.enqueue(std::iter::from_fn(|| incoming.try_recv().ok()));
             // A snapshot is opened after this. So no change is missed by both the snapshot and the next comparison.
@@ -85,7 +90,7 @@ impl Lane {
                 let now = Instant::now();
                 if now >= next_check {
                     next_check = now + CHECK_INTERVAL;
-                    self.jobs.waiting.remove_if(|entry| entry.answer.is_closed());
+                    self.jobs.waiting.remove_if(|queued| queued.answer.is_closed());
                 }
                 self.jobs.wake(seen.changes_since(&earlier, &self.group), now);
             }
@@ -95,15 +100,17 @@ impl Lane {
             }
             self.turns = None;
             if self.jobs.waiting.is_empty() {
+                // Jobs are submitted under this lock, so none can arrive between the check and the removal.
                 let mut lanes = self.executor.lanes.lock();
                 if incoming.is_empty() {
-                    return drop(lanes.remove(&(self.group.id(), self.others.clone())));
+                    lanes.remove(&(self.group.id(), self.others.clone()));
+                    return;
                 }
                 continue;
             }
             let wake_at = self.jobs.waiting.next_deadline().map_or(next_check, |at| at.min(next_check));
             tokio::select! {
-                Some(entry) = incoming.recv() => self.jobs.enqueue([entry]),
+                Some(queued) = incoming.recv() => self.jobs.enqueue([queued]),
                 Ok(()) = self.group.group().wait_applied(seen.next_index) => {}
                 () = sleep_until(wake_at) => {}
             }
@@ -112,10 +119,13 @@ impl Lane {
 
     /// The snapshot is taken after all jobs in the queue have arrived, so it contains all writes that they must see.
     async fn run_batch(&mut self) {
-        let (executor, is_local) = (self.executor.clone(), self.others.is_empty());
+        let executor = self.executor.clone();
+        let is_local = self.others.is_empty();
         let shared = &executor.shared;
         let is_contended = self.jobs.queue.values().next().is_some_and(|oldest| oldest.attempts.is_contended);
-        self.turns = self.turns.take().or_else(|| Turns::new(&shared.router).filter(|_| is_contended));
+        if is_contended && self.turns.is_none() {
+            self.turns = Turns::new(&shared.router);
+        }
         let _pass = if is_local && self.turns.is_none() { self.group.gate.pass().await } else { None };
         let freshness = mem::replace(&mut self.freshness, Freshness::Acknowledged);
         let pending =
@@ -130,43 +140,56 @@ impl Lane {
         } else {
             shared.router.request_timeout()
         }));
-        let (mut jobs, its_progress) = (mem::take(&mut self.jobs), progress.clone());
+        let mut jobs = mem::take(&mut self.jobs);
+        let its_progress = progress.clone();
         let execute = move || {
             let end = catch_unwind(AssertUnwindSafe(|| jobs.execute(pending, freshness, &its_progress)));
-            (jobs, end.ok())
+            let end = match end {
+                Ok(Ok(end)) => end,
+                Ok(Err(error)) => BatchEnd::Failed(error),
+                Err(_) => BatchEnd::Panicked,
+            };
+            (jobs, end)
         };
         let executed = async {
             if is_local { task::blocking(execute).await } else { task::blocking_for_client(execute).await }
         };
         let Ok((jobs, end)) = executor.supervision.watch(&progress, executed).await else { return };
         self.jobs = jobs;
-        let result = match end {
-            None => {
+        match end {
+            BatchEnd::Commit(finished) => {
+                let result = shared.commit_transaction(finished).await;
+                self.answer_executed(result);
+            }
+            BatchEnd::NeedsSettledSnapshot => {
+                self.freshness = Freshness::Settled;
+                self.jobs.requeue();
+            }
+            BatchEnd::Failed(error) if self.jobs.executed.is_empty() => self.fail_all(&error),
+            BatchEnd::Failed(error) => self.answer_executed(Err(error)),
+            BatchEnd::Panicked => {
                 executor.supervision.report_panic();
                 self.jobs.requeue();
-                return mem::take(&mut self.jobs.queue)
-                    .into_values()
-                    .for_each(|it| it.finish(JobOutcome::Panicked));
+                for queued in mem::take(&mut self.jobs.queue).into_values() {
+                    queued.finish(JobOutcome::Panicked);
+                }
             }
-            Some(Ok(BatchEnd::NeedsSettledSnapshot)) => {
-                self.freshness = Freshness::Settled;
-                return self.jobs.requeue();
-            }
-            Some(Ok(BatchEnd::Commit(finished))) => shared.commit_transaction(finished).await,
-            Some(Err(error)) if self.jobs.executed.is_empty() => return self.fail_all(&error),
-            Some(Err(error)) => Err(error),
-        };
+        }
+    }
+
+    /// Returns the jobs of a batch to their callers, or queues them again. `result` is that of the commit.
+    fn answer_executed(&mut self, result: Result<(), StoreError>) {
         if !result.as_ref().is_err_and(is_contention) {
             self.turns = None;
         }
-        for (mut entry, verdict) in mem::take(&mut self.jobs.executed) {
+        for (mut queued, outcome) in mem::take(&mut self.jobs.executed) {
             match &result {
-                Ok(()) if matches!(verdict, JobOutcome::Done) => {
-                    entry.job.committed();
-                    entry.finish(verdict);
+                Ok(()) if matches!(outcome, JobOutcome::Done) => {
+                    queued.job.committed();
+                    queued.finish(outcome);
                 }
-                Ok(()) => entry.finish(verdict),
-                Err(error) => self.retry_or_fail(entry, error),
+                Ok(()) => queued.finish(outcome),
+                Err(error) => self.retry_or_fail(queued, error),
             }
         }
         if result.is_err() {
@@ -178,35 +201,46 @@ impl Lane {
     fn fail_all(&mut self, error: &StoreError) {
         self.jobs.requeue();
         self.turns = None;
-        mem::take(&mut self.jobs.queue).into_values().for_each(|entry| self.retry_or_fail(entry, error));
+        for queued in mem::take(&mut self.jobs.queue).into_values() {
+            self.retry_or_fail(queued, error);
+        }
     }
 
-    fn retry_or_fail(&mut self, mut entry: QueuedJob, error: &StoreError) {
-        let attempts = &mut entry.attempts;
-        let runs_again = match error.kind() {
-            _ if error.is_moved() => return entry.finish(JobOutcome::Obstructed(Obstacles::default())),
-            _ if is_contention(error) => {
-                attempts.is_contended = true;
-                attempts.is_alone |= attempts.setbacks >= SHARED_ATTEMPTS;
-                attempts.count_setback(&self.executor.shared.router)
-            }
+    fn retry_or_fail(&mut self, mut queued: QueuedJob, error: &StoreError) {
+        if error.is_moved() {
+            queued.finish(JobOutcome::Obstructed(Obstacles::default()));
+            return;
+        }
+        let attempts = &mut queued.attempts;
+        let runs_again = if is_contention(error) {
+            attempts.is_contended = true;
+            attempts.is_alone |= attempts.setbacks >= SHARED_ATTEMPTS;
+            attempts.count_setback(&self.executor.shared.router)
+        } else if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::StorageFull) && !attempts.is_alone {
             // Another job, or a later step of this job, may have caused the error of the whole batch.
-            ErrorKind::Invalid | ErrorKind::StorageFull => !mem::replace(&mut attempts.is_alone, true),
-            _ => false,
+            attempts.is_alone = true;
+            true
+        } else {
+            false
         };
-        if runs_again { self.jobs.enqueue([entry]) } else { entry.finish(JobOutcome::Failed(error.clone())) }
+        if runs_again {
+            self.jobs.enqueue([queued])
+        } else {
+            queued.finish(JobOutcome::Failed(error.clone()))
+        }
     }
 }
 
 impl LaneJobs {
     fn enqueue(&mut self, entries: impl IntoIterator<Item = QueuedJob>) {
-        self.queue.extend(entries.into_iter().map(|entry| (entry.number, entry)));
+        self.queue.extend(entries.into_iter().map(|queued| (queued.number, queued)));
     }
 
     /// Makes all jobs run again.
     fn requeue(&mut self) {
-        let (executed, waiting) = (mem::take(&mut self.executed), self.waiting.remove_if(|_| true));
-        self.enqueue(executed.into_iter().map(|(entry, _)| entry).chain(waiting));
+        let executed = mem::take(&mut self.executed);
+        let waiting = self.waiting.remove_if(|_| true);
+        self.enqueue(executed.into_iter().map(|(queued, _)| queued).chain(waiting));
         self.changed_keys.clear();
     }
 
@@ -215,11 +249,12 @@ impl LaneJobs {
         let Some(changed) = changed else { return self.requeue() };
         self.changed_keys
             .extend(BTreeSet::from_iter(changed.into_iter().filter(|key| self.waiting.is_awaited(key))));
-        while let Some(entry) = self.waiting.pop_expired(now) {
-            self.enqueue([entry]);
+        while let Some(queued) = self.waiting.pop_expired(now) {
+            self.enqueue([queued]);
         }
     }
 
+    /// Runs queued jobs in one transaction, until the batch is full. Blocks the thread.
     fn execute(
         &mut self,
         pending: PendingTransaction,
@@ -227,15 +262,17 @@ impl LaneJobs {
         progress: &BatchProgress,
     ) -> Result<BatchEnd, StoreError> {
         let rows = pending.open(true)?;
-        rows.prefetch(self.queue.values().flat_map(|entry| &entry.attempts.keys).take(MAX_PREFETCHED_KEYS))?;
+        rows.prefetch(
+            self.queue.values().flat_map(|queued| &queued.attempts.keys).take(MAX_PREFETCHED_KEYS),
+        )?;
         let began = Instant::now();
         self.execute_woken(&rows, began, progress);
         while let Some(next) = self.queue.first_entry()
             && (self.executed.is_empty() || !next.get().attempts.is_alone)
         {
-            let entry = next.remove();
-            let is_last = entry.attempts.is_alone;
-            self.execute_one(&rows, entry, began, progress);
+            let queued = next.remove();
+            let is_last = queued.attempts.is_alone;
+            self.execute_one(&rows, queued, began, progress);
             self.execute_woken(&rows, began, progress);
             if is_last || is_full(&rows, began) {
                 break;
@@ -252,35 +289,38 @@ impl LaneJobs {
         while let Some(key) = self.changed_keys.pop_front() {
             let mut from = 0;
             while let Some(waiting) = self.waiting.next_waiting_for(&key, from) {
-                let (number, is_ready) = (waiting.number, waiting.job.is_ready(rows, &key));
+                let number = waiting.number;
+                let is_ready = waiting.job.is_ready(rows, &key);
                 from = number + 1;
                 if (rows.take_obstacles().is_some() || is_ready)
-                    && let Some(entry) = self.waiting.remove(number)
+                    && let Some(queued) = self.waiting.remove(number)
                 {
-                    match is_full(rows, began) {
-                        true => self.enqueue([entry]),
-                        false => self.execute_one(rows, entry, began, progress),
+                    if is_full(rows, began) {
+                        self.enqueue([queued])
+                    } else {
+                        self.execute_one(rows, queued, began, progress)
                     }
                 }
             }
         }
     }
 
+    /// Runs a job in a savepoint. Afterwards, the job waits for the commit, waits for a key, or is back at its caller.
     fn execute_one(
         &mut self,
         rows: &Transaction,
-        entry: QueuedJob,
+        queued: QueuedJob,
         began: Instant,
         progress: &BatchProgress,
     ) {
-        if entry.answer.is_closed() {
+        if queued.answer.is_closed() {
             return;
         }
         let Self { waiting, changed_keys, executed, .. } = self;
-        let batch = Batch { rows, awaited: waiting.awaited(), began, is_alone: entry.attempts.is_alone };
+        let batch = Batch { rows, awaited: waiting.awaited(), began, is_alone: queued.attempts.is_alone };
         // The job must survive a panic, so that its caller learns the cause.
-        executed.push((entry, JobOutcome::Done));
-        let Some((QueuedJob { job, .. }, _)) = executed.last_mut() else { return };
+        executed.push((queued, JobOutcome::Done));
+        let (QueuedJob { job, .. }, _) = executed.last_mut().expect("the running job is the last one");
         let undone = rows.savepoint(|| {
             let result = progress.supervise(job.time_limit(), || job.run(rows, &batch));
             match (rows.take_obstacles(), result) {
@@ -290,21 +330,23 @@ impl LaneJobs {
                 (None, Ok(Progress::Waiting(wait))) => Err(JobOutcome::Waiting(wait, rows.timestamp())),
                 (None, Ok(Progress::Done(()))) => {
                     rows.for_each_written_key(|key| {
-                        changed_keys.extend(batch.is_awaited(key).then(|| key.clone()))
+                        if batch.is_awaited(key) {
+                            changed_keys.push_back(key.clone());
+                        }
                     });
                     Ok(())
                 }
             }
         });
         // After a failed read, the whole batch fails.
-        let Some(verdict) = undone.err().filter(|_| rows.check_reads().is_ok()) else { return };
-        let Some((entry, _)) = executed.pop() else { return };
-        match verdict {
+        let Some(outcome) = undone.err().filter(|_| rows.check_reads().is_ok()) else { return };
+        let (queued, _) = executed.pop().expect("the running job is the last one");
+        match outcome {
             JobOutcome::Waiting(wait, _) if rows.is_local() => {
-                waiting.insert(QueuedJob { attempts: Attempts::default(), ..entry }, wait);
+                waiting.insert(QueuedJob { attempts: Attempts::default(), ..queued }, wait);
             }
-            JobOutcome::Waiting(..) => executed.push((entry, verdict)),
-            _ => entry.finish(verdict),
+            JobOutcome::Waiting(..) => executed.push((queued, outcome)),
+            _ => queued.finish(outcome),
         }
     }
 }

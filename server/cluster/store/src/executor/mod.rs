@@ -120,26 +120,25 @@ impl Executor {
     pub async fn write<J: Job>(&self, home: Home<'_>, job: J) -> Result<Option<J::Output>, StoreError> {
         let ExecutorState { shared, supervision, last_job, .. } = &*self.0;
         let mut failure = supervision.subscribe()?;
-        let (number, extra_keys) = (last_job.fetch_add(1, Ordering::Relaxed), job.extra_keys());
+        let number = last_job.fetch_add(1, Ordering::Relaxed);
+        let extra_keys = job.extra_keys();
         let mut attempts = Attempts::new(&shared.router, home, extra_keys.as_ref());
         let mut job: Box<dyn AnyJob> = Box::new(WithOutput { job, output: None });
         loop {
             let (answer, answered) = oneshot::channel();
             self.submit(home.group, QueuedJob { number, job, attempts, answer });
-            let verdict;
-            (job, attempts, verdict) = tokio::select! {
+            let outcome;
+            (job, attempts, outcome) = tokio::select! {
                 biased;
                 // The lane ends without an answer if the replica stops.
                 answered = answered => answered.map_err(|_| StoreError::outcome_unknown())?,
                 _ = failure.changed() => return Ok(None),
             };
             // The futures for the rare cases are boxed, so that the future of each request stays small.
-            match verdict {
+            match outcome {
                 JobOutcome::Done => {
-                    return Ok((job as Box<dyn Any>)
-                        .downcast::<WithOutput<J>>()
-                        .ok()
-                        .and_then(|done| done.output));
+                    let done = (job as Box<dyn Any>).downcast::<WithOutput<J>>();
+                    return Ok(done.expect("a lane returns the job that it was given").output);
                 }
                 JobOutcome::Panicked => return Ok(None),
                 JobOutcome::Failed(error) => return Err(error),
@@ -155,18 +154,19 @@ impl Executor {
     }
 
     /// A lane exists only while it has jobs.
-    fn submit(&self, group: &Arc<Group>, entry: QueuedJob) {
-        let id = (group.id(), entry.attempts.others.clone());
+    fn submit(&self, group: &Arc<Group>, queued: QueuedJob) {
+        let id = (group.id(), queued.attempts.others.clone());
         let mut lanes = self.0.lanes.lock();
-        let entry = match lanes.get(&id) {
-            Some(lane) => match lane.send(entry) {
+        let queued = match lanes.get(&id) {
+            Some(lane) => match lane.send(queued) {
                 Ok(()) => return,
-                Err(mpsc::error::SendError(entry)) => entry,
+                Err(mpsc::error::SendError(queued)) => queued,
             },
-            None => entry,
+            None => queued,
         };
+        // There is no lane, or it has stopped with its replica.
         let (sender, incoming) = mpsc::unbounded_channel();
-        drop(sender.send(entry));
+        drop(sender.send(queued));
         let lane = Lane::new(self.0.clone(), group.clone(), id.1.clone());
         lanes.insert(id, sender);
         group.group().supervisor().start(self.0.supervision.name, lane.run(incoming));

@@ -102,7 +102,9 @@ impl<J: Job<Output: Serialize + DeserializeOwned>> Job for AtMostOnce<J> {
         }
         self.was_answered = false;
         let mut progress = self.job.run(rows, batch)?;
-        if let (Progress::Waiting(wait), true) = (&mut progress, self.is_repeated) {
+        if self.is_repeated
+            && let Progress::Waiting(wait) = &mut progress
+        {
             // An earlier attempt may still wait too, and may get the answer.
             wait.keys.push(key.clone());
         }

@@ -30,9 +30,9 @@ pub(super) enum JobOutcome {
 }
 
 impl QueuedJob {
-    pub fn finish(self, verdict: JobOutcome) {
+    pub fn finish(self, outcome: JobOutcome) {
         // The receiver is gone if the client has disconnected.
-        drop(self.answer.send((self.job, self.attempts, verdict)));
+        drop(self.answer.send((self.job, self.attempts, outcome)));
     }
 }
 

@@ -77,9 +77,12 @@ impl Executor {
         read: impl Fn(&Transaction) -> T + Clone + Send + 'static,
     ) -> Result<T, StoreError> {
         let shared = &self.0.shared;
-        let (mut attempts, mut turns, mut late_runs) = (Attempts::default(), None, 0_usize);
+        let mut attempts = Attempts::default();
+        let mut turns = None;
+        let mut late_runs = 0_usize;
         loop {
-            let (is_validated, read) = (freshness != Freshness::Stale, read.clone());
+            let is_validated = freshness != Freshness::Stale;
+            let read = read.clone();
             let keys = attempts.keys.clone();
             let execute = move |pending: PendingTransaction| run(pending, &keys, is_validated, read);
             let begin = shared.begin_transaction(home.group, &attempts.others, freshness, turns.as_mut());
@@ -142,7 +145,10 @@ impl Executor {
                 let permit =
                     acquire(permits, time_limit.saturating_add(shared.router.request_timeout())).await;
                 let permit = permit.map_err(|_| StoreError::TooManyCalls)?;
-                let running = task::blocking(move || (execute(pending), permit).0);
+                let running = task::blocking(move || {
+                    let _permit = permit;
+                    execute(pending)
+                });
                 timeout(time_limit, running).await.map_err(|_| StoreError::ReadTimedOut(time_limit))?.ok()
             }
             ReadPace::Sliced(time_limit) => {
@@ -155,24 +161,20 @@ impl Executor {
                     None => None,
                 };
                 let mut pending = begin.await?;
-                let slice = match late_runs {
-                    _ if SafetyRule::MemoryBudget.is_disabled() => Duration::MAX,
-                    0 if pending.is_local() => FIRST_SLICE.min(time_limit),
-                    0 => FIRST_REMOTE_SLICE.min(time_limit),
-                    1 => SECOND_SLICE.min(time_limit),
-                    _ => time_limit,
-                };
+                let slice = time_slice(late_runs, pending.is_local(), time_limit);
                 let is_first = late_runs == 0 && !SafetyRule::MemoryBudget.is_disabled();
                 let _cancel = pending.meter.limit(group.read_pool().large_keys().clone(), is_first);
                 // A thread of the pool must not wait for another lookup, which may need a thread of the pool too.
                 let uses_pool = permit.is_none() && pending.is_local();
                 let execute = move || {
                     pending.meter.begin_slice(slice);
-                    (execute(pending), permit).0
+                    let _permit = permit;
+                    execute(pending)
                 };
-                match uses_pool {
-                    true => group.read_pool().run(execute).await,
-                    false => task::blocking_for_client(execute).await.ok(),
+                if uses_pool {
+                    group.read_pool().run(execute).await
+                } else {
+                    task::blocking_for_client(execute).await.ok()
                 }
             }
         };
@@ -180,6 +182,18 @@ impl Executor {
     }
 }
 
+/// How long the next run of a read may take, after `late_runs` runs have exceeded their slices.
+fn time_slice(late_runs: usize, is_local: bool, time_limit: Duration) -> Duration {
+    match late_runs {
+        _ if SafetyRule::MemoryBudget.is_disabled() => Duration::MAX,
+        0 if is_local => FIRST_SLICE.min(time_limit),
+        0 => FIRST_REMOTE_SLICE.min(time_limit),
+        1 => SECOND_SLICE.min(time_limit),
+        _ => time_limit,
+    }
+}
+
+/// Runs a read once. `keys` are fetched from other groups in advance. Blocks the thread.
 fn run<T>(
     pending: PendingTransaction,
     keys: &[Bytes],
@@ -195,7 +209,8 @@ fn run<T>(
     if let Some(obstacles) = rows.take_obstacles() {
         return Ok(ReadRun::Obstructed(obstacles));
     }
-    let (is_late, needs_settled_snapshot) = (rows.meter().is_late(), rows.needs_settled_snapshot());
+    let is_late = rows.meter().is_late();
+    let needs_settled_snapshot = rows.needs_settled_snapshot();
     let unvalidated = is_validated.then(|| rows.finish()).transpose()?;
     Ok(ReadRun::Ended { output, is_late, needs_settled_snapshot, unvalidated })
 }

@@ -52,9 +52,17 @@ struct ReportedFailure(Supervision);
 /// Shows whether the thread of a batch still advances.
 #[derive(Debug)]
 pub(super) struct BatchProgress {
-    /// The number of changes, and the time limit of the running job.
-    state: Mutex<(u64, Option<Duration>)>,
+    state: Mutex<ProgressMark>,
+    /// Added to the time limit of each job.
     extra_time: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+struct ProgressMark {
+    /// Increases when a job begins or ends.
+    step: u64,
+    /// `None` between two jobs.
+    time_limit: Option<Duration>,
 }
 
 impl BatchProgress {
@@ -65,7 +73,7 @@ impl BatchProgress {
     pub fn supervise<T>(&self, time_limit: Duration, job: impl FnOnce() -> T) -> T {
         let report = |time_limit| {
             let mut state = self.state.lock();
-            *state = (state.0 + 1, time_limit);
+            *state = ProgressMark { step: state.step + 1, time_limit };
         };
         report(Some(time_limit.saturating_add(self.extra_time)));
         let output = job();
@@ -96,19 +104,25 @@ impl Supervision {
 
     /// Waits for the execution of a batch.
     pub async fn watch<T>(&self, progress: &BatchProgress, execution: impl Future<Output = T>) -> T {
-        let (mut execution, mut last, mut unchanged_for, mut stuck) =
-            (pin!(execution), (0, None), Duration::ZERO, None);
+        let mut execution = pin!(execution);
+        let mut last = ProgressMark::default();
+        let mut unchanged_for = Duration::ZERO;
+        let mut stuck = None;
         loop {
             if let Ok(output) = timeout(CHECK_INTERVAL, &mut execution).await {
                 return output;
             }
             // This counts checks instead of time, so a pause of the whole process does not look like a stuck job.
             let current = *progress.state.lock();
-            let is_unchanged = std::mem::replace(&mut last, current) == current;
-            unchanged_for = if is_unchanged { unchanged_for + CHECK_INTERVAL } else { Duration::ZERO };
-            let is_stuck = current.1.is_some_and(|limit| unchanged_for >= limit.saturating_add(GRACE_PERIOD));
-            stuck =
-                if is_stuck { stuck.or_else(|| self.report(WriterFailure::Stuck(self.name))) } else { None };
+            unchanged_for = if current == last { unchanged_for + CHECK_INTERVAL } else { Duration::ZERO };
+            last = current;
+            let is_stuck =
+                current.time_limit.is_some_and(|limit| unchanged_for >= limit.saturating_add(GRACE_PERIOD));
+            if !is_stuck {
+                stuck = None;
+            } else if stuck.is_none() {
+                stuck = self.report(WriterFailure::Stuck(self.name));
+            }
         }
     }
 
@@ -142,6 +156,7 @@ impl Drop for ReportedFailure {
                 tracing::info!(writer = name, "the writer works again");
                 node_failures.send_modify(|all| _ = all.remove(name));
             }
+            // A signal would tell the waiting callers that another failure has begun.
             false
         });
     }

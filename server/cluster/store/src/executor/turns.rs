@@ -82,7 +82,8 @@ impl Turns {
 impl Drop for Turns {
     fn drop(&mut self) {
         for &group in &self.groups {
-            let (router, id) = (self.router.clone(), self.id);
+            let router = self.router.clone();
+            let id = self.id;
             task::spawn(async move { router.call_group(&EndTurn, group, &id, TURN_TIME).await });
         }
     }
@@ -112,5 +113,5 @@ pub(super) async fn enter_groups(
     } else {
         times = try_join_all(groups.into_iter().map(|id| enter(id, None))).await?;
     }
-    Ok(times.into_iter().max().unwrap_or_default())
+    Ok(times.into_iter().max().expect("the groups include the home group"))
 }

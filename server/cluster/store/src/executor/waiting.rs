@@ -35,17 +35,17 @@ impl WaitingJobs {
         self.by_key.contains_key(key)
     }
 
-    pub fn insert(&mut self, entry: QueuedJob, wait: Wait) {
-        let number = entry.number;
+    pub fn insert(&mut self, queued: QueuedJob, wait: Wait) {
+        let number = queued.number;
         for key in &wait.keys {
             self.by_key.entry(key.clone()).or_default().insert(number);
         }
         self.by_deadline.extend(wait.until.map(|deadline| (deadline, number)));
-        self.jobs.insert(number, (entry, wait));
+        self.jobs.insert(number, (queued, wait));
     }
 
     pub fn remove(&mut self, number: JobNumber) -> Option<QueuedJob> {
-        let (entry, Wait { keys, until }) = self.jobs.remove(&number)?;
+        let (queued, Wait { keys, until }) = self.jobs.remove(&number)?;
         for key in keys {
             if self.by_key.get_mut(&key).is_some_and(|waiting| waiting.remove(&number) && waiting.is_empty())
             {
@@ -55,18 +55,18 @@ impl WaitingJobs {
         if let Some(deadline) = until {
             self.by_deadline.remove(&(deadline, number));
         }
-        Some(entry)
+        Some(queued)
     }
 
     pub fn remove_if(&mut self, matches: impl Fn(&QueuedJob) -> bool) -> Vec<QueuedJob> {
-        let found = self.jobs.values().filter(|(entry, _)| matches(entry));
-        let numbers: Vec<_> = found.map(|(entry, _)| entry.number).collect();
+        let found = self.jobs.values().filter(|(queued, _)| matches(queued));
+        let numbers: Vec<_> = found.map(|(queued, _)| queued.number).collect();
         numbers.into_iter().filter_map(|number| self.remove(number)).collect()
     }
 
     /// The oldest job that waits for the key, starting at the number `from`.
     pub fn next_waiting_for(&self, key: &Bytes, from: JobNumber) -> Option<&QueuedJob> {
-        self.jobs.get(self.by_key.get(key)?.range(from..).next()?).map(|(entry, _)| entry)
+        self.jobs.get(self.by_key.get(key)?.range(from..).next()?).map(|(queued, _)| queued)
     }
 
     pub fn next_deadline(&self) -> Option<Instant> {
@@ -90,7 +90,8 @@ pub(super) struct SeenState {
 
 impl SeenState {
     pub fn of(group: &Group) -> Self {
-        let (next_index, term) = (group.group().applied_end(), group.group().leading_term());
+        let next_index = group.group().applied_end();
+        let term = group.group().leading_term();
         group.group().with_state(|state| Self {
             next_index,
             term,
@@ -105,9 +106,10 @@ impl SeenState {
         if self.term != earlier.term || !Arc::ptr_eq(&self.ownership, &earlier.ownership) {
             return None;
         }
-        let mut keys = match self.last_commit_ts == earlier.last_commit_ts {
-            true => Vec::new(),
-            false => group.group().recent_changes().keys_after(earlier.last_commit_ts, usize::MAX)?,
+        let mut keys = if self.last_commit_ts == earlier.last_commit_ts {
+            Vec::new()
+        } else {
+            group.group().recent_changes().keys_after(earlier.last_commit_ts, usize::MAX)?
         };
         // A transaction that was already prepared can commit below the last timestamp.
         let ended = earlier

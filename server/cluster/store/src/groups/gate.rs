@@ -32,6 +32,7 @@ impl TurnGate {
         }
     }
 
+    /// Idempotent. The turn ends by itself after [`TURN_TIME`], because its owner may fail.
     pub(crate) async fn begin_turn(self: &Arc<Self>, id: TurnId) {
         if self.turn.lock().as_ref().is_some_and(|(current, _)| *current == id) {
             return;

@@ -21,12 +21,12 @@ pub(super) fn start(groups: &Arc<Groups>, group: &Arc<Group>, timeout: Duration)
     if group.id() == GroupId::CONTROL {
         return;
     }
-    let context = (groups.clone(), group.clone());
+    let context = (groups.clone(), group.clone(), timeout);
     group.group().repeat_while_leading(
         "log encryption",
         FOLLOW_INTERVAL,
         context,
-        move |(groups, group)| async move {
+        |(groups, group, timeout)| async move {
             let follow = async {
                 groups.encrypt_new_group(&group).await?;
                 groups.raise_key_floor(&group).await

@@ -23,6 +23,7 @@ pub(crate) use gate::{TURN_TIME, TurnId};
 pub(crate) use replica::is_sampled;
 pub use replica::{Access, Group, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
 
+/// The replicas on this node, by group.
 #[derive(Debug)]
 pub struct Groups {
     control: Arc<Group>,

@@ -163,7 +163,9 @@ impl Group {
     }
 
     pub(crate) fn sample_writes(&self, mutations: &Mutations) {
-        mutations.iter().for_each(|mutation| self.sample(mutation.key(), mutation.bytes()));
+        for mutation in mutations.iter() {
+            self.sample(mutation.key(), mutation.bytes());
+        }
     }
 
     pub(crate) fn sample(&self, key: &[u8], written_bytes: usize) {
@@ -223,15 +225,19 @@ fn watch_quorum(group: &GroupHandle) -> watch::Receiver<bool> {
     let (sender, receiver) = watch::channel(group.has_quorum());
     let its_group = group.clone();
     group.supervisor().start("quorum", async move {
-        let (config, mut last_led) = (its_group.config(), None::<Instant>);
+        let config = its_group.config();
+        let mut last_led = None::<Instant>;
         loop {
             periodic::sleep(config.heartbeat).await;
             let mut has_quorum = its_group.has_quorum();
-            match its_group.is_leader() {
-                true => last_led = has_quorum.then(Instant::now),
-                false => has_quorum |= last_led.is_some_and(|at| at.elapsed() < config.election_timeout),
+            if its_group.is_leader() {
+                last_led = has_quorum.then(Instant::now);
+            } else {
+                has_quorum |= last_led.is_some_and(|at| at.elapsed() < config.election_timeout);
             }
-            sender.send_if_modified(|current| std::mem::replace(current, has_quorum) != has_quorum);
+            if *sender.borrow() != has_quorum {
+                sender.send_replace(has_quorum);
+            }
         }
     });
     receiver

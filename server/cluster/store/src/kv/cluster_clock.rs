@@ -20,8 +20,14 @@ pub(super) struct ClusterClock {
     router: Router,
     /// The number of exchanges that have begun.
     begun: AtomicU64,
-    /// The number and the result of the last successful exchange. The lock is held during an exchange.
-    last: tokio::sync::Mutex<(u64, Timestamp)>,
+    /// The last successful exchange. The lock is held during an exchange.
+    last: tokio::sync::Mutex<ClockExchange>,
+}
+
+#[derive(Default, Debug)]
+struct ClockExchange {
+    number: u64,
+    timestamp: Timestamp,
 }
 
 /// Returns the time of a leader. If the request has a timestamp, the leader first advances its clock to it.
@@ -63,7 +69,7 @@ impl Procedure for ReadClocks {
 }
 
 fn latest(times: Vec<Timestamp>) -> Timestamp {
-    times.into_iter().max().unwrap_or_default()
+    times.into_iter().fold(Timestamp::ZERO, Timestamp::max)
 }
 
 impl ClusterClock {
@@ -87,15 +93,17 @@ impl ClusterClock {
                 return Ok(at);
             }
         }
+        // An exchange that began before this call may have missed a commit that the caller has seen.
         let too_early = self.begun.load(Ordering::SeqCst);
         self.router.groups().control().wait_for_leadership().await?;
         let exchange = async {
             let mut last = self.last.lock().await;
-            if last.0 <= too_early {
+            if last.number <= too_early {
                 let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-                *last = (number, Box::pin(self.exchange_times()).await?);
+                let timestamp = Box::pin(self.exchange_times()).await?;
+                *last = ClockExchange { number, timestamp };
             }
-            Ok(last.1)
+            Ok(last.timestamp)
         };
         // The limit includes the wait for the lock. Otherwise, each caller would wait for the timeouts of all others.
         tokio::time::timeout(self.router.request_timeout(), exchange)
@@ -117,7 +125,9 @@ impl ClusterClock {
     /// Sends one call to each likely leader. If that fails, each group of that node gets its own call.
     async fn read_clocks(&self, groups: &[GroupId], to: Option<Timestamp>) -> Result<Timestamp, StoreError> {
         let mut by_leader = BTreeMap::<_, Vec<GroupId>>::new();
-        groups.iter().for_each(|id| by_leader.entry(self.router.likely_leader(*id)).or_default().push(*id));
+        for id in groups {
+            by_leader.entry(self.router.likely_leader(*id)).or_default().push(*id);
+        }
         let timeout = self.router.groups().control().group().config().election_timeout;
         let ask = |(leader, ids): (Option<_>, Vec<GroupId>)| async move {
             let request = (ids, to);

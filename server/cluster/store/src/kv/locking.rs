@@ -32,6 +32,7 @@ impl Procedure for ReleaseLocks {
     }
 }
 
+/// Locks the keys of one group, and stores their new values with the locks.
 struct Prewrite;
 
 impl Procedure for Prewrite {
@@ -49,6 +50,7 @@ impl Procedure for Prewrite {
     }
 }
 
+/// Turns the locks of a transaction in all groups into versions, at one timestamp.
 struct CommitLocks(CrossGroupCommitter);
 
 impl Procedure for CommitLocks {
@@ -75,6 +77,7 @@ impl Procedure for CommitLocks {
     }
 }
 
+/// Records the rollback in the control group, and then releases the locks in the data groups.
 struct RollBack;
 
 impl Procedure for RollBack {
@@ -93,7 +96,8 @@ impl Procedure for RollBack {
             Err(error) => return Err(error.into()),
         };
         // The transaction can no longer commit. If a group misses the call, its locks expire.
-        let (catalog, timeout) = (router.groups().catalog(), router.request_timeout() / 2);
+        let catalog = router.groups().catalog();
+        let timeout = router.request_timeout() / 2;
         join_all(catalog.groups_in_use().map(|id| router.call_group(&ReleaseLocks, id, start_ts, timeout)))
             .await;
         Ok(result?)

@@ -21,6 +21,7 @@ use crate::privilege::{Action, Role};
 
 type Values = ReadOutput<Vec<Option<ReadValue>>>;
 
+/// Chooses or checks a read timestamp, on the leader of the control group.
 struct Begin(Arc<ClusterClock>);
 
 impl Procedure for Begin {
@@ -53,6 +54,7 @@ impl Procedure for AllocateTimestamps {
         count: &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         if router.is_distributed() {
+            // This moves the clock above the commits of all data groups.
             self.0.timestamp().await?;
         }
         Ok(group.allocate_timestamps(*count).await?.first)
@@ -90,7 +92,9 @@ impl Procedure for GetMany {
         (keys, at): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         let read = group.get_many(keys, *at, Consistency::Linearizable).await?;
-        keys.iter().for_each(|key| group.sample(key, 0));
+        for key in keys {
+            group.sample(key, 0);
+        }
         Ok(read)
     }
 }
@@ -150,6 +154,7 @@ impl KeyValues {
             .await
     }
 
+    /// Reads one key. A stale read may miss acknowledged writes.
     pub async fn get(
         &self,
         requester: Requester<'_>,
@@ -189,6 +194,7 @@ impl KeyValues {
         .await
     }
 
+    /// Reads all groups in parallel, and returns the values in the order of `keys`.
     async fn get_from_groups(
         &self,
         requester: Requester<'_>,
@@ -199,8 +205,9 @@ impl KeyValues {
         let limits = self.router.groups().control().limits();
         let at = self.fixed_timestamp(requester, at).await?;
         let mut by_group = BTreeMap::<_, Vec<Bytes>>::new();
-        keys.iter()
-            .for_each(|key| by_group.entry(catalog.range_of(key).group).or_default().push(key.clone()));
+        for key in keys {
+            by_group.entry(catalog.range_of(key).group).or_default().push(key.clone());
+        }
         let read = |(id, keys): (GroupId, Vec<Bytes>)| async move {
             let route = self.route(requester, catalog, id, CallKind::Read);
             let values = route.run(&GetMany, &(keys, ReadAt::Timestamp(at))).await?;
@@ -208,7 +215,8 @@ impl KeyValues {
         };
         let mut values: BTreeMap<_, _> =
             try_join_all(by_group.into_iter().map(read)).await?.into_iter().collect();
-        let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        let mut found = Vec::with_capacity(keys.len());
+        let mut bytes = 0;
         for value in keys.iter().map_while(|key| values.get_mut(&catalog.range_of(key).group)?.next()) {
             bytes += value.as_ref().map_or(0, |found| found.value.len());
             if bytes > limits.page_bytes && !found.is_empty() {

@@ -1,4 +1,8 @@
 //! Scans. A scan of several groups reads one group after the other, all at the same timestamp.
+//!
+//! The client carries the position and the timestamp in a token, so any node can serve the next page. Garbage
+//! collection may remove the versions at that timestamp meanwhile. To prevent that, a long scan takes a *hold*: a lease
+//! on the timestamp, which each page renews.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -63,6 +67,7 @@ pub(super) fn register(kv: &KeyValues) {
 }
 
 impl KeyValues {
+    /// Reads one page of a range. The token of the page continues the scan.
     pub async fn scan(
         &self,
         requester: Requester<'_>,
@@ -102,8 +107,11 @@ impl KeyValues {
         if direction == Direction::Backward {
             segments.reverse();
         }
-        let (limits, wanted) = (*self.router.groups().control().limits(), scan.limit.unwrap_or(usize::MAX));
-        let (mut pairs, mut bytes, mut unread) = (Vec::new(), 0, &segments[..]);
+        let limits = *self.router.groups().control().limits();
+        let wanted = scan.limit.unwrap_or(usize::MAX);
+        let mut pairs = Vec::new();
+        let mut bytes = 0;
+        let mut unread = &segments[..];
         let position = loop {
             let [Segment { span: Span { start, end }, group }, later @ ..] = unread else { break None };
             let room = wanted.min(limits.page_pairs) - pairs.len();
@@ -111,14 +119,13 @@ impl KeyValues {
             if room == 0 || bytes >= limits.page_bytes || is_long {
                 break Some(if direction == Direction::Forward { start.clone() } else { end.clone() });
             }
-            let (start, end, at, limit) = (start.clone(), end.clone(), ReadAt::Timestamp(at), Some(room));
             let part = RangeScan {
-                start,
-                end,
-                at,
+                start: start.clone(),
+                end: end.clone(),
+                at: ReadAt::Timestamp(at),
                 direction,
                 keys_only,
-                limit,
+                limit: Some(room),
                 token: None,
                 resumes: true,
                 hold: None,
@@ -165,8 +172,9 @@ impl KeyValues {
         let interval = self.retention.min(MAX_LEASE) / RENEWALS_PER_LEASE;
         loop {
             let next = Instant::now() + interval;
-            let (catalog, request) = (self.router.groups().catalog(), (hold, needed()));
-            if request.1.is_some() {
+            if let Some(at) = needed() {
+                let catalog = self.router.groups().catalog();
+                let request = (hold, Some(at));
                 join_all(
                     catalog
                         .hosted_groups()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_fsm::{CommittedWrite, KeySet, Mutation, Mutations, ReadSet, UnixMillis};
+use elastickv_fsm::{CommittedWrite, KeySet, Mutation, Mutations, ReadSet, UnixMillis, request_created_at};
 use elastickv_mvcc::expiry;
 use elastickv_sys::pause_point;
 use elastickv_txn::{DeleteRangeResult, KeyCondition, LimitError, WriteError, WriteRequest};
@@ -23,6 +23,7 @@ use crate::privilege::{Action, Role};
 /// future, one user could block the writes of all others. A group cannot fill its table of ids within this time.
 const MAX_USER_CLOCK_LEAD_MS: u64 = 5_000;
 
+/// When a value becomes invisible.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
     Never,
@@ -40,6 +41,7 @@ pub enum Change {
     Delete { key: Bytes },
 }
 
+/// Changes that take effect together, and only if all reads and conditions are still valid.
 #[derive(Default, Debug)]
 pub struct Write<'a> {
     /// Makes the write idempotent.
@@ -73,7 +75,7 @@ impl Change {
     }
 }
 
-/// The request contains the TTL of each mutation.
+/// Commits a write on the leader of its first key. The request contains the TTL of each mutation.
 struct CommitWrite(CrossGroupCommitter);
 
 impl Procedure for CommitWrite {
@@ -119,6 +121,7 @@ impl CommitWrite {
         Ok(done)
     }
 
+    /// Fails with a moved range if the catalog of this node disagrees with the ownership of `group`.
     async fn write_across_groups(
         &self,
         group: &Arc<Group>,

@@ -1,4 +1,7 @@
-//! Adds, changes and removes users.
+//! Adds, changes and removes users, with optimistic concurrency.
+//!
+//! Some rules concern all users: names are unique, and one administrator must remain. A change is therefore planned on
+//! the whole table, and commits only if the version row is unchanged. After a conflict, the node plans it again.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -12,7 +15,8 @@ use tokio::time::Instant;
 
 use super::{ReloadUsers, USER_TAG, UserRegistry, VERSION_KEY};
 use crate::access::{
-    Grant, OldSecrets, Requester, Secrets, StoredAccessKey, User, UserLimits, UserTable, hash_token,
+    Grant, OldSecrets, Requester, Secrets, StoredAccessKey, TOKEN_PREFIX, User, UserLimits, UserTable,
+    hash_token,
 };
 use crate::calls::MemberInfo;
 use crate::error::{ErrorKind, StoreError};
@@ -96,7 +100,9 @@ impl Privileges {
         let mut privileges = Self::default();
         for text in texts {
             match Role::OF_USERS.into_iter().find(|role| role.to_string() == *text) {
-                Some(role) => drop(privileges.roles.insert(role)),
+                Some(role) => {
+                    privileges.roles.insert(role);
+                }
                 None => privileges.grants.push(text.parse().map_err(UserError::Invalid)?),
             }
         }
@@ -105,14 +111,18 @@ impl Privileges {
 
     fn grant_to(&self, user: &mut User) -> Result<(), UserError> {
         user.roles.extend(&self.roles);
-        self.grants.iter().for_each(|grant| grant.add_to(&mut user.grants));
+        for grant in &self.grants {
+            grant.add_to(&mut user.grants);
+        }
         if user.grants.len() > MAX_GRANTS { Err(too_many_grants()) } else { Ok(()) }
     }
 
     /// There are no exceptions to a grant. So a revocation that would leave the access in place is refused.
     fn revoke_from(&self, user: &mut User) -> Result<(), UserError> {
         user.roles.retain(|role| !self.roles.contains(role));
-        self.grants.iter().for_each(|grant| grant.remove_from(&mut user.grants));
+        for grant in &self.grants {
+            grant.remove_from(&mut user.grants);
+        }
         match self.grants.iter().find_map(|grant| Some((grant, grant.remains_in(&user.grants)?))) {
             Some((revoked, other)) => Err(UserError::Invalid(format!(
                 "revoking {revoked} would have no full effect, because {} also has {other}; revoke that grant too",
@@ -234,15 +244,26 @@ impl UserRegistry {
             UserChange::Remove => {}
         }
         let user = Some(user).filter(|_| !matches!(change, UserChange::Remove));
+        self.check_administrator_remains(all, name, user.as_ref())?;
+        Ok(ChangedUser { has_changed: user.as_ref() != old, user, secrets, unconfirmed: Vec::new() })
+    }
+
+    /// `new` is the user after the change, or `None` after a removal.
+    fn check_administrator_remains(
+        &self,
+        all: &UserTable,
+        name: &str,
+        new: Option<&User>,
+    ) -> Result<(), UserError> {
         let is_admin = |user: &User| user.roles.contains(&Role::Admin);
         let has_other_admin = || {
             self.authenticator.file_has_administrator()
                 || all.users().any(|other| other.name != name && is_admin(other))
         };
-        if old.is_some_and(is_admin) && !user.as_ref().is_some_and(is_admin) && !has_other_admin() {
+        if all.get(name).is_some_and(is_admin) && !new.is_some_and(is_admin) && !has_other_admin() {
             return Err(UserError::LastAdministrator(name.to_owned()));
         }
-        Ok(ChangedUser { has_changed: user.as_ref() != old, user, secrets, unconfirmed: Vec::new() })
+        Ok(())
     }
 
     fn check_new_user(&self, all: &UserTable, name: &str) -> Result<(), UserError> {

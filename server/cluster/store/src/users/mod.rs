@@ -97,6 +97,7 @@ impl UserRegistry {
         }
     }
 
+    /// Brings the copy of this node up to date, and returns it. Without a change, this reads only the version row.
     async fn load(&self, consistency: Consistency) -> Result<Arc<UserTable>, StoreError> {
         let read = self.kv.get(Requester::INTERNAL, &VERSION_KEY, ReadAt::Newest, consistency).await?;
         let version = read.found.map_or(Timestamp::ZERO, |row| row.commit_ts);
@@ -123,7 +124,8 @@ impl UserRegistry {
             for row in page.pairs {
                 table.add_row(&row.value, &earlier);
             }
-            (scan.at, scan.token) = (ReadAt::Timestamp(page.at), page.next);
+            scan.at = ReadAt::Timestamp(page.at);
+            scan.token = page.next;
             if scan.token.is_none() {
                 break;
             }

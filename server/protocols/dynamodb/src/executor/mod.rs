@@ -1,4 +1,4 @@
-//! Executes operations on the leader of their home, with the [`Executor`] of the store.
+//! Executes operations on the leader of their home, with an [`Executor`].
 //!
 //! S3 and SQS use [`elastickv_aws::Commands`], whose commands depend only on their arguments and on the rows. An
 //! operation of DynamoDB needs more, so it is a [`Job`] of its own. It uses the caches of the leader, and its body is

@@ -127,7 +127,7 @@ impl Access {
     }
 
     pub fn check(&mut self, roles: &[Role], call: &str) -> Result<()> {
-        // The store always checks privileged calls, because it writes them to the audit log.
+        // `AccessControl` always checks privileged calls, because it writes them to the audit log.
         if self.is_checked && roles.iter().all(|role| !role.is_privileged() && self.has_role(*role)) {
             return Ok(());
         }

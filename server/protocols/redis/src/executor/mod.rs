@@ -1,4 +1,4 @@
-//! Executes requests on the leader of their home, with the [`Executor`] of the store.
+//! Executes requests on the leader of their home, with an [`Executor`].
 //!
 //! A request that may write is a [`job`]. Plain reads run in parallel, each on its own snapshot. Reads with scripts run
 //! on the [`script_threads`].

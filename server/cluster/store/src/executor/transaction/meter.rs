@@ -68,7 +68,8 @@ impl Meter {
 
     /// Makes this the meter of a client's read. The read is cancelled when the result is dropped.
     pub(crate) fn limit(&mut self, large_keys: LargeKeys, is_first_slice: bool) -> CancelOnDrop {
-        (self.large_keys, self.is_first_slice) = (Some(large_keys), is_first_slice);
+        self.large_keys = Some(large_keys);
+        self.is_first_slice = is_first_slice;
         CancelOnDrop(self.shared.clone())
     }
 

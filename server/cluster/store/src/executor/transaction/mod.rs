@@ -6,11 +6,10 @@
 //! Time stands still during a transaction, so a key may expire between its read and the commit. This is a conflict only
 //! if the commit would bring the expired key back. Otherwise, a transaction that reads many short-lived keys could
 //! never commit.
-//!
-//! The buffer is a stack of layers, one for each open savepoint. A read searches the layers from the top.
 
 mod meter;
 mod snapshot;
+mod write_buffer;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -32,10 +31,12 @@ use crate::entries::entry_of;
 use crate::error::StoreError;
 use crate::groups::{Access, Group, is_sampled};
 use crate::names::{NameHash, NameSecret};
-use snapshot::Snapshot;
+use snapshot::{Snapshot, StoredPage};
+use write_buffer::{WriteBuffer, size_of_row};
 
 pub use meter::Meter;
 pub(super) use snapshot::{MAX_PREFETCHED_KEYS, Obstacles, register};
+pub use write_buffer::{Row, WriteSize};
 
 /// The maximum number of rows that the open savepoints may change together.
 const MAX_SAVEPOINT_ROWS: usize = 250_000;
@@ -59,14 +60,6 @@ pub enum Freshness {
     Settled,
 }
 
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-#[debug("Row({} bytes)", value.len())]
-pub struct Row {
-    pub value: Bytes,
-    /// Unix time in milliseconds. The row is invisible from this time on.
-    pub expire_at: Option<u64>,
-}
-
 /// The result of one step of a scan.
 #[derive(derive_more::Debug)]
 #[debug("RowPage({} rows)", rows.len())]
@@ -76,20 +69,7 @@ pub struct RowPage {
     pub next: Option<Bytes>,
 }
 
-/// The size of buffered writes.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct WriteSize {
-    pub rows: usize,
-    pub bytes: usize,
-}
-
-/// Buffered writes. `None` is a deletion.
-#[derive(Default)]
-struct WriteLayer {
-    rows: BTreeMap<Bytes, Option<Row>>,
-    bytes: usize,
-}
-
+/// The read set that the commit validates, and a cache of the rows.
 #[derive(Default)]
 struct RecordedReads {
     /// The keys, and the expiry times of their stored rows.
@@ -108,15 +88,15 @@ struct RecordedReads {
 
 /// All methods may wait for the disk, so they must not run on the threads of the async runtime.
 #[derive(derive_more::Debug)]
-#[debug("Transaction(at {})", view.timestamp())]
+#[debug("Transaction(at {})", snapshot.timestamp())]
 pub struct Transaction {
-    view: Snapshot,
+    snapshot: Snapshot,
     now_ms: u64,
     wall_ms: u64,
     ttl_start_ms: u64,
     limits: Limits,
     records_reads: bool,
-    layers: RefCell<Vec<WriteLayer>>,
+    writes: RefCell<WriteBuffer>,
     reads: RefCell<RecordedReads>,
     /// Set while a sampled request runs.
     accesses: RefCell<Option<Vec<Access>>>,
@@ -131,10 +111,18 @@ pub(crate) struct PendingTransaction {
     group: Arc<Group>,
     others: BTreeSet<GroupId>,
     point: ReadPoint,
-    /// The wall time, and the latest time that may be correct. If the ceiling cannot be raised, the snapshot is older.
-    /// A TTL must not start in the past then.
-    wall_times: [Timestamp; 2],
+
+    wall_times: WallTimes,
     pub meter: Meter,
+}
+
+/// If the ceiling of the clock cannot be raised, a snapshot is older than these times. A TTL must not start in the
+/// past then.
+#[derive(Debug)]
+pub(crate) struct WallTimes {
+    pub current: Timestamp,
+    /// The latest time that may be correct.
+    pub latest: Timestamp,
 }
 
 /// What remains of a transaction after its snapshot is closed.
@@ -154,7 +142,7 @@ impl PendingTransaction {
         group: Arc<Group>,
         others: BTreeSet<GroupId>,
         point: ReadPoint,
-        wall_times: [Timestamp; 2],
+        wall_times: WallTimes,
     ) -> Self {
         Self {
             meter: Meter::new(&router.groups().control().memory().new_account()),
@@ -169,19 +157,18 @@ impl PendingTransaction {
 
     /// Opens the snapshot. May block the thread.
     pub fn open(self, records_reads: bool) -> Result<Transaction, StoreError> {
-        let Self { router, names, group, others, point, wall_times: [wall_time, latest_wall_time], meter } =
-            self;
+        let Self { router, names, group, others, point, wall_times, meter } = self;
         let limits = *group.limits();
-        let view = Snapshot::new(router, names, group, point.open()?, others);
-        let now_ms = view.now().max(wall_time).unix_ms();
+        let snapshot = Snapshot::new(router, names, group, point.open()?, others);
+        let now_ms = snapshot.now().max(wall_times.current).unix_ms();
         Ok(Transaction {
-            view,
+            snapshot,
             now_ms,
-            wall_ms: wall_time.unix_ms(),
-            ttl_start_ms: now_ms.max(latest_wall_time.unix_ms()),
+            wall_ms: wall_times.current.unix_ms(),
+            ttl_start_ms: now_ms.max(wall_times.latest.unix_ms()),
             limits,
             records_reads,
-            layers: RefCell::new(vec![WriteLayer::default()]),
+            writes: RefCell::default(),
             reads: RefCell::default(),
             accesses: RefCell::default(),
             meter,
@@ -211,17 +198,17 @@ impl Transaction {
 
     /// The timestamp of the snapshot.
     pub fn timestamp(&self) -> Timestamp {
-        self.view.timestamp()
+        self.snapshot.timestamp()
     }
 
     /// When the last restore began that has changed keys of the home group.
     pub fn last_restore(&self) -> Timestamp {
-        self.view.last_restore()
+        self.snapshot.last_restore()
     }
 
     /// Makes [`Self::timestamp`] cover the acknowledged writes of these keys, without reading them.
     pub fn cover(&self, start: &[u8], end: &[u8]) {
-        self.view.check_span(KeySpan { start, end });
+        self.snapshot.check_span(KeySpan { start, end });
     }
 
     pub fn meter(&self) -> &Meter {
@@ -230,39 +217,41 @@ impl Transaction {
 
     /// A keyed hash of a name, for the key of a row. It never changes during the life of a cluster.
     pub fn hash_name(&self, name: &[u8]) -> NameHash {
-        self.view.hash_name(name)
+        self.snapshot.hash_name(name)
     }
 
     /// Whether the home group serves a key. Any other key makes the request slower.
     pub fn is_at_home(&self, key: &[u8]) -> bool {
-        self.view.serves(KeySet::Key(key))
+        self.snapshot.serves(KeySet::Key(key))
     }
 
     /// Whether the current run will be discarded, because some rows only seemed to be missing.
     pub fn is_incomplete(&self) -> bool {
-        self.view.has_obstacles()
+        self.snapshot.has_obstacles()
     }
 
     pub(crate) fn is_local(&self) -> bool {
-        self.view.is_local()
+        self.snapshot.is_local()
     }
 
     pub(crate) fn take_obstacles(&self) -> Option<Obstacles> {
-        self.view.take_obstacles()
+        self.snapshot.take_obstacles()
     }
 
     pub(crate) fn check_reads(&self) -> Result<(), StoreError> {
-        self.view.check_reads()
+        self.snapshot.check_reads()
     }
 
     /// Runs one request of a client. Some requests are sampled, to find the hot keys.
     pub fn request<T>(&self, work: impl FnOnce() -> T) -> T {
         self.accesses.replace(is_sampled().then(Vec::new));
         let result = work();
-        for Access { key, is_write } in
-            self.accesses.take().filter(|_| !self.is_incomplete()).unwrap_or_default()
+        if let Some(accesses) = self.accesses.take()
+            && !self.is_incomplete()
         {
-            self.view.group.record_access(&key, is_write);
+            for access in accesses {
+                self.snapshot.group.record_access(&access.key, access.is_write);
+            }
         }
         result
     }
@@ -282,6 +271,7 @@ impl Transaction {
         self.records_reads && !self.is_incomplete()
     }
 
+    /// Reads a row. If it changes before the commit, the transaction has a conflict.
     pub fn get(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
         let row = self.get_unvalidated(key)?;
         if self.is_recording() && self.written(key).is_none() {
@@ -318,7 +308,7 @@ impl Transaction {
         self.limits.check_key(key)?;
         let mut is_in_reach = true;
         let stored = self.meter.load(key, || {
-            let stored = self.view.get(key)?;
+            let stored = self.snapshot.get(key)?;
             is_in_reach = stored.is_some();
             Ok(stored.flatten())
         })?;
@@ -333,7 +323,7 @@ impl Transaction {
 
     /// Fills the cache with the rows of other groups. Otherwise, each of them would need a call.
     pub(crate) fn prefetch<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> Result<(), StoreError> {
-        for (key, stored) in self.view.get_from_others(keys.into_iter().cloned().collect())? {
+        for (key, stored) in self.snapshot.get_from_others(keys.into_iter().cloned().collect())? {
             let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
             self.reads.borrow_mut().cache_row(&key, row);
         }
@@ -344,7 +334,7 @@ impl Transaction {
     pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<bool, StoreError> {
         self.limits.check_key(key)?;
         self.meter.check(key.len())?;
-        let has_changed = self.view.changed_after(key, timestamp)?;
+        let has_changed = self.snapshot.changed_after(key, timestamp)?;
         if self.is_recording() {
             self.reads.borrow_mut().keys.entry(key.clone()).or_default();
         }
@@ -405,7 +395,8 @@ impl Transaction {
             self.note_access(start, false);
         }
         let span = Span { start: start.clone(), end: end.clone() };
-        let (pairs, next) = self.view.scan(span, direction, limit, self.limits.page_bytes, gaps)?;
+        let StoredPage { pairs, next } =
+            self.snapshot.scan(span, direction, limit, self.limits.page_bytes, gaps)?;
         let bytes = pairs.iter().map(|pair| CACHE_ENTRY_BYTES + pair.key.len() + pair.value.len()).sum();
         self.meter.record_rows(bytes, bytes + self.reads.borrow().cached_bytes)?;
         let (start, end) = match direction {
@@ -415,8 +406,8 @@ impl Transaction {
         let stored = pairs.into_iter().map(|pair| (pair.key, self.visible(pair.value, pair.expire_at)));
         let mut rows: BTreeMap<_, _> = stored.collect();
         record(start, end, rows.len());
-        for layer in self.layers.borrow().iter() {
-            let written = layer.rows.range::<Bytes, _>((Bound::Included(start), Bound::Excluded(end)));
+        for layer in self.writes.borrow().layers() {
+            let written = layer.range::<Bytes, _>((Bound::Included(start), Bound::Excluded(end)));
             rows.extend(written.map(|(key, row)| (key.clone(), row.clone())));
         }
         let rows =
@@ -425,8 +416,10 @@ impl Transaction {
         Ok(RowPage { rows, next })
     }
 
+    /// Buffers a write. A row that has already expired deletes the key.
     pub fn put(&self, key: Bytes, row: Row) -> Result<(), StoreError> {
-        let (found, limit) = (row.value.len(), self.limits.value_bytes);
+        let found = row.value.len();
+        let limit = self.limits.value_bytes;
         if found > limit {
             return Err(LimitError::ValueTooLarge { found, limit }.into());
         }
@@ -440,53 +433,50 @@ impl Transaction {
 
     /// Runs `work`. If it fails, its writes are undone. The size limits of a write apply to the outermost savepoint.
     pub fn savepoint<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-        self.layers.borrow_mut().push(WriteLayer::default());
+        self.writes.borrow_mut().open_savepoint();
         let result = work();
-        let mut layers = self.layers.borrow_mut();
-        if let (Some(top), Some(below), true) = (layers.pop(), layers.last_mut(), result.is_ok()) {
-            below.merge(top);
-        }
+        self.writes.borrow_mut().close_savepoint(result.is_ok());
         result
     }
 
     /// Calls `visit` for each key that was written since the innermost savepoint.
     pub fn for_each_written_key(&self, visit: impl FnMut(&Bytes)) {
-        self.layers.borrow().last().into_iter().flat_map(|layer| layer.rows.keys()).for_each(visit);
+        self.writes.borrow().keys_since_savepoint().for_each(visit);
     }
 
     pub(crate) fn has_written_since_savepoint(&self) -> bool {
-        self.layers.borrow().last().is_some_and(|layer| !layer.rows.is_empty())
+        self.writes.borrow().keys_since_savepoint().next().is_some()
     }
 
+    /// No savepoint may be open.
     pub(crate) fn discard_writes(&self) {
-        self.layers.borrow_mut().fill_with(WriteLayer::default);
+        self.writes.take();
     }
 
     pub fn write_size(&self) -> WriteSize {
-        WriteSize::of(&self.layers.borrow())
+        self.writes.borrow().size()
     }
 
     fn write(&self, key: Bytes, row: Option<Row>) -> Result<(), StoreError> {
         self.limits.check_key(&key)?;
-        self.view.check_write(&key);
+        self.snapshot.check_write(&key);
         self.note_access(&key, true);
-        let mut layers = self.layers.borrow_mut();
-        if let Some(top) = layers.last_mut() {
-            top.insert(key, row);
-        }
-        let WriteSize { rows, bytes } = WriteSize::of(layers.get(1..).unwrap_or_default());
+        let mut writes = self.writes.borrow_mut();
+        writes.insert(key, row);
+        let WriteSize { rows, bytes } = writes.size_of_savepoints();
         if rows > MAX_SAVEPOINT_ROWS {
             return Err(LimitError::TooManyMutations { found: rows, limit: MAX_SAVEPOINT_ROWS }.into());
         }
-        match bytes > self.limits.write_bytes {
-            true => Err(LimitError::WriteTooLarge { found: bytes, limit: self.limits.write_bytes }.into()),
-            false => Ok(()),
+        if bytes > self.limits.write_bytes {
+            Err(LimitError::WriteTooLarge { found: bytes, limit: self.limits.write_bytes }.into())
+        } else {
+            Ok(())
         }
     }
 
     /// The buffered state of a key, or `None` if this transaction has not written the key.
     fn written(&self, key: &Bytes) -> Option<Option<Row>> {
-        self.layers.borrow().iter().rev().find_map(|layer| layer.rows.get(key).cloned())
+        self.writes.borrow().layers().rev().find_map(|layer| layer.get(key).cloned())
     }
 
     fn is_alive(&self, row: &Row) -> bool {
@@ -501,34 +491,36 @@ impl Transaction {
         is_alive.then_some(row)
     }
 
+    /// Closes the snapshot. Fails if the reads are too large to validate.
     pub(crate) fn finish(self) -> Result<FinishedTransaction, StoreError> {
         self.check_reads()?;
-        let (group, catalog) =
-            (self.view.group.clone(), (!self.is_local()).then(|| self.view.catalog().clone()));
+        let group = self.snapshot.group.clone();
+        let catalog = (!self.is_local()).then(|| self.snapshot.catalog().clone());
         let (reads, first_expiry, mutations) = self.into_write()?;
         let write = WriteRequest { reads, mutations, ..WriteRequest::default() };
         Ok(FinishedTransaction { group, catalog, write, first_expiry })
     }
 
     fn into_write(self) -> Result<(Option<ReadSet>, Option<ValueExpiry>, Mutations), StoreError> {
-        let (layers, mut recorded) = (self.layers.into_inner(), self.reads.into_inner());
-        for (key, row) in layers.iter().flat_map(|layer| &layer.rows) {
+        let writes = self.writes.into_inner();
+        let mut recorded = self.reads.into_inner();
+        // A write that extends the life of a key must commit before the old expiry.
+        for (key, row) in writes.layers().flatten() {
             if let (Some(row), Some(&Some(old_expiry))) = (row, recorded.keys.get(key))
                 && row.expire_at.is_none_or(|new_expiry| new_expiry > old_expiry)
             {
                 recorded.require_unexpired(key);
             }
         }
-        let mutations =
-            Mutations::of(layers.iter().flat_map(|layer| &layer.rows).map(|(key, row)| match row {
-                Some(Row { value, expire_at }) => {
-                    Mutation::Put { key, value, expire_at: expire_at.unwrap_or(expiry::NEVER) }
-                }
-                None => Mutation::Delete { key },
-            }));
+        let mutations = Mutations::of(writes.layers().flatten().map(|(key, row)| match row {
+            Some(Row { value, expire_at }) => {
+                Mutation::Put { key, value, expire_at: expire_at.unwrap_or(expiry::NEVER) }
+            }
+            None => Mutation::Delete { key },
+        }));
         let mutations = mutations.map_err(LimitError::from)?;
         let has_reads = !(recorded.keys.is_empty() && recorded.ranges.is_empty());
-        if (mutations.is_empty() && self.view.is_local())
+        if (mutations.is_empty() && self.snapshot.is_local())
             || !has_reads
             || SafetyRule::LocalReadSets.is_disabled()
         {
@@ -540,10 +532,11 @@ impl Transaction {
             recorded.first_expiry = expiring.map(|(&at, key)| ValueExpiry { key: key.clone(), at });
         }
         let zero = || WriteError::Damaged("timestamp zero cannot be read".to_owned());
-        let mut reads = ReadSet::builder(self.view.timestamp()).ok_or_else(zero)?;
+        let mut reads = ReadSet::builder(self.snapshot.timestamp()).ok_or_else(zero)?;
         recorded.keys.keys().try_for_each(|key| reads.key(key)).map_err(LimitError::from)?;
         reads.spans(recorded.ranges.iter().map(|(start, end)| KeySpan { start, end }).collect());
-        let (reads, Limits { validated_rows, page_bytes, .. }) = (reads.build(), self.limits);
+        let reads = reads.build();
+        let Limits { validated_rows, page_bytes, .. } = self.limits;
         if recorded.scanned_rows > validated_rows
             || recorded.bytes > MAX_RECORDED_BYTES
             || reads.encoded_len() > 4 * page_bytes
@@ -554,34 +547,8 @@ impl Transaction {
     }
 }
 
-fn size_of_row(key: &Bytes, row: Option<&Row>) -> usize {
-    key.len() + row.map_or(0, |row| row.value.len())
-}
-
-impl WriteLayer {
-    fn merge(&mut self, newer: Self) {
-        match self.rows.is_empty() {
-            true => *self = newer,
-            false => newer.rows.into_iter().for_each(|(key, row)| self.insert(key, row)),
-        }
-    }
-
-    fn insert(&mut self, key: Bytes, row: Option<Row>) {
-        self.bytes += size_of_row(&key, row.as_ref());
-        if let Some(replaced) = self.rows.insert(key.clone(), row) {
-            self.bytes -= size_of_row(&key, replaced.as_ref());
-        }
-    }
-}
-
-impl WriteSize {
-    fn of(layers: &[WriteLayer]) -> Self {
-        let rows = layers.iter().map(|layer| layer.rows.len()).sum();
-        Self { rows, bytes: layers.iter().map(|layer| layer.bytes).sum() }
-    }
-}
-
 impl RecordedReads {
+    /// Counts the bytes even if they do not fit, so that the commit notices the incomplete read set.
     fn has_room_for(&mut self, bytes: usize) -> bool {
         self.bytes += bytes;
         self.bytes <= MAX_RECORDED_BYTES
@@ -594,7 +561,8 @@ impl RecordedReads {
 
     fn cache_row(&mut self, key: &Bytes, row: Option<Row>) {
         if self.cached_bytes > MAX_CACHED_BYTES {
-            (self.cache, self.cached_bytes) = Default::default();
+            self.cache = HashMap::new();
+            self.cached_bytes = 0;
         }
         self.cached_bytes += CACHE_ENTRY_BYTES + size_of_row(key, row.as_ref());
         self.cache.insert(key.clone(), row);

@@ -55,6 +55,7 @@ pub(crate) struct Obstacles {
     pub keys: Vec<Bytes>,
 }
 
+/// Where a snapshot can read a row: in the local store, from the leader of a group, or not in this run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RowLocation {
     Here,
@@ -63,7 +64,11 @@ enum RowLocation {
 }
 
 /// The stored rows of a part of a span, and where the rest of the span begins.
-pub(crate) type StoredPage = (Vec<ScannedPair>, Option<Bytes>);
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct StoredPage {
+    pub pairs: Vec<ScannedPair>,
+    pub next: Option<Bytes>,
+}
 
 #[derive(Serialize, Deserialize)]
 enum RowQuery {
@@ -72,6 +77,7 @@ enum RowQuery {
     Page(RangeScan, Gaps),
 }
 
+/// Only the field that belongs to the [`RowQuery`] is set.
 #[derive(Default, Serialize, Deserialize)]
 struct RowAnswer {
     /// Later keys have no result if the values are large.
@@ -80,6 +86,7 @@ struct RowAnswer {
     page: StoredPage,
 }
 
+/// Reads rows for the snapshot of another leader, at the timestamp of that snapshot.
 struct ReadRows;
 
 impl Procedure for ReadRows {
@@ -94,12 +101,15 @@ impl Procedure for ReadRows {
     ) -> Result<RowAnswer, StoreError> {
         group.wait_for_leadership().await?;
         group.clock().advance_to(*at);
-        let (at, fresh, mut answer) =
-            (ReadAt::Timestamp(*at), Consistency::Linearizable, RowAnswer::default());
+        let at = ReadAt::Timestamp(*at);
+        let fresh = Consistency::Linearizable;
+        let mut answer = RowAnswer::default();
         match query {
             RowQuery::Values(keys) => {
                 answer.values = group.get_many(keys, at, fresh).await?.found;
-                keys.iter().for_each(|key| group.sample(key, 0));
+                for key in keys {
+                    group.sample(key, 0);
+                }
             }
             RowQuery::LastChange(key) => {
                 let history = group.history(key, at, Some(1), fresh).await?.found;
@@ -107,7 +117,8 @@ impl Procedure for ReadRows {
             }
             RowQuery::Page(scan, gaps) => {
                 let page = group.scan_with(scan.clone(), fresh, *gaps).await?.found;
-                answer.page = (page.pairs, page.next.map(|token| token.position().clone()));
+                answer.page =
+                    StoredPage { pairs: page.pairs, next: page.next.map(|token| token.position().clone()) };
             }
         }
         Ok(answer)
@@ -140,8 +151,17 @@ impl Snapshot {
         // have had the answer long before.
         let newest = view.settled.max(view.applied().state.last_commit_ts);
         let at = if others.is_empty() { newest } else { view.settled };
-        let (catalog, obstacles, failure) = Default::default();
-        Self { router, names, group, view, others, at, catalog, obstacles, failure }
+        Self {
+            router,
+            names,
+            group,
+            view,
+            others,
+            at,
+            catalog: OnceCell::new(),
+            obstacles: RefCell::default(),
+            failure: OnceCell::new(),
+        }
     }
 
     pub fn is_local(&self) -> bool {
@@ -179,6 +199,7 @@ impl Snapshot {
         self.failure.get().cloned().map_or(Ok(()), Err)
     }
 
+    /// If the secret is not loaded, this records an obstacle and returns a placeholder.
     pub fn hash_name(&self, name: &[u8]) -> NameHash {
         self.names.hash(name).unwrap_or_else(|| {
             self.obstacles.borrow_mut().needs_name_secret = true;
@@ -190,7 +211,7 @@ impl Snapshot {
         self.view.check_owner(keys).is_ok()
     }
 
-    fn place_at_home(&self, is_blocking: impl Fn(&PreparedTransaction) -> bool) -> RowLocation {
+    fn locate_at_home(&self, is_blocking: impl Fn(&PreparedTransaction) -> bool) -> RowLocation {
         let mut prepared = self.view.applied().state.transactions.prepared.iter();
         match prepared.find(|(_, other)| is_blocking(other)) {
             None => RowLocation::Here,
@@ -203,7 +224,7 @@ impl Snapshot {
         }
     }
 
-    fn place_elsewhere(&self, key: &[u8]) -> RowLocation {
+    fn locate_elsewhere(&self, key: &[u8]) -> RowLocation {
         let group = self.catalog().range_of(key).group;
         if self.others.contains(&group) {
             return RowLocation::At(group);
@@ -212,32 +233,36 @@ impl Snapshot {
         RowLocation::OutOfReach
     }
 
-    fn place(&self, key: &[u8], is_blocking: fn(&PreparedTransaction, KeySet<'_>) -> bool) -> RowLocation {
-        match self.serves(KeySet::Key(key)) {
-            true => self.place_at_home(|other| is_blocking(other, KeySet::Key(key))),
-            false => self.place_elsewhere(key),
+    fn locate(&self, key: &[u8], is_blocking: fn(&PreparedTransaction, KeySet<'_>) -> bool) -> RowLocation {
+        if self.serves(KeySet::Key(key)) {
+            self.locate_at_home(|other| is_blocking(other, KeySet::Key(key)))
+        } else {
+            self.locate_elsewhere(key)
         }
     }
 
     /// Records the obstacles for a write of the key.
     pub fn check_write(&self, key: &[u8]) {
-        self.place(key, PreparedTransaction::uses_any);
+        self.locate(key, PreparedTransaction::uses_any);
     }
 
     /// Records the obstacles for a read of all these keys.
     pub fn check_span(&self, keys: KeySpan<'_>) {
         for segment in self.catalog().segments(keys) {
             let keys = KeySet::Span(segment.span.keys());
-            match self.serves(keys) {
-                true => self.place_at_home(|other| other.writes_any(keys)),
-                false => self.place_elsewhere(&segment.span.start),
+            if self.serves(keys) {
+                self.locate_at_home(|other| other.writes_any(keys))
+            } else {
+                self.locate_elsewhere(&segment.span.start)
             };
         }
     }
 
+    /// Sends the queries in parallel. After a temporary failure, all later queries fail too.
     fn ask(&self, queries: Vec<(GroupId, RowQuery)>) -> Result<Vec<RowAnswer>, StoreError> {
         self.check_reads()?;
-        let (router, at) = (self.router.clone(), self.at);
+        let router = self.router.clone();
+        let at = self.at;
         let answers = task::wait_for(async move {
             let ask = async |(group, query)| router.call_other_group(&ReadRows, group, &(at, query)).await;
             try_join_all(queries.into_iter().map(ask).collect::<Vec<_>>()).await
@@ -255,7 +280,7 @@ impl Snapshot {
 
     /// The outer `None` means that the row is out of reach.
     pub fn get(&self, key: &Bytes) -> Result<Option<Option<ReadValue>>, StoreError> {
-        match self.place(key, PreparedTransaction::writes_any) {
+        match self.locate(key, PreparedTransaction::writes_any) {
             RowLocation::Here => {
                 self.group.sample(key, 0);
                 self.view.rows().get(key, self.at).map(Some).map_err(unreadable)
@@ -265,7 +290,9 @@ impl Snapshot {
             }
             RowLocation::OutOfReach => {
                 let keys = &mut self.obstacles.borrow_mut().keys;
-                keys.extend((keys.len() < MAX_PREFETCHED_KEYS).then(|| key.clone()));
+                if keys.len() < MAX_PREFETCHED_KEYS {
+                    keys.push(key.clone());
+                }
                 Ok(None)
             }
         }
@@ -292,7 +319,7 @@ impl Snapshot {
 
     /// Whether the key has a version after a timestamp. `None` if the row is out of reach.
     pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<Option<bool>, StoreError> {
-        let last_change = match self.place(key, PreparedTransaction::writes_any) {
+        let last_change = match self.locate(key, PreparedTransaction::writes_any) {
             RowLocation::Here => {
                 let rows = self.view.rows();
                 newer_version(rows.view, rows.keyspace, key, timestamp).map_err(unreadable)?
@@ -313,32 +340,42 @@ impl Snapshot {
         gaps: Gaps,
     ) -> Result<StoredPage, StoreError> {
         let (Span { start, end }, boundary) = self.first_segment(span, direction);
-        let (keys, keys_only) = (KeySpan { start: &start, end: &end }, false);
-        let mut place =
-            if self.serves(KeySet::Span(keys)) { RowLocation::Here } else { self.place_elsewhere(&start) };
+        let keys = KeySpan { start: &start, end: &end };
+        let keys_only = false;
+        let mut location =
+            if self.serves(KeySet::Span(keys)) { RowLocation::Here } else { self.locate_elsewhere(&start) };
         let mut page = StoredPage::default();
-        if place == RowLocation::Here && !self.has_obstacles() {
+        if location == RowLocation::Here && !self.has_obstacles() {
             let request =
                 ScanRequest { start: start.clone(), end: end.clone(), at: self.at, direction, keys_only };
             let limit = PageLimit { pairs, bytes, visited: PageLimit::VISITED };
             let found = self.view.rows().scan_with(&request, None, limit, gaps).map_err(unreadable)?;
-            page = (found.pairs, found.next.map(|token| token.position().clone()));
-            let covered = match (&page.1, direction) {
+            page = StoredPage { pairs: found.pairs, next: found.next.map(|token| token.position().clone()) };
+            let covered = match (&page.next, direction) {
                 (None, _) => keys,
                 (Some(next), Direction::Forward) => KeySpan { end: next, ..keys },
                 (Some(next), Direction::Backward) => KeySpan { start: next, ..keys },
             };
-            place = self.place_at_home(|other| other.writes_any(KeySet::Span(covered)));
+            location = self.locate_at_home(|other| other.writes_any(KeySet::Span(covered)));
             self.group.sample(&start, 0);
         }
-        if let RowLocation::At(group) = place
+        if let RowLocation::At(group) = location
             && !self.has_obstacles()
         {
-            let (at, limit, token, hold) = (ReadAt::Timestamp(self.at), Some(pairs.get()), None, None);
-            let scan = RangeScan { start, end, at, direction, keys_only, limit, token, resumes: true, hold };
+            let scan = RangeScan {
+                start,
+                end,
+                at: ReadAt::Timestamp(self.at),
+                direction,
+                keys_only,
+                limit: Some(pairs.get()),
+                token: None,
+                resumes: true,
+                hold: None,
+            };
             page = self.ask_one(group, RowQuery::Page(scan, gaps))?.page;
         }
-        Ok((page.0, page.1.or(boundary)))
+        Ok(StoredPage { pairs: page.pairs, next: page.next.or(boundary) })
     }
 
     /// The part of a span that a scan reads from one group, and the key at which the next part begins.

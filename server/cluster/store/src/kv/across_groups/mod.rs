@@ -5,6 +5,10 @@
 //! other groups          ── Prepare ──                                    ── Settle ──
 //! ```
 //!
+//! A participant *prepares* its part: it validates the reads and locks the keys. The transaction is committed when the
+//! coordinator's group has stored its *record*. Each participant then *settles*: it applies or discards its part, and
+//! releases the locks. When all have settled, the coordinator forgets the record.
+//!
 //! The leader of one group is the coordinator. If it fails, [`recovery`] finishes its transactions. Without
 //! contention, the first attempt of a write is a [`parallel`] commit, which needs only one round before the answer.
 
@@ -43,18 +47,22 @@ const MAX_BACKOFF: Duration = Duration::from_millis(20);
 /// What a transaction does in one group.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum GroupPart {
+    /// `is_summarized` is set for the transactions of the executor, which supply the first expiry of their reads.
     Write { request: WriteRequest, is_summarized: bool },
+    /// The commit of a locking transaction.
     Locks { start_ts: Timestamp, keys: KeyList },
 }
 
+/// A transaction, divided by group.
 pub(crate) struct CommitPlan {
-    /// The share of the coordinator's group.
+    /// The part of the coordinator's group.
     pub own: GroupPart,
     pub others: BTreeMap<GroupId, GroupPart>,
     /// The earliest expiry in the summarized read sets.
     pub first_expiry: Option<ValueExpiry>,
 }
 
+/// The answer of a participant to [`Prepare`].
 #[derive(Serialize, Deserialize)]
 enum Vote {
     Prepared {
@@ -66,6 +74,7 @@ enum Vote {
     Rejected(Vec<StepRejection>),
 }
 
+/// The first phase. After a positive vote, the participant keeps its locks until it learns the outcome.
 struct Prepare;
 
 impl Procedure for Prepare {
@@ -93,6 +102,7 @@ impl Procedure for Prepare {
     }
 }
 
+/// The second phase. A request without a commit timestamp aborts the transaction. Idempotent.
 struct Settle;
 
 impl Procedure for Settle {
@@ -127,7 +137,8 @@ async fn validate(group: &Group, id: TransactionId, share: &GroupPart) -> Result
 
 /// Rejects a part that no group could ever prepare. Otherwise, it would be retried until its deadline.
 fn check_size(request: &WriteRequest) -> Result<(), LimitError> {
-    let (found, limit) = (request.mutations.iter().count(), LockTable::MAX_LOCKS / 2);
+    let found = request.mutations.iter().count();
+    let limit = LockTable::MAX_LOCKS / 2;
     if found > limit {
         return Err(LimitError::TooManyMutations { found, limit });
     }
@@ -189,7 +200,8 @@ impl CrossGroupCommitter {
         group: Arc<Group>,
         plan: CommitPlan,
     ) -> Result<CommittedWrite, StoreError> {
-        let (committer, deadline) = (self.clone(), Instant::now() + self.router.request_timeout());
+        let committer = self.clone();
+        let deadline = Instant::now() + self.router.request_timeout();
         // An attempt must continue if the client goes away, because only the attempt knows its outcome.
         let attempts = task::spawn(async move {
             let mut parallel_deadline = committer.parallel_deadline(&group, &plan);
@@ -198,10 +210,9 @@ impl CrossGroupCommitter {
                     Some(before) => committer.attempt_in_parallel(&group, &plan, before).await,
                     None => committer.attempt(&group, &plan, deadline).await,
                 };
-                match result {
-                    Err(error) if plan.may_retry_after(&error) && Instant::now() + MAX_BACKOFF < deadline => {
-                    }
-                    result => return result,
+                let may_retry = result.as_ref().is_err_and(|error| plan.may_retry_after(error));
+                if !may_retry || Instant::now() + MAX_BACKOFF >= deadline {
+                    return result;
                 }
                 tokio::time::sleep(MAX_BACKOFF * (random::fast_u64() % 100) as u32 / 100).await;
             }
@@ -209,6 +220,7 @@ impl CrossGroupCommitter {
         attempts.await.unwrap_or(Err(StoreError::outcome_unknown()))
     }
 
+    /// One attempt with two rounds of replication. Each attempt has a new transaction id.
     async fn attempt(
         &self,
         group: &Arc<Group>,
@@ -223,7 +235,7 @@ impl CrossGroupCommitter {
             Err(error) if error.kind() == ErrorKind::OutcomeUnknown => return result,
             Err(_) => None,
         };
-        self.settle_in_background(group, (transaction, participants), commit_ts, false);
+        self.settle_in_background(group, transaction, participants, commit_ts, false);
         result
     }
 
@@ -232,12 +244,14 @@ impl CrossGroupCommitter {
     fn settle_in_background(
         &self,
         group: &Arc<Group>,
-        (transaction, participants): (RunningTransaction, Vec<GroupId>),
+        transaction: RunningTransaction,
+        participants: Vec<GroupId>,
         commit_ts: Option<Timestamp>,
         is_staged: bool,
     ) {
         group.coordinated.fetch_add(commit_ts.is_some().into(), Ordering::Relaxed);
-        let (committer, group) = (self.clone(), group.clone());
+        let committer = self.clone();
+        let group = group.clone();
         task::spawn(async move {
             if !is_staged || committer.settle(group.id(), transaction.id, commit_ts).await {
                 pause_point!(TransactionDecided);
@@ -255,9 +269,11 @@ impl CrossGroupCommitter {
         plan: &CommitPlan,
         deadline: Instant,
     ) -> (Vec<GroupId>, Result<CommittedWrite, StoreError>) {
-        let (id, timeout) = (transaction.id, deadline.saturating_duration_since(Instant::now()));
+        let id = transaction.id;
+        let timeout = deadline.saturating_duration_since(Instant::now());
         let prepare = |(participant, share): (&GroupId, &GroupPart)| {
-            let (participant, request) = (*participant, (id, group.id(), share.clone()));
+            let participant = *participant;
+            let request = (id, group.id(), share.clone());
             async move { self.router.call_group(&Prepare, participant, &request, timeout).await }
         };
         let (own, votes) =
@@ -306,7 +322,8 @@ fn count_votes(
     mut votes: Vec<Result<Vote, StoreError>>,
     mut earliest: Option<ValueExpiry>,
 ) -> Result<(ValidatedPart, Timestamp), StoreError> {
-    let (own, mut prepared_at) = (own?, Timestamp::ZERO);
+    let own = own?;
+    let mut prepared_at = Timestamp::ZERO;
     // A key can move after its expired lock was rolled back. Then only its former group knows why it is not locked.
     votes.sort_by_key(
         |vote| matches!(vote, Ok(Vote::Rejected(all)) if all.iter().any(StepRejection::is_not_locked)),

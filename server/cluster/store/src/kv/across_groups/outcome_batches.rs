@@ -25,8 +25,13 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 const SUSPENSION: Duration = Duration::from_millis(20);
 
 type DecidedCommit = (TransactionId, Timestamp);
-/// Each sender gets a message when its commit is settled. The sender is dropped if the batch fails.
-type CommitBatch = (Vec<DecidedCommit>, Vec<oneshot::Sender<()>>);
+
+#[derive(Default, Debug)]
+struct CommitBatch {
+    commits: Vec<DecidedCommit>,
+    /// Each sender gets a message when its commit is settled. The sender is dropped if the batch fails.
+    senders: Vec<oneshot::Sender<()>>,
+}
 
 struct SettleBatch;
 
@@ -134,7 +139,7 @@ impl OutcomeBatches {
         let (done, settled) = oneshot::channel();
         {
             let mut batches = self.next.lock();
-            let (commits, senders) = batches.entry(group).or_insert_with(|| {
+            let CommitBatch { commits, senders } = batches.entry(group).or_insert_with(|| {
                 task::spawn(self.clone().send_batches(group, send));
                 CommitBatch::default()
             });
@@ -148,10 +153,11 @@ impl OutcomeBatches {
     where
         F: Future<Output = Result<(), StoreError>>,
     {
-        while let Some((commits, senders)) = self.take_or_remove(group) {
-            let is_settled = send(commits).await.is_ok();
-            for sender in senders.into_iter().filter(|_| is_settled) {
-                let _ = sender.send(());
+        while let Some(CommitBatch { commits, senders }) = self.take_or_remove(group) {
+            if send(commits).await.is_ok() {
+                for sender in senders {
+                    let _ = sender.send(());
+                }
             }
             drop(timeout(BATCH_INTERVAL, self.suspended_at.subscribe().wait_for(is_recent)).await);
         }
@@ -159,7 +165,7 @@ impl OutcomeBatches {
 
     fn take_or_remove(&self, group: GroupId) -> Option<CommitBatch> {
         let mut batches = self.next.lock();
-        let batch = batches.remove(&group).filter(|(commits, _)| !commits.is_empty())?;
+        let batch = batches.remove(&group).filter(|batch| !batch.commits.is_empty())?;
         batches.insert(group, CommitBatch::default());
         Some(batch)
     }
@@ -183,8 +189,9 @@ mod tests {
         reports: &[u64],
         succeeds: fn(u128) -> bool,
     ) -> (Vec<SentBatch>, Vec<bool>) {
-        let (batches, sent, start) =
-            (OutcomeBatches::default(), Arc::new(Mutex::new(Vec::new())), Instant::now());
+        let batches = OutcomeBatches::default();
+        let sent = Arc::new(Mutex::new(Vec::new()));
+        let start = Instant::now();
         let add = async |time: &u64| {
             sleep_until(start + Duration::from_millis(*time)).await;
             let sent = sent.clone();

@@ -69,6 +69,7 @@ fn tally(votes: Vec<Result<Timestamp, StoreError>>) -> Tally {
     latest.map_or(Tally::Unknown, Tally::Prepared)
 }
 
+/// Returns the vote of a participant for recovery. After the answer `None`, it can no longer prepare the transaction.
 struct FinalVote;
 
 impl Procedure for FinalVote {
@@ -112,14 +113,16 @@ impl CrossGroupCommitter {
         deadline: Timestamp,
     ) -> Result<CommittedWrite, StoreError> {
         let transaction = group.begin_transaction().await?;
-        let (id, participants) = (transaction.id, Vec::from_iter(plan.others.keys().copied()));
+        let id = transaction.id;
+        let participants = Vec::from_iter(plan.others.keys().copied());
         let stage = async {
             let mut part = validate(group, id, &plan.own).await?;
             part.first_expiry = ValueExpiry::earliest(part.first_expiry, plan.first_expiry.clone());
             Ok::<_, StoreError>(group.stage(deadline, &transaction, participants.clone(), part).await?)
         };
         let prepare = |(participant, share): (&GroupId, &GroupPart)| {
-            let (participant, request) = (*participant, (deadline, id, group.id(), share.clone()));
+            let participant = *participant;
+            let request = (deadline, id, group.id(), share.clone());
             async move { self.router.call_group(&PrepareBefore, participant, &request, PREPARE_WINDOW).await }
         };
         let (staged, votes) = tokio::join!(stage, join_all(plan.others.iter().map(prepare)));
@@ -147,7 +150,7 @@ impl CrossGroupCommitter {
             group.clock().advance_to(commit_ts);
             group.coordinated_in_parallel.fetch_add(1, Ordering::Relaxed);
         }
-        self.settle_in_background(group, (transaction, participants), commit_ts, is_staged);
+        self.settle_in_background(group, transaction, participants, commit_ts, is_staged);
         result
     }
 
@@ -161,19 +164,19 @@ impl CrossGroupCommitter {
         own_vote: Timestamp,
     ) -> Result<TransactionStatus, StoreError> {
         let request = &(id, staged.deadline);
-        let ask = async |participant: &GroupId| match self.was_given_up(*participant) {
-            true => Ok(None),
-            false => {
+        let ask = async |participant: &GroupId| {
+            if self.was_given_up(*participant) {
+                Ok(None)
+            } else {
                 self.router.call_group(&FinalVote, *participant, request, self.router.request_timeout()).await
             }
         };
         let votes = join_all(staged.participants.iter().map(ask)).await;
         // One missing prepare decides the outcome, even if other participants do not answer.
-        let commit_ts = match votes.iter().any(|vote| matches!(vote, Ok(None))) {
-            true => None,
-            false => {
-                votes.into_iter().try_fold(Some(own_vote), |latest, vote| vote.map(|at| latest.max(at)))?
-            }
+        let commit_ts = if votes.iter().any(|vote| matches!(vote, Ok(None))) {
+            None
+        } else {
+            votes.into_iter().try_fold(Some(own_vote), |latest, vote| vote.map(|at| latest.max(at)))?
         };
         let commit_ts = commit_ts.filter(|_| !SafetyRule::StagedRecovery.is_disabled());
         Ok(commit_ts.map_or(TransactionStatus::Aborted, TransactionStatus::Committed))

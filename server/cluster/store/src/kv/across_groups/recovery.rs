@@ -22,6 +22,7 @@ use crate::groups::Group;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
+/// Asks the group of the coordinator for the outcome of a transaction.
 struct AskStatus;
 
 impl Procedure for AskStatus {
@@ -63,6 +64,7 @@ impl CrossGroupCommitter {
         Ok(try_join_all(groups.into_iter().map(ask)).await?.contains(&true))
     }
 
+    /// Whether a group has no replicas any more. It will never answer.
     pub(super) fn was_given_up(&self, id: GroupId) -> bool {
         self.router.groups().catalog().groups.get(&id).is_some_and(|group| group.replicas.is_empty())
     }
@@ -107,6 +109,7 @@ async fn recover_transactions(committer: CrossGroupCommitter, group: Arc<Group>)
     }
 }
 
+/// The transactions that have been prepared for a while, and the records that no running task will settle.
 fn unfinished(group: &Group) -> Vec<TransactionId> {
     let transactions = group.group().with_state(|state| state.transactions.clone());
     let recent = group.clock().now().saturating_sub_ms(millis(INTERVAL));

@@ -7,6 +7,7 @@ use elastickv_txn::{KeyCondition, LimitError, WriteRequest};
 use elastickv_types::GroupId;
 
 /// The key whose group coordinates a write and remembers its request id. All attempts of a request have the same key.
+/// A write without keys uses the empty key.
 pub(crate) fn first_key(request: &WriteRequest) -> &[u8] {
     let written = request.mutations.iter().map(|mutation| mutation.key());
     let conditions = request.conditions.iter().map(|condition| &condition.key[..]);
@@ -41,7 +42,8 @@ pub(crate) fn split_write(
     request: &WriteRequest,
 ) -> Result<BTreeMap<GroupId, WriteRequest>, LimitError> {
     let group_of = |key: &[u8]| catalog.range_of(key).group;
-    let (first, mut parts) = (group_of(first_key(request)), Parts { request, by_group: BTreeMap::new() });
+    let first = group_of(first_key(request));
+    let mut parts = Parts { request, by_group: BTreeMap::new() };
     parts.of(first);
     for mutation in request.mutations.iter() {
         parts.of(group_of(mutation.key())).mutations.push(mutation)?;
@@ -50,14 +52,18 @@ pub(crate) fn split_write(
         parts.of(group_of(&condition.key)).conditions.push(condition.clone());
     }
     for key in request.reads.iter().flat_map(ReadSet::keys) {
-        parts.of(group_of(key)).reads.iter_mut().try_for_each(|reads| reads.key(key))?;
+        if let Some(reads) = &mut parts.of(group_of(key)).reads {
+            reads.key(key)?;
+        }
     }
     for segment in request.reads.iter().flat_map(ReadSet::spans).flat_map(|span| catalog.segments(span)) {
-        parts.of(segment.group).reads.iter_mut().for_each(|reads| reads.span(segment.span.keys()));
+        if let Some(reads) = &mut parts.of(segment.group).reads {
+            reads.span(segment.span.keys());
+        }
     }
     let build = |(group, PartBuilder { reads, conditions, mutations })| {
-        let (request_id, reads) =
-            (request.request_id.filter(|_| group == first), reads.map(ReadSetBuilder::build));
+        let request_id = request.request_id.filter(|_| group == first);
+        let reads = reads.map(ReadSetBuilder::build);
         (group, WriteRequest { request_id, reads, conditions, mutations: mutations.build() })
     };
     Ok(parts.by_group.into_iter().map(build).collect())

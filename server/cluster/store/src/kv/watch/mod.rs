@@ -56,15 +56,25 @@ impl KeyValues {
     ) -> Result<BoxStream<'static, Result<ChangeBatch, StoreError>>, StoreError> {
         requester.identity.require(Role::Read)?;
         let end = &requester.range_end(Action::Read, start, end)?;
-        let (span, request_id) = (KeySpan { start, end }.to_span(), requester.request_id.to_owned());
-        let (after, closed) = match self.spans_by_group(&span).keys().eq([&GroupId::CONTROL]) {
-            true => self.catch_up(&request_id, after).await.map(|at| (at, at))?,
-            false => (self.fixed_timestamp(requester, after).await?, Timestamp::ZERO),
+        let span = KeySpan { start, end }.to_span();
+        let request_id = requester.request_id.to_owned();
+        let is_control_only = self.spans_by_group(&span).keys().eq([&GroupId::CONTROL]);
+        let after = if is_control_only {
+            self.catch_up(&request_id, after).await?
+        } else {
+            self.fixed_timestamp(requester, after).await?
         };
-        let (kv, delivered) = (self.clone(), FeedPosition::after(after));
-        let (sources, pending) = Default::default();
-        let mut watch =
-            Watch { kv, span, request_id, sources, pending, delivered, wanted: after, is_started: false };
+        let closed = if is_control_only { after } else { Timestamp::ZERO };
+        let mut watch = Watch {
+            kv: self.clone(),
+            span,
+            request_id,
+            sources: Vec::new(),
+            pending: VecDeque::new(),
+            delivered: FeedPosition::after(after),
+            wanted: after,
+            is_started: false,
+        };
         watch.choose_sources(closed);
         watch.fetch_despite_moves().await?;
         let first = watch.take_batch();
@@ -184,9 +194,12 @@ impl Watch {
         self.sources.iter().map(ChangeSource::position).min().unwrap_or(&self.delivered)
     }
 
+    /// Takes the changes up to the frontier. A batch ends between two commits, unless one commit is too large for it.
     fn take_batch(&mut self) -> ChangeBatch {
-        let (frontier, limits) = (self.frontier().clone(), FeedLimits::default());
-        let (mut changes, mut bytes) = (Vec::<ChangedVersion>::new(), 0);
+        let frontier = self.frontier().clone();
+        let limits = FeedLimits::default();
+        let mut changes = Vec::<ChangedVersion>::new();
+        let mut bytes = 0;
         self.delivered = loop {
             let Some(next) = self.pending.front().filter(|next| next.position() <= frontier) else {
                 break frontier;
