@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use elastickv_consensus::GroupHandle;
 use elastickv_proto::v1;
 use elastickv_ranges::Balancer;
-use elastickv_store::{Group, NodeState, Store, StoreError};
+use elastickv_store::{Group, HostNode, Store, StoreError};
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -68,7 +68,7 @@ pub struct StoreHost {
     pub serving_state: Arc<ServingState>,
 }
 
-impl NodeState for StoreHost {
+impl HostNode for StoreHost {
     fn cluster_name(&self) -> Option<String> {
         self.identity.cluster().map(|cluster| cluster.name.to_string())
     }

@@ -7,7 +7,7 @@ use elastickv_proto::{
     RawLatestCommitTsResponse, RawPutRequest, RawPutResponse, RawScanAtRequest, RawScanAtResponse,
     ReadConsistency,
 };
-use elastickv_store::{Change, Consistency, Direction, RangeScan, ReadAt, ReadValue, ScannedPair};
+use elastickv_store::{Consistency, Direction, KeyUpdate, RangeScan, ReadAt, ReadValue, ScannedPair};
 use tonic::{Request, Response};
 
 use super::{RpcResult, single_write, wire};
@@ -27,13 +27,13 @@ fn consistency(raw: i32) -> Result<Consistency, ErrorResponse> {
 impl RawKv for Node {
     async fn raw_put(&self, request: Request<RawPutRequest>) -> RpcResult<RawPutResponse> {
         let (caller, RawPutRequest { key, value, request_id, ttl_ms }) = Caller::with_message(request);
-        let put = Change::Put { key, value, expiry: wire::expiry(ttl_ms, 0)? };
+        let put = KeyUpdate::Put { key, value, expiry: wire::expiry(ttl_ms, 0)? };
         single_write::write(self, &caller, &request_id, put).await
     }
 
     async fn raw_delete(&self, request: Request<RawDeleteRequest>) -> RpcResult<RawDeleteResponse> {
         let (caller, RawDeleteRequest { key, request_id }) = Caller::with_message(request);
-        single_write::write(self, &caller, &request_id, Change::Delete { key }).await
+        single_write::write(self, &caller, &request_id, KeyUpdate::Delete { key }).await
     }
 
     async fn raw_get(&self, request: Request<RawGetRequest>) -> RpcResult<RawGetResponse> {

@@ -1,7 +1,7 @@
 //! Executes put and delete requests for a single key.
 
 use elastickv_proto::{DeleteResponse, PutResponse, RawDeleteResponse, RawPutResponse};
-use elastickv_store::{Change, CommittedWrite, Write};
+use elastickv_store::{AtomicWrite, CommittedWrite, KeyUpdate};
 use tonic::Response;
 
 use super::{RpcResult, wire};
@@ -32,9 +32,13 @@ pub async fn write<T: WriteResponse>(
     node: &Node,
     caller: &Caller,
     request_id: &[u8],
-    change: Change,
+    change: KeyUpdate,
 ) -> RpcResult<T> {
-    let write = Write { request_id: wire::request_id(request_id)?, changes: &[change], ..Write::default() };
+    let write = AtomicWrite {
+        request_id: wire::request_id(request_id)?,
+        changes: &[change],
+        ..AtomicWrite::default()
+    };
     let done =
         node.store.kv().write(caller.requester(), &write).await.map_err(|error| node.refusal(error))?;
     Ok(Response::new(T::of(done)))

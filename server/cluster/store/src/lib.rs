@@ -45,7 +45,7 @@ pub use elastickv_txn::{
 pub use access::{
     AUDIT_TARGET, AccessControl, AccessError, AccessKey, ActiveUser, AuditLine, AuthenticationError,
     Authenticator, ConnectionSlot, Credentials, Grant, Identity, OldSecrets, Permissions, Requester,
-    Resource, ResourceKind, Secrets, UNRESTRICTED, User, UserLimits, Users,
+    Resource, ResourceKind, UNRESTRICTED, User, UserLimits, UserSecrets, Users,
 };
 pub use calls::{
     Call, CallKind, CallOrigin, EncodedCall, MemberInfo, Procedure, REPEAT_WINDOW, Router, Transport,
@@ -54,13 +54,13 @@ pub use calls::{
 pub use entries::{EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ListedEntry, entry_of};
 pub use error::{ErrorKind, StepRejection, StoreError};
 pub use executor::{
-    Batch, Executor, Executors, Freshness, Home, Job, MAX_AWAITED_KEYS, Meter, Progress, ReadPace,
-    RequestNumber, Row, RowPage, Transaction, Wait, Work, WriteSize, WriterFailure, WriterFailures,
+    Batch, Executor, Executors, Freshness, Home, Job, MAX_AWAITED_KEYS, Meter, ReadPace, RequestNumber, Row,
+    RowPage, RunOutcome, Transaction, Wait, Work, WriteSize, WriterFailure, WriterFailures,
 };
-pub use groups::{Access, Group, Groups, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
-pub use kv::{Change, ChangeBatch, CrossGroupCommitter, Expiry, KeyValues, Write};
+pub use groups::{Group, Groups, KeyAccess, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
+pub use kv::{AtomicWrite, ChangeBatch, CrossGroupCommitter, Expiry, KeyUpdate, KeyValues};
 pub use names::{NameHash, NameHasher, NameSecret};
-pub use node::NodeState;
+pub use node::HostNode;
 pub use privilege::{Action, Role, Roles};
 pub use store::{Store, StoreParts};
 pub use users::{ChangedUser, NewSecrets, Privileges, UserChange, UserError, UserRegistry};

@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 use crate::access::Requester;
 use crate::calls::{Call, Procedure};
 use crate::error::{ErrorKind, StoreError};
-use crate::kv::{Change, Expiry, KeyValues, Write};
+use crate::kv::{AtomicWrite, Expiry, KeyUpdate, KeyValues};
 
 pub type NameHash = [u8; 16];
 
@@ -158,8 +158,11 @@ impl NameSecret {
                 return Ok(stored.value);
             }
             let conditions = &[KeyCondition { key: key.clone(), expected: ExpectedKeyState::Absent }];
-            let changes = &[Change::Put { key: key.clone(), value: value.clone(), expiry: Expiry::Never }];
-            match self.kv.write(Requester::INTERNAL, &Write { conditions, changes, ..Write::default() }).await
+            let changes = &[KeyUpdate::Put { key: key.clone(), value: value.clone(), expiry: Expiry::Never }];
+            match self
+                .kv
+                .write(Requester::INTERNAL, &AtomicWrite { conditions, changes, ..AtomicWrite::default() })
+                .await
             {
                 Err(error) if !matches!(error.kind(), ErrorKind::Conflict | ErrorKind::OutcomeUnknown) => {
                     return Err(error);

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 /// The state of this node.
-pub trait NodeState: Debug + Send + Sync {
+pub trait HostNode: Debug + Send + Sync {
     /// `None` until the node has created or joined a cluster.
     fn cluster_name(&self) -> Option<String>;
     fn is_stopping(&self) -> bool;

@@ -14,7 +14,7 @@ use crate::executor::Executors;
 use crate::groups::{Group, Groups};
 use crate::kv::KeyValues;
 use crate::names::NameSecret;
-use crate::node::NodeState;
+use crate::node::HostNode;
 use crate::users::UserRegistry;
 
 /// What a [`Store`] needs from the server.
@@ -23,7 +23,7 @@ pub struct StoreParts {
     pub groups: Groups,
     /// Runs the background tasks of the node.
     pub supervisor: Supervisor,
-    pub node: Arc<dyn NodeState>,
+    pub node: Arc<dyn HostNode>,
     pub transport: Arc<dyn Transport>,
     pub authenticator: Arc<dyn Authenticator>,
     pub random: SharedRandom,
@@ -41,7 +41,7 @@ pub struct StoreParts {
 pub struct Store(Arc<StoreState>);
 
 struct StoreState {
-    node: Arc<dyn NodeState>,
+    node: Arc<dyn HostNode>,
     router: Router,
     access: AccessControl,
     kv: KeyValues,

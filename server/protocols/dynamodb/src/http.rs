@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde::de::{self, Deserializer, IgnoredAny, SeqAccess, Visitor};
 
 use crate::error::{Error, Exception, Result};
-use crate::executor::{Call, OperationResponse};
+use crate::executor::{OperationCall, OperationResponse};
 use crate::operations::settings::DESCRIBE_ENDPOINTS;
 use crate::operations::{self, Operation, TableAccess};
 use crate::service::DynamodbService;
@@ -137,7 +137,7 @@ impl Exchange<'_> {
         }
     }
 
-    fn admit(&self, body: &Bytes) -> Result<(Call, TableAccess, Identity)> {
+    fn admit(&self, body: &Bytes) -> Result<(OperationCall, TableAccess, Identity)> {
         let operation = self.operation.ok_or_else(|| Error::new(Exception::UnknownOperation, ""))?;
         let signature = Signature::parse(SERVICE, self.request)?;
         let region = signature.region()?.to_owned();
@@ -152,7 +152,7 @@ impl Exchange<'_> {
             DESCRIBE_ENDPOINTS => serde_json::json!(aws::header(self.request, "host")).to_string().into(),
             _ => body.clone(),
         };
-        let call = Call {
+        let call = OperationCall {
             operation: operation.name.to_owned(),
             body,
             region,

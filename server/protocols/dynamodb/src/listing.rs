@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::Json;
 use crate::error::Exception;
-use crate::executor::Call;
+use crate::executor::OperationCall;
 use crate::operations::TableAccess;
 use crate::service::DynamodbService;
 use crate::storage::{definition_copy_key, parse_record};
@@ -94,11 +94,11 @@ impl DynamodbService {
 
     /// The response has no members if the table was deleted in the meantime.
     async fn read(&self, permissions: &Permissions, operation: &str, body: Json) -> Result<Json, EntryError> {
-        let call = Call {
+        let call = OperationCall {
             operation: operation.to_owned(),
             body: body.to_string().into(),
             permissions: permissions.clone(),
-            ..Call::default()
+            ..OperationCall::default()
         };
         let response = self.executor.call(call, TableAccess::Read).await;
         let body = serde_json::from_slice(&response.body).unwrap_or_default();

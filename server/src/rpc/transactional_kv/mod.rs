@@ -11,7 +11,7 @@ use elastickv_proto::{
     ScanRequest, ScanResponse,
 };
 use elastickv_store::{
-    Change, Consistency, Direction, Expiry, RangeScan, ReadAt, ScannedPair, StepRejection, StoreError,
+    Consistency, Direction, Expiry, KeyUpdate, RangeScan, ReadAt, ScannedPair, StepRejection, StoreError,
 };
 use tonic::{Request, Response, Status};
 
@@ -23,13 +23,13 @@ use crate::node::Node;
 impl TransactionalKv for Node {
     async fn put(&self, request: Request<PutRequest>) -> RpcResult<PutResponse> {
         let (caller, PutRequest { key, value, request_id }) = Caller::with_message(request);
-        single_write::write(self, &caller, &request_id, Change::Put { key, value, expiry: Expiry::Never })
+        single_write::write(self, &caller, &request_id, KeyUpdate::Put { key, value, expiry: Expiry::Never })
             .await
     }
 
     async fn delete(&self, request: Request<DeleteRequest>) -> RpcResult<DeleteResponse> {
         let (caller, DeleteRequest { key, request_id }) = Caller::with_message(request);
-        single_write::write(self, &caller, &request_id, Change::Delete { key }).await
+        single_write::write(self, &caller, &request_id, KeyUpdate::Delete { key }).await
     }
 
     async fn get(&self, request: Request<GetRequest>) -> RpcResult<GetResponse> {

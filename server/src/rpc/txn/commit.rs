@@ -2,7 +2,7 @@
 
 use elastickv_proto::v1::condition::Expected;
 use elastickv_proto::v1::{CommitRequest, Condition, Mutation, mutation};
-use elastickv_store::{Change, ExpectedKeyState, Expiry, KeyCondition, KeySpan, LimitError, ReadSet};
+use elastickv_store::{ExpectedKeyState, Expiry, KeyCondition, KeySpan, KeyUpdate, LimitError, ReadSet};
 use elastickv_types::Timestamp;
 
 use super::super::wire;
@@ -38,10 +38,10 @@ pub fn condition(message: Condition) -> Result<KeyCondition, ErrorResponse> {
     Ok(KeyCondition { key: message.key, expected })
 }
 
-pub fn change(Mutation { key, change, ttl_ms, expire_at }: Mutation) -> Result<Change, ErrorResponse> {
+pub fn change(Mutation { key, change, ttl_ms, expire_at }: Mutation) -> Result<KeyUpdate, ErrorResponse> {
     match (change, wire::expiry(ttl_ms, expire_at)?) {
-        (Some(mutation::Change::Put(value)), expiry) => Ok(Change::Put { key, value, expiry }),
-        (Some(mutation::Change::Delete(_)), Expiry::Never) => Ok(Change::Delete { key }),
+        (Some(mutation::Change::Put(value)), expiry) => Ok(KeyUpdate::Put { key, value, expiry }),
+        (Some(mutation::Change::Delete(_)), Expiry::Never) => Ok(KeyUpdate::Delete { key }),
         (Some(mutation::Change::Delete(_)), _) => Err(incomplete("a deletion cannot have an expiry time")),
         (None, _) => Err(incomplete("a mutation must be a put or a deletion")),
     }

@@ -12,7 +12,8 @@ use elastickv_proto::v1::{
     ScanResponse, Version, WatchRequest, WatchResponse,
 };
 use elastickv_store::{
-    ChangeBatch, ChangedVersion, Consistency, Direction, KeyVersion, RangeScan, ReadValue, ScannedPair, Write,
+    AtomicWrite, ChangeBatch, ChangedVersion, Consistency, Direction, KeyVersion, RangeScan, ReadValue,
+    ScannedPair,
 };
 use futures_util::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
@@ -77,7 +78,7 @@ impl Txn for TxnService {
         let conditions =
             message.conditions.into_iter().map(commit::condition).collect::<Result<Vec<_>, _>>()?;
         let changes = message.mutations.into_iter().map(commit::change).collect::<Result<Vec<_>, _>>()?;
-        let write = Write { request_id, reads, conditions: &conditions, changes: &changes };
+        let write = AtomicWrite { request_id, reads, conditions: &conditions, changes: &changes };
         let done = self.node.store.kv().write(caller.requester(), &write).await;
         let done = done.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(CommitResponse {

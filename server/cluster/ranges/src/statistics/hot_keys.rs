@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Access, Call, Procedure, SAMPLE_EVERY, Store, StoreError, entry_of};
+use elastickv_store::{Call, KeyAccess, Procedure, SAMPLE_EVERY, Store, StoreError, entry_of};
 use elastickv_types::{NodeName, RangeId};
 use serde::{Deserialize, Serialize};
 
@@ -85,7 +85,7 @@ impl<K: Ord + Clone> Rates<K> {
 }
 
 impl HotKeys {
-    pub fn add(&mut self, range: RangeId, access: &Access) {
+    pub fn add(&mut self, range: RangeId, access: &KeyAccess) {
         let load = if access.is_write {
             Load { reads: 0.0, writes: SAMPLE_RATE }
         } else {
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn a_hot_key_is_found_among_many_others_with_bounded_memory() {
         let mut hot_keys = HotKeys::default();
-        let sample = |key: String, is_write| Access { key: key.into(), is_write };
+        let sample = |key: String, is_write| KeyAccess { key: key.into(), is_write };
         // Per second, 640 writes of one key, and 64,000 reads of keys that never repeat.
         for tenth in 0..600 {
             hot_keys.decay(Duration::from_millis(100));

@@ -33,7 +33,7 @@ pub use grants::{Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
 pub use identity::{AccessKey, ActiveUser, Identity};
 pub use limits::ConnectionSlot;
 pub use requester::Requester;
-pub use user::{OldSecrets, Secrets, User, UserLimits};
+pub use user::{OldSecrets, User, UserLimits, UserSecrets};
 pub(crate) use user::{StoredAccessKey, TOKEN_PREFIX, hash_token};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

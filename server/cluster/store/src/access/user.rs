@@ -24,13 +24,13 @@ pub struct User {
     pub accepts_certificate: bool,
     pub limits: UserLimits,
     pub created_ms: u64,
-    pub secrets: Secrets,
+    pub secrets: UserSecrets,
     pub old_secrets: Option<OldSecrets>,
 }
 
 #[derive(Clone, PartialEq, derive_more::Debug, Serialize, Deserialize)]
-#[debug("Secrets")]
-pub struct Secrets {
+#[debug("UserSecrets")]
+pub struct UserSecrets {
     pub created_ms: u64,
     /// A token is random and cannot be guessed, so no slow hash is needed.
     #[serde(with = "serde_bytes")]
@@ -41,7 +41,7 @@ pub struct Secrets {
 /// The secrets before the last rotation. They stay valid for a while, so that clients can switch without downtime.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct OldSecrets {
-    pub(crate) secrets: Secrets,
+    pub(crate) secrets: UserSecrets,
     /// Unix time in milliseconds.
     pub expires_ms: u64,
 }
@@ -65,7 +65,7 @@ pub(crate) fn hash_token(token: &str) -> [u8; 32] {
     hash
 }
 
-impl Secrets {
+impl UserSecrets {
     pub fn access_key_id(&self) -> Option<&str> {
         self.access_key.as_ref().map(|key| key.id.as_str())
     }
@@ -84,7 +84,7 @@ pub(super) mod tests {
 
     pub fn shop() -> User {
         let access_key = Some(StoredAccessKey { id: "EK1".into(), secret: "secret".into() });
-        let secrets = Secrets { created_ms: 5, token_hash: [0xaa; 32], access_key };
+        let secrets = UserSecrets { created_ms: 5, token_hash: [0xaa; 32], access_key };
         User {
             id: *b"0123456789abcdef",
             name: "shop".into(),

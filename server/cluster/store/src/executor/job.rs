@@ -41,7 +41,7 @@ pub trait Job: Send + 'static {
     type Output: Send + 'static;
 
     /// Runs any number of times, and must have no effect outside of the transaction. An error undoes its writes.
-    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Progress<Self::Output>, StoreError>;
+    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<RunOutcome<Self::Output>, StoreError>;
 
     /// Each run must end by itself after this time. Otherwise, the node counts as failed (ADR 67).
     fn time_limit(&self) -> Duration;
@@ -71,8 +71,8 @@ pub struct Work<F> {
 impl<T: Send + 'static, F: Fn(&Transaction) -> Result<T, StoreError> + Send + 'static> Job for Work<F> {
     type Output = T;
 
-    fn run(&mut self, rows: &Transaction, _: &Batch<'_>) -> Result<Progress<T>, StoreError> {
-        (self.work)(rows).map(Progress::Done)
+    fn run(&mut self, rows: &Transaction, _: &Batch<'_>) -> Result<RunOutcome<T>, StoreError> {
+        (self.work)(rows).map(RunOutcome::Done)
     }
 
     fn time_limit(&self) -> Duration {
@@ -82,7 +82,7 @@ impl<T: Send + 'static, F: Fn(&Transaction) -> Result<T, StoreError> + Send + 's
 
 /// The result of one run of a [`Job`]. Only `Done` keeps the writes of the run.
 #[derive(derive_more::Debug)]
-pub enum Progress<T> {
+pub enum RunOutcome<T> {
     /// The caller gets the output after the commit.
     #[debug("Done")]
     Done(T),
@@ -92,12 +92,12 @@ pub enum Progress<T> {
     Waiting(Wait),
 }
 
-impl<T> Progress<T> {
-    pub(super) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Progress<U> {
+impl<T> RunOutcome<T> {
+    pub(super) fn map<U>(self, convert: impl FnOnce(T) -> U) -> RunOutcome<U> {
         match self {
-            Self::Done(output) => Progress::Done(convert(output)),
-            Self::Declined(output) => Progress::Declined(convert(output)),
-            Self::Waiting(wait) => Progress::Waiting(wait),
+            Self::Done(output) => RunOutcome::Done(convert(output)),
+            Self::Declined(output) => RunOutcome::Declined(convert(output)),
+            Self::Waiting(wait) => RunOutcome::Waiting(wait),
         }
     }
 }

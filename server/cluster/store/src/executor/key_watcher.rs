@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select_all};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::job::{Batch, Home, Job, Progress, Wait};
+use super::job::{Batch, Home, Job, RunOutcome, Wait};
 use super::transaction::Transaction;
 use super::{Executor, Executors};
 use crate::calls::{Call, CallKind, Procedure};
@@ -37,13 +37,13 @@ struct WaitForChange {
 impl Job for WaitForChange {
     type Output = bool;
 
-    fn run(&mut self, rows: &Transaction, _: &Batch<'_>) -> Result<Progress<bool>, StoreError> {
+    fn run(&mut self, rows: &Transaction, _: &Batch<'_>) -> Result<RunOutcome<bool>, StoreError> {
         for key in &self.keys {
             if !rows.is_at_home(key) || rows.changed_after(key, self.after)? {
-                return Ok(Progress::Declined(rows.is_at_home(key)));
+                return Ok(RunOutcome::Declined(rows.is_at_home(key)));
             }
         }
-        Ok(Progress::Waiting(Wait { keys: self.keys.clone(), until: None }))
+        Ok(RunOutcome::Waiting(Wait { keys: self.keys.clone(), until: None }))
     }
 
     fn time_limit(&self) -> Duration {

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep_until};
 use super::ExecutorState;
 use super::attempts::Attempts;
 use super::commit::is_contention;
-use super::job::{Batch, JobNumber, Progress, is_full};
+use super::job::{Batch, JobNumber, RunOutcome, is_full};
 use super::queued_job::{JobOutcome, QueuedJob};
 use super::supervision::BatchProgress;
 use super::transaction::{
@@ -326,9 +326,9 @@ impl LaneJobs {
             match (rows.take_obstacles(), result) {
                 (Some(obstacles), _) => Err(JobOutcome::Obstructed(obstacles)),
                 (None, Err(error)) => Err(JobOutcome::Failed(error)),
-                (None, Ok(Progress::Declined(()))) => Err(JobOutcome::Done),
-                (None, Ok(Progress::Waiting(wait))) => Err(JobOutcome::Waiting(wait, rows.timestamp())),
-                (None, Ok(Progress::Done(()))) => {
+                (None, Ok(RunOutcome::Declined(()))) => Err(JobOutcome::Done),
+                (None, Ok(RunOutcome::Waiting(wait))) => Err(JobOutcome::Waiting(wait, rows.timestamp())),
+                (None, Ok(RunOutcome::Done(()))) => {
                     rows.for_each_written_key(|key| {
                         if batch.is_awaited(key) {
                             changed_keys.push_back(key.clone());

@@ -40,7 +40,7 @@ use queued_job::{AnyJob, JobOutcome, QueuedJob, WithOutput};
 use reads::ReadQueues;
 use supervision::Supervision;
 
-pub use job::{Batch, Home, Job, Progress, Wait, Work};
+pub use job::{Batch, Home, Job, RunOutcome, Wait, Work};
 pub use key_watcher::MAX_AWAITED_KEYS;
 pub use once::RequestNumber;
 pub use reads::ReadPace;

@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Executor;
-use super::job::{Batch, Home, Job, Progress};
+use super::job::{Batch, Home, Job, RunOutcome};
 use super::transaction::{Row, Transaction};
 use crate::calls::{CallOrigin, REPEAT_WINDOW};
 use crate::error::StoreError;
@@ -81,7 +81,7 @@ impl Executor {
 impl<J: Job<Output: Serialize + DeserializeOwned>> Job for AtMostOnce<J> {
     type Output = Option<J::Output>;
 
-    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Progress<Self::Output>, StoreError> {
+    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<RunOutcome<Self::Output>, StoreError> {
         if misbehavior!(WriterPanic, if true) {
             panic!("a test has requested this panic");
         }
@@ -95,20 +95,20 @@ impl<J: Job<Output: Serialize + DeserializeOwned>> Job for AtMostOnce<J> {
             match stored.sequence.cmp(&self.sequence) {
                 Ordering::Less => {}
                 Ordering::Equal => {
-                    return Ok(Progress::Done(stored.output.as_deref().and_then(serialized::decode)));
+                    return Ok(RunOutcome::Done(stored.output.as_deref().and_then(serialized::decode)));
                 }
-                Ordering::Greater => return Ok(Progress::Done(None)),
+                Ordering::Greater => return Ok(RunOutcome::Done(None)),
             }
         }
         self.was_answered = false;
         let mut progress = self.job.run(rows, batch)?;
         if self.is_repeated
-            && let Progress::Waiting(wait) = &mut progress
+            && let RunOutcome::Waiting(wait) = &mut progress
         {
             // An earlier attempt may still wait too, and may get the answer.
             wait.keys.push(key.clone());
         }
-        if let Progress::Done(response) = &progress
+        if let RunOutcome::Done(response) = &progress
             && (self.is_repeated || rows.has_written_since_savepoint())
         {
             let output = Some(serialized::encode(response)).filter(|bytes| bytes.len() <= MAX_STORED_BYTES);

@@ -8,7 +8,7 @@ use elastickv_types::Timestamp;
 use tokio::sync::oneshot;
 
 use super::attempts::Attempts;
-use super::job::{Batch, Job, JobNumber, Progress, Wait};
+use super::job::{Batch, Job, JobNumber, RunOutcome, Wait};
 use super::transaction::{Obstacles, Transaction};
 use crate::error::StoreError;
 
@@ -38,7 +38,7 @@ impl QueuedJob {
 
 /// A [`Job`] that keeps its output, so that a lane can have jobs of different types.
 pub(super) trait AnyJob: Any + Send {
-    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Progress<()>, StoreError>;
+    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<RunOutcome<()>, StoreError>;
     fn time_limit(&self) -> Duration;
     fn is_ready(&self, rows: &Transaction, key: &Bytes) -> bool;
     fn committed(&mut self);
@@ -50,7 +50,7 @@ pub(super) struct WithOutput<J: Job> {
 }
 
 impl<J: Job> AnyJob for WithOutput<J> {
-    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Progress<()>, StoreError> {
+    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<RunOutcome<()>, StoreError> {
         Ok(self.job.run(rows, batch)?.map(|output| self.output = Some(output)))
     }
 

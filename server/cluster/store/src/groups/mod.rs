@@ -21,7 +21,7 @@ use leader_tasks::LeaderTasks;
 
 pub(crate) use gate::{TURN_TIME, TurnId};
 pub(crate) use replica::is_sampled;
-pub use replica::{Access, Group, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
+pub use replica::{Group, KeyAccess, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
 
 /// The replicas on this node, by group.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! The replica of one group on this node: its coordinator, whether it has a quorum, and samples of its load.
 //!
-//! The balancer uses the [`Sample`]s to find busy ranges. The report of hot keys uses the [`Access`] records.
+//! The balancer uses the [`Sample`]s to find busy ranges. The report of hot keys uses the [`KeyAccess`] records.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub struct Group {
     coordinator: Coordinator,
     quorum: watch::Receiver<bool>,
     samples: Mutex<Vec<Sample>>,
-    accesses: Mutex<Vec<Access>>,
+    accesses: Mutex<Vec<KeyAccess>>,
     /// The transactions whose records are no longer needed.
     pub(crate) settled: Mutex<Vec<TransactionId>>,
     pub(crate) gate: Arc<TurnGate>,
@@ -55,8 +55,8 @@ pub struct Sample {
 
 /// A sampled use of a row by one request. A batch of requests has only one [`Sample`] for a row that they all use.
 #[derive(Clone, derive_more::Debug)]
-#[debug("Access")]
-pub struct Access {
+#[debug("KeyAccess")]
+pub struct KeyAccess {
     pub key: Bytes,
     pub is_write: bool,
 }
@@ -182,11 +182,11 @@ impl Group {
     }
 
     pub(crate) fn record_access(&self, key: &[u8], is_write: bool) {
-        push_sample(&self.accesses, Access { key: shortened(key, MAX_ACCESS_KEY_BYTES), is_write });
+        push_sample(&self.accesses, KeyAccess { key: shortened(key, MAX_ACCESS_KEY_BYTES), is_write });
     }
 
     /// The accesses since the last call.
-    pub fn take_accesses(&self) -> Vec<Access> {
+    pub fn take_accesses(&self) -> Vec<KeyAccess> {
         std::mem::take(&mut self.accesses.lock())
     }
 

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use crate::access::Requester;
 use crate::calls::{CallKind, Procedure, RETRY_DELAY, Route, Router, SHORT_RETRY_DELAY};
 use crate::error::StoreError;
-use crate::node::NodeState;
+use crate::node::HostNode;
 use crate::privilege::Role;
 use cluster_clock::ClusterClock;
 use watch::{ParkedFeeds, ReadChanges};
@@ -33,14 +33,14 @@ use watch::{ParkedFeeds, ReadChanges};
 pub use across_groups::CrossGroupCommitter;
 pub(crate) use across_groups::{CommitPlan, split_write};
 pub use watch::ChangeBatch;
-pub use writes::{Change, Expiry, Write};
+pub use writes::{AtomicWrite, Expiry, KeyUpdate};
 
 /// The keys and values of the whole cluster. Clones share their state.
 #[derive(Clone, derive_more::Debug)]
 #[debug("KeyValues")]
 pub struct KeyValues {
     router: Router,
-    node: Arc<dyn NodeState>,
+    node: Arc<dyn HostNode>,
     clock: Arc<ClusterClock>,
     committer: CrossGroupCommitter,
     parked_feeds: Arc<ParkedFeeds>,
@@ -49,7 +49,7 @@ pub struct KeyValues {
 }
 
 impl KeyValues {
-    pub(crate) fn start(router: &Router, node: Arc<dyn NodeState>, retention: Duration) -> Self {
+    pub(crate) fn start(router: &Router, node: Arc<dyn HostNode>, retention: Duration) -> Self {
         let kv = Self {
             router: router.clone(),
             node,

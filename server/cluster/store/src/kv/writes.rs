@@ -34,7 +34,7 @@ pub enum Expiry {
 }
 
 #[derive(Clone, derive_more::Debug)]
-pub enum Change {
+pub enum KeyUpdate {
     #[debug("Put({} bytes, {expiry:?})", value.len())]
     Put { key: Bytes, value: Bytes, expiry: Expiry },
     #[debug("Delete")]
@@ -43,16 +43,16 @@ pub enum Change {
 
 /// Changes that take effect together, and only if all reads and conditions are still valid.
 #[derive(Default, Debug)]
-pub struct Write<'a> {
+pub struct AtomicWrite<'a> {
     /// Makes the write idempotent.
     pub request_id: Option<RequestId>,
     /// Keys and ranges that must not have changed since they were read.
     pub reads: Option<ReadSet>,
     pub conditions: &'a [KeyCondition],
-    pub changes: &'a [Change],
+    pub changes: &'a [KeyUpdate],
 }
 
-impl Change {
+impl KeyUpdate {
     pub fn key(&self) -> &Bytes {
         let (Self::Put { key, .. } | Self::Delete { key }) = self;
         key
@@ -171,15 +171,15 @@ impl KeyValues {
     pub async fn write(
         &self,
         requester: Requester<'_>,
-        write: &Write<'_>,
+        write: &AtomicWrite<'_>,
     ) -> Result<CommittedWrite, StoreError> {
         requester.identity.require(Role::Write)?;
         self.check_request_time(requester, write.request_id)?;
-        requester.check_keys(Action::Write, write.changes.iter().map(Change::key))?;
+        requester.check_keys(Action::Write, write.changes.iter().map(KeyUpdate::key))?;
         requester.check_keys(Action::Read, write.conditions.iter().map(|condition| &condition.key))?;
         let reads = write.reads.as_ref().map(|reads| requester.read_set(reads)).transpose()?;
         let mutations =
-            Mutations::of(write.changes.iter().map(Change::mutation)).map_err(LimitError::from)?;
+            Mutations::of(write.changes.iter().map(KeyUpdate::mutation)).map_err(LimitError::from)?;
         let request = WriteRequest {
             request_id: write.request_id,
             reads,
@@ -187,7 +187,7 @@ impl KeyValues {
             mutations,
         };
         self.router.groups().control().check_limits(&request)?;
-        let request = &(request, write.changes.iter().map(Change::ttl).collect());
+        let request = &(request, write.changes.iter().map(KeyUpdate::ttl).collect());
         self.run_at_key(
             requester,
             first_key(&request.0),

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 
 use super::{ReloadUsers, USER_TAG, UserRegistry, VERSION_KEY};
 use crate::access::{
-    Grant, OldSecrets, Requester, Secrets, StoredAccessKey, TOKEN_PREFIX, User, UserLimits, UserTable,
+    Grant, OldSecrets, Requester, StoredAccessKey, TOKEN_PREFIX, User, UserLimits, UserSecrets, UserTable,
     hash_token,
 };
 use crate::calls::MemberInfo;
 use crate::error::{ErrorKind, StoreError};
-use crate::kv::{Change, Expiry, Write};
+use crate::kv::{AtomicWrite, Expiry, KeyUpdate};
 use crate::privilege::{Role, Roles};
 
 const MAX_USERS: usize = 10_000;
@@ -278,7 +278,7 @@ impl UserRegistry {
         }
     }
 
-    fn new_secrets(&self, has_access_key: bool, created_ms: u64) -> (Secrets, NewSecrets) {
+    fn new_secrets(&self, has_access_key: bool, created_ms: u64) -> (UserSecrets, NewSecrets) {
         let random = |length| {
             let mut bytes = vec![0; length];
             self.random.fill(&mut bytes);
@@ -290,7 +290,7 @@ impl UserRegistry {
             .then(|| StoredAccessKey { id: format!("EK{}", random(9).to_uppercase()), secret: random(20) });
         let secret_access_key = access_key.as_ref().map(|key| key.secret.clone());
         (
-            Secrets { created_ms, token_hash: hash_token(&token), access_key },
+            UserSecrets { created_ms, token_hash: hash_token(&token), access_key },
             NewSecrets { token, secret_access_key },
         )
     }
@@ -300,16 +300,19 @@ impl UserRegistry {
         let key = |user: &User| [USERS, &[USER_TAG], &user.id].concat().into();
         let change = match (&changed.user, all.get(name)) {
             (Some(user), _) if changed.has_changed => {
-                Change::Put { key: key(user), value: record::encode(user), expiry: Expiry::Never }
+                KeyUpdate::Put { key: key(user), value: record::encode(user), expiry: Expiry::Never }
             }
-            (None, Some(removed)) => Change::Delete { key: key(removed) },
+            (None, Some(removed)) => KeyUpdate::Delete { key: key(removed) },
             _ => return Ok(()),
         };
         let version = all.version.filter(|version| *version > Timestamp::ZERO);
         let expected = version.map_or(ExpectedKeyState::Absent, ExpectedKeyState::Version);
         let conditions = &[KeyCondition { key: VERSION_KEY, expected }];
         let changes =
-            &[Change::Put { key: VERSION_KEY, value: bytes::Bytes::new(), expiry: Expiry::Never }, change];
-        self.kv.write(Requester::INTERNAL, &Write { conditions, changes, ..Write::default() }).await.map(drop)
+            &[KeyUpdate::Put { key: VERSION_KEY, value: bytes::Bytes::new(), expiry: Expiry::Never }, change];
+        self.kv
+            .write(Requester::INTERNAL, &AtomicWrite { conditions, changes, ..AtomicWrite::default() })
+            .await
+            .map(drop)
     }
 }

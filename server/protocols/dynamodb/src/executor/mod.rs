@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_aws::{ParsedBody, parse_json};
 use elastickv_store::{
-    Batch, CallKind, Executor, Freshness, Home, Job, Permissions, Procedure, Progress, ReadPace,
-    RequestNumber, Store, StoreError, Transaction,
+    Batch, CallKind, Executor, Freshness, Home, Job, Permissions, Procedure, ReadPace, RequestNumber,
+    RunOutcome, Store, StoreError, Transaction,
 };
 use elastickv_sys::random::SharedRandom;
 use elastickv_types::Span;
@@ -27,8 +27,8 @@ use routing::{Route, TableCache};
 
 /// What a node sends to a leader. The node has already checked the roles of the client, but not its grants.
 #[derive(Clone, PartialEq, derive_more::Debug, Default, Serialize, Deserialize)]
-#[debug("Call({operation})")]
-pub struct Call {
+#[debug("OperationCall({operation})")]
+pub struct OperationCall {
     pub operation: String,
     pub body: Bytes,
     pub region: String,
@@ -39,7 +39,7 @@ pub struct Call {
 #[derive(derive_more::Debug, Serialize, Deserialize)]
 #[debug("RoutedCall({call:?})")]
 pub struct RoutedCall {
-    call: Call,
+    call: OperationCall,
     route: Route,
     /// If false, the leader commits nothing.
     may_write: bool,
@@ -107,13 +107,13 @@ impl RunOperation {
     }
 
     /// Executes a call on the leader of its home. `access` is what the client is authorized for.
-    pub async fn call(&self, call: Call, access: TableAccess) -> OperationResponse {
+    pub async fn call(&self, call: OperationCall, access: TableAccess) -> OperationResponse {
         self.route_and_call(call, matches!(access, TableAccess::Write | TableAccess::Schema))
             .await
             .unwrap_or_else(OperationResponse::from)
     }
 
-    async fn route_and_call(&self, call: Call, may_write: bool) -> Result<OperationResponse> {
+    async fn route_and_call(&self, call: OperationCall, may_write: bool) -> Result<OperationResponse> {
         let (route, table) = self.tables.route(&self.store, &call, may_write).await?;
         let kind = if may_write { CallKind::RepeatableWrite } else { CallKind::LongRead };
         let mut routed = Arc::new(RoutedCall { call, route, may_write });
@@ -207,14 +207,14 @@ impl Job for ParsedCall {
     type Output = Answer;
 
     /// An error is sent after the commit too, because a failed condition may depend on an earlier write of the batch.
-    fn run(&mut self, rows: &Transaction, _: &Batch<'_>) -> Result<Progress<Answer>, StoreError> {
+    fn run(&mut self, rows: &Transaction, _: &Batch<'_>) -> Result<RunOutcome<Answer>, StoreError> {
         let Route { home, revision, .. } = &self.routed.route;
         if revision.is_some()
             && matches!(Database::for_background(rows, &self.shared).use_copy_in(home), Ok(None))
         {
-            return Ok(Progress::Declined((None, true)));
+            return Ok(RunOutcome::Declined((None, true)));
         }
-        Ok(Progress::Done(self.answer(rows)))
+        Ok(RunOutcome::Done(self.answer(rows)))
     }
 
     fn time_limit(&self) -> Duration {

@@ -16,7 +16,7 @@ use elastickv_types::key_spaces::{DYNAMODB_DEFINITIONS, partition_of};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
-use super::Call;
+use super::OperationCall;
 use crate::Json;
 use crate::error::Result;
 use crate::expression::{ExpressionUse, Expressions};
@@ -67,7 +67,7 @@ impl TableCache {
     pub async fn route(
         &self,
         store: &Store,
-        call: &Call,
+        call: &OperationCall,
         may_write: bool,
     ) -> Result<(Route, Option<Arc<Table>>)> {
         // With one group, any home will do.

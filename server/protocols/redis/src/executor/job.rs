@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Batch, Job, Progress, StoreError, Transaction, Wait};
+use elastickv_store::{Batch, Job, RunOutcome, StoreError, Transaction, Wait};
 use tokio::time::Instant;
 
 use super::execution::{Execution, Interruption};
@@ -86,10 +86,10 @@ impl RequestJob {
         &mut self,
         rows: &Transaction,
         command: BlockedCommand,
-    ) -> Result<Progress<Response>, StoreError> {
+    ) -> Result<RunOutcome<Response>, StoreError> {
         let BlockedCommand { keys, key_type, timeout, timeout_reply, .. } = command;
         if rows.is_incomplete() {
-            return Ok(Progress::Done(Response::default()));
+            return Ok(RunOutcome::Done(Response::default()));
         }
         let (is_new, now) = (self.blocked.is_none(), Instant::now());
         // The command may have waited on other leaders.
@@ -101,36 +101,36 @@ impl RequestJob {
         let until = blocked.deadline;
         // After its deadline, the command has run one last time. So a timeout is a linearizable read too.
         if until.is_some_and(|deadline| deadline <= now) {
-            return Ok(Progress::Done(self.request.single_reply(&blocked.timeout_reply)));
+            return Ok(RunOutcome::Done(self.request.single_reply(&blocked.timeout_reply)));
         }
         if is_new {
             if let Some(response) = self.unblocked(rows)? {
-                return Ok(Progress::Done(response));
+                return Ok(RunOutcome::Done(response));
             }
             self.shared.waits.report_blocked(&self.shared.store, &self.request);
         }
         let keys = self.request.root_keys(rows, &keys).chain([Unblock::key(&self.request)]).collect();
-        Ok(Progress::Waiting(Wait { keys, until }))
+        Ok(RunOutcome::Waiting(Wait { keys, until }))
     }
 }
 
 impl Job for RequestJob {
     type Output = Response;
 
-    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Progress<Response>, StoreError> {
+    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<RunOutcome<Response>, StoreError> {
         self.messages.clear();
         if let Trial::Failed(error) = &self.trial {
-            return Ok(Progress::Done(self.request.single_reply(error)));
+            return Ok(RunOutcome::Done(self.request.single_reply(error)));
         }
         if let Some(response) = self.unblocked(rows)? {
-            return Ok(Progress::Done(response));
+            return Ok(RunOutcome::Done(response));
         }
-        let declined = |outcome| Progress::Declined(Response::new(outcome, Vec::new()));
+        let declined = |outcome| RunOutcome::Declined(Response::new(outcome, Vec::new()));
         Ok(match self.run_steps(rows, batch) {
-            Ok(response) => Progress::Done(response),
+            Ok(response) => RunOutcome::Done(response),
             Err(Interruption::Blocked(command)) => self.block(rows, *command)?,
             Err(Interruption::ScriptTimedOut) if matches!(self.trial, Trial::Passed) => {
-                Progress::Done(self.request.single_reply(&CommandError::TimedOut.into_reply()))
+                RunOutcome::Done(self.request.single_reply(&CommandError::TimedOut.into_reply()))
             }
             Err(Interruption::ScriptTimedOut) => declined(Outcome::NeedsTrial),
             Err(Interruption::ReadOnlyScript) => declined(Outcome::ReadOnlyScript),

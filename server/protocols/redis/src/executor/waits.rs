@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{
-    Call, Change, Expiry, Procedure, RequestNumber, Requester, Store, StoreError, Transaction, Write,
+    AtomicWrite, Call, Expiry, KeyUpdate, Procedure, RequestNumber, Requester, Store, StoreError, Transaction,
 };
 use elastickv_sys::task;
 use elastickv_types::key_spaces::tag_of;
@@ -110,8 +110,8 @@ impl Waits {
         let Some(request) = request else { return Ok(false) };
         if request.may_write() {
             let (key, value) = (Unblock::key(&request), vec![how as u8].into());
-            let changes = &[Change::Put { key, value, expiry: Expiry::After(UNBLOCK_LIFETIME) }];
-            store.kv().write(Requester::INTERNAL, &Write { changes, ..Write::default() }).await?;
+            let changes = &[KeyUpdate::Put { key, value, expiry: Expiry::After(UNBLOCK_LIFETIME) }];
+            store.kv().write(Requester::INTERNAL, &AtomicWrite { changes, ..AtomicWrite::default() }).await?;
         }
         Ok(true)
     }

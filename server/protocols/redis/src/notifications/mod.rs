@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{
-    Call, Change, Consistency, Expiry, Procedure, ReadAt, Requester, Store, StoreError, Write,
+    AtomicWrite, Call, Consistency, Expiry, KeyUpdate, Procedure, ReadAt, Requester, Store, StoreError,
 };
 use elastickv_sys::periodic;
 use elastickv_types::Timestamp;
@@ -93,9 +93,12 @@ impl Notifications {
 
     pub async fn change(&self, store: &Store, flags: EventFlags) -> Result<(), StoreError> {
         let changes =
-            &[Change::Put { key: EVENTS_KEY, value: flags.to_string().into(), expiry: Expiry::Never }];
-        let at =
-            store.kv().write(Requester::INTERNAL, &Write { changes, ..Write::default() }).await?.commit_ts;
+            &[KeyUpdate::Put { key: EVENTS_KEY, value: flags.to_string().into(), expiry: Expiry::Never }];
+        let at = store
+            .kv()
+            .write(Requester::INTERNAL, &AtomicWrite { changes, ..AtomicWrite::default() })
+            .await?
+            .commit_ts;
         self.adopt((flags, at));
         store.call_members::<Self>(&(flags, at)).await;
         Ok(())

@@ -24,10 +24,10 @@ macro_rules! request {
         prepare(message)
     }};
 }
-type Call =
+type PreparedCall =
     Box<dyn FnOnce(Client, String) -> futures_util::future::LocalBoxFuture<'static, Result<(), Status>>>;
 
-fn prepare(message: impl Message + 'static) -> Call {
+fn prepare(message: impl Message + 'static) -> PreparedCall {
     Box::new(move |client, path| Box::pin(call(client, path, message)))
 }
 
@@ -44,11 +44,12 @@ pub(super) async fn call<M: Message + 'static, R: Message + Default + 'static>(
     Ok(responses.into_inner().message().await?.unwrap_or_default())
 }
 
-fn requests(path: &str, ts: u64) -> Result<Vec<Call>> {
+fn requests(path: &str, ts: u64) -> Result<Vec<PreparedCall>> {
     // The first range is that of the other team. The second one begins in it, and the third one contains it.
     let ranges = [("blue", "bluf"), ("blue/", "red0"), ("", "")]
         .map(|(start, end)| v1::KeyRange { start: start.into(), end: end.into() });
-    let each_range = |request: &dyn Fn(v1::KeyRange) -> Call| ranges.iter().cloned().map(request).collect();
+    let each_range =
+        |request: &dyn Fn(v1::KeyRange) -> PreparedCall| ranges.iter().cloned().map(request).collect();
     let change =
         |key| v1::Mutation { key, change: Some(v1::mutation::Change::Put("x".into())), ..Default::default() };
     let own = || vec![change("red/key".into())];

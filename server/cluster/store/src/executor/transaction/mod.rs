@@ -29,7 +29,7 @@ use elastickv_types::{GroupId, KeySpan, Span, Timestamp};
 use crate::calls::Router;
 use crate::entries::entry_of;
 use crate::error::StoreError;
-use crate::groups::{Access, Group, is_sampled};
+use crate::groups::{Group, KeyAccess, is_sampled};
 use crate::names::{NameHash, NameSecret};
 use snapshot::{Snapshot, StoredPage};
 use write_buffer::{WriteBuffer, size_of_row};
@@ -99,7 +99,7 @@ pub struct Transaction {
     writes: RefCell<WriteBuffer>,
     reads: RefCell<RecordedReads>,
     /// Set while a sampled request runs.
-    accesses: RefCell<Option<Vec<Access>>>,
+    accesses: RefCell<Option<Vec<KeyAccess>>>,
     meter: Meter,
 }
 
@@ -263,7 +263,7 @@ impl Transaction {
         if let Some(known) = accesses.iter_mut().find(|access| entry_of(&access.key) == Some(entry)) {
             known.is_write |= is_write;
         } else if accesses.len() < MAX_SAMPLED_ENTRIES {
-            accesses.push(Access { key: key.clone(), is_write });
+            accesses.push(KeyAccess { key: key.clone(), is_write });
         }
     }
 
