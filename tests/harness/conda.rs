@@ -8,12 +8,15 @@ use anyhow::{Context, Result};
 use crate::process::run;
 use crate::workspace;
 
-/// Install a package, given as `name` or `name=version`. Returns the directory of its programs.
-pub fn install(package: &str) -> Result<PathBuf> {
-    let prefix = workspace::install_once(&package.replace('=', "-"), package, |prefix| {
+/// Install packages, given as `name` or `name=version` and separated by spaces. Returns the directory of their programs.
+pub fn install(packages: &str) -> Result<PathBuf> {
+    let prefix = workspace::install_once(&packages.replace(['=', ' '], "-"), packages, |prefix| {
         let mut micromamba = Command::new("micromamba");
-        micromamba.args(["create", "-q", "-y", "-c", "conda-forge", package, "-p"]).arg(prefix);
-        run(&mut micromamba).map(drop).with_context(|| format!("cannot install {package} with micromamba"))
+        micromamba
+            .args(["create", "-q", "-y", "-c", "conda-forge", "-p"])
+            .arg(prefix)
+            .args(packages.split(' '));
+        run(&mut micromamba).map(drop).with_context(|| format!("cannot install {packages} with micromamba"))
     })?;
     Ok(prefix.join("bin"))
 }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use crate::process::run;
 use crate::workspace;
 
-/// Fails unless `program` is in the `PATH`. Add the package to tests/second-tier, which installs it.
+/// Fails unless `program` is in the `PATH`. Add the package to tests/tier, which installs it.
 pub fn require(program: &str, package: &str) -> Result<()> {
     let paths = std::env::var_os("PATH").unwrap_or_default();
     let is_installed = std::env::split_paths(&paths).any(|dir| dir.join(program).is_file());

@@ -1,4 +1,4 @@
-//! Python environments with pinned requirements, for the second tier.
+//! Python environments with pinned requirements.
 
 use std::fs;
 use std::path::PathBuf;

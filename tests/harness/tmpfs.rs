@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[ignore = "second tier: needs root"]
+    #[ignore = "gate: needs root"]
     fn writes_fail_while_the_file_system_is_full() {
         let tmpfs = Tmpfs::mount("tmpfs", 1 << 20).expect("mounted");
         let (path, dir) = (tmpfs.dir().join("ours"), tmpfs.dir().to_owned());

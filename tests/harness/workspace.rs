@@ -1,6 +1,6 @@
 //! The programs under test, and the directories of the workspace.
 //!
-//! Cargo builds the *testing* programs (tests/programs) together with the tests. Only the second tier and the
+//! Cargo builds the *testing* programs (tests/programs) together with the tests. Only a few tests and the
 //! benchmarks need the *plain* programs, as users build them. This module calls cargo for these.
 
 use std::fs::{self, File};

@@ -1,9 +1,9 @@
 """Validate JSON output of elastickv-admin against the schemas that it prints.
 
-usage: contract.py FILE...
+usage: contract.py FILE
 
-Each file contains {"schemas": {KIND: SCHEMA}, "documents": [{"line", "kind", "document"}]}, and is deleted after it was
-read. Clients must accept unknown fields, but here they are errors, because every field must be described. To prove that
+The file contains {"schemas": {KIND: SCHEMA}, "documents": [{"line", "kind", "document"}]}.
+Clients must accept unknown fields, but here they are errors, because every field must be described. To prove that
 the schemas are strict enough, each document is also changed in several ways (a missing field, a wrong type, an unknown
 field), and must then be rejected.
 """
@@ -45,7 +45,6 @@ def invalid_variants(document):
 
 def validate(path):
     given = json.loads(path.read_text())
-    path.unlink()
     validators = {}
     for kind, schema in given["schemas"].items():
         Draft202012Validator.check_schema(schema)
@@ -61,10 +60,4 @@ def validate(path):
     return failures
 
 
-def main():
-    failures = [failure for name in sys.argv[1:] for failure in validate(Path(name))]
-    print("\n".join(failures[:60]) or f"the documents in {len(sys.argv) - 1} files match their schemas")
-    return 1 if failures else 0
-
-
-sys.exit(main())
+sys.exit("\n".join(validate(Path(sys.argv[1]))[:60]) or 0)

@@ -14,6 +14,7 @@
 
 mod artifacts;
 mod backups;
+mod builds;
 mod cluster;
 mod console;
 mod dynamodb;

@@ -105,12 +105,12 @@ impl Operator {
         }
     }
 
-    /// Check the expectations, save the JSON documents, and compare screens and errors with the stored
+    /// Check the expectations, validate the JSON documents, and compare screens and errors with the stored
     /// transcripts.
     pub fn compare_with_golden(&self) -> Result<()> {
         let (count, failures) = (self.failures.len(), self.failures.join("\n\n"));
         ensure!(self.failures.is_empty(), "{count} commands had unexpected results\n\n{failures}");
-        schemas::save(self)?;
+        schemas::validate(self)?;
         golden::compare(golden::SCREENS, &self.captures)?;
         golden::compare_errors(&self.recorded)
     }

@@ -1,16 +1,20 @@
-//! Save JSON documents with their schemas. The second tier validates all saved documents with Python's `jsonschema`, an
-//! independent implementation (tests/python/contract.py).
+//! Validate JSON documents against their schemas with Python's `jsonschema`, an independent implementation.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::Operator;
-use crate::workspace;
+use crate::{process, python, workspace};
 
-pub fn save(operator: &Operator) -> Result<()> {
+/// The gate and the release tier ask for this check. The README's test command must work without Python.
+pub fn validate(operator: &Operator) -> Result<()> {
+    if std::env::var_os("ELASTICKV_CHECK_SCHEMAS").is_none() {
+        return Ok(());
+    }
     let mut schemas: BTreeMap<String, Value> = BTreeMap::new();
     let mut documents = Vec::new();
     for run in operator.recorded() {
@@ -23,8 +27,8 @@ pub fn save(operator: &Operator) -> Result<()> {
         }
         documents.push(json!({ "line": run.line, "kind": kind, "document": document }));
     }
-    let dir = workspace::target_dir().join("documents");
-    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    let content = json!({ "schemas": schemas, "documents": documents });
-    Ok(fs::write(dir.join(format!("{}.json", uuid::Uuid::new_v4())), content.to_string())?)
+    let file = tempfile::NamedTempFile::new()?;
+    fs::write(&file, json!({ "schemas": schemas, "documents": documents }).to_string())?;
+    let script = workspace::root().join("tests/python/contract.py");
+    process::run(Command::new(python::environment()?).arg(script).arg(file.path())).map(drop)
 }

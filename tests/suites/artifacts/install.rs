@@ -31,7 +31,7 @@ fn binaries(scratch: &Path) -> Result<std::path::PathBuf> {
 }
 
 #[tokio::test]
-#[ignore = "second tier: needs man and systemd"]
+#[ignore = "gate: needs man and systemd"]
 async fn an_installation_works_with_man_and_systemd() -> Result<()> {
     debian::require("man", "man-db")?;
     debian::require("systemd-analyze", "systemd")?;
@@ -143,7 +143,7 @@ async fn check_start(prefix: &Path, scratch: &Path) -> Result<()> {
 }
 
 #[test]
-#[ignore = "second tier: needs man and systemd"]
+#[ignore = "gate: needs man and systemd"]
 fn man_pages_are_shown_without_warnings() -> Result<()> {
     debian::require("man", "man-db")?;
     debian::require("groff", "groff-base")?;

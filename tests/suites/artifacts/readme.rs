@@ -20,7 +20,7 @@ const SCREEN: usize = 24;
 
 /// The demo checks its own results, so the command fails if any stage fails.
 #[tokio::test]
-#[ignore = "second tier: calls cargo"]
+#[ignore = "release: calls cargo"]
 async fn the_demo_command_in_the_readme_works_and_cleans_up() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let scratch = Scratch::new("readme")?;

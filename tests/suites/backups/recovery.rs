@@ -127,7 +127,7 @@ async fn lose_two_voters(config: ClusterConfig) -> Result<(Cluster, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn two_of_three_voters_are_lost() -> Result<()> {
     let (mut cluster, has_accepted) = lose_two_voters(ClusterConfig::for_ranges("lost-voters")).await?;
     ensure!(!has_accepted, "the old members have accepted a write");
@@ -139,7 +139,7 @@ async fn two_of_three_voters_are_lost() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_removed_members_that_keep_replicating_accept_writes() -> Result<()> {
     let config = ClusterConfig::for_ranges("old-voters").setting("testing-without", "removed-node-stops");
     let (cluster, has_accepted) = lose_two_voters(config).await?;
@@ -246,7 +246,7 @@ async fn recover_while_serving(cluster: &Cluster, line: &str) -> Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn two_of_three_replicas_are_lost() -> Result<()> {
     let (cluster, _slot) =
         start(ClusterConfig::for_ranges("lost-replicas"), 6, &[ALL_THREE, LEARNERS]).await?;
@@ -278,7 +278,7 @@ async fn two_of_three_replicas_are_lost() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn all_replicas_are_lost_and_their_ranges_come_from_the_backup() -> Result<()> {
     let config = ClusterConfig::for_ranges("lost-group").with_redis();
     let (cluster, _slot) = start(config, 6, &[ALL_THREE, LEARNERS]).await?;
@@ -318,7 +318,7 @@ async fn all_replicas_are_lost_and_their_ranges_come_from_the_backup() -> Result
 
 /// The catalog names a group whose only survivor has never received the range.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn a_range_that_the_survivor_lacks_is_reported_as_lost_entirely() -> Result<()> {
     let (cluster, _slot) =
         start(ClusterConfig::for_ranges("lagging-target"), 6, &[ALL_THREE, LEARNERS]).await?;
@@ -338,7 +338,7 @@ async fn a_range_that_the_survivor_lacks_is_reported_as_lost_entirely() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn the_target_of_a_frozen_move_is_lost_and_its_other_range_is_declared_empty() -> Result<()> {
     let config = ClusterConfig::for_ranges("lost-target").with_fault_points().setting("worker-threads", 4);
     let (cluster, _slot) = start(config, 6, &[ALL_THREE, LEARNERS]).await?;

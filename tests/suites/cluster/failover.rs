@@ -67,7 +67,7 @@ impl LeaderFailure {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: measures time"]
+#[ignore = "release: measures time"]
 async fn a_lost_leader_is_replaced_within_two_election_timeouts() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     let cluster =

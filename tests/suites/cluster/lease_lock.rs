@@ -31,7 +31,7 @@ echo "${1:-healthy} $?" >>results
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn fifty_clients_lose_no_update_although_lock_holders_are_paused_and_killed() -> Result<()> {
     const CLIENTS: usize = 50;
     let _slot = test_slots::acquire().await?;
@@ -60,7 +60,7 @@ async fn fifty_clients_lose_no_update_although_lock_holders_are_paused_and_kille
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_without_the_fencing_token_a_paused_holder_overwrites_an_update() -> Result<()> {
     let cluster = ClusterConfig::new("lock-control").nodes(1).start().await?;
     let counter = compete(&cluster, &[Some("STOP")], "off").await?;

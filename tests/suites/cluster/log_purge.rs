@@ -9,7 +9,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 const DATA_MIB: u64 = 8;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn a_log_of_large_entries_is_purged_by_its_size() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::new("log-size").nodes(1).setting("snapshot-log-size", "1MiB");

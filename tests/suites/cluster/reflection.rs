@@ -10,7 +10,7 @@ use tokio::process::Command;
 use crate::cluster::common::follower;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Python"]
+#[ignore = "gate: needs Python"]
 async fn a_python_client_learns_the_services_by_reflection() -> Result<()> {
     let interpreter = python::environment()?;
     let cluster = ClusterConfig::new("reflection").start().await?;

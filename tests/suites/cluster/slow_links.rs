@@ -13,7 +13,7 @@ const RATE: u32 = 30_000_000;
 const LARGEST_VALUE: usize = 16 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: measures time"]
+#[ignore = "release: measures time"]
 async fn a_large_value_on_a_slow_link_causes_no_election() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     let cluster = ClusterConfig::new("slow").with_links().start().await?;

@@ -29,7 +29,7 @@ const MIB: u64 = 1 << 20;
 /// The test interrupts the stream of one client with every kind of fault, and restarts this client between faults.
 /// Afterwards, a second client reads all changes from nodes that have lost their index of recent changes.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn each_change_is_printed_once_and_in_order_despite_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (rounds, changes) = scale::pick((5, 10_000), (25, 100_000));
@@ -161,7 +161,7 @@ async fn wait_for_lines(output: &Path, lines: usize) -> Result<()> {
 
 /// Without backpressure, each stalled stream would buffer all values.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn stalled_readers_need_little_memory_and_miss_nothing() -> Result<()> {
     const VALUES: usize = 256;
     const VALUE_BYTES: usize = 256 << 10;

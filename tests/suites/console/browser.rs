@@ -27,7 +27,7 @@ const HOT_KEY: &str = "flash-sale";
 const READ_PAUSE: Duration = Duration::from_millis(50);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Chromium and Node.js"]
+#[ignore = "gate: needs Chromium and Node.js"]
 async fn an_operator_encrypts_and_watches_a_cluster_in_a_browser() -> Result<()> {
     debian::require("chromium", "chromium")?;
     let node = NodeJs::install("node/console")?;

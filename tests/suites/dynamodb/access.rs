@@ -150,7 +150,7 @@ async fn stall(cluster: &Cluster) -> Result<impl Future<Output = Result<()>> + u
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Python"]
+#[ignore = "gate: needs Python"]
 async fn boto3_works_with_tls_and_an_access_key() -> Result<()> {
     let interpreter = python::environment()?;
     let cluster = start(patient_config("dynamodb-boto3")).await?;

@@ -24,7 +24,7 @@ const BOUNDARY: &str = "m";
 const CONTROL_LIMIT: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 async fn a_full_leader_steps_down_and_deletes_work_through_every_node() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (cluster, disks) =
@@ -57,7 +57,7 @@ async fn a_full_leader_steps_down_and_deletes_work_through_every_node() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 async fn control_without_the_step_down_a_full_leader_refuses_writes() -> Result<()> {
     let config = ClusterConfig::for_ranges("no-step-down").setting("testing-without", "full-disk-step-down");
     let (cluster, disks) = start(config).await?;

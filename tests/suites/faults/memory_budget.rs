@@ -48,7 +48,7 @@ fn config(label: &str) -> ClusterConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn readers_cannot_exhaust_memory_or_block_other_clients() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("memory-budget").start().await?;
@@ -100,7 +100,7 @@ async fn readers_cannot_exhaust_memory_or_block_other_clients() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_without_the_budget_readers_exhaust_memory() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = config("no-memory-budget").nodes(1).election_timeout(Duration::from_secs(1));

@@ -21,7 +21,7 @@ const FREE_BYTES_FOR_LOG: u64 = 16 << 20;
 const WAITING_MESSAGE: &str = "startup is waiting for free disk space";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 async fn a_node_that_starts_on_a_full_disk_waits_for_space() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let disk = Tmpfs::mount("short-start", DISK_BYTES)?;

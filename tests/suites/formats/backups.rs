@@ -22,7 +22,7 @@ fn check_error(output: &Output, expected: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Python"]
+#[ignore = "gate: needs Python"]
 async fn a_script_can_read_a_backup_with_only_the_kek() -> Result<()> {
     let interpreter = tokio::task::spawn_blocking(python::environment).await??;
     let cluster = ClusterConfig::new("by-hand").nodes(1).encrypted().start().await?;

@@ -171,7 +171,7 @@ fn decrypt_in_python(interpreter: &Path, vectors: &TestVectors) -> Result<String
 }
 
 #[test]
-#[ignore = "second tier: needs Python"]
+#[ignore = "gate: needs Python"]
 fn python_decrypts_what_rust_encrypts() -> Result<()> {
     let interpreter = python::environment()?;
     let vectors = encrypt_vectors()?;
@@ -184,7 +184,7 @@ fn python_decrypts_what_rust_encrypts() -> Result<()> {
 
 /// Control: modified data must be detected. This proves that the script checks the vectors.
 #[test]
-#[ignore = "second tier: needs Python"]
+#[ignore = "gate: needs Python"]
 fn python_rejects_modified_data() -> Result<()> {
     let interpreter = python::environment()?;
     let changes: [fn(&mut TestVectors); 4] = [
@@ -202,7 +202,7 @@ fn python_rejects_modified_data() -> Result<()> {
 }
 
 #[test]
-#[ignore = "second tier: needs Python"]
+#[ignore = "gate: needs Python"]
 fn rust_decrypts_what_python_encrypts() -> Result<()> {
     let interpreter = python::environment()?;
     let dir = tempfile::tempdir()?;

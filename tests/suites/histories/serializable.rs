@@ -25,7 +25,7 @@ async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_without_the_ceiling_a_clock_jump_hides_writes() -> Result<()> {
     let any_of = [DecreasingTimestamp, LostAppend, NotLinearizable, RealTimeCycle, WrongTotal];
     let _slot = test_slots::acquire().await?;

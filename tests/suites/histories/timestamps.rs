@@ -27,7 +27,7 @@ const CLOCK_JUMP_ROUND: usize = 10;
 const KILL_INTERVAL: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: measures time"]
+#[ignore = "release: measures time"]
 async fn a_leader_hands_out_200_000_timestamps_per_second() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     let cluster = ClusterConfig::new("stamps").start().await?;
@@ -77,7 +77,7 @@ async fn timestamps_are_monotonic_across_leader_changes_and_clock_jumps() -> Res
 
 /// Control run: without the ceiling (the replicated upper limit of timestamps), timestamps follow the wall clock.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_without_the_ceiling_timestamps_go_backwards() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::new("falling").setting("testing-without", "ceiling");

@@ -153,7 +153,7 @@ async fn check_rejected(cluster: &Cluster, leader: NodeIndex, expected: &[Blocke
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut cluster = ClusterConfig::on_tmpfs("gates").encrypted().with_adjustable_clocks().start().await?;

@@ -160,7 +160,7 @@ async fn test_every_call(operation: EncryptionOperation, calls: usize) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn keys_are_created_despite_a_kek_outage_at_any_call() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // The preflight checks run twice, and each run wraps and unwraps a test key. Between the two runs, the operation
@@ -169,7 +169,7 @@ async fn keys_are_created_despite_a_kek_outage_at_any_call() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn keys_are_rotated_and_rewrapped_despite_a_kek_outage_at_any_call() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // Each operation makes two KEK calls in its preflight checks. A rotation makes two more calls for its new key. A
@@ -202,7 +202,7 @@ async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
 /// A node without the KEK cannot encrypt, so it must give up the leadership. If two nodes lack the KEK, they must not
 /// pass the leadership back and forth forever.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn leaders_without_the_kek_hand_over_to_a_node_that_can_encrypt() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("away-leader").encrypted().start().await?;
     encrypt(&cluster).await?;
@@ -258,7 +258,7 @@ async fn wait_until_waiting_for_key(cluster: &Cluster, index: NodeIndex) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::on_tmpfs("away-start").encrypted().start().await?;

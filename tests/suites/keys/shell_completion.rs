@@ -16,7 +16,7 @@ const SHELLS: [&str; 3] = ["bash", "zsh", "fish"];
 const ROTATIONS: usize = 20;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Python, zsh and fish"]
+#[ignore = "gate: needs Python, zsh and fish"]
 async fn shells_complete_key_ids_and_member_names() -> Result<()> {
     SHELLS.into_iter().try_for_each(|shell| debian::require(shell, shell))?;
     let cluster = ClusterConfig::on_tmpfs("shells").nodes(1).encrypted().start().await?;

@@ -114,7 +114,7 @@ async fn leader_changes_expire_nothing_early() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_with_a_long_ceiling_leader_changes_expire_values_early() -> Result<()> {
     let cluster = config("early-expiry").setting("testing-without", "short-ceiling").start().await?;
     let early = change_leaders(&cluster).await?;
@@ -161,7 +161,7 @@ async fn a_fast_clock_expires_nothing_and_its_node_hands_over_the_leadership() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_a_node_that_trusts_its_fast_clock_deletes_values_and_doctor_reports_the_damage() -> Result<()>
 {
     let _slot = test_slots::acquire().await?;

@@ -18,7 +18,7 @@ const PLACES: [(&str, &[&str]); 3] =
     [("first", &["n3", "n4", "n5"]), ("second", &["n1", "n4", "n5"]), ("third", &[])];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn keys_of_healthy_groups_work_while_other_groups_are_down_or_links_are_cut() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (cluster, groups) = start(ClusterConfig::for_ranges("isolation")).await?;
@@ -50,7 +50,7 @@ async fn wait_until_noticed(node: &Node, lost: &Node) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_without_relays_a_cut_link_stops_keys() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("no-relays").setting("testing-without", "relays");

@@ -51,7 +51,7 @@ async fn each_node_serves_and_lists_the_slots_that_it_leads() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Python and Node.js"]
+#[ignore = "gate: needs Python and Node.js"]
 async fn cluster_clients_run_through_a_rebalance_and_a_leader_kill() -> Result<()> {
     let (python, node) = (python::redis_environment()?, NodeJs::install("node")?);
     let _slots = test_slots::acquire_all().await?;

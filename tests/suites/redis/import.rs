@@ -40,7 +40,7 @@ const READS: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Redis"]
+#[ignore = "gate: needs Redis"]
 async fn an_import_copies_all_types_and_follows_changes() -> Result<()> {
     let redis = ReferenceServer::start().await?;
     let _slot = test_slots::acquire().await?;
@@ -152,7 +152,7 @@ async fn compare(source: &mut Connection, target: &mut Connection) -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Redis"]
+#[ignore = "gate: needs Redis"]
 async fn an_import_copies_the_streams_of_redis_8() -> Result<()> {
     let cluster = config("redis-8-import").nodes(1).start().await?;
     let node = &cluster.nodes()[0];

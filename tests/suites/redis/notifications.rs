@@ -37,7 +37,7 @@ async fn events_reach_all_nodes_and_include_expiries() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Redis"]
+#[ignore = "gate: needs Redis"]
 async fn commands_have_the_same_events_as_in_redis() -> Result<()> {
     let (redis, cluster) =
         (ReferenceServer::start().await?, steady_config("same-events").nodes(1).start().await?);

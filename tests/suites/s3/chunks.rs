@@ -140,7 +140,7 @@ fn count_large_files(dir: &Path) -> Result<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_without_leases_slow_transfers_fail_but_publish_nothing() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start("s3-no-leases", "chunk-leases").await?;
@@ -151,7 +151,7 @@ async fn control_without_leases_slow_transfers_fail_but_publish_nothing() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_without_the_fence_an_object_loses_its_chunks() -> Result<()> {
     let cluster = start("s3-no-fence", "chunk-leases,upload-fence").await?;
     stalled_upload(&cluster).await?.success()?;

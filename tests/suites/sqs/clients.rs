@@ -27,7 +27,7 @@ struct Application {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Python and Node.js"]
+#[ignore = "gate: needs Python and Node.js"]
 async fn applications_lose_no_job_when_the_leader_is_killed_and_queues_move() -> Result<()> {
     let (python, old_python) = (python::redis_environment()?, python::query_environment()?);
     let node = NodeJs::install("node/sqs")?;
@@ -112,7 +112,7 @@ impl Application {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "by hand: downloads 300 MB"]
+#[ignore = "release: downloads 300 MB"]
 async fn opentofu_manages_a_queue_with_a_redrive_policy() -> Result<()> {
     let cluster = steady_config("sqs-terraform").with_sqs().encrypted().start().await?;
     cluster.encrypt().await?;

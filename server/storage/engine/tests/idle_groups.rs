@@ -14,7 +14,7 @@ const IDLE: Duration = Duration::from_secs(2);
 const TICKS_PER_SECOND: f64 = 100.0;
 
 #[test]
-#[ignore = "second tier: measures time"]
+#[ignore = "release: measures time"]
 fn idle_groups_use_few_resources() {
     let groups: u32 = std::env::var("ELASTICKV_GROUPS").map_or(128, |text| text.parse().unwrap());
     let (dir, options) = (tempfile::tempdir().unwrap(), LsmOptions::default());

@@ -15,7 +15,7 @@ db.put_item(TableName='shop-orders', Item={'id': {'S': 'o-17'}})
 print(db.scan(TableName='shop-orders')['Items'])";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs redis-cli and boto3"]
+#[ignore = "gate: needs redis-cli and boto3"]
 async fn seven_commands_lead_to_an_application_on_an_encrypted_cluster() -> Result<()> {
     let (redis, python) = (conda::install("redis-server=7.4.7")?, python::environment()?.with_file_name(""));
     let _slot = test_slots::acquire().await?;

@@ -15,7 +15,7 @@ const FIRST: NodeIndex = NodeIndex(0);
 const THIRD: NodeIndex = NodeIndex(2);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn range_commands_and_errors_match_their_transcripts() -> Result<()> {
     // The output contains the leader's name. A long timeout prevents unwanted elections on a busy machine.
     let config =
@@ -39,7 +39,7 @@ async fn range_commands_and_errors_match_their_transcripts() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn doctor_names_a_cut_link() -> Result<()> {
     let config = ClusterConfig::on_tmpfs("cut-link").with_links().election_timeout(Duration::from_secs(3));
     let cluster = config.start().await?;

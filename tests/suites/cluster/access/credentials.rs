@@ -78,7 +78,7 @@ async fn check_slow_handshake(cluster: &Cluster) -> Result<()> {
 
 /// A Python client that was not written for elastickv also works with TLS.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Python"]
+#[ignore = "gate: needs Python"]
 async fn a_python_client_works_with_tls() -> Result<()> {
     let interpreter = elastickv_tests::python::environment()?;
     let cluster = ClusterConfig::on_tmpfs("python-tls").with_tls().start().await?;

@@ -44,7 +44,7 @@ pub async fn check_no_core_dump(node: &Node) -> Result<()> {
 
 /// If the user's resource limits allow it, the server locks its memory so that the memory is never swapped out.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 async fn server_memory_is_locked_if_permitted() -> Result<()> {
     const RAISE_LIMIT: &str = "ulimit -l unlimited";
     let raised = Command::new("sh").args(["-c", RAISE_LIMIT]).stderr(Stdio::null()).status()?.success();

@@ -70,7 +70,7 @@ pub async fn watch_continues_while_a_member_is_down(cluster: &Cluster) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Python"]
+#[ignore = "gate: needs Python"]
 async fn on_a_terminal_the_status_is_updated_in_place() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("watch-terminal").start().await?;
     let endpoint = cluster.nodes()[0].address.to_string();

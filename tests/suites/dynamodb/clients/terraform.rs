@@ -11,7 +11,7 @@ use tokio::process::Command;
 use super::{FailoverTest, aws_environment};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "by hand: downloads 300 MB"]
+#[ignore = "release: downloads 300 MB"]
 async fn opentofu_manages_a_table_although_the_leader_is_killed() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let test = FailoverTest::start("dynamodb-terraform").await?;

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use elastickv_tests::conformance::{Results, runner};
-use elastickv_tests::{python, test_slots, workspace};
+use elastickv_tests::{conda, process, python, test_slots, workspace};
 use tokio::process::Command;
 
 use crate::dynamodb::common::patient_config;
@@ -17,7 +17,7 @@ use differences::{Differences, OurResults, has_passed};
 use moto::Moto;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs Python"]
+#[ignore = "gate: needs Python"]
 async fn we_pass_the_tests_that_moto_passes() -> Result<()> {
     let python = python::environment()?;
     let moto = Moto::install(python)?;
@@ -42,11 +42,13 @@ async fn we_pass_the_tests_that_moto_passes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "by hand: needs a checkout of dynalite; see docs/dynamodb-conformance.md"]
+#[ignore = "release: foreign suite"]
 async fn each_failure_in_the_suite_of_dynalite_is_explained() -> Result<()> {
-    let checkout = checkout("DYNALITE_CHECKOUT")?;
+    let checkout = checkout("architect/dynalite", "v4.0.0")?;
+    let node = conda::find_or_install("node", "nodejs=22")?;
     let mocha = || {
-        let mut mocha = Command::new(checkout.join("node_modules/.bin/mocha"));
+        let mut mocha = Command::new(&node);
+        mocha.arg("node_modules/.bin/mocha");
         mocha.current_dir(&checkout).args(["--require", "should", "--exit", "--timeout", "30s"]);
         mocha.arg("--reporter").arg(script("dynalite_reporter.cjs"));
         mocha.env("AWS_ACCESS_KEY_ID", "test").env("AWS_SECRET_ACCESS_KEY", "test");
@@ -78,10 +80,11 @@ async fn each_failure_in_the_suite_of_dynalite_is_explained() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "by hand: needs a checkout of the Parity Suite; see docs/dynamodb-conformance.md"]
+#[ignore = "release: foreign suite"]
 async fn each_failure_in_the_parity_suite_is_explained() -> Result<()> {
-    let checkout = checkout("PARITY_CHECKOUT")?;
-    let mut vitest = Command::new(checkout.join("node_modules/.bin/vitest"));
+    let checkout = checkout("nubo-db/dynamodb-conformance", "0ba4393")?;
+    let mut vitest = Command::new(conda::find_or_install("node", "nodejs=22")?);
+    vitest.arg("node_modules/.bin/vitest");
     vitest.current_dir(&checkout).args(["run", "--reporter"]).arg(script("parity_reporter.mjs"));
     let run = async |server| runner::run(vitest.env("DYNAMODB_ENDPOINT", format!("http://{server}"))).await;
     let ours = OurResults { unchanged: with_server(run).await?, relaxed: Results::default() };
@@ -99,10 +102,17 @@ async fn with_server<T>(run: impl AsyncFnOnce(SocketAddr) -> Result<T>) -> Resul
     Ok(results)
 }
 
-fn checkout(variable: &str) -> Result<PathBuf> {
-    let path =
-        std::env::var_os(variable).with_context(|| format!("set {variable} to the path of the suite"))?;
-    Ok(workspace::root().join(path))
+/// Clones a suite and installs its dependencies. The packages on npm have no tests.
+fn checkout(repository: &str, revision: &str) -> Result<PathBuf> {
+    let npm = conda::find_or_install("npm", "nodejs=22")?;
+    workspace::install_once(&repository.replace('/', "-"), revision, |dir| {
+        let url = format!("https://github.com/{repository}");
+        process::run(Command::new("git").args(["clone", &url]).arg(dir).as_std_mut())?;
+        process::run(Command::new("git").current_dir(dir).args(["checkout", revision]).as_std_mut())?;
+        let mut install = Command::new(npm.with_file_name("node"));
+        install.current_dir(dir).arg(&npm).args(["install", "--no-package-lock", "--ignore-scripts"]);
+        process::run(install.as_std_mut()).map(drop)
+    })
 }
 
 fn script(name: impl AsRef<Path>) -> PathBuf {

@@ -45,7 +45,7 @@ const SAMPLING_INTERVAL: Duration = Duration::from_millis(50);
 const CLIENT_PAUSE: Duration = Duration::from_millis(5);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: measures time"]
+#[ignore = "release: measures time"]
 async fn unauthenticated_callers_cannot_exhaust_memory_or_fill_the_log() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     for (label, config) in [("with TLS", config().with_tls()), ("without TLS", config())] {
@@ -104,7 +104,7 @@ async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: measures time"]
+#[ignore = "release: measures time"]
 async fn control_without_limits_unauthenticated_callers_exhaust_memory() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     let cluster = config().setting("testing-without", "request-limits").start().await?;

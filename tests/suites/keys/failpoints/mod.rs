@@ -44,7 +44,7 @@ const ONCE_IN_ORDER: [KeyCommand; 4] =
 const MAX_FAILURES_PER_CLUSTER: usize = 24;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn commands_can_be_repeated_after_a_kill_at_any_failpoint() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let running = ClusterUnderLoad::start("points").await?;

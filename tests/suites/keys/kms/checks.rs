@@ -49,7 +49,7 @@ const DESCRIPTIONS: [(KmsService, &str, &str); 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs key management services"]
+#[ignore = "release: needs key management services"]
 async fn kms_check_names_each_problem_and_no_output_contains_a_secret() -> Result<()> {
     let mut servers = KmsServers::start(&KmsService::ALL).await?;
     // One test runs all these checks, because starting the servers takes several seconds.

@@ -31,7 +31,7 @@ use crate::keys::runbooks::node_control::NodeControl;
 const WRITES_PER_STEP: u64 = 20;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs key management services"]
+#[ignore = "release: needs key management services"]
 async fn a_cluster_under_load_uses_a_kms_from_bootstrap_to_restore() -> Result<()> {
     let mut servers = KmsServers::start(&KmsService::ALL).await?;
     let _slot = test_slots::acquire().await?;
@@ -146,7 +146,7 @@ async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs key management services"]
+#[ignore = "release: needs key management services"]
 async fn the_runbook_moves_the_kek_from_a_file_to_each_kms_and_back() -> Result<()> {
     let services = scale::pick(&[Aws, Vault, Gcp][..], &[Aws, Vault, Gcp, Azure, Pkcs11]);
     let servers = KmsServers::start(services).await?;

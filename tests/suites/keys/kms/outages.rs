@@ -48,7 +48,7 @@ struct Outage {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs key management services"]
+#[ignore = "release: needs key management services"]
 async fn startups_and_operations_survive_each_kind_of_failure_at_each_kms_call() -> Result<()> {
     let services = scale::pick(&[Aws, Pkcs11][..], &KmsService::ALL);
     let servers = KmsServers::start(services).await?;
@@ -250,7 +250,7 @@ fn sidecar_keys(cluster: &Cluster) -> Result<Map<String, Value>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs key management services"]
+#[ignore = "release: needs key management services"]
 async fn a_running_node_serves_without_its_hsm_and_a_starting_node_waits_for_the_hsm() -> Result<()> {
     let servers = KmsServers::start(&[Pkcs11]).await?;
     let cluster = servers.start_cluster(ClusterConfig::on_tmpfs("hsm-outage").nodes(1), Pkcs11).await?;
@@ -288,7 +288,7 @@ pub async fn wait_for_reason(node: &Node, reason: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: needs key management services"]
+#[ignore = "release: needs key management services"]
 async fn nodes_wait_for_an_unreachable_kms_but_refuse_a_moved_alias() -> Result<()> {
     let servers = KmsServers::start(&[Aws]).await?;
     let _slot = test_slots::acquire().await?;

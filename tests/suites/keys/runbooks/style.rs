@@ -21,7 +21,7 @@ fn scripts() -> Result<Vec<PathBuf>> {
 }
 
 #[test]
-#[ignore = "second tier: needs shellcheck"]
+#[ignore = "gate: needs shellcheck"]
 fn shellcheck_reports_no_problems() -> Result<()> {
     debian::require("shellcheck", "shellcheck")?;
     let scripts = scripts()?;

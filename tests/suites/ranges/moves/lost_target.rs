@@ -43,7 +43,7 @@ async fn a_move_ends_without_its_target() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
+#[ignore = "gate: slow"]
 async fn control_a_move_that_needs_its_target_blocks_its_source() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("needed-target").setting("testing-without", "source-ends-move");

@@ -100,7 +100,7 @@ fn a_file_of_another_user_is_refused() {
 }
 
 #[test]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 fn the_file_of_another_user_is_refused() {
     let dir = tempdir().unwrap();
     let path = key_file(&dir, "kek", &[7; 32], 0o600);

@@ -120,7 +120,7 @@ fn write_until_full(engine: &LsmEngine, from: u64, bytes: usize) -> u64 {
 }
 
 #[test]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 fn below_the_reserve_only_writes_are_refused() {
     let small = SmallFileSystem::new(64 * MIB);
     let engine = small.open_store(options(24 * MIB));
@@ -138,7 +138,7 @@ fn below_the_reserve_only_writes_are_refused() {
 }
 
 #[test]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 fn writes_resume_when_there_is_free_space() {
     let small = SmallFileSystem::new(64 * MIB);
     let engine = small.open_store(options(16 * MIB));
@@ -154,7 +154,7 @@ fn writes_resume_when_there_is_free_space() {
 
 /// The store has no reserve here, so its flushes start and then find the disk full.
 #[test]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 fn a_full_disk_during_a_flush_loses_nothing() {
     fill_the_disk_during_flushes(options(0));
     fill_the_disk_during_flushes(LsmOptions { value_file_bytes: 512, ..options(0) });
@@ -185,7 +185,7 @@ fn fill_the_disk_during_flushes(store_options: LsmOptions) {
 
 /// A node must be able to start on a full disk, and to apply the lost batches again from its log.
 #[test]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 fn a_store_that_closes_on_a_full_disk_returns_to_its_last_checkpoint() {
     let small = SmallFileSystem::new(48 * MIB);
     let engine = small.open_store(options(4 * MIB));
@@ -215,7 +215,7 @@ fn a_failure_without_a_full_disk_is_permanent() {
 }
 
 #[test]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 fn writes_resume_after_a_full_disk_during_a_compaction() {
     let small = SmallFileSystem::new(48 * MIB);
     let engine = Arc::new(small.open_store(options(MIB)));
@@ -236,7 +236,7 @@ fn writes_resume_after_a_full_disk_during_a_compaction() {
 }
 
 #[test]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 fn a_refused_batch_does_not_appear_after_a_reopening() {
     let small = SmallFileSystem::new(48 * MIB);
     for leave in [0, 4096, 20_000, 29_000] {
@@ -253,7 +253,7 @@ fn a_refused_batch_does_not_appear_after_a_reopening() {
 }
 
 #[test]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 fn reads_are_not_affected_by_a_full_disk() {
     let small = SmallFileSystem::new(48 * MIB);
     let engine = small.open_store(options(0));
@@ -310,7 +310,7 @@ fn values_until_a_flush(engine: &LsmEngine) -> u64 {
 }
 
 #[test]
-#[ignore = "second tier: needs root"]
+#[ignore = "gate: needs root"]
 fn a_flush_starts_earlier_if_less_space_is_free() {
     for (mib, values) in [(32, 16), (13, 8), (4, 1)] {
         let disk = SmallFileSystem::new(mib * MIB);

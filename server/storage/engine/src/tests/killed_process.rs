@@ -41,7 +41,7 @@ fn last_batch(engine: &LsmEngine) -> u64 {
 }
 
 #[test]
-#[ignore = "only the other test starts it"]
+#[ignore = "child: only the other test starts it"]
 fn writes_until_it_is_killed() {
     let Ok(store) = std::env::var(STORE) else { return };
     let engine = open_with(Path::new(&store), small_options(), &KEYSPACES);

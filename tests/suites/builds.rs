@@ -1,0 +1,71 @@
+//! Builds that the gate has no time for: other platforms, the packages, and other sets of features.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use elastickv_tests::{conda, workspace};
+
+const PROGRAMS: [&str; 6] = ["-p", "elastickv", "-p", "elastickv-admin", "--features", "pkcs11"];
+
+#[test]
+#[ignore = "release: calls cargo"]
+fn the_programs_and_the_tests_compile_for_macos() -> Result<()> {
+    run(cross_check("aarch64-apple-darwin", "aarch64-macos", "1.96.0")?.args(["--workspace", "--tests"]))
+}
+
+#[test]
+#[ignore = "release: calls cargo"]
+fn the_programs_compile_for_linux_on_arm() -> Result<()> {
+    run(cross_check("aarch64-unknown-linux-gnu", "aarch64-linux-gnu", "1.94.0")?.args(PROGRAMS))
+}
+
+#[test]
+#[ignore = "release: calls cargo"]
+fn the_programs_pass_the_lints_without_the_feature_testing() -> Result<()> {
+    run(Command::new("cargo").args(["clippy", "--locked"]).args(PROGRAMS).args(["--", "-D", "warnings"]))
+}
+
+#[test]
+#[ignore = "release: calls cargo"]
+fn the_benchmark_program_passes_its_tests() -> Result<()> {
+    run(Command::new("cargo").args(["test", "--locked", "--workspace", "--bin", "bench"]))
+}
+
+#[test]
+#[ignore = "release: calls cargo"]
+fn the_packages_install_and_run() -> Result<()> {
+    let tools = conda::install("docker-compose etcd kubernetes-client kubernetes-helm kubernetes-server")?;
+    let path = format!("{}:{}", tools.display(), std::env::var("PATH")?);
+    run(Command::new(workspace::root().join("packaging/verify")).env("PATH", path))
+}
+
+/// `cargo check` for another platform. `rust` is a version for which conda-forge has that standard library. Zig compiles
+/// the C libraries, because it includes the headers of each platform.
+fn cross_check(target: &str, zig_target: &str, rust: &str) -> Result<Command> {
+    let toolchain = conda::install(&format!("rust={rust} rust-std-{target}={rust}"))?;
+    let zig = conda::install("zig=0.15.2")?.join("zig");
+    // Build scripts pass the name that Rust has for the target, which Zig does not know.
+    let script = format!(
+        "#!/bin/bash\nexec '{}' cc \"${{@/#--target=*/-w}}\" -target {zig_target} -O0 -fno-sanitize=all\n",
+        zig.display()
+    );
+    let compiler = toolchain.join("cross-cc");
+    fs::write(&compiler, script)?;
+    fs::set_permissions(&compiler, fs::Permissions::from_mode(0o755))?;
+
+    let mut cargo = Command::new(toolchain.join("cargo"));
+    cargo.args(["check", "--locked", "--ignore-rust-version", "--target", target]);
+    cargo.env("RUSTC", toolchain.join("rustc")).env("TARGET_CC", compiler).env("TARGET_AR", "ar");
+    cargo.env("CARGO_TARGET_DIR", workspace::target_dir().join("platforms").join(target));
+    Ok(cargo)
+}
+
+/// The command inherits the output, so that the log of the test shows its progress.
+fn run(command: &mut Command) -> Result<()> {
+    let status =
+        command.current_dir(workspace::root()).status().with_context(|| format!("cannot run {command:?}"))?;
+    ensure!(status.success(), "{command:?} ended with {status}");
+    Ok(())
+}
