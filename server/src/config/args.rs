@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
 use crate::config::dev::DevDirectory;
+use crate::config::settings::SettingFlags;
 use crate::config::{Config, ConfigError, PortConfig, ServerSettings, SettingName};
 use crate::exit::{ServerExitCode, StopReason};
 use crate::testing::TestingSettings;
@@ -49,7 +50,7 @@ struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    settings: Flags,
+    flags: Flags,
 }
 
 #[derive(Debug, Subcommand)]
@@ -133,171 +134,12 @@ impl DevFlags {
     }
 }
 
-/// The settings as flags. Settings can also come from environment variables or the configuration file.
-#[derive(Debug, Default, Args)]
-pub struct Flags {
-    /// Name of this node; it cannot be changed later.
-    #[arg(long, env = "ELASTICKV_NODE_NAME", value_name = "NAME")]
-    pub node_name: Option<String>,
-    /// Directory for all data of this node.
-    #[arg(long, env = "ELASTICKV_DATA_DIR", value_name = "DIR")]
-    pub data_dir: Option<PathBuf>,
-    /// Name of the cluster; required to create or join one.
-    #[arg(long, env = "ELASTICKV_CLUSTER_NAME", value_name = "NAME")]
-    pub cluster_name: Option<String>,
-    /// Address for clients and other nodes [default: 127.0.0.1:50051].
-    #[arg(long, env = "ELASTICKV_LISTEN", value_name = "HOST:PORT")]
-    pub listen: Option<String>,
-    /// Address at which other nodes can reach this node [default: the address of --listen].
-    #[arg(long, env = "ELASTICKV_ADVERTISE", value_name = "HOST:PORT")]
-    pub advertise: Option<String>,
-    /// Failure domain of this node, such as zone=a; the replicas of a range are kept in different domains.
-    #[arg(long, env = "ELASTICKV_LOCALITY", value_name = "KEY=VALUE")]
-    pub locality: Option<String>,
-    /// Address for /metrics, /healthz and /readyz, or "off" [default: off].
-    #[arg(long, env = "ELASTICKV_HTTP_LISTEN", value_name = "HOST:PORT")]
-    pub http_listen: Option<String>,
-    /// Address for Redis clients, or "off" [default: off].
-    #[arg(long, env = "ELASTICKV_REDIS_LISTEN", value_name = "HOST:PORT")]
-    pub redis_listen: Option<String>,
-    /// Address that Redis Cluster and Sentinel clients get for this node [default: the host of --advertise and the port
-    /// of --redis-listen].
-    #[arg(long, env = "ELASTICKV_REDIS_ADVERTISE", value_name = "HOST:PORT")]
-    pub redis_advertise: Option<String>,
-    /// Address for Redis Cluster clients, or "off". On this port, a node redirects each command to the leader of its
-    /// key [default: off].
-    #[arg(long, env = "ELASTICKV_REDIS_CLUSTER_LISTEN", value_name = "HOST:PORT")]
-    pub redis_cluster_listen: Option<String>,
-    /// Address that clients get for that port [default: the host of --advertise and the port of
-    /// --redis-cluster-listen].
-    #[arg(long, env = "ELASTICKV_REDIS_CLUSTER_ADVERTISE", value_name = "HOST:PORT")]
-    pub redis_cluster_advertise: Option<String>,
-    /// Whether this node runs Lua scripts and functions while it is the leader. Use the same value on all nodes
-    /// [default: on].
-    #[arg(long, env = "ELASTICKV_REDIS_SCRIPTS", value_name = "on|off")]
-    pub redis_scripts: Option<String>,
-    /// Address for DynamoDB clients, or "off" [default: off].
-    #[arg(long, env = "ELASTICKV_DYNAMODB_LISTEN", value_name = "HOST:PORT")]
-    pub dynamodb_listen: Option<String>,
-    /// Address for SQS clients, or "off" [default: off].
-    #[arg(long, env = "ELASTICKV_SQS_LISTEN", value_name = "HOST:PORT")]
-    pub sqs_listen: Option<String>,
-    /// Address for S3 clients, or "off" [default: off].
-    #[arg(long, env = "ELASTICKV_S3_LISTEN", value_name = "HOST:PORT")]
-    pub s3_listen: Option<String>,
-    /// Host name of the S3 port; clients can then also reach a bucket as BUCKET.NAME.
-    #[arg(long, env = "ELASTICKV_S3_DOMAIN", value_name = "NAME")]
-    pub s3_domain: Option<String>,
-    /// Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file.
-    #[arg(long, env = "ELASTICKV_TLS_CERT", value_name = "FILE")]
-    pub tls_cert: Option<String>,
-    /// Private key of the certificate; only its owner may have access to the file.
-    #[arg(long, env = "ELASTICKV_TLS_KEY", value_name = "FILE")]
-    pub tls_key: Option<String>,
-    /// Certificates of the CAs that sign the certificates of nodes and clients (PEM).
-    #[arg(long, env = "ELASTICKV_TLS_CA", value_name = "FILE")]
-    pub tls_ca: Option<String>,
-    /// File with the permitted certificates, tokens and access keys, and their roles (YAML).
-    #[arg(long, env = "ELASTICKV_ACCESS_FILE", value_name = "FILE")]
-    pub access_file: Option<String>,
-    /// Create a cluster that contains only this node.
-    #[arg(long, env = "ELASTICKV_BOOTSTRAP")]
-    pub bootstrap: bool,
-    /// Create a cluster of these nodes; use the same list on each of them.
-    #[arg(long, env = "ELASTICKV_BOOTSTRAP_MEMBERS", value_name = "NAME=HOST:PORT,…")]
-    pub bootstrap_members: Option<String>,
-    /// Wait until a running cluster adds this node with `elastickv-admin cluster add-learner`.
-    #[arg(long, env = "ELASTICKV_JOIN")]
-    pub join: bool,
-    /// Configuration file (YAML, with the same names as the flags). Relative paths in it start at its directory.
-    #[arg(long, env = "ELASTICKV_CONFIG", value_name = "FILE")]
-    pub config: Option<PathBuf>,
-    /// Allow other machines to connect without TLS and authentication.
-    #[arg(long, env = "ELASTICKV_ALLOW_INSECURE")]
-    pub allow_insecure: bool,
-    /// Log format: text or json [default: text].
-    #[arg(long, env = "ELASTICKV_LOG_FORMAT", value_name = "FORMAT")]
-    pub log_format: Option<String>,
-    /// Log level: error, warn, info, debug, trace, or a filter such as elastickv_log=debug [default: info].
-    #[arg(long, env = "ELASTICKV_LOG_LEVEL", value_name = "LEVEL")]
-    pub log_level: Option<String>,
-    /// Log client requests that take longer than this; "off" logs none [default: 1s].
-    #[arg(long, env = "ELASTICKV_SLOW_REQUEST", value_name = "DURATION")]
-    pub slow_request: Option<String>,
-    /// Interval between heartbeats of the leader [default: 150ms].
-    #[arg(long, env = "ELASTICKV_HEARTBEAT_INTERVAL", value_name = "DURATION")]
-    pub heartbeat_interval: Option<String>,
-    /// Election timeout; a failed leader is replaced within twice this time [default: 1s].
-    #[arg(long, env = "ELASTICKV_ELECTION_TIMEOUT", value_name = "DURATION")]
-    pub election_timeout: Option<String>,
-    /// How long the leader serves reads without contacting the other members; "off" makes it contact them for every
-    /// read. The limit is a fifth of the election timeout [default: 200ms].
-    #[arg(long, env = "ELASTICKV_READ_LEASE", value_name = "DURATION")]
-    pub read_lease: Option<String>,
-    /// Take a snapshot and purge the Raft log after this many entries; 0 disables it [default: 500000].
-    #[arg(long, env = "ELASTICKV_SNAPSHOT_ENTRIES", value_name = "N")]
-    pub snapshot_entries: Option<String>,
-    /// Also take a snapshot when the new log entries are larger than both this size and a tenth of the store [default:
-    /// 256MiB].
-    #[arg(long, env = "ELASTICKV_SNAPSHOT_LOG_SIZE", value_name = "SIZE")]
-    pub snapshot_log_size: Option<String>,
-    /// The snapshots of a smaller store contain a copy of its data. If a larger store is damaged, the node gets the data
-    /// from another member [default: 64MiB].
-    #[arg(long, env = "ELASTICKV_SNAPSHOT_COPY_LIMIT", value_name = "SIZE")]
-    pub snapshot_copy_limit: Option<String>,
-    /// Raft log entries to keep after a snapshot, up to the size that causes a snapshot [default: 50000].
-    #[arg(long, env = "ELASTICKV_KEEP_LOG_ENTRIES", value_name = "N")]
-    pub keep_log_entries: Option<String>,
-    /// Free disk space below which writes are rejected [default: 256MiB].
-    #[arg(long, env = "ELASTICKV_STORAGE_RESERVE", value_name = "SIZE")]
-    pub storage_reserve: Option<String>,
-    /// How long old versions stay readable before garbage collection removes them [default: 10m].
-    #[arg(long, env = "ELASTICKV_GC_RETENTION", value_name = "DURATION")]
-    pub gc_retention: Option<String>,
-    /// Rows per second that garbage collection examines; 0 disables it [default: 50000].
-    #[arg(long, env = "ELASTICKV_GC_RATE", value_name = "N")]
-    pub gc_rate: Option<String>,
-    /// Time limit for a request [default: 5s].
-    #[arg(long, env = "ELASTICKV_REQUEST_TIMEOUT", value_name = "DURATION")]
-    pub request_timeout: Option<String>,
-    /// Maximum number of connections; clients without a certificate can use at most half. The ports for Redis,
-    /// DynamoDB, SQS and S3 each have a separate limit of the same size [default: 10000].
-    #[arg(long, env = "ELASTICKV_MAX_CONNECTIONS", value_name = "N")]
-    pub max_connections: Option<String>,
-    /// Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the
-    /// container [default: 50%].
-    #[arg(long, env = "ELASTICKV_MEMORY", value_name = "SIZE|PERCENT")]
-    pub memory: Option<String>,
-    /// Number of threads that handle connections and replication [default: the number of cores].
-    #[arg(long, env = "ELASTICKV_WORKER_THREADS", value_name = "N")]
-    pub worker_threads: Option<String>,
-    /// Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption.
-    #[arg(long, env = "ELASTICKV_ENCRYPTION_ENABLED")]
-    pub encryption_enabled: bool,
-    /// Accept no write until the cluster encrypts it, and enable encryption when this node leads. This cannot be undone.
-    #[arg(long, env = "ELASTICKV_REQUIRE_ENCRYPTION")]
-    pub require_encryption: bool,
-    /// Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests),
-    /// or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:).
-    #[arg(long, alias = "kekUri", env = "ELASTICKV_KEK", value_name = "URI")]
-    pub kek: Option<String>,
-    /// The same as --kek file:PATH.
-    #[arg(long = "kekFile", value_name = "PATH", conflicts_with = "kek", hide = true)]
-    pub kek_file: Option<String>,
-    /// Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK.
-    #[arg(long, env = "ELASTICKV_KEK_PREVIOUS", value_name = "URI")]
-    pub kek_previous: Option<String>,
-    /// Do not compress values before they are encrypted, so that their stored size reveals only their length.
-    #[arg(long, env = "ELASTICKV_NO_COMPRESSION")]
-    pub no_compression: bool,
-    /// When this node becomes the leader, rotate all DEKs that were created before this node started.
-    #[arg(long, env = "ELASTICKV_ROTATE_ON_STARTUP")]
-    pub rotate_on_startup: bool,
-    /// Start even if this node has reached the maximum number of restarts for a DEK. You must then rotate the DEK.
-    #[arg(long, env = "ELASTICKV_ACCEPT_EXHAUSTED_EPOCH")]
-    pub accept_exhausted_epoch: bool,
+#[derive(Debug, Args)]
+struct Flags {
     #[command(flatten)]
-    pub testing: TestingSettings,
+    settings: SettingFlags,
+    #[command(flatten)]
+    testing: TestingSettings,
 }
 
 /// The result of parsing the command line.
@@ -308,18 +150,14 @@ pub enum ServerCommand {
 }
 
 pub fn parse(args: impl Iterator<Item: Into<OsString> + Clone>) -> Result<ServerCommand, StopReason> {
-    let matches = Cli::command().try_get_matches_from(args).unwrap_or_else(|error| error.exit());
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let (flags, given, check) = match (cli.command, matches.subcommand()) {
-        (Some(Command::Dev(flags)), _) => return Ok(ServerCommand::Run(Box::new(flags.config()?))),
-        (Some(Command::Run(flags)), Some((_, given))) => (*flags, given, false),
-        (Some(Command::Config(ConfigCommand::Check(flags))), Some((_, config))) => {
-            let given = config.subcommand().map_or(config, |(_, given)| given);
-            (*flags, given, true)
-        }
-        _ => (cli.settings, &matches, false),
+    let cli = Cli::parse_from(args);
+    let (flags, check) = match cli.command {
+        Some(Command::Dev(flags)) => return Ok(ServerCommand::Run(Box::new(flags.config()?))),
+        Some(Command::Run(flags)) => (*flags, false),
+        Some(Command::Config(ConfigCommand::Check(flags))) => (*flags, true),
+        None => (cli.flags, false),
     };
-    let settings = ServerSettings::gather(flags.config.as_deref(), given)?;
+    let settings = ServerSettings::gather(&flags.settings)?;
     let config = Config::new(&settings, flags.testing).map_err(|error| StopReason {
         exit: ServerExitCode::Usage,
         name: "Settings",
@@ -339,6 +177,7 @@ pub fn parse(args: impl Iterator<Item: Into<OsString> + Clone>) -> Result<Server
 mod tests {
     use std::path::Path;
 
+    use clap::CommandFactory;
     use clap_complete::{Generator, Shell};
 
     use super::*;
@@ -380,8 +219,8 @@ mod tests {
     #[test]
     fn the_kek_flag_has_other_spellings() {
         for flag in ["--kek=file:/kek", "--kekUri=file:/kek", "--kekFile=/kek"] {
-            let given = Cli::command().try_get_matches_from(["elastickv", flag]).unwrap();
-            let settings = ServerSettings::gather(None, &given).unwrap();
+            let cli = Cli::try_parse_from(["elastickv", flag]).unwrap();
+            let settings = ServerSettings::gather(&cli.flags.settings).unwrap();
             assert_eq!(settings.get(SettingName::Kek), Some("file:/kek"), "{flag}");
         }
     }

@@ -1,6 +1,7 @@
 //! The validated settings of a node.
 
 pub mod args;
+mod declarations;
 pub mod dev;
 mod encryption;
 mod settings;
@@ -17,8 +18,9 @@ use elastickv_types::{ClusterName, NodeName, PeerAddress};
 
 use crate::testing::TestingSettings;
 
+pub use declarations::SettingName;
 pub use encryption::{EncryptionConfig, MissingRequiredSetting};
-pub use settings::{ServerSettings, SettingName};
+pub use settings::ServerSettings;
 pub use size::MemoryShares;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

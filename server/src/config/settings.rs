@@ -3,93 +3,61 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use clap::ArgMatches;
 use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use elastickv_proto::v1;
 use elastickv_sys::files::{Files, SystemFiles};
 
-use super::ConfigError;
+use super::{ConfigError, SettingName};
 use crate::exit::StopReason;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
+const CONFIG_FLAG: &str = "config";
+/// The same as `--kek file:PATH`.
+const KEK_FILE_FLAG: &str = "kekFile";
 
-macro_rules! names {
-    ($($variant:ident $text:literal $default:expr,)*) => {
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-        pub enum SettingName { $($variant,)* }
+/// The settings that the command line and the environment contain.
+#[derive(Debug)]
+pub struct SettingFlags(ArgMatches);
 
-        impl SettingName {
-            const ALL: &[SettingName] = &[$(SettingName::$variant,)*];
+impl Args for SettingFlags {
+    fn augment_args(command: Command) -> Command {
+        let config = Arg::new(CONFIG_FLAG)
+            .long(CONFIG_FLAG)
+            .env("ELASTICKV_CONFIG")
+            .value_name("FILE")
+            .value_parser(value_parser!(PathBuf))
+            .help("Configuration file (YAML, with the same names as the flags). Relative paths in it start at its directory");
+        let kek_file = Arg::new(KEK_FILE_FLAG)
+            .long(KEK_FILE_FLAG)
+            .value_name("PATH")
+            .conflicts_with(SettingName::Kek.as_str())
+            .hide(true);
+        SettingName::ALL.iter().fold(command, |command, name| match name {
+            SettingName::DataDir => command.arg(name.flag().value_parser(value_parser!(PathBuf))),
+            // The help lists --config after the flags that a first start needs.
+            SettingName::Join => command.arg(name.flag()).arg(&config),
+            SettingName::Kek => command.arg(name.flag().alias("kekUri")).arg(&kek_file),
+            _ => command.arg(name.flag()),
+        })
+    }
 
-            /// The name in configuration files. The flag is `--` followed by this name.
-            pub fn as_str(self) -> &'static str {
-                match self { $(SettingName::$variant => $text,)* }
-            }
-
-            fn default(self) -> Option<&'static str> {
-                match self { $(SettingName::$variant => $default,)* }
-            }
-        }
-    };
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
 }
 
-names! {
-    NodeName "node-name" None,
-    DataDir "data-dir" None,
-    ClusterName "cluster-name" None,
-    Listen "listen" Some("127.0.0.1:50051"),
-    Advertise "advertise" None,
-    Locality "locality" None,
-    HttpListen "http-listen" Some("off"),
-    RedisListen "redis-listen" Some("off"),
-    RedisAdvertise "redis-advertise" None,
-    RedisClusterListen "redis-cluster-listen" Some("off"),
-    RedisClusterAdvertise "redis-cluster-advertise" None,
-    RedisScripts "redis-scripts" Some("on"),
-    DynamodbListen "dynamodb-listen" Some("off"),
-    SqsListen "sqs-listen" Some("off"),
-    S3Listen "s3-listen" Some("off"),
-    S3Domain "s3-domain" None,
-    TlsCert "tls-cert" None,
-    TlsKey "tls-key" None,
-    TlsCa "tls-ca" None,
-    AccessFile "access-file" None,
-    Bootstrap "bootstrap" Some("false"),
-    BootstrapMembers "bootstrap-members" None,
-    Join "join" Some("false"),
-    AllowInsecure "allow-insecure" Some("false"),
-    LogFormat "log-format" Some("text"),
-    LogLevel "log-level" Some("info"),
-    SlowRequest "slow-request" Some("1s"),
-    HeartbeatInterval "heartbeat-interval" Some("150ms"),
-    ElectionTimeout "election-timeout" Some("1s"),
-    ReadLease "read-lease" Some("200ms"),
-    SnapshotEntries "snapshot-entries" Some("500000"),
-    SnapshotLogSize "snapshot-log-size" Some("256MiB"),
-    SnapshotCopyLimit "snapshot-copy-limit" Some("64MiB"),
-    KeepLogEntries "keep-log-entries" Some("50000"),
-    StorageReserve "storage-reserve" Some("256MiB"),
-    GcRetention "gc-retention" Some("10m"),
-    GcRate "gc-rate" Some("50000"),
-    RequestTimeout "request-timeout" Some("5s"),
-    MaxConnections "max-connections" Some("10000"),
-    Memory "memory" Some("50%"),
-    WorkerThreads "worker-threads" None,
-    EncryptionEnabled "encryption-enabled" Some("false"),
-    RequireEncryption "require-encryption" Some("false"),
-    Kek "kek" None,
-    KekPrevious "kek-previous" None,
-    NoCompression "no-compression" Some("false"),
-    RotateOnStartup "rotate-on-startup" Some("false"),
-    AcceptExhaustedEpoch "accept-exhausted-epoch" Some("false"),
-}
+impl FromArgMatches for SettingFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches.clone()))
+    }
 
-impl Display for SettingName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.clone_from(matches);
+        Ok(())
     }
 }
 
@@ -100,20 +68,19 @@ pub struct ServerSettings {
 }
 
 impl ServerSettings {
-    /// Each setting has a command-line argument of the same name.
-    pub fn gather(file: Option<&Path>, given: &ArgMatches) -> Result<Self, StopReason> {
+    pub fn gather(SettingFlags(given): &SettingFlags) -> Result<Self, StopReason> {
         let mut settings = Self::defaults();
-        if let Some(path) = file {
+        if let Some(path) = given.get_one::<PathBuf>(CONFIG_FLAG) {
             settings.read_file(path)?;
         }
         for name in SettingName::ALL.iter().copied() {
-            let id = name.as_str().replace('-', "_");
-            let source = match given.value_source(&id) {
+            let id = name.as_str();
+            let source = match given.value_source(id) {
                 Some(ValueSource::CommandLine) => "flag",
                 Some(ValueSource::EnvVariable) => "environment",
                 _ => continue,
             };
-            let value = given.get_raw(&id).and_then(|mut values| values.next()).unwrap_or_default();
+            let value = given.get_raw(id).and_then(|mut values| values.next()).unwrap_or_default();
             // If an environment variable sets a boolean to `false`, the value from the configuration file is kept.
             if name.default() != Some("false") || value != "false" {
                 settings.values.insert(name, (value.to_string_lossy().into_owned(), source));
@@ -121,7 +88,7 @@ impl ServerSettings {
         }
         // Do not make a relative path absolute. The operator may have passed the secret key instead of a path. The node
         // rejects a relative path without printing it. An absolute path would appear in error messages.
-        if let Some(path) = given.get_one::<String>("kek_file") {
+        if let Some(path) = given.get_one::<String>(KEK_FILE_FLAG) {
             settings.values.insert(SettingName::Kek, (format!("file:{path}"), "flag"));
         }
         Ok(settings)
