@@ -92,17 +92,8 @@ pub enum SidecarFormatError {
     Syntax(String),
     #[error("it is {found} bytes long, more than the {limit} allowed")]
     TooLong { found: u64, limit: u64 },
-    #[error("field {field} is missing")]
-    Missing { field: String },
-    #[error("field {field} is unknown")]
-    Unknown { field: String },
     #[error("field {field} {reason}")]
     Invalid { field: String, reason: String },
-    #[error(
-        "field {field} contains local epoch {found}, which is above the maximum, {largest}",
-        largest = LocalEpoch::EXHAUSTED
-    )]
-    LocalEpochOutOfRange { field: String, found: u64 },
     #[error("its checksum is {written}, but its content has checksum {computed}")]
     Checksum { written: String, computed: String },
 }

@@ -26,7 +26,6 @@ mod error;
 mod failures;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
-mod json;
 mod keystore;
 mod load_mark;
 mod load_marks;

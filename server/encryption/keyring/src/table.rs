@@ -8,7 +8,8 @@ use elastickv_types::{
 use jiff::Timestamp;
 
 /// The state of a key. It never goes back to an earlier state.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum KeyState {
     /// The key has been distributed, but it is not in use yet.
     Installed,
@@ -27,12 +28,6 @@ impl KeyState {
             KeyState::Retiring => "retiring",
             KeyState::Closed => "closed",
         }
-    }
-
-    pub fn from_text(text: &str) -> Option<Self> {
-        [Self::Installed, Self::Active, Self::Retiring, Self::Closed]
-            .into_iter()
-            .find(|state| state.as_str() == text)
     }
 
     /// Whether a key in this state encrypts data now or may do so later.

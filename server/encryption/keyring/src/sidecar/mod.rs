@@ -14,6 +14,7 @@ use elastickv_types::{
     WrappedKey,
 };
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use crate::epoch::{self, WriterRegistration};
 use crate::error::{KeyringError, SidecarFormatError};
@@ -22,6 +23,7 @@ use crate::table::{KeyState, KeyTable, KeyTableEntry};
 
 mod file;
 mod format;
+mod text;
 
 pub use file::{DurableSidecar, SIDECAR_DIR, SidecarFile, SidecarOwner};
 pub(crate) use format::{ParsedSidecar, decode, encode};
@@ -54,16 +56,19 @@ pub struct Sidecar {
 /// Prevents the reuse of epochs after a sidecar was rebuilt from an old key table. Newer keys are then missing in the
 /// sidecar, and the node gets them again from the log. The node may have used these keys before the rebuild. So their
 /// epochs must begin above this floor.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct EpochFloor {
     /// The last log index that this node may have applied before the rebuild.
     pub until: LogIndex,
     /// The highest epoch that this node may have used before the rebuild, with any key.
+    #[serde(rename = "local_epoch")]
     pub epoch: LocalEpoch,
 }
 
 /// The active key of each purpose, which encrypts all new data.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ActiveKeys {
     pub storage: KeyId,
     pub raft: KeyId,
@@ -78,15 +83,21 @@ impl ActiveKeys {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SidecarKey {
     pub purpose: Purpose,
     pub state: KeyState,
+    #[serde(with = "text")]
     pub wrapped: WrappedKey,
+    #[serde(with = "text")]
     pub commitment: Commitment,
+    #[serde(with = "text")]
     pub created: Timestamp,
     /// This node's last epoch for this key, and the load token of the process that used this epoch.
+    #[serde(rename = "local_epoch")]
     pub epoch: LocalEpoch,
+    #[serde(rename = "load_token", with = "text")]
     pub token: LoadToken,
     pub kek: KekLabel,
 }

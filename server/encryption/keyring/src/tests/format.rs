@@ -46,10 +46,7 @@ fn error_after_change(from: &str, to: &str) -> SidecarFormatError {
 
 fn field(problem: SidecarFormatError) -> String {
     match problem {
-        SidecarFormatError::Missing { field }
-        | SidecarFormatError::Unknown { field }
-        | SidecarFormatError::Invalid { field, .. }
-        | SidecarFormatError::LocalEpochOutOfRange { field, .. } => field,
+        SidecarFormatError::Invalid { field, .. } => field,
         other => panic!("{other}"),
     }
 }
@@ -98,12 +95,14 @@ fn a_format_error_names_the_invalid_field() {
         (r#""305419896": {"#, r#""0": {"#, "keys.0"),
         (r#""local_epoch": 7"#, r#""local_epoch": 65536"#, "keys.305419896.local_epoch"),
         (r#""local_epoch": 7"#, r#""local_epoch": "7""#, "keys.305419896.local_epoch"),
-        (r#""local_epoch": 7"#, r#""local_epochs": 7"#, "keys.305419896.local_epoch"),
+        (r#""local_epoch": 7"#, r#""local_epochs": 7"#, "keys.305419896.local_epochs"),
+        (r#""local_epoch": 7,"#, "", "keys.305419896.local_epoch"),
+        (r#""previous_load_token": "0000000000000011","#, "", "previous_load_token"),
         (r#""version": "1""#, r#""version": "1", "extra": true"#, "keys.305419896.kek.extra"),
         (r#""state": "active""#, r#""state": "retired""#, "keys.305419896.state"),
         (r#""wrapped": "I"#, r#""wrapped": "!"#, "keys.2596069104.wrapped"),
         (r#""created": "2026-04-29T10"#, r#""created": "2026-04-29t10"#, "keys.305419896.created"),
-        (r#""crc32c""#, r#""crc""#, "crc32c"),
+        (r#""crc32c""#, r#""crc""#, "crc"),
     ];
     for (from, to, expected) in cases {
         assert_eq!(field(error_after_change(from, to)), expected, "of {to}");
@@ -111,11 +110,25 @@ fn a_format_error_names_the_invalid_field() {
 }
 
 #[test]
+fn a_format_error_shows_no_value() {
+    let cases = [
+        ("184273", r#""secret""#, "raft_applied_index"),
+        ("starting", "secret", "start"),
+        (r#""9f3c000000000001""#, "1234567", "load_token"),
+        ("ERER", "secret!", "keys.305419896.wrapped"),
+    ];
+    for (from, to, field) in cases {
+        assert_eq!(error_after_change(from, to).to_string(), format!("field {field} is invalid"));
+    }
+    assert!(!decode(br#""secret""#).unwrap_err().to_string().contains("secret"));
+}
+
+#[test]
 fn duplicate_fields_and_unsupported_json_are_refused() {
     let twice = error_after_change(r#""node_name": "n1","#, r#""node_name": "n1", "node_name": "n2","#);
-    assert!(matches!(&twice, SidecarFormatError::Syntax(text) if text.contains("node_name")), "{twice}");
+    assert_eq!(twice.to_string(), "field node_name appears twice");
     let twice = error_after_change(r#""1": 184201"#, r#""1": 1, "1": 184201"#);
-    assert!(matches!(twice, SidecarFormatError::Syntax(_)), "{twice}");
+    assert_eq!(twice.to_string(), "field raft_envelope_cutover_index.1 appears twice");
     for other in ["-1", "1.5", "[]", "1e3", "18446744073709551616"] {
         assert_eq!(field(error_after_change("184273", other)), "raft_applied_index", "of {other}");
     }

@@ -75,7 +75,7 @@ impl Control {
             let created = i64::try_from(row.created_at.get()).unwrap();
             let entry = KeyTableEntry {
                 purpose: row.purpose,
-                state: KeyState::from_text(row.state.as_str()).unwrap(),
+                state: serde_json::from_value(row.state.as_str().into()).unwrap(),
                 index: row.created,
                 created: jiff::Timestamp::from_millisecond(created).unwrap(),
                 wrapped: wrapping.wrapped().clone(),
