@@ -17,6 +17,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use elastickv_sys::task::{self, JoinHandle};
+use elastickv_sys::token_bucket::TokenBucket;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
@@ -49,11 +50,9 @@ impl CallCounter {
     }
 }
 
-/// A token bucket for the calls of a connection.
 #[derive(Debug)]
 pub(super) struct ReadThrottle {
-    /// The time at which the bucket will be full again.
-    full_at: Instant,
+    bucket: TokenBucket<Instant>,
     piece_bytes: usize,
     /// The timer for closing the connection. It starts when the bucket is empty.
     closing: Option<Pin<Box<Sleep>>>,
@@ -64,7 +63,7 @@ pub(super) struct ReadThrottle {
 
 impl ReadThrottle {
     pub fn new() -> Self {
-        Self { full_at: Instant::now(), piece_bytes: MIN_PIECE_BYTES, closing: None, pause: None }
+        Self { bucket: TokenBucket::default(), piece_bytes: MIN_PIECE_BYTES, closing: None, pause: None }
     }
 
     pub fn poll_read(
@@ -82,12 +81,12 @@ impl ReadThrottle {
             self.pause = None;
             ended?;
         }
-        let (now, started) = (Instant::now(), calls.started.swap(0, Ordering::Relaxed));
-        self.full_at = self.full_at.max(now) + CALL_INTERVAL * started;
-        if self.full_at > now {
+        let started = calls.started.swap(0, Ordering::Relaxed);
+        let used = self.bucket.take(CALL_INTERVAL * started, Instant::now());
+        if !used.is_zero() {
             self.piece_bytes = MIN_PIECE_BYTES;
         }
-        if self.closing.is_none() && self.full_at > now + CALL_INTERVAL * BURST_CALLS {
+        if self.closing.is_none() && used > CALL_INTERVAL * BURST_CALLS {
             self.closing = Some(Box::pin(tokio::time::sleep(CLOSE_DELAY)));
         }
         if let Some(closing) = &mut self.closing {

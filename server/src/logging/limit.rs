@@ -1,50 +1,40 @@
 //! A rate limit for log lines that any client can cause.
 
+use std::time::Duration;
+
 use elastickv_sys::clock::MonotonicTime;
+use elastickv_sys::token_bucket::TokenBucket;
 use parking_lot::Mutex;
 
 /// The number of lines that can be written at once.
-const BURST: f64 = 100.0;
-/// The number of lines per second after a burst. At this rate, the log grows by about a megabyte per hour.
-const RATE: f64 = 1.0;
+const BURST_LINES: u32 = 100;
+/// The time between two lines after a burst. At this rate, the log grows by about a megabyte per hour.
+const LINE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A token bucket. Each line takes one token.
-#[derive(Debug)]
-pub struct LogLimit(Mutex<Bucket>);
+#[derive(Debug, Default)]
+pub struct LogLimit(Mutex<LogLimitState>);
 
-#[derive(Debug)]
-struct Bucket {
-    tokens: f64,
-    last_refill: Option<MonotonicTime>,
+#[derive(Debug, Default)]
+struct LogLimitState {
+    bucket: TokenBucket<MonotonicTime>,
     suppressed: u64,
-}
-
-impl Default for LogLimit {
-    fn default() -> Self {
-        Self(Mutex::new(Bucket { tokens: BURST, last_refill: None, suppressed: 0 }))
-    }
 }
 
 impl LogLimit {
     /// Returns `None` if the line must be dropped. Otherwise, this method returns how many lines were dropped before
     /// this line.
     pub fn admit(&self, now: MonotonicTime) -> Option<u64> {
-        let mut bucket = self.0.lock();
-        let elapsed = bucket.last_refill.replace(now).map(|last| now.since(last)).unwrap_or_default();
-        bucket.tokens = (bucket.tokens + elapsed.as_secs_f64() * RATE).min(BURST);
-        if bucket.tokens < 1.0 {
-            bucket.suppressed += 1;
+        let mut state = self.0.lock();
+        if state.bucket.try_take(LINE_INTERVAL, LINE_INTERVAL * BURST_LINES, now).is_err() {
+            state.suppressed += 1;
             return None;
         }
-        bucket.tokens -= 1.0;
-        Some(std::mem::take(&mut bucket.suppressed))
+        Some(std::mem::take(&mut state.suppressed))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use elastickv_sys::clock::SystemClock;
 
     use super::*;

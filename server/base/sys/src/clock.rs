@@ -1,5 +1,6 @@
 //! A monotonic clock for deadlines, and the wall clock for timestamps.
 
+use std::ops::{Add, Sub};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -14,6 +15,22 @@ impl MonotonicTime {
 
     pub fn after(self, pause: Duration) -> MonotonicTime {
         MonotonicTime(self.0.saturating_add(pause))
+    }
+}
+
+impl Add<Duration> for MonotonicTime {
+    type Output = Self;
+
+    fn add(self, pause: Duration) -> Self {
+        self.after(pause)
+    }
+}
+
+impl Sub for MonotonicTime {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.since(earlier)
     }
 }
 

@@ -26,3 +26,4 @@ pub mod safety_rules;
 pub mod simulation;
 pub mod supervisor;
 pub mod task;
+pub mod token_bucket;

@@ -18,3 +18,9 @@ impl ByteRate {
         self.0.get()
     }
 }
+
+impl From<ByteRate> for NonZeroU64 {
+    fn from(rate: ByteRate) -> Self {
+        rate.0
+    }
+}

@@ -11,10 +11,11 @@ use std::time::Duration;
 use elastickv_repository::{BackupError, ErrorKind, Reply, Request, Result};
 use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_sys::task;
+use elastickv_sys::token_bucket::{self, TokenBucket};
 use elastickv_types::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::{JobId, Target};
 use crate::restore::RestoreOutcome;
@@ -68,7 +69,7 @@ struct JobState {
 pub(crate) struct Progress {
     pub done: AtomicU64,
     pub total: AtomicU64,
-    busy_until: Mutex<Option<Instant>>,
+    bucket: Mutex<TokenBucket<Instant>>,
 }
 
 impl Progress {
@@ -76,13 +77,8 @@ impl Progress {
     pub async fn add(&self, bytes: u64, rate: Option<NonZeroU64>) {
         self.done.fetch_add(bytes, Ordering::Relaxed);
         let Some(rate) = rate else { return };
-        let cost = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
-        let until = {
-            let mut busy_until = self.busy_until.lock();
-            let start = busy_until.map_or(Instant::now(), |until| until.max(Instant::now()));
-            *busy_until.insert(start + cost)
-        };
-        sleep_until(until).await;
+        let pause = self.bucket.lock().take(token_bucket::cost(bytes, rate), Instant::now());
+        sleep(pause).await;
     }
 }
 

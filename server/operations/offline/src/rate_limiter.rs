@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
+use elastickv_sys::token_bucket::{self, TokenBucket};
 
 /// The progress of an operation, readable from other threads.
 #[derive(Debug, Default)]
@@ -32,28 +33,22 @@ impl ProgressCounter {
 #[derive(Debug)]
 pub struct RateLimiter {
     limit: Option<(NonZeroU64, SharedClock)>,
-    /// The earliest time at which the rate limit allows the next read.
-    busy_until: MonotonicTime,
+    bucket: TokenBucket<MonotonicTime>,
 }
 
 impl RateLimiter {
     pub fn unlimited() -> Self {
-        Self { limit: None, busy_until: MonotonicTime::default() }
+        Self { limit: None, bucket: TokenBucket::default() }
     }
 
     pub fn new(bytes_per_second: NonZeroU64, clock: SharedClock) -> Self {
-        let busy_until = clock.now();
-        Self { limit: Some((bytes_per_second, clock)), busy_until }
+        Self { limit: Some((bytes_per_second, clock)), bucket: TokenBucket::default() }
     }
 
     /// How long to wait so that `bytes` more bytes do not exceed the rate limit.
     pub fn delay_for(&mut self, bytes: u64) -> Duration {
         let Some((rate, clock)) = &self.limit else { return Duration::ZERO };
-        let now = clock.now();
-        let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(rate.get());
-        let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-        self.busy_until = self.busy_until.max(now).after(cost);
-        self.busy_until.since(now)
+        self.bucket.take(token_bucket::cost(bytes, *rate), clock.now())
     }
 }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::token_bucket::TokenBucket;
 use elastickv_types::NodeName;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -62,8 +63,7 @@ pub struct ActiveUser {
 pub(super) struct UserUsage {
     /// Each connection of the user has a clone.
     pub connections: Arc<()>,
-    /// The time at which the admitted requests will have been paid for.
-    pub paid_at: Mutex<Option<Instant>>,
+    pub requests: Mutex<TokenBucket<Instant>>,
 }
 
 impl Identity {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_sys::token_bucket;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -50,16 +51,11 @@ impl Identity {
     pub fn admit_request(&self) -> Result<(), (Duration, StoreError)> {
         let Self::User(user) = self else { return Ok(()) };
         let Some(limit) = user.limits.requests_per_second else { return Ok(()) };
-        let now = Instant::now();
-        let mut paid_at = user.usage.paid_at.lock();
-        let next = paid_at.map_or(now, |at| at.max(now)) + Duration::from_secs(1) / limit.get();
-        if next > now + BURST {
-            let error =
-                StoreError::UserLimit { user: user.name.clone(), limit, unit: "requests per second".into() };
-            return Err((next - (now + BURST), error));
-        }
-        *paid_at = Some(next);
-        Ok(())
+        let cost = token_bucket::cost(1, limit.into());
+        user.usage.requests.lock().try_take(cost, BURST, Instant::now()).map_err(|pause| {
+            let unit = "requests per second".into();
+            (pause, StoreError::UserLimit { user: user.name.clone(), limit, unit })
+        })
     }
 }
 

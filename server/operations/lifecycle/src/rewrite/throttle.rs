@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use elastickv_sys::clock::MonotonicTime;
+use elastickv_sys::token_bucket::{self, TokenBucket};
 use elastickv_types::ByteRate;
 
 /// Measures the latency of client calls.
@@ -37,7 +38,7 @@ const MAX_STEP_BYTES: u64 = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct Throttle {
     rate: Option<ByteRate>,
-    busy_until: MonotonicTime,
+    bucket: TokenBucket<MonotonicTime>,
     slowdown: u32,
     /// Whether the latency was too high at the last check.
     was_too_slow: bool,
@@ -48,13 +49,21 @@ pub struct Throttle {
 impl Throttle {
     pub fn new(now: MonotonicTime) -> Self {
         let baseline = VecDeque::new();
-        Self { rate: None, busy_until: now, slowdown: 1, was_too_slow: false, adjusted: now, baseline }
+        Self {
+            rate: None,
+            bucket: TokenBucket::default(),
+            slowdown: 1,
+            was_too_slow: false,
+            adjusted: now,
+            baseline,
+        }
     }
 
     pub fn set_rate(&mut self, rate: Option<ByteRate>) {
         if self.rate != rate {
             // Forget any pause that was computed with the previous rate.
-            (self.rate, self.busy_until) = (rate, MonotonicTime::default());
+            self.bucket = TokenBucket::default();
+            self.rate = rate;
         }
     }
 
@@ -70,13 +79,14 @@ impl Throttle {
         let took = now.since(began);
         let backoff = took * (self.slowdown - 1);
         let Some(rate) = self.rate else { return backoff };
-        let cost = Duration::from_secs_f64(bytes as f64 / rate.get() as f64) * self.slowdown;
-        // Catching up would undo a slowdown.
-        if began.since(self.busy_until) > MAX_CATCH_UP || self.is_throttled() {
-            self.busy_until = self.busy_until.max(began);
-        }
-        self.busy_until = self.busy_until.after(cost);
-        self.busy_until.since(now).max(backoff)
+        let cost = token_bucket::cost(bytes, rate.into()) * self.slowdown;
+        // To catch up, a late step counts from the time at which it was due. That would undo a slowdown.
+        let start = match self.bucket.full_at() {
+            Some(due) if began.since(due) <= MAX_CATCH_UP && !self.is_throttled() => due,
+            _ => began,
+        };
+        let end = start.after(self.bucket.take(cost, start));
+        end.since(now).max(backoff)
     }
 
     /// Adjusts the speed to the latency, once per second. Returns the latency if it was measured.
@@ -179,6 +189,7 @@ mod tests {
         let late = MonotonicTime::default().after(ms(400));
         let mut throttle = Throttle { slowdown: 2, ..Throttle::new(MonotonicTime::default()) };
         throttle.set_rate(ByteRate::from_u64(1000));
+        throttle.pause_after(0, MonotonicTime::default(), MonotonicTime::default());
         assert_eq!(throttle.pause_after(50, late, late), ms(100));
     }
 
