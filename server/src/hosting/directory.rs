@@ -108,7 +108,7 @@ fn parent_of(path: &Path) -> &Path {
 
 fn encode(group: GroupId, id: ReplicaId) -> Vec<u8> {
     let body = [*MAGIC, id.get().to_be_bytes(), group.get().to_be_bytes()].concat();
-    [&body[..], &crc32c::crc32c(&body).to_be_bytes()].concat()
+    [&body[..], &elastickv_crc::crc32c(&body).to_be_bytes()].concat()
 }
 
 fn decode(group: GroupId, bytes: &[u8]) -> Option<ReplicaId> {

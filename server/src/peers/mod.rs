@@ -305,7 +305,7 @@ fn chunk_stream(
                 return None;
             }
             let next = offset + data.len() as u64;
-            let crc32c = crc32c::crc32c(&data);
+            let crc32c = elastickv_crc::crc32c(&data);
             Some((v1::SnapshotChunk { envelope, snapshot_id, offset, data, crc32c }, next))
         }
     })

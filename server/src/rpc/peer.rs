@@ -353,7 +353,7 @@ impl Peer for PeerService {
             // Check each chunk, because the sender may be removed during the transfer.
             envelope = envelope.or(chunk.envelope);
             let (_, group) = self.check(&caller, envelope.as_ref())?;
-            if crc32c::crc32c(&chunk.data) != chunk.crc32c {
+            if elastickv_crc::crc32c(&chunk.data) != chunk.crc32c {
                 let text = format!("the chunk at byte {} was damaged in transit", chunk.offset);
                 return Err(ErrorResponse::new(Code::Aborted, "DamagedChunk", text).into());
             }

@@ -29,7 +29,10 @@ impl Response {
         let mut bytes = vec![0; length.parse()?];
         input.read_exact(&mut bytes).await?;
         if let Some(checksum) = headers.get("x-amz-crc32") {
-            ensure!(checksum.parse() == Ok(crc32fast::hash(&bytes)), "x-amz-crc32 does not match the body");
+            ensure!(
+                checksum.parse() == Ok(elastickv_crc::crc32(&bytes)),
+                "x-amz-crc32 does not match the body"
+            );
         }
         let body = serde_json::from_slice(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into());
         Ok(Self { status, headers, body })

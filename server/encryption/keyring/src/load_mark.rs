@@ -166,7 +166,7 @@ impl LoadRecord {
 }
 
 fn checksum(parts: &[&[u8]]) -> u32 {
-    parts.iter().fold(0, |sum, part| crc32c::crc32c_append(sum, part))
+    parts.iter().fold(0, |sum, part| elastickv_crc::crc32c_append(sum, part))
 }
 
 /// An error from the store or the log. For I/O errors, the error kind is kept.

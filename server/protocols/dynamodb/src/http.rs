@@ -82,7 +82,7 @@ impl HttpHandler for DynamodbService {
         response
             .status(u16::try_from(status).unwrap_or(500))
             .header(header::CONTENT_TYPE, json_type(&request).unwrap_or(PLAIN_JSON))
-            .header("x-amz-crc32", crc32fast::hash(&body))
+            .header("x-amz-crc32", elastickv_crc::crc32(&body))
             .body(Full::new(connection.charge_response(body)))
     }
 }

@@ -176,7 +176,7 @@ impl Table {
             settings: TableSettings { restore: self.settings.restore.clone(), ..TableSettings::default() },
             revision: 0,
         };
-        table.revision = crc32fast::hash(&serde_json::to_vec(&table).unwrap_or_default());
+        table.revision = elastickv_crc::crc32(&serde_json::to_vec(&table).unwrap_or_default());
         table
     }
 

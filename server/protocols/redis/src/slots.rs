@@ -2,10 +2,8 @@
 
 pub const SLOTS: u16 = 16384;
 
-static CRC: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
-
 pub fn slot_of(key: &[u8]) -> u16 {
-    CRC.checksum(hash_tag(key).unwrap_or(key)) % SLOTS
+    elastickv_crc::crc16_xmodem(hash_tag(key).unwrap_or(key)) % SLOTS
 }
 
 /// The text between the first `{` and the next `}`, unless it is empty.
@@ -20,7 +18,6 @@ mod tests {
 
     #[test]
     fn slots_match_the_specification() {
-        assert_eq!(CRC.checksum(b"123456789"), 0x31c3);
         assert_eq!((slot_of(b"foo"), slot_of(b"a{foo}{b}")), (12182, 12182));
         assert_eq!(hash_tag(b"a{}{b}"), None);
     }

@@ -151,7 +151,7 @@ fn text(identity: &Identity) -> serde_json::Result<Vec<u8>> {
 impl IdentityFile {
     fn checksum(&self) -> serde_json::Result<String> {
         let without_checksum = Self { crc32c: String::new(), ..self.clone() };
-        Ok(format!("{:08x}", crc32c::crc32c(&serde_json::to_vec(&without_checksum)?)))
+        Ok(format!("{:08x}", elastickv_crc::crc32c(&serde_json::to_vec(&without_checksum)?)))
     }
 }
 

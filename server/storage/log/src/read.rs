@@ -63,7 +63,7 @@ impl ReadBatch {
         let frame = Frame::decode(frame, self.segment.id, location.at)
             .map_err(|_| damaged(LogDamage::FrameChecksum))?;
         body.advance(FRAME_BYTES as usize);
-        if crc32c::crc32c(&body) != frame.body_checksum {
+        if elastickv_crc::crc32c(&body) != frame.body_checksum {
             return Err(damaged(LogDamage::BodyChecksum));
         }
         if frame.kind != RecordKind::Entry

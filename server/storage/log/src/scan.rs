@@ -68,7 +68,7 @@ impl<'a> SegmentScanner<'a> {
         let at = self.at;
         let padded = self.reader.bytes(at + FRAME_BYTES, record_len - FRAME_BYTES)?;
         let (body, padding) = padded.split_at(frame.body_bytes as usize);
-        if crc32c::crc32c(body) != frame.body_checksum {
+        if elastickv_crc::crc32c(body) != frame.body_checksum {
             return Ok(ScanResult::End(LogDamage::BodyChecksum));
         }
         if padding.iter().any(|byte| *byte != 0) {

@@ -86,7 +86,7 @@ impl SegmentWriter {
             offset: at,
             synced: self.synced,
             body_bytes: body as u32,
-            body_checksum: crc32c::crc32c_append(crc32c::crc32c(&head), payload),
+            body_checksum: elastickv_crc::crc32c_append(elastickv_crc::crc32c(&head), payload),
         };
         self.buffer.extend_from_slice(&frame.encode());
         self.buffer.extend_from_slice(&head);

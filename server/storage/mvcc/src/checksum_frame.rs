@@ -11,7 +11,7 @@ pub(crate) const CHECKSUM_BYTES: usize = 4;
 pub(crate) fn close(mut body: BytesMut, position: &[u8]) -> Bytes {
     body.put_u32(position.len() as u32);
     body.put_slice(position);
-    body.put_u32(crc32c::crc32c(&body));
+    body.put_u32(elastickv_crc::crc32c(&body));
     body.freeze()
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn close(mut body: BytesMut, position: &[u8]) -> Bytes {
 pub(crate) fn open(raw: &[u8], version: u8) -> Result<&[u8], &'static str> {
     let split = raw.len().checked_sub(CHECKSUM_BYTES).ok_or("it is too short")?;
     let (body, sum) = raw.split_at(split);
-    if sum != crc32c::crc32c(body).to_be_bytes() {
+    if sum != elastickv_crc::crc32c(body).to_be_bytes() {
         return Err("its checksum does not match");
     }
     match body.split_first() {

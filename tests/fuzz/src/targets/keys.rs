@@ -165,6 +165,6 @@ fn replaced(text: &str, from: &str, to: &str, with: &str) -> String {
 fn with_checksum(document: &str) -> Vec<u8> {
     let field = r#""crc32c":""#;
     let bare = replaced(document, field, r#"""#, "");
-    let sum = format!("{:08x}", crc32c::crc32c(bare.as_bytes()));
+    let sum = format!("{:08x}", elastickv_crc::crc32c(bare.as_bytes()));
     replaced(document, field, r#"""#, &sum).into_bytes()
 }

@@ -65,7 +65,7 @@ fn tokens() -> Vec<Vec<u8>> {
 /// Recomputes the checksum. Otherwise the decoder would reject almost every mutated input at once.
 fn with_checksum(data: &[u8]) -> Vec<u8> {
     let (body, _) = data.split_at(data.len().saturating_sub(4));
-    [body, &crc32c::crc32c(body).to_be_bytes()].concat()
+    [body, &elastickv_crc::crc32c(body).to_be_bytes()].concat()
 }
 
 fn token(data: &[u8]) {

@@ -24,7 +24,7 @@ pub const SNAPSHOT: FuzzTarget = target("snapshot", snapshot, snapshots, costly_
 
 fn section(tag: u8, body: &[u8]) -> Vec<u8> {
     let framed = [&[tag], &(body.len() as u64).to_be_bytes()[..], body].concat();
-    let crc = crc32c::crc32c(&framed);
+    let crc = elastickv_crc::crc32c(&framed);
     [framed, crc.to_be_bytes().to_vec()].concat()
 }
 

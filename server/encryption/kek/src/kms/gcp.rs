@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use crc32c::crc32c;
+use elastickv_crc::crc32c;
 use elastickv_crypto::WrapContext;
 use futures_util::future::{BoxFuture, join};
 use http::Request;

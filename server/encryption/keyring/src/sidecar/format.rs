@@ -108,7 +108,7 @@ impl<'a> SidecarJson<'a> {
     /// The checksum of the compact JSON form. It is computed while the checksum field is empty.
     fn checksum(&self) -> Result<String, SidecarFormatError> {
         let compact = serde_json::to_vec(self).map_err(SidecarFormatError::syntax)?;
-        Ok(format!("{:08x}", crc32c::crc32c(&compact)))
+        Ok(format!("{:08x}", elastickv_crc::crc32c(&compact)))
     }
 }
 

@@ -298,6 +298,7 @@ impl<'a> StatementSource<'a> {
     }
 
     fn checksum(&self) -> [u8; 4] {
-        crc32fast::hash(serde_json::json!([self.text, self.parameters]).to_string().as_bytes()).to_be_bytes()
+        elastickv_crc::crc32(serde_json::json!([self.text, self.parameters]).to_string().as_bytes())
+            .to_be_bytes()
     }
 }

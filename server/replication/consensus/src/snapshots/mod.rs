@@ -377,7 +377,7 @@ impl Snapshots {
                 let part = usize::try_from(len - offset).unwrap_or(usize::MAX).min(buffer.len());
                 let (bytes, _) = buffer.split_at_mut(part);
                 file.read_exact_at(bytes, offset)?;
-                crc = crc32c::crc32c_append(crc, bytes);
+                crc = elastickv_crc::crc32c_append(crc, bytes);
                 offset += part as u64;
             }
             Ok(crc)

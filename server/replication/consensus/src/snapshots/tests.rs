@@ -69,7 +69,7 @@ fn received(local: &Snapshots, sent: &SnapshotFile) -> SnapshotFile {
     let bytes = std::fs::read(&sent.path).unwrap();
     local.offer(sent.id, sent.bytes).unwrap();
     local.receive(sent.id, 0, &bytes).unwrap();
-    local.complete(sent.id, sent.bytes, crc32c::crc32c(&bytes)).unwrap()
+    local.complete(sent.id, sent.bytes, elastickv_crc::crc32c(&bytes)).unwrap()
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {
@@ -159,7 +159,7 @@ fn a_snapshot_that_is_replaced_while_it_is_verified_can_still_be_sent() {
     let newer = built_of(&sender, &local, 20);
     assert_eq!(single_file(dir.path()), newer.path);
     let verified = local.verify(&older.path, &bytes.file, &sender).unwrap();
-    assert_eq!(verified, crc32c::crc32c(&content));
+    assert_eq!(verified, elastickv_crc::crc32c(&content));
     assert_eq!(bytes.read_chunk(0).unwrap(), content);
 }
 

@@ -313,7 +313,7 @@ impl SectionFile {
         }
         let mut body = self.read(offset, len as usize + 4, "a section")?;
         let stored = body.split_off(len as usize).get_u32();
-        let computed = crc32c::crc32c_append(crc32c::crc32c(&frame), &body);
+        let computed = elastickv_crc::crc32c_append(elastickv_crc::crc32c(&frame), &body);
         if computed != stored {
             return damaged(format!("the checksum of a section is {computed:08x} instead of {stored:08x}"));
         }

@@ -92,7 +92,7 @@ fn every_damaged_byte_and_every_truncation_is_detected() {
     });
     assert_eq!(
         (summary.rows, summary.bytes, summary.crc32c),
-        (3, whole.len() as u64, crc32c::crc32c(&whole))
+        (3, whole.len() as u64, elastickv_crc::crc32c(&whole))
     );
     assert!(whole.starts_with(&documented("header v1")));
     assert_eq!(read(&whole).unwrap().len(), 3);
@@ -156,7 +156,7 @@ fn of_sections(sections: &[(u8, Vec<u8>)]) -> Result<(), SnapshotError> {
     let end = [rows, sections.len() as u64 + 2].map(u64::to_be_bytes).concat();
     for (tag, body) in sections.iter().chain([&(TAG_END, end)]) {
         let framed = [&[*tag], &(body.len() as u64).to_be_bytes()[..], body].concat();
-        whole.extend([&framed[..], &crc32c::crc32c(&framed).to_be_bytes()].concat());
+        whole.extend([&framed[..], &elastickv_crc::crc32c(&framed).to_be_bytes()].concat());
     }
     let mut reader = open(&whole, GroupId::CONTROL)?;
     while reader.next_section()?.is_some() {}

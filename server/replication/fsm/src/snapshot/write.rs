@@ -128,7 +128,7 @@ impl SnapshotWriter {
         out.put_u8(tag);
         out.put_u64(body.len() as u64);
         out.put_slice(body);
-        let crc = crc32c::crc32c(&out);
+        let crc = elastickv_crc::crc32c(&out);
         out.put_u32(crc);
         self.sections += 1;
         self.write(&out)
@@ -137,7 +137,7 @@ impl SnapshotWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.file.write_all_at(bytes, self.offset).map_err(|error| io_error(&self.path, error))?;
         self.offset += bytes.len() as u64;
-        self.crc32c = crc32c::crc32c_append(self.crc32c, bytes);
+        self.crc32c = elastickv_crc::crc32c_append(self.crc32c, bytes);
         Ok(())
     }
 }

@@ -87,7 +87,7 @@ impl Frame {
         for word in [self.offset, self.synced, self.body_bytes, self.body_checksum] {
             out.put_u32(word);
         }
-        let checksum = crc32c::crc32c(bytes.split_at(4).1);
+        let checksum = elastickv_crc::crc32c(bytes.split_at(4).1);
         bytes.as_mut_slice().put_u32(checksum);
         bytes
     }
@@ -103,7 +103,7 @@ impl Frame {
         }
         let mut fields = bytes.as_slice();
         let checksum = fields.get_u32();
-        if checksum != crc32c::crc32c(fields) {
+        if checksum != elastickv_crc::crc32c(fields) {
             return Err(BadFrame::Checksum);
         }
         let (kind, version, zero) = (fields.get_u8(), fields.get_u8(), fields.get_u16());
@@ -162,7 +162,7 @@ mod tests {
         for (at, value, kind, version) in [(4, 9, 9, 1), (5, 2, 6, 2)] {
             let mut other = frame.encode();
             other[at] = value;
-            let checksum = crc32c::crc32c(&other[4..]).to_be_bytes();
+            let checksum = elastickv_crc::crc32c(&other[4..]).to_be_bytes();
             other[..4].copy_from_slice(&checksum);
             let expected = BadFrame::Unknown { kind, version, synced: 64 };
             assert_eq!(Frame::decode(&other, frame.segment, 64), Err(expected));

@@ -102,7 +102,7 @@ pub(super) fn check_preamble<'a>(
 
 fn checksum(bytes: &[u8]) -> u32 {
     let (front, rest) = bytes.split_at(12);
-    crc32c::crc32c_append(crc32c::crc32c(front), rest.split_at(4).1)
+    elastickv_crc::crc32c_append(elastickv_crc::crc32c(front), rest.split_at(4).1)
 }
 
 #[cfg(test)]

@@ -66,17 +66,17 @@ fn repair(bytes: &mut [u8]) {
         // Correct the size field too. With a wrong size, the log would not read past the header.
         let len = bytes.len() as u64;
         bytes[40..48].copy_from_slice(&len.to_be_bytes());
-        let checksum = crc32c::crc32c_append(crc32c::crc32c(&bytes[..12]), &bytes[16..header]);
+        let checksum = elastickv_crc::crc32c_append(elastickv_crc::crc32c(&bytes[..12]), &bytes[16..header]);
         bytes[12..16].copy_from_slice(&checksum.to_be_bytes());
     }
     let mut at = header;
     while at + FRAME_BYTES as usize <= bytes.len() && bytes[at..at + 32].iter().any(|byte| *byte != 0) {
         let body = u32::from_be_bytes(bytes[at + 24..at + 28].try_into().unwrap()) as usize;
         if let Some(body) = bytes.get(at + 32..at + 32 + body) {
-            let checksum = crc32c::crc32c(body).to_be_bytes();
+            let checksum = elastickv_crc::crc32c(body).to_be_bytes();
             bytes[at + 28..at + 32].copy_from_slice(&checksum);
         }
-        let checksum = crc32c::crc32c(&bytes[at + 4..at + 32]).to_be_bytes();
+        let checksum = elastickv_crc::crc32c(&bytes[at + 4..at + 32]).to_be_bytes();
         bytes[at..at + 4].copy_from_slice(&checksum);
         at += (32 + body).next_multiple_of(8);
     }

@@ -65,7 +65,7 @@ fn changed(whole: &[u8]) -> Vec<Vec<u8>> {
 /// Recomputes the checksum, as an attacker would do.
 fn with_valid_checksum(bytes: Vec<u8>) -> Vec<u8> {
     let body = &bytes[..bytes.len().saturating_sub(4)];
-    [body, &crc32c::crc32c(body).to_be_bytes()].concat()
+    [body, &elastickv_crc::crc32c(body).to_be_bytes()].concat()
 }
 
 #[test]

@@ -6,7 +6,7 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::payload::{CHECKSUM, verify};
+use super::payload::verify;
 use super::rdb::{MemoryBudget, Reader, put_string};
 use crate::error::{CommandError, Result};
 
@@ -21,7 +21,7 @@ pub fn encode_libraries(sources: &[Bytes]) -> Vec<u8> {
         put_string(&mut out, source);
     }
     out.put_u16_le(RDB_VERSION);
-    out.put_u64_le(CHECKSUM.checksum(&out));
+    out.put_u64_le(elastickv_crc::crc64_redis(&out));
     out
 }
 

@@ -8,7 +8,6 @@
 //! version is accepted if its type is known.
 
 use bytes::{Buf, BufMut, Bytes};
-use crc::{CRC_64_REDIS, Crc, Table};
 
 use super::rdb::{MemoryBudget, Reader, put_length, put_sequence, put_string};
 use super::stream::{StreamFormat, non_negative, put_stream};
@@ -16,7 +15,6 @@ use crate::commands::streams::StreamContent;
 use crate::error::{CommandError, Result};
 use crate::number::{parse_float, parse_integer};
 
-pub(super) static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 /// From this version on, the type numbers after 21 are those of Valkey.
 const FIRST_VALKEY_VERSION: u16 = 80;
 
@@ -71,7 +69,7 @@ impl Value {
             Some(&STREAM_WITH_COUNTERS) => 10,
             _ => 9,
         });
-        out.put_u64_le(CHECKSUM.checksum(&out));
+        out.put_u64_le(elastickv_crc::crc64_redis(&out));
         out
     }
 
@@ -142,7 +140,7 @@ fn put_hash(out: &mut Vec<u8>, fields: &[HashField]) {
 pub(super) fn verify(payload: &[u8]) -> Option<(&[u8], u16)> {
     let (covered, checksum) = payload.split_last_chunk()?;
     let (body, version) = covered.split_last_chunk()?;
-    (CHECKSUM.checksum(covered) == u64::from_le_bytes(*checksum))
+    (elastickv_crc::crc64_redis(covered) == u64::from_le_bytes(*checksum))
         .then_some((body, u16::from_le_bytes(*version)))
 }
 
@@ -252,7 +250,7 @@ mod tests {
     /// Adds a version and a valid checksum.
     fn parse(body: &[u8]) -> Result<Value> {
         let mut payload = [body, &[12, 0]].concat();
-        payload.put_u64_le(CHECKSUM.checksum(&payload));
+        payload.put_u64_le(elastickv_crc::crc64_redis(&payload));
         Value::from_payload(&payload.into())
     }
 
