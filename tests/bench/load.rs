@@ -64,18 +64,6 @@ pub struct LoadResult {
     pub p99_us: f64,
     pub errors: u64,
     pub first_error: Option<String>,
-    #[serde(skip)]
-    pub latency_us: Histogram<u64>,
-}
-
-impl LoadResult {
-    /// Combines the latencies of several results. A median of their percentiles would hide a delay that occurs only in
-    /// some of them.
-    pub fn all_latencies<'a>(results: impl IntoIterator<Item = &'a Self>) -> Result<Histogram<u64>> {
-        let mut all = Histogram::new(3)?;
-        results.into_iter().try_for_each(|result| all.add(&result.latency_us))?;
-        Ok(all)
-    }
 }
 
 impl fmt::Display for LoadResult {
@@ -247,7 +235,7 @@ fn merge(all: Vec<Result<ClientResult>>, elapsed: Duration) -> Result<LoadResult
     let [p50_us, p99_us] = [0.5, 0.99].map(|quantile| latency_us.value_at_quantile(quantile) as f64);
     let operations = latency_us.len();
     let per_second = operations as f64 / elapsed.as_secs_f64();
-    Ok(LoadResult { operations, per_second, p50_us, p99_us, errors, first_error, latency_us })
+    Ok(LoadResult { operations, per_second, p50_us, p99_us, errors, first_error })
 }
 
 pub fn key(index: u64) -> Bytes {

@@ -1,4 +1,4 @@
-//! Benchmarks that compare elastickv with other stores, and that measure the cost of encryption.
+//! Benchmarks that compare elastickv with other stores, and with other builds.
 //!
 //! On a small shared machine, absolute numbers depend on the other users of the hardware. The ratio between two stores
 //! stays stable if the stores are measured alternately. So stores A and B are measured in the order A B B A
@@ -14,32 +14,28 @@
     reason = "benchmarks use the clock, the file system and the terminal directly"
 )]
 
+mod builds;
 mod compare;
 mod comparison;
 mod dynamodb;
 mod elastickv;
-mod encryption_cost;
 mod etcd;
 mod failover;
 mod grpc;
-mod key_count;
 mod load;
 mod machine;
 mod measurement;
 mod medium;
 mod metrics;
 mod probe;
-mod ranges;
 mod redis;
 mod report;
 mod resource_usage;
-mod rewrite;
 mod s3;
 mod scale_out;
 mod sqs;
 mod storage;
 mod store;
-mod targets;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -63,8 +59,6 @@ struct Arguments {
 
 #[derive(Subcommand, Debug)]
 enum Benchmark {
-    /// Check all performance targets, which takes about 18 minutes
-    Targets(targets::TargetsOptions),
     /// Compare throughput and latency with etcd
     Compare(compare::CompareOptions),
     /// Check the performance targets of the Redis protocol, which takes about 4 minutes
@@ -75,38 +69,26 @@ enum Benchmark {
     Sqs(sqs::SqsOptions),
     /// Compare the S3 protocol with Garage and SeaweedFS, and check its targets, which takes about 7 minutes
     S3(s3::S3Options),
-    /// Check the performance targets of many ranges, which takes about 6 minutes
-    Ranges(ranges::RangesOptions),
     /// Check the targets for large stores and long runs, which takes about 45 minutes
     Storage(storage::StorageOptions),
     /// Compare nine nodes with three, for Redis and DynamoDB clients
     ScaleOut(scale_out::ScaleOutOptions),
     /// Compare this build with another one, which takes about 5 minutes
-    Builds(ranges::builds::BuildsOptions),
-    /// Compare encrypted operations with plaintext ones, in short turns
-    EncryptionCost(encryption_cost::EncryptionCostOptions),
-    /// Measure the speed of rewrites and backups, and their effect on clients
-    Rewrite(rewrite::RewriteOptions),
+    Builds(builds::BuildsOptions),
 }
 
 impl Arguments {
     async fn run(self) -> Result<()> {
         let file = |name| self.output.clone().unwrap_or_else(|| report::new_file(name));
         match self.benchmark {
-            Benchmark::Targets(options) => targets::run(options, &file("targets")).await,
             Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,
             Benchmark::Sqs(options) => sqs::run(options, &file("sqs")).await,
             Benchmark::S3(options) => s3::run(options, &file("s3")).await,
-            Benchmark::Ranges(options) => ranges::run(options, &file("ranges")).await,
             Benchmark::Storage(options) => storage::run(options, &file("storage")).await,
             Benchmark::ScaleOut(options) => scale_out::run(options, &file("scale-out")).await,
-            Benchmark::Builds(options) => ranges::builds::run(options, &file("builds")).await,
-            Benchmark::EncryptionCost(options) => {
-                encryption_cost::run(options, &file("encryption-cost")).await
-            }
-            Benchmark::Rewrite(options) => rewrite::run(options, &file("rewrite")).await,
+            Benchmark::Builds(options) => builds::run(options, &file("builds")).await,
         }
     }
 }
@@ -118,14 +100,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     // One thread is enough for the gRPC load, and a second one would add wake-ups to each call.
-    let workers = if matches!(
-        arguments.benchmark,
-        Benchmark::Targets(_) | Benchmark::Compare(_) | Benchmark::Storage(_)
-    ) {
-        1
-    } else {
-        2
-    };
+    let workers =
+        if matches!(arguments.benchmark, Benchmark::Compare(_) | Benchmark::Storage(_)) { 1 } else { 2 };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?;
     runtime.block_on(arguments.run())
 }

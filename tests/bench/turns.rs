@@ -2,24 +2,19 @@
 //!
 //! Each pair of consecutive turns gives one ratio. The two turns are at most a second or two apart, so a change in
 //! machine speed affects both. The spread of many ratios shows how reliable their median is.
-//!
-//! Flushes and compactions change the speed of single turns by a third or more. To resolve a few percent,
-//! [`interleave`] divides each turn into *slices* that are shorter than this background work.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use crate::load::{Caller, LoadGenerator, LoadResult, LoadShape, run_clients};
+use crate::load::{Caller, run_clients};
 use crate::report;
 use crate::resource_usage::cpu_seconds;
-use crate::store::{StoreCluster, StoreKind};
 
 /// Warm-up time before each turn. All clients start together, so their first calls are not representative.
 const WARM_UP: Duration = Duration::from_millis(100);
 pub const TURN: Duration = Duration::from_millis(500);
-const SLICES_PER_TURN: u32 = 6;
 /// The servers count as idle if they use less than a third of a core for this time.
 const IDLE_TIME: Duration = Duration::from_millis(50);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,47 +36,8 @@ pub struct Ratio {
     pub high: f64,
 }
 
-/// A part of a turn, or a whole turn.
-struct Slice {
-    load: LoadResult,
-    servers_cpu_seconds: f64,
-}
-
-#[derive(Debug)]
-pub struct StoreUnderLoad {
-    servers: Vec<u32>,
-    client_count: usize,
-    pub load: LoadGenerator,
-}
-
 /// Measure in the order A B B A. Each pair has the turn of `a` first.
-pub async fn alternate(
-    a: &StoreUnderLoad,
-    b: &StoreUnderLoad,
-    pair_count: usize,
-) -> Result<Vec<(Turn, Turn)>> {
-    alternate_with(async || a.turn().await, async || b.turn().await, pair_count).await
-}
-
-/// Like [`alternate`], but the two turns of a pair alternate in slices. Background work then slows down both turns
-/// equally. So this function does not show which cluster has more background work.
-pub async fn interleave(
-    a: &StoreUnderLoad,
-    b: &StoreUnderLoad,
-    pair_count: usize,
-) -> Result<Vec<(Turn, Turn)>> {
-    let mut pairs = Vec::new();
-    for _ in 0..pair_count {
-        let slices =
-            alternate_with(async || a.slice().await, async || b.slice().await, SLICES_PER_TURN as usize);
-        let (of_a, of_b): (Vec<_>, Vec<_>) = slices.await?.into_iter().unzip();
-        pairs.push((Turn::of(&of_a)?, Turn::of(&of_b)?));
-    }
-    Ok(pairs)
-}
-
-/// Like [`alternate`], for any two functions that measure a turn.
-pub async fn alternate_with<T>(
+pub async fn alternate<T>(
     a: impl AsyncFn() -> Result<T>,
     b: impl AsyncFn() -> Result<T>,
     pair_count: usize,
@@ -98,49 +54,18 @@ pub async fn alternate_with<T>(
     Ok(pairs)
 }
 
-impl StoreUnderLoad {
-    pub async fn connect(kind: StoreKind, store: &StoreCluster, shape: LoadShape) -> Result<Self> {
-        let load = LoadGenerator::connect(kind, &store.leader().await?, shape).await?;
-        Ok(Self { servers: store.processes(), client_count: shape.clients, load })
-    }
-
-    async fn turn(&self) -> Result<Turn> {
-        Turn::measure(self.load.clients(self.client_count), &self.servers).await
-    }
-
-    async fn slice(&self) -> Result<Slice> {
-        Slice::measure(self.load.clients(self.client_count), &self.servers, SLICES_PER_TURN).await
-    }
-}
-
-impl Slice {
-    async fn measure(
-        clients: impl IntoIterator<Item = impl Caller>,
-        servers: &[u32],
-        per_turn: u32,
-    ) -> Result<Self> {
-        let (load, before, after) =
-            run_clients(clients, WARM_UP / per_turn, TURN / per_turn, async || cpu_seconds(servers)).await?;
-        ensure!(load.errors == 0, "call failed: {}", load.first_error.unwrap_or_default());
-        Ok(Self { load, servers_cpu_seconds: after - before })
-    }
-}
-
 impl Turn {
     /// `servers` are the ids of the server processes.
     pub async fn measure(clients: impl IntoIterator<Item = impl Caller>, servers: &[u32]) -> Result<Self> {
-        Self::of(&[Slice::measure(clients, servers, 1).await?])
-    }
-
-    fn of(slices: &[Slice]) -> Result<Self> {
-        let latency_us = LoadResult::all_latencies(slices.iter().map(|slice| &slice.load))?;
-        ensure!(!latency_us.is_empty(), "no call completed within a turn");
-        let sum = |of: fn(&Slice) -> f64| slices.iter().map(of).sum::<f64>();
+        let (load, before, after) =
+            run_clients(clients, WARM_UP, TURN, async || cpu_seconds(servers)).await?;
+        ensure!(load.errors == 0, "call failed: {}", load.first_error.unwrap_or_default());
+        ensure!(load.operations > 0, "no call completed within a turn");
         Ok(Self {
-            per_second: sum(|slice| slice.load.per_second) / slices.len() as f64,
-            p50_us: latency_us.value_at_quantile(0.5) as f64,
-            p99_us: latency_us.value_at_quantile(0.99) as f64,
-            servers_cpu_us: sum(|slice| slice.servers_cpu_seconds) * 1e6 / latency_us.len() as f64,
+            per_second: load.per_second,
+            p50_us: load.p50_us,
+            p99_us: load.p99_us,
+            servers_cpu_us: (after - before) * 1e6 / load.operations as f64,
         })
     }
 

@@ -1,5 +1,8 @@
 //! Compares two builds of the server on encrypted clusters: throughput, idle CPU time and failover.
 
+mod layout;
+mod throughput;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,13 +11,15 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::{test_slots, workspace};
 use serde_json::json;
 
-use super::layout::{self, Layout};
-use super::{DISTRIBUTED, Entry, ThroughputCell, Workload};
+use self::layout::Layout;
+use self::throughput::{Entry, ThroughputCell};
+use crate::load::LoadOperation;
 use crate::medium::Medium;
 use crate::resource_usage::cpu_seconds;
 use crate::{elastickv, failover, report};
 
 const ONE_GROUP: Layout = Layout { ranges: 1, is_distributed: false };
+const DISTRIBUTED: Layout = Layout { ranges: 64, is_distributed: true };
 const KEYS: u64 = 20_000;
 const IDLE_TIME: Duration = Duration::from_secs(20);
 
@@ -45,7 +50,7 @@ pub async fn run(options: BuildsOptions, file: &Path) -> Result<()> {
         layout::fill(&new, KEYS).await?;
         layout::fill(&old, KEYS).await?;
         for &entry in entries {
-            for workload in [Workload::Get, Workload::Put] {
+            for workload in [LoadOperation::Get, LoadOperation::Put] {
                 cells.push(
                     ThroughputCell::measure([&new, &old], layout, entry, workload, KEYS, options.pairs)
                         .await?,

@@ -1,16 +1,14 @@
 //! Clusters whose keys are divided into ranges and groups.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::cluster::Cluster;
 use serde::Serialize;
 
 use crate::elastickv;
 use crate::load::{VALUE_BYTES, key};
-use crate::medium::Medium;
 
 const BALANCE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -53,7 +51,7 @@ impl Layout {
     }
 
     /// The number of the first key of a range.
-    pub fn first_key(self, range: u64, keys: u64) -> u64 {
+    fn first_key(self, range: u64, keys: u64) -> u64 {
         range * keys / self.ranges
     }
 
@@ -67,16 +65,12 @@ impl Layout {
 }
 
 /// Makes the balancer move all ranges into data groups. On three nodes, it does so only after a move by hand.
-pub async fn distribute(cluster: &Cluster) -> Result<()> {
+async fn distribute(cluster: &Cluster) -> Result<()> {
     let admin = cluster.ranges();
     let names: Vec<_> = cluster.nodes().iter().map(|node| node.name.to_string()).collect();
     admin.move_key(key(0), &names).await?;
     admin.resume().await?;
     admin.wait_until_balanced(BALANCE_TIMEOUT).await.map(drop)
-}
-
-pub async fn start(server: PathBuf, medium: Medium) -> Result<Cluster> {
-    ClusterConfig::with_server_defaults("bench", server).below(medium.dir()?).start().await
 }
 
 pub async fn fill(cluster: &Cluster, keys: u64) -> Result<()> {
