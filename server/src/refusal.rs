@@ -6,9 +6,9 @@
 use std::io;
 use std::path::Path;
 
-use elastickv_consensus::{OpenGroupError, SnapshotsError};
+use elastickv_consensus::{OpenGroupError, SnapshotError};
 use elastickv_engine::EngineError;
-use elastickv_fsm::{PerformError, SnapshotError};
+use elastickv_fsm::{PerformError, SnapshotFileError};
 use elastickv_kek::{KekError, KekUri};
 use elastickv_keyring::{KeyringError, Remedy};
 use elastickv_log::LogError;
@@ -243,24 +243,22 @@ fn cause_of_store(error: &PerformError) -> Cause {
     }
 }
 
-fn cause_of_snapshots(error: &SnapshotsError) -> Cause {
+fn cause_of_snapshots(error: &SnapshotError) -> Cause {
     match error {
-        SnapshotsError::Full { .. } => Cause::DiskFull,
-        SnapshotsError::Dir { error, .. } => cause_of_io(error.kind()),
-        SnapshotsError::Engine(error) => cause_of_engine(error),
-        SnapshotsError::Perform(error) => cause_of_store(error),
-        SnapshotsError::Snapshot(SnapshotError::Io { error, .. }) => cause_of_io(error.kind()),
-        SnapshotsError::Snapshot(SnapshotError::HeaderUnknownMagic { .. }) => Cause::UnknownFormat,
-        SnapshotsError::Snapshot(SnapshotError::Damaged { .. } | SnapshotError::OtherGroup { .. }) => {
+        SnapshotError::Full { .. } => Cause::DiskFull,
+        SnapshotError::Dir { error, .. } => cause_of_io(error.kind()),
+        SnapshotError::Engine(error) => cause_of_engine(error),
+        SnapshotError::Perform(error) => cause_of_store(error),
+        SnapshotError::Snapshot(SnapshotFileError::Io { error, .. }) => cause_of_io(error.kind()),
+        SnapshotError::Snapshot(SnapshotFileError::HeaderUnknownMagic { .. }) => Cause::UnknownFormat,
+        SnapshotError::Snapshot(SnapshotFileError::Damaged { .. } | SnapshotFileError::OtherGroup { .. }) => {
             Cause::DataLost
         }
-        SnapshotsError::Row(_) | SnapshotsError::DamagedRow { .. } | SnapshotsError::NewerKey { .. } => {
+        SnapshotError::Row(_) | SnapshotError::DamagedRow { .. } | SnapshotError::NewerKey { .. } => {
             Cause::StoreDamaged
         }
-        SnapshotsError::Keys(_) => Cause::System,
-        SnapshotsError::Checksum { .. } | SnapshotsError::Gap { .. } | SnapshotsError::Nothing => {
-            Cause::System
-        }
+        SnapshotError::Keys(_) => Cause::System,
+        SnapshotError::Checksum { .. } | SnapshotError::Gap { .. } | SnapshotError::Nothing => Cause::System,
     }
 }
 
@@ -288,8 +286,8 @@ mod tests {
         let file = "00.snapshot".to_owned();
         let dir = "snapshots".to_owned();
         [
-            SnapshotsError::Snapshot(SnapshotError::Io { file, error: system(number) }).into(),
-            SnapshotsError::Dir { dir, error: system(number) }.into(),
+            SnapshotError::Snapshot(SnapshotFileError::Io { file, error: system(number) }).into(),
+            SnapshotError::Dir { dir, error: system(number) }.into(),
         ]
     }
 

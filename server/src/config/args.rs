@@ -48,13 +48,13 @@ Exit codes: 0 stopped as requested · 2 invalid usage · 3 refused to start: cor
 )]
 struct Cli {
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<ServerSubcommand>,
     #[command(flatten)]
     flags: Flags,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum ServerSubcommand {
     /// Run the node (default).
     Run(Box<Flags>),
     /// Run a single node for development. It listens on loopback and has its own KEK.
@@ -152,9 +152,9 @@ pub enum ServerCommand {
 pub fn parse(args: impl Iterator<Item: Into<OsString> + Clone>) -> Result<ServerCommand, StopReason> {
     let cli = Cli::parse_from(args);
     let (flags, check) = match cli.command {
-        Some(Command::Dev(flags)) => return Ok(ServerCommand::Run(Box::new(flags.config()?))),
-        Some(Command::Run(flags)) => (*flags, false),
-        Some(Command::Config(ConfigCommand::Check(flags))) => (*flags, true),
+        Some(ServerSubcommand::Dev(flags)) => return Ok(ServerCommand::Run(Box::new(flags.config()?))),
+        Some(ServerSubcommand::Run(flags)) => (*flags, false),
+        Some(ServerSubcommand::Config(ConfigCommand::Check(flags))) => (*flags, true),
         None => (cli.flags, false),
     };
     let settings = ServerSettings::gather(&flags.settings)?;

@@ -4,7 +4,7 @@ use elastickv_fsm::{PlacementSettings, RangeDescriptor, ReplicaState};
 use elastickv_proto::v1;
 use elastickv_ranges::{
     Activity, ActivityKind, GroupHealth, GroupPlacement, NodePlacement, NodeState, PlacementStatus,
-    ReplicaPlacement, Usage,
+    ReplicaPlacement, UsageTotals,
 };
 use elastickv_types::{GroupId, RangeId, Timestamp, millis};
 
@@ -21,7 +21,7 @@ pub fn range(range: &RangeDescriptor) -> v1::RangeStatus {
     }
 }
 
-pub fn usage(Usage { bytes, keys, requests_per_second }: Usage) -> v1::RangeUsage {
+pub fn usage(UsageTotals { bytes, keys, requests_per_second }: UsageTotals) -> v1::RangeUsage {
     v1::RangeUsage { bytes, keys, requests_per_second }
 }
 

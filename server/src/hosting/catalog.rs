@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use elastickv_fsm::{Catalog, Replica};
+use elastickv_fsm::{Catalog, CatalogReplica};
 use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_txn::ReadFailure;
 use elastickv_types::{GroupId, LogIndex, ReplicaId};
@@ -30,7 +30,7 @@ impl Procedure for CommittedIndex {
 impl Hosting {
     /// This node's replica in a catalog that is not older than this process. After a crash, the local catalog can be
     /// outdated. It may then list a replica as joining that has long been active, or that was already deleted.
-    pub(super) async fn confirmed_replica(&self, group: GroupId) -> Option<Replica> {
+    pub(super) async fn confirmed_replica(&self, group: GroupId) -> Option<CatalogReplica> {
         self.catalog_confirmed.get_or_init(|| self.catch_up()).await;
         self.store.groups().catalog().replica(group, self.control.handle().me())
     }

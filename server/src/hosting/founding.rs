@@ -1,7 +1,7 @@
 //! Creates the Raft group of a new data group. Its *founders* are the replicas that it has from the start.
 
 use elastickv_consensus::{GroupHandle, Member};
-use elastickv_fsm::{DataGroup, Replica, ReplicaState};
+use elastickv_fsm::{CatalogReplica, DataGroup, ReplicaState};
 use elastickv_store::replica_store_id;
 use elastickv_types::{FullNodeId, ReplicaId};
 
@@ -29,7 +29,7 @@ impl Hosting {
 
     /// Returns `None` unless the group is new.
     fn founders(&self, group: &GroupHandle, id: ReplicaId) -> Option<Vec<Member>> {
-        let founder = |(node, replica): (&FullNodeId, &Replica)| {
+        let founder = |(node, replica): (&FullNodeId, &CatalogReplica)| {
             let is_new = replica.id == id && replica.state == ReplicaState::Joining;
             let member = self.control.handle().member(*node).filter(|_| is_new)?;
             Some(Member { store_id: replica_store_id(group.group(), id), ..member })

@@ -64,13 +64,13 @@ impl ConnectionInfo {
 }
 
 /// A TCP connection, with or without TLS.
-pub trait Transport: AsyncRead + AsyncWrite + Send + Debug {}
+pub trait ClientStream: AsyncRead + AsyncWrite + Send + Debug {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Debug> Transport for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Debug> ClientStream for T {}
 
 #[derive(derive_more::Debug)]
 pub struct InboundConnection {
-    stream: Pin<Box<dyn Transport>>,
+    stream: Pin<Box<dyn ClientStream>>,
     pub info: ConnectionInfo,
     /// The deadline for authentication. A connection that misses it is closed.
     authentication_timeout: Option<Pin<Box<Sleep>>>,
@@ -84,7 +84,7 @@ pub struct InboundConnection {
 }
 
 impl InboundConnection {
-    pub fn new(stream: impl Transport + 'static, info: ConnectionInfo, permit: ConnectionPermit) -> Self {
+    pub fn new(stream: impl ClientStream + 'static, info: ConnectionInfo, permit: ConnectionPermit) -> Self {
         let (throttle, coalescer) = (ReadThrottle::new(), WriteCoalescer::default());
         let account = info.memory.as_ref().map(|memory| memory.account.clone());
         Self {
@@ -107,7 +107,7 @@ impl InboundConnection {
     }
 
     /// Returns the stream without throttle, timeout and write buffer, for a protocol that has its own limits.
-    pub fn into_parts(self) -> (Pin<Box<dyn Transport>>, ConnectionInfo, ConnectionPermit) {
+    pub fn into_parts(self) -> (Pin<Box<dyn ClientStream>>, ConnectionInfo, ConnectionPermit) {
         (self.stream, self.info, self._permit)
     }
 

@@ -26,6 +26,6 @@ pub use authorize::{AuthorizationRequest, Authorizer, check_is_node, not_a_membe
 pub use bounded_body::{charge_responses, is_refused_response};
 pub use call_memory::CallMemory;
 pub use caller::Caller;
-pub use connection::{ConnectionInfo, Transport};
+pub use connection::{ClientStream, ConnectionInfo};
 pub use connection_limit::ConnectionLimit;
 pub use reload::reload_changed_files;

@@ -6,10 +6,10 @@ use elastickv_types::Purpose;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
-use super::Page;
+use super::MetricsPage;
 use crate::node::Node;
 
-impl Page {
+impl MetricsPage {
     pub fn read_encryption(&mut self, node: &Node) {
         self.read_state(node);
         self.read_rows(node);

@@ -25,7 +25,8 @@ use crate::node::Node;
 
 pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
     let (group, by_group, counters_by_group) = Default::default();
-    let mut page = Page { registry: Registry::with_prefix("elastickv"), group, by_group, counters_by_group };
+    let mut page =
+        MetricsPage { registry: Registry::with_prefix("elastickv"), group, by_group, counters_by_group };
     page.read_node(node);
     node.hosting.replicas().iter().for_each(|replica| page.read_group(&replica.group));
     page.read_memory(node);
@@ -66,7 +67,7 @@ type GaugeFamily = Family<[(&'static str, String); 1], Gauge>;
 type CounterFamily = Family<[(&'static str, String); 1], Counter>;
 
 /// The current values for one response.
-struct Page {
+struct MetricsPage {
     registry: Registry,
     /// The group that is being read.
     group: u64,
@@ -74,7 +75,7 @@ struct Page {
     counters_by_group: BTreeMap<&'static str, CounterFamily>,
 }
 
-impl Page {
+impl MetricsPage {
     fn gauge(&mut self, name: &str, help: &str, value: impl TryInto<i64>) {
         self.registry.register(name, help, ConstGauge::new(value.try_into().unwrap_or(i64::MAX)));
     }

@@ -6,11 +6,11 @@ use elastickv_redis::Statistics;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 
-use super::Page;
+use super::MetricsPage;
 
 type ByCommand<T> = Family<[(&'static str, &'static str); 1], Counter<T>>;
 
-impl Page {
+impl MetricsPage {
     pub(super) fn read_redis(&mut self, statistics: &Statistics) {
         let (calls, errors, seconds) = <(ByCommand<u64>, ByCommand<u64>, ByCommand<f64>)>::default();
         for totals in statistics.commands() {

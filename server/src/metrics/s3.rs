@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use elastickv_s3::{BucketUsage, S3Statistics};
 
-use super::Page;
+use super::MetricsPage;
 
 /// Only this many of the largest buckets are reported.
 const MAX_BUCKETS: usize = 200;
 
-impl Page {
+impl MetricsPage {
     pub(super) fn read_buckets(&mut self, statistics: &S3Statistics) {
         let help = "Bytes of objects that S3 clients have uploaded or copied";
         self.counter("s3_received_bytes", help, statistics.received_bytes.load(Relaxed));

@@ -6,13 +6,13 @@ use elastickv_sqs::QueueMeasurement;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
-use super::Page;
+use super::MetricsPage;
 
 /// Each queue has four time series, so only this many of the deepest queues are reported, and as many with the oldest
 /// messages. Dead-letter queues are counted separately.
 const MAX_QUEUES: usize = 200;
 
-impl Page {
+impl MetricsPage {
     pub(super) fn read_queues(&mut self, queues: Vec<QueueMeasurement>) {
         let [messages, ages] = [(); 2].map(|()| Family::<Vec<(&str, String)>, Gauge>::default());
         for QueueMeasurement { id, has_dead_letters, depth } in

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 
 use crate::config::{Config, PortConfig};
 use crate::exit::StopReason;
-use crate::listener::{ConnectionInfo, ConnectionLimit, Listener, Transport};
+use crate::listener::{ClientStream, ConnectionInfo, ConnectionLimit, Listener};
 use crate::net;
 use crate::node::Node;
 pub use aws::AwsServer;
@@ -54,7 +54,7 @@ pub fn accept<F: Future<Output = ()> + Send + 'static>(
     socket: Arc<TcpListener>,
     tls_config: fn(&ReloadingCertificates) -> Arc<ServerConfig>,
     max_connections: usize,
-    serve: impl Fn(Pin<Box<dyn Transport>>, ConnectionInfo) -> F + Send + 'static,
+    serve: impl Fn(Pin<Box<dyn ClientStream>>, ConnectionInfo) -> F + Send + 'static,
 ) -> JoinHandle<()> {
     let limit = Arc::new(ConnectionLimit::new(max_connections, None, node.clock.clone(), None));
     let listener = Listener { socket, certificates: node.authorizer.certificates(), tls_config, limit };

@@ -9,7 +9,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::ranges_server::Ranges;
 use elastickv_ranges::{
     ActivityKind, ControlLeader, DEFAULT_SETTINGS, GroupHealth, GroupPlacement, MoveTarget, RangesError,
-    Survey, Usage,
+    Survey, UsageTotals,
 };
 use elastickv_store::{ResourceKind, Role, StoreError};
 use elastickv_types::{GroupId, KeySpan, RangeId};
@@ -106,7 +106,7 @@ fn list(leader: &ControlLeader, survey: &Survey, request: &v1::ListRangesRequest
     });
     let (page, next_key) = page(matching, request.limit);
     let describe = |range: &RangeDescriptor| v1::RangeStatus {
-        usage: survey.usage(range).map(|usage| convert::usage(Usage::default().plus(usage))),
+        usage: survey.usage(range).map(|usage| convert::usage(UsageTotals::default().plus(usage))),
         moving_to_group_id: survey.move_of(range).map_or(0, |moving| moving.to.get()),
         move_stuck: is_stuck(range),
         ..convert::range(range)

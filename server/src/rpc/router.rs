@@ -12,11 +12,11 @@ use tonic::server::NamedService;
 use tower::Service;
 
 pub type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
-type Handler = Box<dyn Fn(Request<Body>) -> ResponseFuture + Send + Sync>;
+type ServiceHandler = Box<dyn Fn(Request<Body>) -> ResponseFuture + Send + Sync>;
 
 #[derive(Default, derive_more::Debug)]
 #[debug("Router({} services)", _0.len())]
-pub struct Router(Vec<(&'static str, Handler)>);
+pub struct Router(Vec<(&'static str, ServiceHandler)>);
 
 impl Router {
     /// Adds a generated service. Such a service is always ready, so the router does not call `poll_ready`.

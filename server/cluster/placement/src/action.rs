@@ -3,8 +3,8 @@
 use elastickv_types::{FullNodeId, GroupId, RangeId};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Action {
-    pub change: Change,
+pub struct PlacementAction {
+    pub change: PlacementChange,
     pub reason: Reason,
     /// The bytes that the change writes, on all nodes together. A new replica writes one copy of its group. A move
     /// of ranges writes one copy for each replica of the target group.
@@ -13,7 +13,7 @@ pub struct Action {
 
 /// A change of the cluster. To move a replica, the planner adds one. A later plan removes the extra replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
+pub enum PlacementChange {
     Split {
         range: RangeId,
     },

@@ -6,7 +6,7 @@
 use elastickv_types::{FullNodeId, GroupId};
 
 use crate::projection::{ProjectedGroup, Projection};
-use crate::{Range, Reason, ReplicaState};
+use crate::{RangeModel, Reason, ReplicaState};
 
 /// Ranges move only at a slightly larger imbalance than replicas, because every replica of the target writes them.
 const EXTRA_RANGE_TOLERANCE: u64 = 3;
@@ -103,7 +103,7 @@ impl<'a> Projection<'a> {
         })
     }
 
-    fn best_range_move(&self) -> Option<(&'a [Range], GroupId)> {
+    fn best_range_move(&self) -> Option<(&'a [RangeModel], GroupId)> {
         let capacity = self.group_capacity();
         let tolerance = self.tolerance() + EXTRA_RANGE_TOLERANCE;
         self.imbalances(|heavy, light| heavy * 100 > light * tolerance).into_iter().find_map(

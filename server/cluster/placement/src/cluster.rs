@@ -6,18 +6,18 @@ use elastickv_types::{FullNodeId, GroupId, RangeId};
 
 /// The state of a cluster, including the changes in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Cluster {
-    pub settings: Settings,
+pub struct ClusterModel {
+    pub settings: PlannerSettings,
     /// All members. A replica on any other node counts as dead.
-    pub nodes: BTreeMap<FullNodeId, Node>,
+    pub nodes: BTreeMap<FullNodeId, NodeModel>,
     /// All data groups, including the empty ones. The control group is not listed.
-    pub groups: BTreeMap<GroupId, Group>,
+    pub groups: BTreeMap<GroupId, GroupModel>,
     /// All ranges, in key order.
-    pub ranges: Vec<Range>,
+    pub ranges: Vec<RangeModel>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Settings {
+pub struct PlannerSettings {
     /// The number of replicas of each data group.
     pub replicas: usize,
     /// A larger range is split.
@@ -31,24 +31,24 @@ pub struct Settings {
     pub repair_only: bool,
 }
 
-impl Settings {
+impl PlannerSettings {
     pub fn new(replicas: usize, range_bytes: u64) -> Self {
         Self { replicas, range_bytes, range_requests_per_second: 2500, max_copies: 8, repair_only: false }
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Node {
+pub struct NodeModel {
     /// The failure domain. All nodes without a locality are in the zone with the empty name.
     pub zone: String,
-    pub state: NodeState,
+    pub state: NodeHealth,
     /// The node gets a replica or ranges only if they are smaller than this.
     pub room_bytes: u64,
 }
 
 /// The states are ordered by how urgently the node must give up its replicas.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum NodeState {
+pub enum NodeHealth {
     Live,
     /// The node does not answer, but it may return. It keeps its replicas and gets no new ones.
     Suspect,
@@ -59,7 +59,7 @@ pub enum NodeState {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Group {
+pub struct GroupModel {
     /// Empty if the group was given up. Such a group is never used again.
     pub replicas: BTreeMap<FullNodeId, ReplicaState>,
     /// The planner does not change a group that has no leader.
@@ -76,7 +76,7 @@ pub enum ReplicaState {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Range {
+pub struct RangeModel {
     pub id: RangeId,
     /// A data group or [`GroupId::CONTROL`].
     pub group: GroupId,
@@ -92,7 +92,7 @@ pub struct Range {
     pub may_merge: bool,
 }
 
-impl Cluster {
+impl ClusterModel {
     /// The id of the next data group.
     pub fn next_group(&self) -> GroupId {
         self.groups.keys().next_back().unwrap_or(&GroupId::CONTROL).next()
@@ -120,7 +120,7 @@ impl Cluster {
         self.nodes.keys().map(|node| (*node, total(node))).collect()
     }
 
-    pub(crate) fn state_of(&self, node: FullNodeId) -> NodeState {
-        self.nodes.get(&node).map_or(NodeState::Dead, |node| node.state)
+    pub(crate) fn state_of(&self, node: FullNodeId) -> NodeHealth {
+        self.nodes.get(&node).map_or(NodeHealth::Dead, |node| node.state)
     }
 }

@@ -2,7 +2,9 @@
 
 use elastickv_types::{GroupId, RangeId};
 
-use crate::{Action, Change, Cluster, Group, NodeState, Range, ReplicaState, plan};
+use crate::{
+    ClusterModel, GroupModel, NodeHealth, PlacementAction, PlacementChange, RangeModel, ReplicaState, plan,
+};
 
 /// Limits the CPU time of a forecast. If a cluster needs more plans, the forecast is too low.
 const MAX_PLANS: usize = 1000;
@@ -11,15 +13,15 @@ const MAX_PLANS: usize = 1000;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Forecast {
     /// The actions that have not started yet, in order. Ranges from future splits have invented ids.
-    pub actions: Vec<Action>,
+    pub actions: Vec<PlacementAction>,
     /// The bytes that these actions and the changes in progress write. The latter count in full.
     pub bytes: u64,
     /// The cluster after all actions.
-    pub outcome: Cluster,
+    pub outcome: ClusterModel,
 }
 
 /// Runs the planner on a copy of the cluster until no action is left.
-pub fn forecast(cluster: &Cluster) -> Forecast {
+pub fn forecast(cluster: &ClusterModel) -> Forecast {
     let mut outcome = cluster.clone();
     let mut bytes = outcome.finish_replica_changes() + outcome.finish_moves();
     let mut actions = Vec::new();
@@ -37,7 +39,7 @@ pub fn forecast(cluster: &Cluster) -> Forecast {
     Forecast { actions, bytes, outcome }
 }
 
-impl Cluster {
+impl ClusterModel {
     /// Returns the bytes that the joining replicas receive.
     fn finish_replica_changes(&mut self) -> u64 {
         let sizes = self.group_bytes();
@@ -45,7 +47,7 @@ impl Cluster {
         for (id, group) in &mut self.groups {
             group.replicas.retain(|_, state| *state != ReplicaState::Leaving);
             for (node, state) in &mut group.replicas {
-                let is_live = self.nodes.get(node).is_some_and(|node| node.state == NodeState::Live);
+                let is_live = self.nodes.get(node).is_some_and(|node| node.state == NodeHealth::Live);
                 if *state == ReplicaState::Joining && is_live {
                     *state = ReplicaState::Active;
                     bytes += sizes.get(id).unwrap_or(&0);
@@ -68,27 +70,27 @@ impl Cluster {
     }
 
     /// Makes a change at once. Returns `None` if its range or group does not exist.
-    fn apply(&mut self, change: &Change) -> Option<()> {
+    fn apply(&mut self, change: &PlacementChange) -> Option<()> {
         match *change {
-            Change::Split { range } => self.split(range)?,
-            Change::Merge { left, right } => {
+            PlacementChange::Split { range } => self.split(range)?,
+            PlacementChange::Merge { left, right } => {
                 let right = self.ranges.remove(self.position(right)?);
                 let left = self.ranges.iter_mut().find(|range| range.id == left)?;
                 left.bytes += right.bytes;
                 left.requests_per_second += right.requests_per_second;
             }
-            Change::CreateGroup { group, ref nodes } => {
+            PlacementChange::CreateGroup { group, ref nodes } => {
                 let replicas = nodes.iter().map(|node| (*node, ReplicaState::Active)).collect();
-                self.groups.insert(group, Group { replicas, leader: nodes.first().copied() });
+                self.groups.insert(group, GroupModel { replicas, leader: nodes.first().copied() });
             }
-            Change::MoveRanges { first, last, to, .. } => self.move_ranges(first, last, to)?,
-            Change::AddReplica { group, node } => {
+            PlacementChange::MoveRanges { first, last, to, .. } => self.move_ranges(first, last, to)?,
+            PlacementChange::AddReplica { group, node } => {
                 self.groups.get_mut(&group)?.replicas.insert(node, ReplicaState::Active);
             }
-            Change::RemoveReplica { group, node } => {
+            PlacementChange::RemoveReplica { group, node } => {
                 self.groups.get_mut(&group)?.replicas.remove(&node);
             }
-            Change::TransferLeader { group, to } => self.groups.get_mut(&group)?.leader = Some(to),
+            PlacementChange::TransferLeader { group, to } => self.groups.get_mut(&group)?.leader = Some(to),
         }
         Some(())
     }
@@ -110,7 +112,7 @@ impl Cluster {
         let (bytes, requests_per_second) = (left.bytes / 2, left.requests_per_second / 2);
         left.bytes -= bytes;
         left.requests_per_second -= requests_per_second;
-        let right = Range { id: new_id, bytes, requests_per_second, may_merge: false, ..*left };
+        let right = RangeModel { id: new_id, bytes, requests_per_second, may_merge: false, ..*left };
         self.ranges.insert(position + 1, right);
         Some(())
     }

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use elastickv_types::GroupId;
 
 use crate::projection::{ProjectedGroup, Projection};
-use crate::{Change, Range, Reason};
+use crate::{PlacementChange, RangeModel, Reason};
 
 /// One move copies at most as much as this many full ranges, because a failed move starts again from the beginning.
 const MAX_RANGES_PER_MOVE: u64 = 16;
@@ -88,7 +88,7 @@ impl<'a> Projection<'a> {
         if self.data_groups().count() < self.wanted_groups()
             && let Some(nodes) = self.nodes_for_new_group()
         {
-            self.act(Change::CreateGroup { group: self.cluster.next_group(), nodes }, reason);
+            self.act(PlacementChange::CreateGroup { group: self.cluster.next_group(), nodes }, reason);
         }
     }
 
@@ -99,8 +99,8 @@ impl<'a> Projection<'a> {
         from: GroupId,
         wanted: u64,
         limit: u64,
-        allows: impl Fn(&Range) -> bool,
-    ) -> Option<&'a [Range]> {
+        allows: impl Fn(&RangeModel) -> bool,
+    ) -> Option<&'a [RangeModel]> {
         let wanted = wanted.min(self.settings.range_bytes.saturating_mul(MAX_RANGES_PER_MOVE));
         let runs = &self.groups.get(&from).filter(|group| group.is_settled)?.runs;
         let runs = runs.iter().flat_map(|run| run.split(|range| !self.can_move(range) || !allows(range)));
@@ -115,9 +115,9 @@ impl<'a> Projection<'a> {
     }
 
     /// How many of the first ranges come closest to `wanted`. At least one, if it is within `limit`.
-    fn count_until(&self, ranges: impl Iterator<Item = &'a Range>, wanted: u64, limit: u64) -> usize {
+    fn count_until(&self, ranges: impl Iterator<Item = &'a RangeModel>, wanted: u64, limit: u64) -> usize {
         let mut total = 0;
-        let fits = |range: &&Range| {
+        let fits = |range: &&RangeModel| {
             let before = total;
             total += self.weight(std::slice::from_ref(range));
             total <= limit && (before == 0 || before.midpoint(total) < wanted)
@@ -126,7 +126,7 @@ impl<'a> Projection<'a> {
     }
 
     /// Busy ranges are placed by their load. The rule that balances bytes does not move them.
-    pub fn is_busy(&self, range: &Range) -> bool {
+    pub fn is_busy(&self, range: &RangeModel) -> bool {
         range.requests_per_second > self.settings.range_requests_per_second / 4
     }
 
@@ -135,7 +135,7 @@ impl<'a> Projection<'a> {
         let capacity = self.group_capacity();
         let threshold = self.settings.range_requests_per_second;
         let settled = || self.data_groups().filter(|(_, group)| group.is_settled);
-        let quiet_target = |source: &ProjectedGroup<'_>, range: &Range| {
+        let quiet_target = |source: &ProjectedGroup<'_>, range: &RangeModel| {
             let weight = self.weight(std::slice::from_ref(range));
             let with_room = settled().filter(|(_, group)| group.weight + weight <= capacity);
             let (id, target) = with_room.min_by_key(|(_, group)| group.requests_per_second)?;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use elastickv_types::{FullNodeId, GroupId};
 
 use crate::projection::Projection;
-use crate::{Change, NodeState, Reason, ReplicaState};
+use crate::{NodeHealth, PlacementChange, Reason, ReplicaState};
 
 type LeaderCounts = BTreeMap<FullNodeId, usize>;
 
@@ -42,18 +42,18 @@ impl Projection<'_> {
             // A difference of one is even. A transfer would only swap the roles of the two nodes.
             let is_uneven = count(from) >= count(to) + 2 && self.has_ranges(id);
             let reason = match self.cluster.state_of(from) {
-                NodeState::Draining if !self.has_action_for(id) => Reason::DrainingNode,
+                NodeHealth::Draining if !self.has_action_for(id) => Reason::DrainingNode,
                 _ if may_balance && is_uneven && self.is_settled(id) => Reason::UnevenLeaders,
                 _ => continue,
             };
-            self.act(Change::TransferLeader { group: id, to }, reason);
+            self.act(PlacementChange::TransferLeader { group: id, to }, reason);
             counts.entry(from).and_modify(|count| *count = count.saturating_sub(1));
             counts.entry(to).and_modify(|count| *count += 1);
         }
         if may_balance && self.actions.is_empty() && self.data_groups().all(|(id, _)| self.is_settled(id)) {
             let chain = counts.keys().find_map(|from| self.chain_of_transfers(*from, &counts));
             for (group, to) in chain.unwrap_or_default() {
-                self.act(Change::TransferLeader { group, to }, Reason::UnevenLeaders);
+                self.act(PlacementChange::TransferLeader { group, to }, Reason::UnevenLeaders);
             }
         }
     }
@@ -88,9 +88,9 @@ impl Projection<'_> {
 
     fn has_action_for(&self, id: GroupId) -> bool {
         self.actions.iter().any(|action| match action.change {
-            Change::AddReplica { group, .. }
-            | Change::RemoveReplica { group, .. }
-            | Change::TransferLeader { group, .. } => group == id,
+            PlacementChange::AddReplica { group, .. }
+            | PlacementChange::RemoveReplica { group, .. }
+            | PlacementChange::TransferLeader { group, .. } => group == id,
             _ => false,
         })
     }

@@ -13,8 +13,10 @@ mod projection;
 mod repair;
 mod resize;
 
-pub use action::{Action, Change, Reason};
-pub use cluster::{Cluster, Group, Node, NodeState, Range, ReplicaState, Settings};
+pub use action::{PlacementAction, PlacementChange, Reason};
+pub use cluster::{
+    ClusterModel, GroupModel, NodeHealth, NodeModel, PlannerSettings, RangeModel, ReplicaState,
+};
 pub use forecast::{Forecast, forecast};
 use projection::Projection;
 
@@ -23,7 +25,7 @@ pub const MAX_ACTIONS: usize = 64;
 
 /// The nodes of up to `count` further groups, for data that does not come from another group. The cluster gets no
 /// more groups than it would get by itself, but at least one. The result is empty if too few nodes have room.
-pub fn new_groups(cluster: &Cluster, count: usize) -> Vec<Vec<elastickv_types::FullNodeId>> {
+pub fn new_groups(cluster: &ClusterModel, count: usize) -> Vec<Vec<elastickv_types::FullNodeId>> {
     let (mut projection, mut id, mut groups) = (Projection::new(cluster), cluster.next_group(), Vec::new());
     let missing = projection.wanted_groups().saturating_sub(projection.data_groups().count());
     while groups.len() < count.min(missing.max(1))
@@ -38,7 +40,7 @@ pub fn new_groups(cluster: &Cluster, count: usize) -> Vec<Vec<elastickv_types::F
 }
 
 /// Returns the actions that can start now, the most urgent one first. They do not depend on each other.
-pub fn plan(cluster: &Cluster) -> Vec<Action> {
+pub fn plan(cluster: &ClusterModel) -> Vec<PlacementAction> {
     let mut projection = Projection::new(cluster);
     projection.repair_groups();
     if !cluster.settings.repair_only {

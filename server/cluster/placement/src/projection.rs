@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use elastickv_types::{FullNodeId, GroupId, RangeId};
 
-use crate::{Action, Change, Cluster, Group, NodeState, Range, Reason, ReplicaState, Settings};
+use crate::{
+    ClusterModel, GroupModel, NodeHealth, PlacementAction, PlacementChange, PlannerSettings, RangeModel,
+    Reason, ReplicaState,
+};
 
 /// The number of snapshots that one node may receive at a time.
 const MAX_JOINS_PER_NODE: usize = 2;
@@ -16,7 +19,7 @@ pub(crate) struct ProjectedGroup<'a> {
     /// The nodes that keep or get a replica. Empty for the control group, which burdens all nodes equally.
     pub nodes: Vec<FullNodeId>,
     /// The ranges of the group, as runs of adjacent ranges.
-    pub runs: Vec<&'a [Range]>,
+    pub runs: Vec<&'a [RangeModel]>,
     pub bytes: u64,
     /// See [`Projection::weight`].
     pub weight: u64,
@@ -32,15 +35,15 @@ pub(crate) struct NodeUsage {
 }
 
 pub(crate) struct Projection<'a> {
-    pub cluster: &'a Cluster,
-    pub settings: Settings,
+    pub cluster: &'a ClusterModel,
+    pub settings: PlannerSettings,
     /// Includes the control group.
     pub groups: BTreeMap<GroupId, ProjectedGroup<'a>>,
     /// The live and the suspect nodes.
     pub nodes: BTreeMap<FullNodeId, NodeUsage>,
     /// The ranges that this plan splits or merges.
     pub resized: BTreeSet<RangeId>,
-    pub actions: Vec<Action>,
+    pub actions: Vec<PlacementAction>,
     /// One entry for each copy in progress: the node of a joining replica, or `None` for a move of ranges.
     copies: Vec<Option<FullNodeId>>,
     /// The room that each node has left after all copies. Space that will be freed does not count yet.
@@ -48,8 +51,8 @@ pub(crate) struct Projection<'a> {
 }
 
 impl<'a> Projection<'a> {
-    pub fn new(cluster: &'a Cluster) -> Self {
-        let staying = cluster.nodes.iter().filter(|(_, node)| node.state <= NodeState::Suspect);
+    pub fn new(cluster: &'a ClusterModel) -> Self {
+        let staying = cluster.nodes.iter().filter(|(_, node)| node.state <= NodeHealth::Suspect);
         let control = ProjectedGroup { is_settled: true, ..ProjectedGroup::default() };
         let mut projection = Self {
             cluster,
@@ -71,7 +74,7 @@ impl<'a> Projection<'a> {
     }
 
     fn add_ranges(&mut self) {
-        let same_place = |a: &Range, b: &Range| a.group == b.group && a.moving_to == b.moving_to;
+        let same_place = |a: &RangeModel, b: &RangeModel| a.group == b.group && a.moving_to == b.moving_to;
         for run in self.cluster.ranges.chunk_by(same_place) {
             let Some(first) = run.first() else { continue };
             let weight = self.weight(run);
@@ -83,7 +86,7 @@ impl<'a> Projection<'a> {
         }
     }
 
-    fn add_group(&mut self, id: GroupId, group: &Group) {
+    fn add_group(&mut self, id: GroupId, group: &GroupModel) {
         let is_healthy = |(node, state): (&FullNodeId, &ReplicaState)| {
             *state == ReplicaState::Active && self.is_live(*node)
         };
@@ -129,7 +132,7 @@ impl<'a> Projection<'a> {
 
     /// The active replica that an over-replicated group needs least. The leader stays if the zones allow it.
     /// Otherwise, noise in the sizes could send the leadership around.
-    fn extra_replica(&self, id: GroupId, group: &Group) -> Option<FullNodeId> {
+    fn extra_replica(&self, id: GroupId, group: &GroupModel) -> Option<FullNodeId> {
         let nodes = Some(self.nodes_of(id)).filter(|nodes| nodes.len() > self.settings.replicas)?;
         let active = nodes.iter().filter(|node| group.replicas.get(node) == Some(&ReplicaState::Active));
         let rank = |node| (self.in_zone_of(node, nodes), group.leader != Some(node), self.usage(node));
@@ -138,7 +141,7 @@ impl<'a> Projection<'a> {
 
     /// The size that is balanced. A tiny range counts as a small constant, so the noise in its estimate has no
     /// effect, and ranges that were split before a bulk load are spread too.
-    pub fn weight(&self, ranges: &[Range]) -> u64 {
+    pub fn weight(&self, ranges: &[RangeModel]) -> u64 {
         let minimum = (self.settings.range_bytes / 16).clamp(1, 64 << 10);
         ranges.iter().map(|range| range.bytes.max(minimum)).sum()
     }
@@ -164,7 +167,7 @@ impl<'a> Projection<'a> {
     }
 
     pub fn is_live(&self, node: FullNodeId) -> bool {
-        self.cluster.state_of(node) == NodeState::Live
+        self.cluster.state_of(node) == NodeHealth::Live
     }
 
     pub fn live_nodes(&self) -> impl Iterator<Item = FullNodeId> {
@@ -239,13 +242,13 @@ impl<'a> Projection<'a> {
     }
 
     /// Plans a change that copies no data.
-    pub fn act(&mut self, change: Change, reason: Reason) {
-        self.actions.push(Action { change, reason, bytes: 0 });
+    pub fn act(&mut self, change: PlacementChange, reason: Reason) {
+        self.actions.push(PlacementAction { change, reason, bytes: 0 });
     }
 
     /// Plans a copy if the limits allow it. A copy that must wait is projected too. Otherwise, the next rule would
     /// choose a worse target only because that target is idle.
-    fn copy(&mut self, action: Action, joining: Option<FullNodeId>) {
+    fn copy(&mut self, action: PlacementAction, joining: Option<FullNodeId>) {
         let joins = self.copies.iter().filter(|node| node.is_some() && **node == joining).count();
         if self.copies.len() < self.settings.max_copies && joins < MAX_JOINS_PER_NODE {
             self.copies.push(joining);
@@ -259,11 +262,14 @@ impl<'a> Projection<'a> {
         group.is_settled = false;
         let bytes = group.bytes;
         self.use_room(&[node], bytes);
-        self.copy(Action { change: Change::AddReplica { group: id, node }, reason, bytes }, Some(node));
+        self.copy(
+            PlacementAction { change: PlacementChange::AddReplica { group: id, node }, reason, bytes },
+            Some(node),
+        );
     }
 
     /// Plans to move adjacent ranges of one group, if the target has room for them.
-    pub fn plan_move(&mut self, ranges: &[Range], to: GroupId, reason: Reason) {
+    pub fn plan_move(&mut self, ranges: &[RangeModel], to: GroupId, reason: Reason) {
         let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return };
         let weight = self.weight(ranges);
         if weight > self.group_room(to) {
@@ -273,8 +279,8 @@ impl<'a> Projection<'a> {
         self.reweigh(first.group, |old| old - weight);
         self.reweigh(to, |old| old + weight);
         let bytes = ranges.iter().map(|range| range.bytes).sum::<u64>() * self.nodes_of(to).len() as u64;
-        let change = Change::MoveRanges { first: first.id, last: last.id, from: first.group, to };
-        self.copy(Action { change, reason, bytes }, None);
+        let change = PlacementChange::MoveRanges { first: first.id, last: last.id, from: first.group, to };
+        self.copy(PlacementAction { change, reason, bytes }, None);
     }
 
     fn reweigh(&mut self, id: GroupId, change: impl Fn(u64) -> u64) {

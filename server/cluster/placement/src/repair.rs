@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use elastickv_types::{FullNodeId, GroupId};
 
 use crate::projection::Projection;
-use crate::{Change, Group, NodeState, Reason, ReplicaState};
+use crate::{GroupModel, NodeHealth, PlacementChange, Reason, ReplicaState};
 
 impl Projection<'_> {
     pub fn repair_groups(&mut self) {
@@ -22,12 +22,12 @@ impl Projection<'_> {
     }
 
     /// Changes at most one replica. The new replica becomes active before the old one is removed.
-    fn repair(&mut self, id: GroupId, group: &Group) {
+    fn repair(&mut self, id: GroupId, group: &GroupModel) {
         if let Some((&node, &state)) =
             group.replicas.iter().find(|(_, state)| **state != ReplicaState::Active)
         {
             if let (ReplicaState::Joining, Some(reason)) = (state, self.reason_to_leave(node)) {
-                self.act(Change::RemoveReplica { group: id, node }, reason);
+                self.act(PlacementChange::RemoveReplica { group: id, node }, reason);
             }
             return;
         }
@@ -45,16 +45,16 @@ impl Projection<'_> {
         }
     }
 
-    fn plan_removal(&mut self, id: GroupId, group: &Group, node: FullNodeId) {
+    fn plan_removal(&mut self, id: GroupId, group: &GroupModel, node: FullNodeId) {
         // While another replica is down, the group may need this one for its quorum.
         if self.is_reachable(node) && !group.replicas.keys().all(|other| self.is_reachable(*other)) {
             return;
         }
         let reason = self.reason_to_leave(node).unwrap_or(Reason::OverReplicated);
         if group.leader != Some(node) {
-            self.act(Change::RemoveReplica { group: id, node }, reason);
+            self.act(PlacementChange::RemoveReplica { group: id, node }, reason);
         } else if let Some(to) = self.best_leader(id, &self.leader_counts()) {
-            self.act(Change::TransferLeader { group: id, to }, reason);
+            self.act(PlacementChange::TransferLeader { group: id, to }, reason);
         }
     }
 
@@ -76,14 +76,14 @@ impl Projection<'_> {
     }
 
     fn is_reachable(&self, node: FullNodeId) -> bool {
-        matches!(self.cluster.state_of(node), NodeState::Live | NodeState::Draining)
+        matches!(self.cluster.state_of(node), NodeHealth::Live | NodeHealth::Draining)
     }
 
     fn reason_to_leave(&self, node: FullNodeId) -> Option<Reason> {
         match self.cluster.state_of(node) {
-            NodeState::Live | NodeState::Suspect => None,
-            NodeState::Draining => Some(Reason::DrainingNode),
-            NodeState::Dead => Some(Reason::DeadNode),
+            NodeHealth::Live | NodeHealth::Suspect => None,
+            NodeHealth::Draining => Some(Reason::DrainingNode),
+            NodeHealth::Dead => Some(Reason::DeadNode),
         }
     }
 }

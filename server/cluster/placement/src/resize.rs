@@ -3,7 +3,7 @@
 use elastickv_types::GroupId;
 
 use crate::projection::Projection;
-use crate::{Change, Range, Reason};
+use crate::{PlacementChange, RangeModel, Reason};
 
 /// The number of ranges that one plan splits or merges, so that other actions fit too.
 const MAX_RESIZED: usize = 32;
@@ -14,7 +14,7 @@ impl Projection<'_> {
             if let Some(reason) = self.reason_to_split(range)
                 && self.reserve(std::slice::from_ref(range))
             {
-                self.act(Change::Split { range: range.id }, reason);
+                self.act(PlacementChange::Split { range: range.id }, reason);
             }
         }
         for pair @ [left, right] in self.cluster.ranges.array_windows() {
@@ -22,7 +22,7 @@ impl Projection<'_> {
                 && self.can_merge(pair, self.settings.range_bytes / 2)
                 && self.reserve(pair)
             {
-                self.act(Change::Merge { left: left.id, right: right.id }, Reason::SmallRanges);
+                self.act(PlacementChange::Merge { left: left.id, right: right.id }, Reason::SmallRanges);
             }
         }
     }
@@ -31,7 +31,7 @@ impl Projection<'_> {
     /// than that of the merge. So the merge still happens if the estimates change a little.
     pub fn gather_small_ranges(&mut self) {
         for pair @ [left, right] in self.cluster.ranges.array_windows() {
-            let is_ready = |range: &Range| {
+            let is_ready = |range: &RangeModel| {
                 range.group != GroupId::CONTROL && self.is_settled(range.group) && self.can_move(range)
             };
             if left.group != right.group
@@ -45,11 +45,11 @@ impl Projection<'_> {
     }
 
     /// A range is split or merged before it is moved.
-    pub fn can_move(&self, range: &Range) -> bool {
+    pub fn can_move(&self, range: &RangeModel) -> bool {
         self.reason_to_split(range).is_none() && !self.resized.contains(&range.id)
     }
 
-    fn reason_to_split(&self, range: &Range) -> Option<Reason> {
+    fn reason_to_split(&self, range: &RangeModel) -> Option<Reason> {
         if !range.can_split {
             None
         } else if range.bytes > self.settings.range_bytes {
@@ -59,7 +59,7 @@ impl Projection<'_> {
         }
     }
 
-    fn can_merge(&self, [left, right]: &[Range; 2], max_bytes: u64) -> bool {
+    fn can_merge(&self, [left, right]: &[RangeModel; 2], max_bytes: u64) -> bool {
         right.may_merge
             && left.bytes + right.bytes <= max_bytes
             && left.requests_per_second + right.requests_per_second
@@ -67,8 +67,8 @@ impl Projection<'_> {
     }
 
     /// Reserves ranges for a split or a merge. Returns false if another change uses one of them.
-    fn reserve(&mut self, ranges: &[Range]) -> bool {
-        let is_free = |range: &Range| range.moving_to.is_none() && !self.resized.contains(&range.id);
+    fn reserve(&mut self, ranges: &[RangeModel]) -> bool {
+        let is_free = |range: &RangeModel| range.moving_to.is_none() && !self.resized.contains(&range.id);
         let reserved = self.resized.len() < MAX_RESIZED && ranges.iter().all(is_free);
         if reserved {
             self.resized.extend(ranges.iter().map(|range| range.id));

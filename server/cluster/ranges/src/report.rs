@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::mover::Mover;
-use crate::statistics::{RangeUsage, Statistics};
+use crate::statistics::{RangeStatistics, RangeUsage};
 
 /// The node that runs this crate.
 pub trait LocalNode: Debug + Send + Sync {
@@ -37,7 +37,7 @@ pub struct NodeFacts {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub(crate) struct NodeReport {
     pub node: NodeFacts,
     /// The groups that the node leads with a quorum.
     pub leads: BTreeMap<GroupId, LeaderReport>,
@@ -72,7 +72,7 @@ pub(crate) struct RaftMember {
 pub(crate) struct Reporter {
     pub node: Arc<dyn LocalNode>,
     pub mover: Mover,
-    pub statistics: Statistics,
+    pub statistics: RangeStatistics,
     /// For each group that this node led at the last report.
     pub catch_up_goals: Mutex<BTreeMap<GroupId, CatchUpGoals>>,
 }
@@ -100,19 +100,19 @@ impl Procedure for Reporter {
     const NAME: &'static str = "ranges.report";
     /// The `usage_hash` of the last report that the caller has received.
     type Request = Option<u64>;
-    type Response = Report;
+    type Response = NodeReport;
 
     async fn execute(
         &self,
         Call { router, .. }: Call<'_>,
         known_hash: &Option<u64>,
-    ) -> Result<Report, StoreError> {
+    ) -> Result<NodeReport, StoreError> {
         let usage = self.statistics.ranges();
-        let mut report = Report {
+        let mut report = NodeReport {
             node: self.node.facts(),
             moved_bytes: self.mover.progress(),
             usage_hash: hash(&usage),
-            ..Report::default()
+            ..NodeReport::default()
         };
         if *known_hash != Some(report.usage_hash) {
             report.usage = usage;

@@ -16,7 +16,7 @@ use crate::storage::{DATABASES, database_of_root, split_name};
 const MAX_SCAN_STEPS: usize = 200;
 const CONCURRENT_KEYS: usize = 16;
 
-struct Reader<'a> {
+struct EntryReader<'a> {
     service: &'a RedisService,
     permissions: &'a Permissions,
     database: u8,
@@ -77,7 +77,7 @@ fn pairs(items: Vec<Value>) -> Vec<(Bytes, Bytes)> {
     std::iter::from_fn(|| texts.next().zip(texts.next())).collect()
 }
 
-impl Reader<'_> {
+impl EntryReader<'_> {
     async fn call(&self, words: &[&[u8]]) -> Result<Value, EntryError> {
         let words = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
         let commands = vec![Invocation { database: self.database.into(), words }];
@@ -100,9 +100,17 @@ impl Reader<'_> {
 }
 
 impl RedisService {
-    fn reader<'a>(&'a self, permissions: &'a Permissions, database: &str) -> Result<Reader<'a>, EntryError> {
+    fn reader<'a>(
+        &'a self,
+        permissions: &'a Permissions,
+        database: &str,
+    ) -> Result<EntryReader<'a>, EntryError> {
         let database = database.parse().ok().filter(|number| *number < DATABASES);
-        Ok(Reader { service: self, permissions, database: database.ok_or(EntryError::NotFound("database"))? })
+        Ok(EntryReader {
+            service: self,
+            permissions,
+            database: database.ok_or(EntryError::NotFound("database"))?,
+        })
     }
 
     pub async fn list_entries(
@@ -152,7 +160,7 @@ impl RedisService {
     }
 
     async fn read_elements(
-        reader: &Reader<'_>,
+        reader: &EntryReader<'_>,
         key: &[u8],
         count: usize,
     ) -> Result<EntryContent, EntryError> {

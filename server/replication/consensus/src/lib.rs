@@ -52,6 +52,6 @@ pub use replica::{
     CompactionPacer, CompactionRewrite, GcStepResult, GroupWaitReason, KeyScan, ReadView, Replica,
     RewriteError, RewritePhase, RewriteProgress, RewriteStepResult,
 };
-pub use snapshots::{SnapshotBytes, SnapshotId, SnapshotsError};
+pub use snapshots::{SnapshotBytes, SnapshotError, SnapshotId};
 pub use status::{GroupRole, GroupStatus, MemberProgress};
 pub use stored_group::{ReplayedState, StoredGroup, differing_cutovers, log_shows_keys};

@@ -29,7 +29,7 @@ use crate::peer_transport::{
 };
 use crate::quorum::Quorum;
 use crate::replica::Replica;
-use crate::snapshots::{LogHold, SnapshotBytes, SnapshotFile, Snapshots, SnapshotsError};
+use crate::snapshots::{LogHold, SnapshotBytes, SnapshotError, SnapshotFile, Snapshots};
 use crate::term_limit::check_term;
 
 type RpcError = RPCError<TypeConfig>;
@@ -218,7 +218,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let (snapshots, replica) = (peers.snapshots.clone(), peers.replica.clone());
         let verified = elastickv_sys::task::blocking(move || snapshots.verify_current(&replica)).await;
         let verified = match verified.map_err(snapshot_error)? {
-            Err(error @ SnapshotsError::DamagedRow { .. }) => {
+            Err(error @ SnapshotError::DamagedRow { .. }) => {
                 let (group, to) = (peers.group.get(), &self.member.name);
                 tracing::error!(
                     group, %to, %error,

@@ -59,16 +59,16 @@ pub use plan::{
     TransactionResolution, WrongEntryForm, check_entry_header, check_request_age, is_always_clear, plan,
 };
 pub use snapshot::{
-    SnapshotError, SnapshotHead, SnapshotReader, SnapshotRows, SnapshotSection, SnapshotSummary,
+    SnapshotFileError, SnapshotHead, SnapshotReader, SnapshotRows, SnapshotSection, SnapshotSummary,
     SnapshotWriter, read_snapshot_head,
 };
 pub use state::{
-    Catalog, CatalogChange, ChangeResult, ClusterVersion, CommitPosition, ControlState,
+    Catalog, CatalogChange, CatalogReplica, ChangeResult, ClusterVersion, CommitPosition, ControlState,
     CrossGroupTransactions, DataGroup, EncryptionMilestone, EncryptionStage, Fingerprint, GroupState,
     GroupTables, JobPhase, KeyLock, KeyRow, KeyRows, KeyState, LockStatistics, LockTable, LogEncryption,
     MilestoneReached, OperationHistory, OperationRecord, OperationResult, Ownership, PlacementSettings,
-    PlannedAction, PreparedTransaction, RangeDescriptor, RangeMove, RangeRecordKey, Rejection, Replica,
-    ReplicaState, RequestTable, RequiredKeyState, Restoring, RewriteJob, RunningOperation, Segment,
-    StagedTransaction, StateRecordError, StateRecordKey, SupportedVersions, TransactionOutcome,
-    TransactionRecord, Transfer, UnsupportedVersion, WriteRejection, WriterRegistry,
+    PlannedAction, PreparedTransaction, RangeDescriptor, RangeMove, RangeRecordKey, Rejection, ReplicaState,
+    RequestTable, RequiredKeyState, Restoring, RewriteJob, RunningOperation, Segment, StagedTransaction,
+    StateRecordError, StateRecordKey, SupportedVersions, TransactionOutcome, TransactionRecord, Transfer,
+    UnsupportedVersion, WriteRejection, WriterRegistry,
 };

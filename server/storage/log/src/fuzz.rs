@@ -7,7 +7,7 @@ use elastickv_sys::files::SharedFiles;
 use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_types::{GroupId, LogId, LogIndex};
 
-use crate::format::{HEADER_BYTES, Header, Seq, identity};
+use crate::format::{HEADER_BYTES, SegmentHeader, Seq, identity};
 use crate::index::EntrySlot;
 use crate::read::ReadBatch;
 use crate::recovery::{LogDir, recover};
@@ -50,7 +50,7 @@ impl LogContents {
 pub fn segment(data: &[u8]) {
     let dir = Path::new("/log");
     let claimed =
-        data.first_chunk::<{ HEADER_BYTES as usize }>().and_then(|bytes| Header::decode(bytes).ok());
+        data.first_chunk::<{ HEADER_BYTES as usize }>().and_then(|bytes| SegmentHeader::decode(bytes).ok());
     let group = claimed.map_or(GroupId::CONTROL, |header| header.group);
     let seq = claimed.map_or(Seq::FIRST, |header| header.seq);
     let files = MemoryFiles::shared();

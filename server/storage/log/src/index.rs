@@ -37,7 +37,7 @@ impl EntrySlot {
 
 /// The entries that the log holds: contiguous, and starting directly after the purged entries.
 #[derive(Debug, Default)]
-pub(crate) struct Index {
+pub(crate) struct EntryIndex {
     first: u64,
     slots: VecDeque<EntrySlot>,
     terms: VecDeque<TermStart>,
@@ -52,7 +52,7 @@ struct TermStart {
     term: Term,
 }
 
-impl Index {
+impl EntryIndex {
     /// Creates an index from the opening record of a segment. The index starts after `metadata.last`, because the
     /// segments with the earlier entries no longer exist. The index is incomplete until a later record purges or
     /// truncates the earlier entries.
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn payload_bytes_are_counted_for_ranges_and_suffixes() {
-        let mut index = Index::default();
+        let mut index = EntryIndex::default();
         for at in 0..5 {
             let location = EntryLocation { payload: 10 + at as u32, ..location(0) };
             index.push(id(1, at), EntrySlot::Written(location));
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn an_index_with_missing_entries_is_complete_once_they_are_purged() {
         let metadata = LogMetadata { purged: Some(id(1, 3)), last: Some(id(2, 9)), ..LogMetadata::default() };
-        let mut index = Index::starting_after(&metadata);
+        let mut index = EntryIndex::starting_after(&metadata);
         index.push(id(2, 10), written(0));
         assert!(!index.is_complete());
         index.truncate(Some(id(1, 5)));
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_location_is_not_assigned_to_a_later_entry_at_the_same_index() {
-        let mut index = Index::default();
+        let mut index = EntryIndex::default();
         index.push(id(1, 0), EntrySlot::Pending { call: 1, payload: 0 });
         index.truncate(None);
         index.push(id(2, 0), EntrySlot::Pending { call: 2, payload: 0 });

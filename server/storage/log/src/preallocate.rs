@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use elastickv_sys::task;
 
-use crate::format::{Header, SegmentId, Seq};
+use crate::format::{SegmentHeader, SegmentId, Seq};
 use crate::recovery::LogDir;
 use crate::segment::{Preallocation, Segment};
 use crate::{LogError, LogOptions};
@@ -168,11 +168,11 @@ impl Preallocator {
         self.next_size.min((free / FREE_SPACE_DIVISOR).max(self.options.first_segment_bytes))
     }
 
-    fn header(&self, size: u64) -> Result<Header, LogError> {
+    fn header(&self, size: u64) -> Result<SegmentHeader, LogError> {
         let seq = self.next.ok_or(LogError::SegmentNumbersExhausted)?;
         let size = u32::try_from(size.next_multiple_of(8)).map_err(|_| LogError::SegmentNumbersExhausted)?;
         let id = SegmentId::from_random(self.options.random.u64());
-        Ok(Header { id, group: self.log_dir.group, seq, size })
+        Ok(SegmentHeader { id, group: self.log_dir.group, seq, size })
     }
 }
 

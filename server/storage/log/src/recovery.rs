@@ -16,8 +16,8 @@ use elastickv_sys::atomic_file;
 use elastickv_sys::files::{Files, SharedFiles};
 use elastickv_types::GroupId;
 
-use crate::format::{HEADER_BYTES, Header, LogMetadata, LogRecord, SegmentId, Seq, identity};
-use crate::index::Index;
+use crate::format::{HEADER_BYTES, LogMetadata, LogRecord, SegmentHeader, SegmentId, Seq, identity};
+use crate::index::EntryIndex;
 use crate::replay::LogReplay;
 use crate::scan::{ScanResult, SegmentReader, SegmentScanner};
 use crate::segment::{LogFileKind, Preallocation, Segment, UsedSegment, file_name, remove_if_exists};
@@ -36,7 +36,7 @@ pub(crate) struct LogDir {
 
 #[derive(Debug)]
 pub(crate) struct RecoveredLog {
-    pub index: Index,
+    pub index: EntryIndex,
     pub position: WritePosition,
     /// Preallocated blank segments after the current one.
     pub spares: VecDeque<Arc<Segment>>,
@@ -94,7 +94,7 @@ fn open_segments(log_dir: &LogDir, options: &LogOptions) -> Result<Vec<Arc<Segme
         }
         let size = u32::try_from(options.first_segment_bytes).unwrap_or(u32::MAX);
         let id = SegmentId::from_random(options.random.u64());
-        let header = Header { id, group: log_dir.group, seq: Seq::FIRST, size };
+        let header = SegmentHeader { id, group: log_dir.group, seq: Seq::FIRST, size };
         segments.push(Arc::new(Segment::create(files, dir, header, Preallocation::WriteZeroes)?));
     }
     if !has_identity {

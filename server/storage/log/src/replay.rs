@@ -6,14 +6,14 @@ use elastickv_types::{LogId, LogIndex};
 
 use crate::format::body::ENTRY_BYTES;
 use crate::format::{LogMetadata, LogRecord, OpeningRecord, SegmentId, Seq};
-use crate::index::{EntryLocation, EntrySlot, Index};
+use crate::index::{EntryIndex, EntryLocation, EntrySlot};
 use crate::scan::ScannedRecord;
 use crate::segment::{Segment, UsedSegment};
 use crate::{LogDamage, LogError, Vote};
 
 #[derive(Debug, Default)]
 pub(crate) struct LogReplay {
-    pub index: Index,
+    pub index: EntryIndex,
     pub vote: Option<Vote>,
     pub committed: Option<LogId>,
     /// Every segment whose opening record was read.
@@ -82,7 +82,7 @@ impl LogReplay {
                 {
                     return Err(LogDamage::MetadataMismatch);
                 }
-                self.index = Index::starting_after(&metadata);
+                self.index = EntryIndex::starting_after(&metadata);
                 self.vote = metadata.vote;
             }
             Some(_) | None => {}

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use elastickv_sys::files::{File, Files, OpenMode};
 use elastickv_types::{GroupId, LogId, LogIndex};
 
-use crate::format::{HEADER_BYTES, Header, SegmentId, Seq};
+use crate::format::{HEADER_BYTES, SegmentHeader, SegmentId, Seq};
 use crate::{LogDamage, LogError};
 
 const EXTENSION: &str = ".log";
@@ -100,7 +100,7 @@ impl Segment {
     pub(crate) fn create(
         files: &dyn Files,
         dir: &Path,
-        header: Header,
+        header: SegmentHeader,
         preallocation: Preallocation,
     ) -> Result<Self, LogError> {
         let path = dir.join(file_name(header.seq));
@@ -132,7 +132,7 @@ impl Segment {
         }
         let mut bytes = [0; HEADER_BYTES as usize];
         file.read_exact_at(&mut bytes, 0).map_err(LogError::io("reading", &path))?;
-        let header = Header::decode(&bytes).map_err(|bad| bad.into_error(path.clone()))?;
+        let header = SegmentHeader::decode(&bytes).map_err(|bad| bad.into_error(path.clone()))?;
         if header.group != group {
             return Err(LogError::ForeignGroup { path, found: header.group.get(), expected: group });
         }
@@ -169,7 +169,7 @@ pub(crate) fn remove_if_exists(files: &dyn Files, path: &Path) -> Result<(), Log
 fn fill(
     files: &dyn Files,
     path: &Path,
-    header: &Header,
+    header: &SegmentHeader,
     mut preallocation: Preallocation,
 ) -> Result<Arc<dyn File>, LogError> {
     let failed = |doing| LogError::io(doing, path);

@@ -13,7 +13,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::cache::Cache;
 use crate::format::{LogMetadata, Seq};
-use crate::index::{EntryLocation, EntrySlot, Index};
+use crate::index::{EntryIndex, EntryLocation, EntrySlot};
 use crate::segment::Segment;
 use crate::{LogEntry, LogError, Vote};
 
@@ -83,7 +83,7 @@ pub(crate) struct WrittenEntry {
 
 #[derive(Default)]
 pub(crate) struct LogState {
-    pub index: Index,
+    pub index: EntryIndex,
     pub cache: Cache,
     pub segments: BTreeMap<Seq, Arc<Segment>>,
     /// The lowest index ever written to one of the segments, including truncated and purged entries.
@@ -122,7 +122,7 @@ impl SharedLogState {
 }
 
 impl LogState {
-    pub(crate) fn new(index: Index, metadata: LogMetadata, cache_bytes: u64) -> Self {
+    pub(crate) fn new(index: EntryIndex, metadata: LogMetadata, cache_bytes: u64) -> Self {
         let cache = Cache::empty_before(index.next_index(), cache_bytes);
         Self { index, cache, vote: metadata.vote, committed: metadata.committed, ..Self::default() }
     }

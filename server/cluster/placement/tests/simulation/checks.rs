@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use elastickv_placement::{NodeState, ReplicaState};
+use elastickv_placement::{NodeHealth, ReplicaState};
 use elastickv_types::{FullNodeId, GroupId};
 
 use crate::world::{Violation, World};
@@ -47,7 +47,7 @@ impl World {
         let nodes = &self.cluster.nodes;
         let live_zones: BTreeSet<_> = self.live_nodes().iter().map(|node| &nodes[node].zone).collect();
         for (id, group) in &self.cluster.groups {
-            if group.replicas.keys().any(|node| nodes[node].state != NodeState::Live) {
+            if group.replicas.keys().any(|node| nodes[node].state != NodeHealth::Live) {
                 return Err(Violation::ReplicaOnLostNode(*id));
             }
             let zones: BTreeSet<_> = group.replicas.keys().map(|node| &nodes[node].zone).collect();

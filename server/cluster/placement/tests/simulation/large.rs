@@ -1,6 +1,8 @@
 //! A hundred nodes in three zones that join, leave and die.
 
-use elastickv_placement::{Action, Change, Cluster, Group, NodeState, Reason, ReplicaState, plan};
+use elastickv_placement::{
+    ClusterModel, GroupModel, NodeHealth, PlacementAction, PlacementChange, Reason, ReplicaState, plan,
+};
 use elastickv_types::FullNodeId;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -47,7 +49,7 @@ fn spread_cluster(nodes: usize, ranges: usize) -> World {
     for index in 0..groups {
         let id = world.cluster.next_group();
         let replicas = zones.iter().map(|zone| (zone[index % zone.len()], ReplicaState::Active)).collect();
-        world.cluster.groups.insert(id, Group { replicas, leader: None });
+        world.cluster.groups.insert(id, GroupModel { replicas, leader: None });
         world.cluster.ranges[boundary(index)..boundary(index + 1)]
             .iter_mut()
             .for_each(|range| range.group = id);
@@ -74,13 +76,13 @@ fn cause(world: &mut World, event: Event) -> Result<(), Violation> {
                 world.join(&world.cluster.nodes[&nodes_by_zone(world)[0][0]].zone.clone());
             }
         }
-        Event::Drain => world.set_state(victim, NodeState::Draining),
+        Event::Drain => world.set_state(victim, NodeHealth::Draining),
         Event::Death | Event::Restart => {
-            world.set_state(victim, NodeState::Suspect);
+            world.set_state(victim, NodeHealth::Suspect);
             world.run(SUSPECT_STEPS)?;
             world.set_state(
                 victim,
-                if matches!(event, Event::Death) { NodeState::Dead } else { NodeState::Live },
+                if matches!(event, Event::Death) { NodeHealth::Dead } else { NodeHealth::Live },
             );
         }
         Event::DeathDuringJoin => {
@@ -114,7 +116,7 @@ fn simulate(mut world: World, steps: usize) -> Result<(), Violation> {
     if world.actions() > actions {
         return Err(Violation::NoConvergence);
     }
-    let Cluster { groups, ranges, .. } = &world.cluster;
+    let ClusterModel { groups, ranges, .. } = &world.cluster;
     let gib = |bytes: f64| bytes / f64::from(1 << 30);
     println!("{} nodes, {} groups, {} ranges", world.live_nodes().len(), groups.len(), ranges.len());
     println!("{} steps, {events} events, each settled within {slowest} steps", world.steps);
@@ -133,14 +135,14 @@ fn a_hundred_nodes_converge_with_few_moves_while_nodes_join_leave_and_die() {
 }
 
 /// Runs the same simulation with a faulty planner.
-fn violation_of(planner: fn(&Cluster) -> Vec<Action>) -> Violation {
+fn violation_of(planner: fn(&ClusterModel) -> Vec<PlacementAction>) -> Violation {
     let mut world = spread_cluster(30, 2000);
     world.planner = planner;
     simulate(world, 1000).unwrap_err()
 }
 
-fn only(change: Change) -> Vec<Action> {
-    vec![Action { change, reason: Reason::UnevenBytes, bytes: 0 }]
+fn only(change: PlacementChange) -> Vec<PlacementAction> {
+    vec![PlacementAction { change, reason: Reason::UnevenBytes, bytes: 0 }]
 }
 
 #[test]
@@ -154,13 +156,13 @@ fn control_a_planner_that_ignores_new_nodes_is_detected() {
 #[test]
 fn control_a_planner_that_removes_a_needed_replica_is_detected() {
     let violation = violation_of(|cluster| {
-        let is_suspect = |node| cluster.nodes[node].state == NodeState::Suspect;
+        let is_suspect = |node| cluster.nodes[node].state == NodeHealth::Suspect;
         let removal = cluster.groups.iter().find_map(|(id, group)| {
             let is_weak = group.replicas.keys().any(is_suspect);
             let is_whole = group.replicas.values().all(|state| *state == ReplicaState::Active);
             let follower =
                 group.replicas.keys().find(|node| !is_suspect(node) && group.leader != Some(**node))?;
-            (is_weak && is_whole).then_some(Change::RemoveReplica { group: *id, node: *follower })
+            (is_weak && is_whole).then_some(PlacementChange::RemoveReplica { group: *id, node: *follower })
         });
         removal.map_or_else(|| plan(cluster), only)
     });
@@ -172,7 +174,7 @@ fn control_leaders_that_flap_are_detected() {
     let violation = violation_of(|cluster| {
         let (id, group) = cluster.groups.first_key_value().unwrap();
         let to = *group.replicas.keys().find(|node| group.leader != Some(**node)).unwrap();
-        only(Change::TransferLeader { group: *id, to })
+        only(PlacementChange::TransferLeader { group: *id, to })
     });
     assert!(matches!(violation, Violation::Oscillation(_)), "{violation:?}");
 }
@@ -181,8 +183,8 @@ fn control_leaders_that_flap_are_detected() {
 fn control_a_planner_that_rebuilds_the_replicas_of_a_restarting_node_is_detected() {
     let violation = violation_of(|cluster| {
         let mut hasty = cluster.clone();
-        let suspects = hasty.nodes.values_mut().filter(|node| node.state == NodeState::Suspect);
-        suspects.for_each(|node| node.state = NodeState::Dead);
+        let suspects = hasty.nodes.values_mut().filter(|node| node.state == NodeHealth::Suspect);
+        suspects.for_each(|node| node.state = NodeHealth::Dead);
         plan(&hasty)
     });
     assert!(matches!(violation, Violation::Wasteful(_)), "{violation:?}");

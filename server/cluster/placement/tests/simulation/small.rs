@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use elastickv_placement::{Group, NodeState, Range, Reason, forecast, plan};
+use elastickv_placement::{GroupModel, NodeHealth, RangeModel, Reason, forecast, plan};
 use elastickv_types::{GroupId, RangeId};
 
 use crate::world::{RANGE_BYTES, USUAL_SIZES, Violation, World};
@@ -34,7 +34,7 @@ fn join_and_die(world: &mut World) -> Result<[f64; 3], Violation> {
     let at_first = spread_at_rest(world)?;
     world.join("zone 0");
     let after_join = spread_at_rest(world)?;
-    world.set_state(world.live_nodes()[0], NodeState::Dead);
+    world.set_state(world.live_nodes()[0], NodeHealth::Dead);
     Ok([at_first, after_join, spread_at_rest(world)?])
 }
 
@@ -146,8 +146,8 @@ fn a_paused_planner_only_repairs_and_drains() {
     world.reasons.clear();
     world.sizes[0] = 3 * RANGE_BYTES;
     let nodes = world.live_nodes();
-    world.set_state(nodes[0], NodeState::Dead);
-    world.set_state(nodes[1], NodeState::Draining);
+    world.set_state(nodes[0], NodeHealth::Dead);
+    world.set_state(nodes[1], NodeHealth::Draining);
     world.settle().unwrap();
     world.check_replicas().unwrap();
     assert!(world.reasons.into_keys().eq([Reason::DeadNode, Reason::DrainingNode]));
@@ -157,9 +157,9 @@ fn a_paused_planner_only_repairs_and_drains() {
 fn a_replica_is_kept_if_no_node_can_replace_it() {
     let mut world = settled(4, 20);
     let nodes = world.live_nodes();
-    world.set_state(nodes[0], NodeState::Dead);
+    world.set_state(nodes[0], NodeHealth::Dead);
     world.settle().unwrap();
-    world.set_state(nodes[1], NodeState::Draining);
+    world.set_state(nodes[1], NodeHealth::Draining);
     world.settle().unwrap();
     assert!(world.cluster.groups.values().all(|group| group.replicas.contains_key(&nodes[1])));
     assert!(world.cluster.groups.values().all(|group| group.leader != Some(nodes[1])));
@@ -171,7 +171,7 @@ fn a_replica_that_is_joining_on_a_dead_node_is_rebuilt_elsewhere() {
     let new = world.join("zone 0");
     world.run(1).unwrap();
     assert!(world.cluster.groups.values().any(|group| group.replicas.contains_key(&new)));
-    world.set_state(new, NodeState::Dead);
+    world.set_state(new, NodeHealth::Dead);
     spread_at_rest(&mut world).unwrap();
 }
 
@@ -180,7 +180,7 @@ fn a_node_without_room_gets_no_data() {
     let mut world = settled(5, 50);
     let (dead, full) = (world.live_nodes()[0], world.join("zone 0"));
     world.cluster.nodes.get_mut(&full).unwrap().room_bytes = RANGE_BYTES / 4;
-    world.set_state(dead, NodeState::Dead);
+    world.set_state(dead, NodeHealth::Dead);
     world.settle().unwrap();
     world.check_replicas().unwrap();
     assert_eq!(world.cluster.node_bytes()[&full], 0);
@@ -189,7 +189,7 @@ fn a_node_without_room_gets_no_data() {
     let full = world.live_nodes().into_iter().find(|node| *node != full).unwrap();
     world.cluster.nodes.get_mut(&full).unwrap().room_bytes = 0;
     let before = world.cluster.node_bytes()[&full];
-    world.cluster.ranges.extend((0..20).map(|at| Range {
+    world.cluster.ranges.extend((0..20).map(|at| RangeModel {
         id: RangeId::new(1000 + at),
         group: GroupId::CONTROL,
         moving_to: None,
@@ -208,7 +208,7 @@ fn groups_without_replicas_are_not_used_and_do_not_count() {
     let mut cluster = World::new(crate::seed(), 4, 1, 50, USUAL_SIZES).cluster;
     let expected = forecast(&cluster).outcome.node_bytes();
     for _ in 0..10 {
-        cluster.groups.insert(cluster.next_group(), Group { replicas: [].into(), leader: None });
+        cluster.groups.insert(cluster.next_group(), GroupModel { replicas: [].into(), leader: None });
     }
     let outcome = forecast(&cluster).outcome;
     assert!(outcome.ranges.iter().all(|range| range.group >= cluster.next_group()));

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use elastickv_placement::{
-    Action, Change, Cluster, Group, Node, NodeState, Range, Reason, ReplicaState, Settings, plan,
+    ClusterModel, GroupModel, NodeHealth, NodeModel, PlacementAction, PlacementChange, PlannerSettings,
+    RangeModel, Reason, ReplicaState, plan,
 };
 use elastickv_types::{FullNodeId, GroupId, RangeId};
 use rand::rngs::StdRng;
@@ -20,9 +21,9 @@ pub enum Violation {
     NoQuorum(GroupId),
     TooFewReplicas(GroupId),
     /// The change is not possible now, or it exceeds a limit.
-    Illegal(Change),
+    Illegal(PlacementChange),
     /// The change repeats an earlier one, although nothing happened to the cluster in between.
-    Oscillation(Change),
+    Oscillation(PlacementChange),
     NoConvergence,
     Uneven(f64),
     SameZone(GroupId),
@@ -40,19 +41,19 @@ enum Departure {
 
 pub struct World {
     /// What the planner sees. The sizes of the ranges are estimates.
-    pub cluster: Cluster,
+    pub cluster: ClusterModel,
     /// The true size of each range.
     pub sizes: Vec<u64>,
     /// The largest error of an estimate.
     pub noise_percent: u64,
-    pub planner: fn(&Cluster) -> Vec<Action>,
+    pub planner: fn(&ClusterModel) -> Vec<PlacementAction>,
     pub random: StdRng,
     pub steps: usize,
     /// The bytes of all copies that were started, including those that were cancelled.
     pub written: u64,
     pub reasons: BTreeMap<Reason, usize>,
     /// The changes in progress, each with the step in which it ends.
-    running: Vec<(usize, Change)>,
+    running: Vec<(usize, PlacementChange)>,
     departures: BTreeSet<Departure>,
     next_id: u64,
 }
@@ -60,9 +61,9 @@ pub struct World {
 impl World {
     /// A cluster that has all its ranges in the control group.
     pub fn new(seed: u64, nodes: usize, zones: usize, ranges: usize, sizes: RangeInclusive<u64>) -> Self {
-        let settings = Settings::new(3, RANGE_BYTES);
+        let settings = PlannerSettings::new(3, RANGE_BYTES);
         let mut world = Self {
-            cluster: Cluster {
+            cluster: ClusterModel {
                 settings,
                 nodes: BTreeMap::new(),
                 groups: BTreeMap::new(),
@@ -86,7 +87,7 @@ impl World {
             let bytes = world.random.random_range(sizes.clone());
             let id = RangeId::new(world.new_id());
             world.sizes.push(bytes);
-            world.cluster.ranges.push(Range {
+            world.cluster.ranges.push(RangeModel {
                 id,
                 group: GroupId::CONTROL,
                 moving_to: None,
@@ -108,12 +109,12 @@ impl World {
         let id = FullNodeId::of_name(&format!("n{}", self.new_id()));
         self.cluster
             .nodes
-            .insert(id, Node { zone: zone.to_owned(), state: NodeState::Live, room_bytes: u64::MAX });
+            .insert(id, NodeModel { zone: zone.to_owned(), state: NodeHealth::Live, room_bytes: u64::MAX });
         self.forget_departures();
         id
     }
 
-    pub fn set_state(&mut self, node: FullNodeId, state: NodeState) {
+    pub fn set_state(&mut self, node: FullNodeId, state: NodeHealth) {
         self.cluster.nodes.get_mut(&node).unwrap().state = state;
         self.forget_departures();
     }
@@ -127,7 +128,7 @@ impl World {
         self.cluster
             .nodes
             .iter()
-            .filter(|(_, node)| node.state == NodeState::Live)
+            .filter(|(_, node)| node.state == NodeHealth::Live)
             .map(|(id, _)| *id)
             .collect()
     }
@@ -174,11 +175,11 @@ impl World {
     }
 
     fn elect_leaders(&mut self) -> Result<(), Violation> {
-        let Cluster { groups, nodes, settings, .. } = &mut self.cluster;
+        let ClusterModel { groups, nodes, settings, .. } = &mut self.cluster;
         for (id, group) in groups {
             let voters = group.replicas.iter().filter(|(_, state)| **state != ReplicaState::Joining);
             let is_up =
-                |node: &FullNodeId| matches!(nodes[node].state, NodeState::Live | NodeState::Draining);
+                |node: &FullNodeId| matches!(nodes[node].state, NodeHealth::Live | NodeHealth::Draining);
             let mut up = voters.clone().map(|(node, _)| *node).filter(is_up);
             if up.clone().count() * 2 <= voters.clone().count() {
                 return Err(Violation::NoQuorum(*id));
@@ -204,25 +205,28 @@ impl World {
         self.cluster.ranges.iter().position(|range| range.id == id).unwrap()
     }
 
-    fn is_legal(&self, change: &Change) -> bool {
-        let Cluster { groups, nodes, ranges, settings } = &self.cluster;
+    fn is_legal(&self, change: &PlacementChange) -> bool {
+        let ClusterModel { groups, nodes, ranges, settings } = &self.cluster;
         let running = || self.running.iter().map(|(_, change)| change);
-        let copies = running()
-            .filter(|change| matches!(change, Change::AddReplica { .. } | Change::MoveRanges { .. }));
+        let copies = running().filter(|change| {
+            matches!(change, PlacementChange::AddReplica { .. } | PlacementChange::MoveRanges { .. })
+        });
         let may_copy = copies.count() < settings.max_copies;
-        let is_live = |node| nodes[node].state == NodeState::Live;
+        let is_live = |node| nodes[node].state == NodeHealth::Live;
         let is_stable = |group| groups[group].replicas.values().all(|state| *state == ReplicaState::Active);
         let is_at_rest = |id| ranges[self.index(id)].moving_to.is_none();
         match change {
-            Change::Split { range } => is_at_rest(*range) && ranges[self.index(*range)].can_split,
-            Change::Merge { left, right } => {
+            PlacementChange::Split { range } => is_at_rest(*range) && ranges[self.index(*range)].can_split,
+            PlacementChange::Merge { left, right } => {
                 let (first, second) = (ranges[self.index(*left)], ranges[self.index(*left) + 1]);
                 let are_neighbours = second.id == *right && first.group == second.group;
                 are_neighbours && second.may_merge && is_at_rest(*left) && is_at_rest(*right)
             }
-            Change::CreateGroup { group, nodes } => !groups.contains_key(group) && nodes.iter().all(is_live),
-            Change::MoveRanges { first, last, from, to } => {
-                let shares_group = |other: &Change| matches!(other, Change::MoveRanges { from: a, to: b, .. } if [a, b].iter().any(|g| [from, to].contains(g)));
+            PlacementChange::CreateGroup { group, nodes } => {
+                !groups.contains_key(group) && nodes.iter().all(is_live)
+            }
+            PlacementChange::MoveRanges { first, last, from, to } => {
+                let shares_group = |other: &PlacementChange| matches!(other, PlacementChange::MoveRanges { from: a, to: b, .. } if [a, b].iter().any(|g| [from, to].contains(g)));
                 let is_in_source =
                     ranges[self.index(*first)..=self.index(*last)].iter().all(|r| r.group == *from);
                 may_copy
@@ -231,55 +235,59 @@ impl World {
                     && groups.contains_key(to)
                     && !running().any(shares_group)
             }
-            Change::AddReplica { group, node } => {
+            PlacementChange::AddReplica { group, node } => {
                 may_copy && is_live(node) && is_stable(group) && !groups[group].replicas.contains_key(node)
             }
-            Change::RemoveReplica { group, node } => groups[group].leader != Some(*node),
-            Change::TransferLeader { group, to } => {
+            PlacementChange::RemoveReplica { group, node } => groups[group].leader != Some(*node),
+            PlacementChange::TransferLeader { group, to } => {
                 is_live(to) && groups[group].replicas.get(to) == Some(&ReplicaState::Active)
             }
         }
     }
 
     /// Returns false if a replica, a leader or a range leaves the same place a second time.
-    fn is_progress(&mut self, change: &Change) -> bool {
+    fn is_progress(&mut self, change: &PlacementChange) -> bool {
         match *change {
-            Change::RemoveReplica { group, node } => self.departures.insert(Departure::Replica(group, node)),
-            Change::TransferLeader { group, .. } => {
+            PlacementChange::RemoveReplica { group, node } => {
+                self.departures.insert(Departure::Replica(group, node))
+            }
+            PlacementChange::TransferLeader { group, .. } => {
                 self.departures.insert(Departure::Leader(group, self.cluster.groups[&group].leader.unwrap()))
             }
-            Change::MoveRanges { first, from, .. } => self.departures.insert(Departure::Range(first, from)),
+            PlacementChange::MoveRanges { first, from, .. } => {
+                self.departures.insert(Departure::Range(first, from))
+            }
             _ => true,
         }
     }
 
     /// Starts a change, and returns how many steps it takes.
-    fn start(&mut self, change: &Change) -> usize {
+    fn start(&mut self, change: &PlacementChange) -> usize {
         match *change {
-            Change::Split { range } => self.split(self.index(range)),
-            Change::Merge { right, .. } => {
+            PlacementChange::Split { range } => self.split(self.index(range)),
+            PlacementChange::Merge { right, .. } => {
                 let index = self.index(right);
                 self.cluster.ranges.remove(index);
                 self.sizes[index - 1] += self.sizes.remove(index);
             }
-            Change::CreateGroup { group, ref nodes } => {
+            PlacementChange::CreateGroup { group, ref nodes } => {
                 let replicas = nodes.iter().map(|node| (*node, ReplicaState::Active)).collect();
-                self.cluster.groups.insert(group, Group { replicas, leader: None });
+                self.cluster.groups.insert(group, GroupModel { replicas, leader: None });
             }
-            Change::TransferLeader { group, to } => self.group(group).leader = Some(to),
-            Change::RemoveReplica { group, node } => {
-                self.running.retain(|(_, other)| *other != Change::AddReplica { group, node });
+            PlacementChange::TransferLeader { group, to } => self.group(group).leader = Some(to),
+            PlacementChange::RemoveReplica { group, node } => {
+                self.running.retain(|(_, other)| *other != PlacementChange::AddReplica { group, node });
                 if self.group(group).replicas.remove(&node) == Some(ReplicaState::Active) {
                     self.group(group).replicas.insert(node, ReplicaState::Leaving);
                 }
                 return 2;
             }
-            Change::AddReplica { group, node } => {
+            PlacementChange::AddReplica { group, node } => {
                 self.group(group).replicas.insert(node, ReplicaState::Joining);
                 self.written += self.true_group_bytes().get(&group).unwrap_or(&0);
                 return self.random.random_range(3..10);
             }
-            Change::MoveRanges { first, last, to, .. } => {
+            PlacementChange::MoveRanges { first, last, to, .. } => {
                 for index in self.index(first)..=self.index(last) {
                     self.cluster.ranges[index].moving_to = Some(to);
                     self.written += self.sizes[index] * self.cluster.groups[&to].replicas.len() as u64;
@@ -290,15 +298,15 @@ impl World {
         1
     }
 
-    fn finish(&mut self, change: &Change) {
+    fn finish(&mut self, change: &PlacementChange) {
         match *change {
-            Change::AddReplica { group, node } => {
+            PlacementChange::AddReplica { group, node } => {
                 self.group(group).replicas.insert(node, ReplicaState::Active);
             }
-            Change::RemoveReplica { group, node } => {
+            PlacementChange::RemoveReplica { group, node } => {
                 self.group(group).replicas.remove(&node);
             }
-            Change::MoveRanges { first, last, to, .. } => {
+            PlacementChange::MoveRanges { first, last, to, .. } => {
                 for index in self.index(first)..=self.index(last) {
                     self.cluster.ranges[index].moving_to = None;
                     self.cluster.ranges[index].group = to;
@@ -316,10 +324,12 @@ impl World {
         self.cluster.ranges[index].bytes /= 2;
         self.cluster.ranges[index].requests_per_second /= 2;
         let id = RangeId::new(self.new_id());
-        self.cluster.ranges.insert(index + 1, Range { id, may_merge: true, ..self.cluster.ranges[index] });
+        self.cluster
+            .ranges
+            .insert(index + 1, RangeModel { id, may_merge: true, ..self.cluster.ranges[index] });
     }
 
-    fn group(&mut self, id: GroupId) -> &mut Group {
+    fn group(&mut self, id: GroupId) -> &mut GroupModel {
         self.cluster.groups.get_mut(&id).unwrap()
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use elastickv_fsm::{RangeMove, Replica, ReplicaState};
-use elastickv_placement::{Action, Change};
+use elastickv_fsm::{CatalogReplica, RangeMove, ReplicaState};
+use elastickv_placement::{PlacementAction, PlacementChange};
 use elastickv_types::{FullNodeId, GroupId, MoveId, RangeId, ReplicaId};
 use tokio::time::Instant;
 
@@ -49,20 +49,20 @@ pub struct Activity {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Work {
+enum ActivityId {
     Move(MoveId),
     Replica(GroupId, FullNodeId, ReplicaId, ActivityKind),
 }
 
 #[derive(Clone, Copy)]
-struct Progress {
+struct ActivityProgress {
     first_seen: Instant,
     last_advance: Instant,
     bytes: u64,
 }
 
 #[derive(Default)]
-pub(super) struct ProgressTable(BTreeMap<Work, Progress>);
+pub(super) struct ProgressTable(BTreeMap<ActivityId, ActivityProgress>);
 
 impl Survey {
     /// The names of the nodes that store a group.
@@ -73,13 +73,16 @@ impl Survey {
     }
 
     /// The work in the catalog. `done_bytes` can exceed `total_bytes`, which is an estimate.
-    fn recorded_work(&self) -> Vec<(Work, Activity)> {
-        let moves =
-            self.catalog.moves.iter().map(|(id, recorded)| (Work::Move(*id), self.moving(*id, recorded)));
+    fn recorded_work(&self) -> Vec<(ActivityId, Activity)> {
+        let moves = self
+            .catalog
+            .moves
+            .iter()
+            .map(|(id, recorded)| (ActivityId::Move(*id), self.moving(*id, recorded)));
         let replicas = self.catalog.groups.iter().flat_map(|(&id, group)| {
             group.replicas.iter().filter_map(move |(&node, &replica)| {
                 let activity = self.changing(id, node, replica)?;
-                Some((Work::Replica(id, node, replica.id, activity.kind), activity))
+                Some((ActivityId::Replica(id, node, replica.id, activity.kind), activity))
             })
         });
         moves.chain(replicas).collect()
@@ -104,7 +107,7 @@ impl Survey {
         Activity { to_group: Some(to), from_nodes, to_nodes, ..Activity::new(ActivityKind::MoveRanges, from) }
     }
 
-    fn changing(&self, group: GroupId, node: FullNodeId, replica: Replica) -> Option<Activity> {
+    fn changing(&self, group: GroupId, node: FullNodeId, replica: CatalogReplica) -> Option<Activity> {
         match replica.state {
             ReplicaState::Active => None,
             ReplicaState::Leaving => Some(self.removal(group, node)),
@@ -133,23 +136,27 @@ impl Survey {
         }
     }
 
-    pub(super) fn planned(&self, action: &Action) -> Activity {
+    pub(super) fn planned(&self, action: &PlacementAction) -> Activity {
         let resize = |kind, id, ranges| {
             let group = self.catalog.range(id).map(|range| range.group);
             Activity { kind, group, range: Some(id), ranges, ..Activity::default() }
         };
         let activity = match action.change {
-            Change::Split { range } => resize(ActivityKind::Split, range, 1),
-            Change::Merge { left, .. } => resize(ActivityKind::Merge, left, 2),
-            Change::CreateGroup { group, ref nodes } => self.towards(ActivityKind::CreateGroup, group, nodes),
-            Change::MoveRanges { first, last, from, to } => {
+            PlacementChange::Split { range } => resize(ActivityKind::Split, range, 1),
+            PlacementChange::Merge { left, .. } => resize(ActivityKind::Merge, left, 2),
+            PlacementChange::CreateGroup { group, ref nodes } => {
+                self.towards(ActivityKind::CreateGroup, group, nodes)
+            }
+            PlacementChange::MoveRanges { first, last, from, to } => {
                 let span = span_of(&self.catalog, first, last);
                 let ranges = span.map_or(0, |span| self.catalog.ranges_in(span.keys()).count());
                 Activity { range: Some(first), ranges, ..self.move_between(from, to) }
             }
-            Change::AddReplica { group, node } => self.towards(ActivityKind::AddReplica, group, &[node]),
-            Change::RemoveReplica { group, node } => self.removal(group, node),
-            Change::TransferLeader { group, to } => {
+            PlacementChange::AddReplica { group, node } => {
+                self.towards(ActivityKind::AddReplica, group, &[node])
+            }
+            PlacementChange::RemoveReplica { group, node } => self.removal(group, node),
+            PlacementChange::TransferLeader { group, to } => {
                 self.towards(ActivityKind::TransferLeadership, group, &[to])
             }
         };
@@ -169,8 +176,8 @@ impl ControlLeader {
         let table = &mut self.progress.lock().0;
         let advance = |(work, Activity { done_bytes: bytes, .. })| match table.get(&work) {
             Some(&known) if bytes <= known.bytes => (work, known),
-            Some(&known) => (work, Progress { last_advance: now, bytes, ..known }),
-            None => (work, Progress { first_seen: now, last_advance: now, bytes }),
+            Some(&known) => (work, ActivityProgress { last_advance: now, bytes, ..known }),
+            None => (work, ActivityProgress { first_seen: now, last_advance: now, bytes }),
         };
         *table = work.into_iter().map(advance).collect();
     }
@@ -181,9 +188,9 @@ impl ControlLeader {
         survey: &Survey,
         group: GroupId,
         node: FullNodeId,
-        replica: Replica,
+        replica: CatalogReplica,
     ) -> bool {
-        let work = Work::Replica(group, node, replica.id, ActivityKind::AddReplica);
+        let work = ActivityId::Replica(group, node, replica.id, ActivityKind::AddReplica);
         let Some(since) = self.progress.lock().0.get(&work).map(|progress| progress.last_advance) else {
             return false;
         };
@@ -193,11 +200,11 @@ impl ControlLeader {
     }
 
     pub fn running(&self, survey: &Survey) -> Vec<Activity> {
-        let complete = |(work, activity): (Work, Activity)| {
+        let complete = |(work, activity): (ActivityId, Activity)| {
             let progress = self.progress.lock().0.get(&work).copied();
             let task = match work {
-                Work::Move(_) => Task::Move,
-                Work::Replica(..) => Task::Membership,
+                ActivityId::Move(_) => Task::Move,
+                ActivityId::Replica(..) => Task::Membership,
             };
             Activity {
                 done_bytes: activity.done_bytes.min(activity.total_bytes),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_fsm::{CatalogCommand, Ownership, OwnershipCommand, RangeRejection};
-use elastickv_placement::{self as placement, NodeState};
+use elastickv_placement::{self as placement, NodeHealth};
 use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_txn::ReadFailure;
 use elastickv_types::key_spaces::partition_of;
@@ -57,7 +57,7 @@ impl ControlLeader {
     pub async fn create_group_for_lost_keys(&self) -> Result<GroupId, RangesError> {
         let no_room = || RangesError::failed("no node has room for another group");
         let mut cluster = self.describe(&self.complete_survey().await?).ok_or_else(no_room)?;
-        let live = cluster.nodes.values().filter(|node| node.state == NodeState::Live).count();
+        let live = cluster.nodes.values().filter(|node| node.state == NodeHealth::Live).count();
         cluster.settings.replicas = cluster.settings.replicas.min(live).max(1);
         let group = self.create_group(placement::new_groups(&cluster, 1).pop().ok_or_else(no_room)?).await?;
         self.while_busy(|| async { Ok(check_target(&self.catalog(), group)?) }).await?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use elastickv_fsm::{CatalogCommand, DataGroup, Replica};
+use elastickv_fsm::{CatalogCommand, CatalogReplica, DataGroup};
 use elastickv_types::{FullNodeId, GroupId};
 
 use super::tasks::{Task, TaskResult};
@@ -49,7 +49,7 @@ impl ControlLeader {
                 let mut nodes: Vec<_> =
                     group.replicas.iter().map(|(node, replica)| (*node, *replica)).collect();
                 nodes.sort_by_key(|(node, replica)| survey.is_lost(id, *node, *replica));
-                let remove = |(node, Replica { id: replica, .. })| CatalogCommand::RemoveReplica {
+                let remove = |(node, CatalogReplica { id: replica, .. })| CatalogCommand::RemoveReplica {
                     group: id,
                     node,
                     replica,

@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 use crate::RangesError;
 use crate::mover::Mover;
 use crate::report::{LocalNode, Reporter};
-use crate::statistics::{ClusterLoad, Statistics};
+use crate::statistics::{ClusterLoad, RangeStatistics};
 use activities::ProgressTable;
 use observer::Observer;
 use planning::Holds;
@@ -40,7 +40,9 @@ use tasks::Tasks;
 pub use activities::{Activity, ActivityKind};
 pub use assessment::{Assessment, DamagedGroup, DoubtfulTransaction, LostWrites};
 pub use manual::{DEFAULT_SETTINGS, MoveTarget};
-pub use status::{GroupHealth, GroupPlacement, NodePlacement, PlacementStatus, ReplicaPlacement, Usage};
+pub use status::{
+    GroupHealth, GroupPlacement, NodePlacement, PlacementStatus, ReplicaPlacement, UsageTotals,
+};
 pub use survey::{NodeState, Survey};
 
 const HEARTBEATS_PER_IDLE_ROUND: u32 = 6;
@@ -91,7 +93,7 @@ pub struct BalancerMetrics {
 impl Balancer {
     /// Registers the procedures of this crate, and starts its tasks. Every node must call this.
     pub fn start(store: &Store, node: Arc<dyn LocalNode>) -> Arc<Self> {
-        let (mover, statistics) = (Mover::register(store), Statistics::start(store));
+        let (mover, statistics) = (Mover::register(store), RangeStatistics::start(store));
         let reporter = Arc::new(Reporter { node, mover, statistics, catch_up_goals: Default::default() });
         store.register(reporter.clone());
         store.register(Arc::new(replicas::MembershipSteps));

@@ -6,7 +6,7 @@ use elastickv_fsm::{Catalog, CatalogCommand, RangeMove, RangeRejection, ReplicaS
 use elastickv_sys::task::JoinHandle;
 use elastickv_types::{GroupId, MoveId};
 
-use super::tasks::{Claim, Task, TaskResult};
+use super::tasks::{Task, TaskClaim, TaskResult};
 use super::{ControlLeader, Survey};
 use crate::RangesError;
 
@@ -23,7 +23,7 @@ impl ControlLeader {
     /// Records a move in the catalog, and runs it in the background. `claim` must be the claim for its source group.
     pub(super) async fn start_move(
         self: &Arc<Self>,
-        claim: Claim,
+        claim: TaskClaim,
         planned: RangeMove,
     ) -> Result<JoinHandle<TaskResult>, RangesError> {
         let _target = self.claim(Task::Move(planned.to)).ok_or(RangeRejection::GroupBusy(planned.to))?;

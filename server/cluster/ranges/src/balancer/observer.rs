@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::BalancerParts;
 use super::survey::{MeasuredRange, ObservedMember, Survey};
 use crate::RangesError;
-use crate::report::Report;
+use crate::report::NodeReport;
 use crate::statistics::RangeUsage;
 
 pub(super) struct Observer {
@@ -89,7 +89,7 @@ impl Observations {
         &mut self,
         node: FullNodeId,
         asked: Instant,
-        answer: Result<Report, StoreError>,
+        answer: Result<NodeReport, StoreError>,
         catalog: &Catalog,
     ) {
         let Some(member) = self.members.get_mut(&node).filter(|member| member.asked <= asked) else { return };

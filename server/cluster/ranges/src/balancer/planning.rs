@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_fsm::{Catalog, CatalogCommand, DataGroup, RangeDescriptor, RangeMove, ReplicaState};
-use elastickv_placement::{self as placement, Action, Change, Cluster, Reason};
+use elastickv_placement::{self as placement, ClusterModel, PlacementAction, PlacementChange, Reason};
 use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, RangeId, Span, Timestamp};
 use futures_util::{StreamExt, stream};
@@ -47,16 +47,16 @@ impl Holds {
         self.0.iter().filter(|(since, _)| since.elapsed() < HOLD_TIME).map(|(_, hold)| hold)
     }
 
-    fn forbid(&self, catalog: &Catalog, action: &Action) -> bool {
+    fn forbid(&self, catalog: &Catalog, action: &PlacementAction) -> bool {
         let touches = |held: &Span, first, last| {
             span_of(catalog, first, last).is_some_and(|span| span.keys().overlaps(held.keys()))
         };
         self.current().any(|hold| match (hold, &action.change) {
-            (Hold::Merged(span), &Change::Split { range }) => touches(span, range, range),
-            (Hold::Moved(span, _), &Change::MoveRanges { first, last, from, .. }) => {
+            (Hold::Merged(span), &PlacementChange::Split { range }) => touches(span, range, range),
+            (Hold::Moved(span, _), &PlacementChange::MoveRanges { first, last, from, .. }) => {
                 from != GroupId::CONTROL && touches(span, first, last)
             }
-            (Hold::Moved(_, held), Change::AddReplica { group, .. }) => {
+            (Hold::Moved(_, held), PlacementChange::AddReplica { group, .. }) => {
                 held == group && matches!(action.reason, Reason::UnevenBytes | Reason::SameZone)
             }
             _ => false,
@@ -70,32 +70,36 @@ pub(super) fn span_of(catalog: &Catalog, first: RangeId, last: RangeId) -> Optio
 }
 
 impl Survey {
-    fn describe_node(&self, node: FullNodeId) -> placement::NodeState {
+    fn describe_node(&self, node: FullNodeId) -> placement::NodeHealth {
         match self.state(node) {
             NodeState::Live if self.report(node).is_some_and(|report| report.node.accepts_work) => {
-                placement::NodeState::Live
+                placement::NodeHealth::Live
             }
-            NodeState::Live | NodeState::Unreachable => placement::NodeState::Suspect,
-            NodeState::Draining => placement::NodeState::Draining,
-            NodeState::Dead => placement::NodeState::Dead,
+            NodeState::Live | NodeState::Unreachable => placement::NodeHealth::Suspect,
+            NodeState::Draining => placement::NodeHealth::Draining,
+            NodeState::Dead => placement::NodeHealth::Dead,
         }
     }
 
-    fn describe_group(&self, id: GroupId, group: &DataGroup) -> placement::Group {
+    fn describe_group(&self, id: GroupId, group: &DataGroup) -> placement::GroupModel {
         let state = |state| match state {
             ReplicaState::Joining => placement::ReplicaState::Joining,
             ReplicaState::Active => placement::ReplicaState::Active,
             ReplicaState::Leaving => placement::ReplicaState::Leaving,
         };
         let replicas = group.replicas.iter().map(|(node, replica)| (*node, state(replica.state))).collect();
-        placement::Group { replicas, leader: self.leader(id).map(|(node, _)| node) }
+        placement::GroupModel { replicas, leader: self.leader(id).map(|(node, _)| node) }
     }
 
-    fn describe_range(&self, range: &RangeDescriptor, held_starts: &BTreeSet<Bytes>) -> placement::Range {
+    fn describe_range(
+        &self,
+        range: &RangeDescriptor,
+        held_starts: &BTreeSet<Bytes>,
+    ) -> placement::RangeModel {
         let usage = self.usage(range);
         // After a split or a merge, the old size is a better estimate than zero.
         let last_known = self.usage.get(&range.id).map(|measured| &measured.usage);
-        placement::Range {
+        placement::RangeModel {
             id: range.id,
             group: range.group,
             moving_to: self.move_of(range).map(|recorded| recorded.to),
@@ -121,11 +125,11 @@ impl Survey {
 
 impl ControlLeader {
     /// The input of the planner, as if placement were not paused. `None` unless placement is enabled.
-    pub(super) fn describe(&self, survey: &Survey) -> Option<Cluster> {
+    pub(super) fn describe(&self, survey: &Survey) -> Option<ClusterModel> {
         let configured = survey.settings?;
-        let settings = placement::Settings {
+        let settings = placement::PlannerSettings {
             repair_only: survey.unmeasured_ranges() > 0,
-            ..placement::Settings::new(configured.replicas.into(), configured.range_bytes)
+            ..placement::PlannerSettings::new(configured.replicas.into(), configured.range_bytes)
         };
         let held_start =
             |hold: &Hold| if let Hold::SplitForLoad(key) = hold { Some(key.clone()) } else { None };
@@ -133,14 +137,19 @@ impl ControlLeader {
         let nodes = survey.members.iter().map(|(&id, member)| {
             let has_failed = self.holds.lock().current().any(|hold| *hold == Hold::FailedJoin(id));
             let room_bytes = if has_failed { 0 } else { member.room_bytes() };
-            (id, placement::Node { zone: member.zone(), state: survey.describe_node(id), room_bytes })
+            (id, placement::NodeModel { zone: member.zone(), state: survey.describe_node(id), room_bytes })
         });
         let groups = survey.catalog.groups.iter().map(|(&id, group)| (id, survey.describe_group(id, group)));
         let ranges = survey.catalog.ranges().map(|range| survey.describe_range(range, &held_starts));
-        Some(Cluster { settings, nodes: nodes.collect(), groups: groups.collect(), ranges: ranges.collect() })
+        Some(ClusterModel {
+            settings,
+            nodes: nodes.collect(),
+            groups: groups.collect(),
+            ranges: ranges.collect(),
+        })
     }
 
-    pub(super) fn plan(&self, survey: &Survey, cluster: &Cluster) -> Vec<Action> {
+    pub(super) fn plan(&self, survey: &Survey, cluster: &ClusterModel) -> Vec<PlacementAction> {
         let mut actions = task::in_place(|| placement::plan(cluster));
         let holds = self.holds.lock();
         actions.retain(|action| !holds.forbid(&survey.catalog, action));
@@ -151,7 +160,8 @@ impl ControlLeader {
     pub(super) async fn start_planned_actions(self: &Arc<Self>, survey: &Survey) {
         let Some(mut cluster) = self.describe(survey) else { return };
         cluster.settings.repair_only |= survey.settings.is_some_and(|settings| settings.paused);
-        let is_creation = |action: &Action| matches!(action.change, Change::CreateGroup { .. });
+        let is_creation =
+            |action: &PlacementAction| matches!(action.change, PlacementChange::CreateGroup { .. });
         let (creations, others): (Vec<_>, Vec<_>) =
             self.plan(survey, &cluster).into_iter().partition(is_creation);
         // The catalog accepts new groups only in the order of their ids.
@@ -163,21 +173,23 @@ impl ControlLeader {
             .await;
     }
 
-    async fn start(self: &Arc<Self>, survey: &Survey, action: Action) {
+    async fn start(self: &Arc<Self>, survey: &Survey, action: PlacementAction) {
         let task = match action.change {
-            Change::Split { range } | Change::Merge { left: range, .. } => Task::Resize(range),
-            Change::MoveRanges { from, .. } => Task::Move(from),
-            Change::CreateGroup { group, .. }
-            | Change::AddReplica { group, .. }
-            | Change::RemoveReplica { group, .. }
-            | Change::TransferLeader { group, .. } => Task::Placement(group),
+            PlacementChange::Split { range } | PlacementChange::Merge { left: range, .. } => {
+                Task::Resize(range)
+            }
+            PlacementChange::MoveRanges { from, .. } => Task::Move(from),
+            PlacementChange::CreateGroup { group, .. }
+            | PlacementChange::AddReplica { group, .. }
+            | PlacementChange::RemoveReplica { group, .. }
+            | PlacementChange::TransferLeader { group, .. } => Task::Placement(group),
         };
         let Some(claim) = self.claim_after_backoff(task) else { return };
         let Activity { kind, group, range, from_nodes, to_nodes, .. } = survey.planned(&action);
         let (group, range) = (group.map(GroupId::get), range.map(RangeId::get));
         let (from, to, reason) = (from_nodes.join(","), to_nodes.join(","), action.reason);
         tracing::info!(?kind, group, range, from, to, %reason, "the balancer starts a change");
-        let Change::MoveRanges { first, last, from, to } = action.change else {
+        let PlacementChange::MoveRanges { first, last, from, to } = action.change else {
             return claim.finish(&self.execute(survey, action).await);
         };
         if let Some(span) = span_of(&survey.catalog, first, last)
@@ -187,9 +199,13 @@ impl ControlLeader {
         }
     }
 
-    async fn execute(&self, survey: &Survey, Action { change, reason, .. }: Action) -> TaskResult {
+    async fn execute(
+        &self,
+        survey: &Survey,
+        PlacementAction { change, reason, .. }: PlacementAction,
+    ) -> TaskResult {
         let command = match change {
-            Change::Split { range } => {
+            PlacementChange::Split { range } => {
                 let key = survey.catalog.range(range).and_then(|range| survey.split_key(range));
                 let Some(key) = key.cloned() else { return Ok(false) };
                 if reason == Reason::BusyRange {
@@ -197,18 +213,18 @@ impl ControlLeader {
                 }
                 CatalogCommand::Split { key, at: Timestamp::ZERO, expected_version: None }
             }
-            Change::Merge { left, right } => CatalogCommand::Merge { left, right },
-            Change::CreateGroup { group, nodes } => CatalogCommand::CreateGroup { group, nodes },
-            Change::AddReplica { group, node } => CatalogCommand::AddReplica { group, node },
-            Change::RemoveReplica { group, node } => {
+            PlacementChange::Merge { left, right } => CatalogCommand::Merge { left, right },
+            PlacementChange::CreateGroup { group, nodes } => CatalogCommand::CreateGroup { group, nodes },
+            PlacementChange::AddReplica { group, node } => CatalogCommand::AddReplica { group, node },
+            PlacementChange::RemoveReplica { group, node } => {
                 let Some(replica) = survey.catalog.replica(group, node) else { return Ok(false) };
                 return self.remove_replica(group, node, replica.id).await;
             }
-            Change::TransferLeader { group, to } => {
+            PlacementChange::TransferLeader { group, to } => {
                 let Some((_, raft)) = survey.leader(group) else { return Ok(false) };
                 return self.take_step(group, raft.membership, MembershipStep::TransferLeadership(to)).await;
             }
-            Change::MoveRanges { .. } => return Ok(false),
+            PlacementChange::MoveRanges { .. } => return Ok(false),
         };
         Ok(self.propose(command).await?.changed)
     }

@@ -240,7 +240,7 @@ async fn catches_up(group: &GroupHandle, node: FullNodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use elastickv_fsm::Replica;
+    use elastickv_fsm::CatalogReplica;
 
     use super::MembershipStep::*;
     use super::ReplicaState::{Active, Joining, Leaving};
@@ -256,7 +256,8 @@ mod tests {
     /// Node 1 leads. `members` has the node, its replica id in Raft, and whether it votes.
     fn steps(catalog: &[(u64, ReplicaState)], members: &[(u64, ReplicaId, bool)]) -> Vec<MembershipStep> {
         let id = GroupId::CONTROL.next();
-        let replicas = catalog.iter().map(|&(number, state)| (node(number), Replica { id: REPLICA, state }));
+        let replicas =
+            catalog.iter().map(|&(number, state)| (node(number), CatalogReplica { id: REPLICA, state }));
         let members = members.iter().map(|&(number, replica, is_voter)| {
             let store_id = *replica_store_id(id, replica).as_bytes();
             (node(number), RaftMember { store_id, is_voter, answers: true, is_stalled: false })

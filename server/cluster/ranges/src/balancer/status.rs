@@ -48,7 +48,7 @@ pub struct GroupPlacement {
     pub leader: Option<String>,
     pub health: GroupHealth,
     pub ranges: u64,
-    pub usage: Usage,
+    pub usage: UsageTotals,
 }
 
 #[derive(Clone, Debug)]
@@ -67,13 +67,13 @@ pub enum GroupHealth {
 }
 
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Usage {
+pub struct UsageTotals {
     pub bytes: u64,
     pub keys: u64,
     pub requests_per_second: f64,
 }
 
-impl Usage {
+impl UsageTotals {
     pub fn plus(self, range: &RangeUsage) -> Self {
         Self {
             bytes: self.bytes + range.bytes,
@@ -85,11 +85,11 @@ impl Usage {
 
 impl Survey {
     pub fn groups(&self) -> Vec<GroupPlacement> {
-        let mut totals = BTreeMap::<GroupId, (u64, Usage)>::new();
+        let mut totals = BTreeMap::<GroupId, (u64, UsageTotals)>::new();
         for range in self.catalog.ranges() {
             let (ranges, usage) = totals.entry(range.group).or_default();
             *ranges += 1;
-            *usage = self.usage(range).into_iter().fold(*usage, Usage::plus);
+            *usage = self.usage(range).into_iter().fold(*usage, UsageTotals::plus);
         }
         let describe = |id| {
             let (ranges, usage) = totals.get(&id).copied().unwrap_or_default();

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::{Catalog, PlacementSettings, RangeDescriptor, Replica, ReplicaState};
+use elastickv_fsm::{Catalog, CatalogReplica, PlacementSettings, RangeDescriptor, ReplicaState};
 use elastickv_types::{FullNodeId, GroupId, NodeName, RangeId, ReplicaId, Span};
 use tokio::time::Instant;
 
-use crate::report::{LeaderReport, Report};
+use crate::report::{LeaderReport, NodeReport};
 use crate::statistics::RangeUsage;
 
 #[derive(Clone, derive_more::Debug)]
@@ -28,7 +28,7 @@ pub(super) struct ObservedMember {
     /// When the last call began that has ended.
     pub asked: Instant,
     /// The last report, however old it is.
-    pub report: Option<Arc<Report>>,
+    pub report: Option<Arc<NodeReport>>,
     /// Since when calls to the member have failed without interruption.
     pub silence: Option<Instant>,
     pub problems_since: BTreeMap<(GroupId, ReplicaId), Instant>,
@@ -55,7 +55,7 @@ impl ObservedMember {
         Self { name, asked: Instant::now(), report: None, silence: None, problems_since: BTreeMap::new() }
     }
 
-    pub fn current_report(&self) -> Option<&Report> {
+    pub fn current_report(&self) -> Option<&NodeReport> {
         self.report.as_deref().filter(|_| self.silence.is_none())
     }
 
@@ -100,7 +100,7 @@ impl Survey {
         self.members.get(&node).map_or_else(|| node.to_string(), |member| member.name.to_string())
     }
 
-    pub(super) fn report(&self, node: FullNodeId) -> Option<&Report> {
+    pub(super) fn report(&self, node: FullNodeId) -> Option<&NodeReport> {
         self.members.get(&node)?.current_report()
     }
 
@@ -147,7 +147,7 @@ impl Survey {
     }
 
     /// Whether a replica will never work again, although the planner cannot know that from the state of its node.
-    pub(super) fn is_lost(&self, group: GroupId, node: FullNodeId, replica: Replica) -> bool {
+    pub(super) fn is_lost(&self, group: GroupId, node: FullNodeId, replica: CatalogReplica) -> bool {
         self.members.get(&node).is_none_or(|member| {
             let since = member.problems_since.get(&(group, replica.id));
             member.silence.is_none() && since.is_some_and(|since| self.has_timed_out(*since))

@@ -35,7 +35,7 @@ pub(super) struct Tasks {
 }
 
 /// The exclusive right to run a task.
-pub(super) struct Claim {
+pub(super) struct TaskClaim {
     leader: Arc<ControlLeader>,
     task: Task,
 }
@@ -45,13 +45,13 @@ pub(super) type TaskResult = Result<bool, RangesError>;
 
 impl ControlLeader {
     /// Returns `None` if the task is running.
-    pub(super) fn claim(self: &Arc<Self>, task: Task) -> Option<Claim> {
+    pub(super) fn claim(self: &Arc<Self>, task: Task) -> Option<TaskClaim> {
         let is_free = self.tasks.lock().running.insert(task);
-        is_free.then(|| Claim { leader: self.clone(), task })
+        is_free.then(|| TaskClaim { leader: self.clone(), task })
     }
 
     /// Like [`Self::claim`], but also returns `None` if the task has just failed.
-    pub(super) fn claim_after_backoff(self: &Arc<Self>, task: Task) -> Option<Claim> {
+    pub(super) fn claim_after_backoff(self: &Arc<Self>, task: Task) -> Option<TaskClaim> {
         let backoff = self.parts.control().config().election_timeout;
         let has_just_failed =
             self.tasks.lock().failures.get(&task).is_some_and(|(at, _)| at.elapsed() < backoff);
@@ -68,7 +68,7 @@ impl ControlLeader {
     }
 }
 
-impl Claim {
+impl TaskClaim {
     /// Runs the work in the background, until it ends or the term ends.
     pub fn spawn(self, work: impl Future<Output = TaskResult> + Send + 'static) -> JoinHandle<TaskResult> {
         task::spawn(async move {
@@ -102,7 +102,7 @@ impl Claim {
     }
 }
 
-impl Drop for Claim {
+impl Drop for TaskClaim {
     fn drop(&mut self) {
         self.leader.tasks.lock().running.remove(&self.task);
     }

@@ -55,13 +55,13 @@ impl Procedure for ExportRanges {
         (id, RangeMove { span, to, .. }): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         let term = group.group().leading_term().ok_or(StoreError::NoLeader)?;
-        Ok(Export { router, group, term, id: *id, span, to: *to, copied_bytes: &self.copied_bytes }
+        Ok(MoveExport { router, group, term, id: *id, span, to: *to, copied_bytes: &self.copied_bytes }
             .run()
             .await)
     }
 }
 
-struct Export<'a> {
+struct MoveExport<'a> {
     router: &'a Router,
     group: &'a Group,
     term: Term,
@@ -71,7 +71,7 @@ struct Export<'a> {
     copied_bytes: &'a Mutex<BTreeMap<MoveId, u64>>,
 }
 
-impl Drop for Export<'_> {
+impl Drop for MoveExport<'_> {
     fn drop(&mut self) {
         self.copied_bytes.lock().remove(&self.id);
     }
@@ -95,7 +95,7 @@ fn page_limits() -> FeedLimits {
     FeedLimits { page_bytes: PAGE_BYTES, max_page_bytes: PAGE_BYTES, ..FeedLimits::default() }
 }
 
-impl Export<'_> {
+impl MoveExport<'_> {
     async fn run(&self) -> Result<(), MoveError> {
         let (id, span) = (self.id, self.span);
         let before = self.group.group().with_state(|state| state.ownership.clone());

@@ -11,7 +11,7 @@ use elastickv_store::{Call, KeyAccess, Procedure, SAMPLE_EVERY, Store, StoreErro
 use elastickv_types::{NodeName, RangeId};
 use serde::{Deserialize, Serialize};
 
-use super::{LOAD_WINDOW, Statistics};
+use super::{LOAD_WINDOW, RangeStatistics};
 
 const MAX_ENTRIES: usize = 2000;
 const REPORTED_KEYS: usize = 256;
@@ -108,7 +108,7 @@ impl HotKeys {
     }
 }
 
-impl Procedure for Statistics {
+impl Procedure for RangeStatistics {
     const NAME: &'static str = "ranges.hot-keys";
     type Request = ();
     type Response = Busiest;
@@ -118,7 +118,7 @@ impl Procedure for Statistics {
     }
 }
 
-impl Statistics {
+impl RangeStatistics {
     /// Adds up the estimates of all members. Followers count too, because they serve stale reads.
     pub async fn cluster_load(&self, store: &Store) -> ClusterLoad {
         let answers = store.call_members::<Self>(&()).await;

@@ -53,16 +53,16 @@ pub struct RangeUsage {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Statistics(Arc<Mutex<SharedState>>);
+pub struct RangeStatistics(Arc<Mutex<StatisticsState>>);
 
 #[derive(Debug, Default)]
-struct SharedState {
+struct StatisticsState {
     ranges: BTreeMap<RangeId, TrackedRange>,
     requested_at: Option<Instant>,
     hot_keys: HotKeys,
 }
 
-impl Statistics {
+impl RangeStatistics {
     pub fn start(store: &Store) -> Self {
         let statistics = Self::default();
         let collector = Collector {
@@ -88,7 +88,7 @@ impl Statistics {
 
 struct Collector {
     store: Store,
-    statistics: Statistics,
+    statistics: RangeStatistics,
     /// The version from which the tracked ranges were chosen.
     catalog_version: LogIndex,
     /// The tracked groups, and their last commit timestamps at the previous tick.

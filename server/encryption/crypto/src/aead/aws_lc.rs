@@ -3,7 +3,7 @@
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, UnboundKey};
 
-use super::{Cipher, KEY_BYTES, MessageTooLong, Nonce, Tag, TagMismatch, clear_stack};
+use super::{AuthTag, Cipher, KEY_BYTES, MessageTooLong, Nonce, TagMismatch, clear_stack};
 
 /// The maximum stack use of a call.
 const CALL_STACK_BYTES: usize = 4 << 10;
@@ -16,14 +16,14 @@ impl Cipher for AwsLc {
         Self(Box::new(LessSafeKey::new(key)))
     }
 
-    fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
+    fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<AuthTag, MessageTooLong> {
         let nonce = aws_lc_rs::aead::Nonce::assume_unique_for_key(*nonce);
         let tag =
             self.0.seal_in_place_separate_tag(nonce, Aad::from(aad), text).map_err(|_| MessageTooLong)?;
         tag.as_ref().try_into().map_err(|_| MessageTooLong)
     }
 
-    fn decrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch> {
+    fn decrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &AuthTag) -> Result<(), TagMismatch> {
         let nonce = aws_lc_rs::aead::Nonce::assume_unique_for_key(*nonce);
         let decrypted = self.0.open_in_place_separate_tag(nonce, Aad::from(aad), tag, text);
         decrypted.map(|_| ()).map_err(|_| TagMismatch)

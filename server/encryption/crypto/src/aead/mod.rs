@@ -17,7 +17,7 @@ pub(crate) const NONCE_BYTES: usize = 12;
 pub(crate) const TAG_BYTES: usize = 16;
 
 pub(crate) type Nonce = [u8; NONCE_BYTES];
-pub(crate) type Tag = [u8; TAG_BYTES];
+pub(crate) type AuthTag = [u8; TAG_BYTES];
 
 /// The maximum length of one message. A longer message would overflow the 32-bit block counter of GCM.
 pub(crate) const MAX_MESSAGE_BYTES: usize = (1 << 36) - 32;
@@ -34,9 +34,9 @@ pub(crate) struct TagMismatch;
 pub(crate) trait Cipher: Sized {
     fn new(key: &[u8; KEY_BYTES]) -> Self;
 
-    fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong>;
+    fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<AuthTag, MessageTooLong>;
 
-    fn decrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch>;
+    fn decrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &AuthTag) -> Result<(), TagMismatch>;
 
     /// Zeroes the part of the stack that a call to the cipher has used.
     fn clear_call_stack();
@@ -55,7 +55,12 @@ impl<C: Cipher> Aead<C> {
     }
 
     /// Encrypts in place and returns the tag.
-    pub(crate) fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
+    pub(crate) fn encrypt(
+        &self,
+        nonce: &Nonce,
+        aad: &[u8],
+        text: &mut [u8],
+    ) -> Result<AuthTag, MessageTooLong> {
         let encrypted = encrypted(&self.0, nonce, aad, text);
         C::clear_call_stack();
         encrypted
@@ -67,7 +72,7 @@ impl<C: Cipher> Aead<C> {
         nonce: &Nonce,
         aad: &[u8],
         text: &mut [u8],
-        tag: &Tag,
+        tag: &AuthTag,
     ) -> Result<(), TagMismatch> {
         let decrypted = decrypted(&self.0, nonce, aad, text, tag);
         C::clear_call_stack();
@@ -82,7 +87,12 @@ fn prepare<C: Cipher>(key: &[u8; KEY_BYTES]) -> C {
 }
 
 #[inline(never)]
-fn encrypted<C: Cipher>(key: &C, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
+fn encrypted<C: Cipher>(
+    key: &C,
+    nonce: &Nonce,
+    aad: &[u8],
+    text: &mut [u8],
+) -> Result<AuthTag, MessageTooLong> {
     key.encrypt(nonce, aad, text)
 }
 
@@ -92,7 +102,7 @@ fn decrypted<C: Cipher>(
     nonce: &Nonce,
     aad: &[u8],
     text: &mut [u8],
-    tag: &Tag,
+    tag: &AuthTag,
 ) -> Result<(), TagMismatch> {
     key.decrypt(nonce, aad, text, tag)
 }

@@ -4,7 +4,7 @@ use aes_gcm::Aes256Gcm;
 use aes_gcm::aead::inout::InOutBuf;
 use aes_gcm::aead::{AeadInOut, KeyInit};
 
-use super::{Cipher, KEY_BYTES, MessageTooLong, Nonce, Tag, TagMismatch, clear_stack};
+use super::{AuthTag, Cipher, KEY_BYTES, MessageTooLong, Nonce, TagMismatch, clear_stack};
 
 /// The maximum stack use of a call.
 const CALL_STACK_BYTES: usize = 8 << 10;
@@ -16,12 +16,12 @@ impl Cipher for RustCrypto {
         Self(Box::new(Aes256Gcm::new(key.into())))
     }
 
-    fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
+    fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<AuthTag, MessageTooLong> {
         let encrypted = self.0.encrypt_inout_detached(nonce.into(), aad, InOutBuf::from(text));
         encrypted.map(Into::into).map_err(|_| MessageTooLong)
     }
 
-    fn decrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch> {
+    fn decrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &AuthTag) -> Result<(), TagMismatch> {
         let decrypted = self.0.decrypt_inout_detached(nonce.into(), aad, InOutBuf::from(text), tag.into());
         decrypted.map_err(|_| TagMismatch)
     }

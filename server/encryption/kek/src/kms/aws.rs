@@ -12,7 +12,7 @@ use reqsign_core::Signer;
 use serde_json::{Value, json};
 
 use super::error::{KmsProblem, KmsResult};
-use super::http::{HttpClient, Reply, endpoint, with_body};
+use super::http::{HttpClient, KmsReply, endpoint, with_body};
 use super::{Encrypted, KmsClient, KmsDescription, Plaintext, signing};
 
 const CREDENTIAL_PLACES: &str =
@@ -36,7 +36,7 @@ impl AwsKms {
     }
 
     /// The request always names the key. Otherwise `Decrypt` would accept a ciphertext from any key of the caller.
-    async fn call(&self, action: &str, field: &str, data: &str, context: WrapContext) -> KmsResult<Reply> {
+    async fn call(&self, action: &str, field: &str, data: &str, context: WrapContext) -> KmsResult<KmsReply> {
         let body =
             json!({ "KeyId": self.arn, field: data, "EncryptionContext": encryption_context(context) });
         self.call_action(action, body, &[data]).await
@@ -48,13 +48,13 @@ impl AwsKms {
         request: Builder,
         body: &str,
         secrets: &[&str],
-    ) -> KmsResult<Reply> {
+    ) -> KmsResult<KmsReply> {
         let request = request.header("x-amz-content-sha256", hex::encode(digest(&SHA256, body.as_bytes())));
         let request = signing::sign(signer, with_body(request, body)?, CREDENTIAL_PLACES).await?;
         self.http.call(request, secrets).await
     }
 
-    async fn call_action(&self, action: &str, body: Value, secrets: &[&str]) -> KmsResult<Reply> {
+    async fn call_action(&self, action: &str, body: Value, secrets: &[&str]) -> KmsResult<KmsReply> {
         let request = Request::post(format!("{}/", self.endpoint))
             .header("content-type", "application/x-amz-json-1.1")
             .header("x-amz-target", format!("TrentService.{action}"));

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
 use super::error::{KmsError, KmsProblem, KmsResult};
-use super::http::{HttpClient, Reply, endpoint, post_json, sensitive, with_body};
+use super::http::{HttpClient, KmsReply, endpoint, post_json, sensitive, with_body};
 use super::uri::is_segment;
 use super::{Encrypted, KmsClient, KmsDescription, Plaintext, credential, read_credential, variable};
 
@@ -95,7 +95,7 @@ impl AzureKeyVault {
         Request::get(format!("{url}?{}", form(&query)))
     }
 
-    async fn request_token(&self, proof: &[(&str, &str)], secret: &str) -> KmsResult<Reply> {
+    async fn request_token(&self, proof: &[(&str, &str)], secret: &str) -> KmsResult<KmsReply> {
         let required =
             |name| variable(name).ok_or_else(|| KmsProblem::Settings.because(format!("{name} is not set")));
         let (tenant, client) = (required("AZURE_TENANT_ID")?, required("AZURE_CLIENT_ID")?);
@@ -111,7 +111,7 @@ impl AzureKeyVault {
             .await
     }
 
-    async fn request_managed_token(&self) -> KmsResult<Reply> {
+    async fn request_managed_token(&self) -> KmsResult<KmsReply> {
         let host = variable("AZURE_POD_IDENTITY_AUTHORITY_HOST");
         let host = host.as_deref().unwrap_or(METADATA_ENDPOINT);
         let request = self.identity_request(&format!("{host}/metadata/identity/oauth2/token"), "2018-02-01");
@@ -122,7 +122,7 @@ impl AzureKeyVault {
     }
 
     /// If `version` is empty, Azure uses the newest version of the key.
-    async fn call(&self, operation: &str, version: &str, value: &str) -> KmsResult<Reply> {
+    async fn call(&self, operation: &str, version: &str, value: &str) -> KmsResult<KmsReply> {
         let url = format!("{}/{version}/{operation}?api-version={API_VERSION}", self.key_url);
         let body = json!({ "alg": "RSA-OAEP-256", "value": value });
         self.send(operation, post_json(url), &body.to_string(), &[value]).await
@@ -134,7 +134,7 @@ impl AzureKeyVault {
         request: Builder,
         body: &str,
         secrets: &[&str],
-    ) -> KmsResult<Reply> {
+    ) -> KmsResult<KmsReply> {
         let token = self.token.get_or_try_init(|| self.log_in()).await?;
         let reply = self.http.call(with_body(request.header("authorization", token), body)?, secrets).await?;
         if reply.status.is_success() {
@@ -174,7 +174,7 @@ impl AzureKeyVault {
 }
 
 /// Builds the `authorization` header from the reply of a token service.
-fn bearer(reply: &Reply) -> KmsResult<HeaderValue> {
+fn bearer(reply: &KmsReply) -> KmsResult<HeaderValue> {
     if !reply.status.is_success() {
         let problem = match reply.status.as_u16() {
             400..=403 => Some(KmsProblem::CredentialsRejected),

@@ -12,7 +12,7 @@ use reqsign_google::{Credential, DefaultCredentialProvider, RequestSigner, VmMet
 use serde_json::json;
 
 use super::error::{KmsError, KmsProblem, KmsResult};
-use super::http::{HttpClient, Reply, endpoint, post_json, with_body};
+use super::http::{HttpClient, KmsReply, endpoint, post_json, with_body};
 use super::{Encrypted, KmsClient, KmsDescription, Plaintext, signing, variable};
 
 const CREDENTIAL_PLACES: &str =
@@ -35,7 +35,13 @@ impl GcpKms {
         Ok(Self { key_url, http, signer })
     }
 
-    async fn call(&self, method: &str, field: &str, data: &[u8], context: WrapContext) -> KmsResult<Reply> {
+    async fn call(
+        &self,
+        method: &str,
+        field: &str,
+        data: &[u8],
+        context: WrapContext,
+    ) -> KmsResult<KmsReply> {
         let encoded = BASE64_STANDARD.encode(data);
         let body = json!({
             field: encoded,
@@ -47,7 +53,13 @@ impl GcpKms {
             .await
     }
 
-    async fn send(&self, method: &str, request: Builder, body: &str, secrets: &[&str]) -> KmsResult<Reply> {
+    async fn send(
+        &self,
+        method: &str,
+        request: Builder,
+        body: &str,
+        secrets: &[&str],
+    ) -> KmsResult<KmsReply> {
         let request = signing::sign(&self.signer, with_body(request, body)?, CREDENTIAL_PLACES).await?;
         let reply = self.http.call(request, secrets).await?;
         if reply.status.is_success() {
@@ -94,7 +106,7 @@ fn problem(status: &str, message: &str) -> Option<KmsProblem> {
 }
 
 /// Decodes a field of a response, and verifies its checksum.
-fn verified(reply: &Reply, pointer: &str) -> KmsResult<Plaintext> {
+fn verified(reply: &KmsReply, pointer: &str) -> KmsResult<Plaintext> {
     let data = reply.decode(pointer, &BASE64_STANDARD)?;
     match reply.text(&format!("{pointer}Crc32c")) == crc32c(&data).to_string() {
         true => Ok(data),

@@ -100,14 +100,14 @@ impl HttpClient {
 
     /// Makes a call. Error messages do not contain `secrets` or the values of sensitive headers, even if a service or a
     /// proxy quotes the request.
-    pub async fn call(&self, request: Request<Bytes>, secrets: &[&str]) -> KmsResult<Reply> {
+    pub async fn call(&self, request: Request<Bytes>, secrets: &[&str]) -> KmsResult<KmsReply> {
         let headers = request.headers().values().filter(|value| value.is_sensitive());
         let tokens = headers.filter_map(|value| value.to_str().ok()?.rsplit(' ').next());
         let secrets = tokens.chain(secrets.iter().copied()).filter(|secret| !secret.is_empty());
         let secrets = secrets.map(|secret| Zeroizing::new(secret.to_owned())).collect();
         let response = self.send(request).await?;
         let json = serde_json::from_slice(response.body()).unwrap_or_default();
-        Ok(Reply { status: response.status(), json, secrets })
+        Ok(KmsReply { status: response.status(), json, secrets })
     }
 }
 
@@ -119,14 +119,14 @@ fn run(agent: &Agent, request: Request<impl AsSendBody>) -> Result<Response<Body
     }
 }
 
-pub(super) struct Reply {
+pub(super) struct KmsReply {
     pub status: StatusCode,
     /// `Null` if the body is not JSON.
     pub json: Value,
     secrets: Vec<Zeroizing<String>>,
 }
 
-impl Reply {
+impl KmsReply {
     /// The text at a JSON pointer, or an empty text.
     pub fn text(&self, pointer: &str) -> &str {
         self.json.pointer(pointer).and_then(Value::as_str).unwrap_or_default()

@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::sync::OnceCell;
 
 use super::error::{KmsError, KmsProblem, KmsResult};
-use super::http::{HttpClient, Reply, endpoint, post_json, sensitive, with_body};
+use super::http::{HttpClient, KmsReply, endpoint, post_json, sensitive, with_body};
 use super::{Encrypted, KmsClient, KmsDescription, Plaintext, credential, read_credential, variable};
 
 const KUBERNETES_TOKEN_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
@@ -19,13 +19,13 @@ const AEAD_KEY_TYPES: [&str; 4] = ["aes256-gcm96", "aes128-gcm96", "chacha20-pol
 const STATIC_TOKEN_ADVICE: &str =
     "nodes do not renew a static token: unless Vault Agent renews it, use AppRole or Kubernetes login";
 
-struct Token {
+struct VaultToken {
     header: HeaderValue,
     /// Whether the operator supplied the token. If so, the node cannot get a new token by logging in.
     is_static: bool,
 }
 
-impl Token {
+impl VaultToken {
     fn new(token: &str, is_static: bool) -> KmsResult<Self> {
         Ok(Self { header: sensitive(token)?, is_static })
     }
@@ -36,7 +36,7 @@ pub(super) struct VaultTransit {
     mount: String,
     name: String,
     http: HttpClient,
-    token: OnceCell<Token>,
+    token: OnceCell<VaultToken>,
 }
 
 impl VaultTransit {
@@ -69,9 +69,9 @@ impl VaultTransit {
         self.token.get().is_some_and(|token| token.is_static)
     }
 
-    async fn log_in(&self) -> KmsResult<Token> {
+    async fn log_in(&self) -> KmsResult<VaultToken> {
         if let Some(token) = credential("VAULT_TOKEN")? {
-            return Token::new(&token, true);
+            return VaultToken::new(&token, true);
         }
         let (method, secret, body) = if let Some(role) = credential("VAULT_ROLE_ID")? {
             let secret = credential("VAULT_SECRET_ID")?.unwrap_or_default();
@@ -84,7 +84,7 @@ impl VaultTransit {
             let detail = "set VAULT_TOKEN_FILE, VAULT_TOKEN, VAULT_ROLE_ID or VAULT_KUBERNETES_ROLE";
             let token =
                 variable("HOME").and_then(|home| read_credential(&format!("{home}/.vault-token")).ok());
-            return Token::new(&token.ok_or_else(|| KmsProblem::NoCredentials.because(detail))?, true);
+            return VaultToken::new(&token.ok_or_else(|| KmsProblem::NoCredentials.because(detail))?, true);
         };
         let path = format!("auth/{}/login", variable("VAULT_AUTH_MOUNT").as_deref().unwrap_or(method));
         let request = with_body(in_namespace(post_json(self.url(&path))), body)?;
@@ -94,14 +94,14 @@ impl VaultTransit {
                 matches!(reply.status.as_u16(), 400 | 403).then_some(KmsProblem::CredentialsRejected);
             return Err(reply.error(&path, problem, reply.text("/errors/0")));
         }
-        Token::new(reply.required("/auth/client_token")?, false)
+        VaultToken::new(reply.required("/auth/client_token")?, false)
     }
 
-    async fn get(&self, path: &str) -> KmsResult<Reply> {
+    async fn get(&self, path: &str) -> KmsResult<KmsReply> {
         self.http.call(with_body(self.authorized(Request::get(self.url(path))).await?, "")?, &[]).await
     }
 
-    async fn read(&self, path: &str) -> KmsResult<Reply> {
+    async fn read(&self, path: &str) -> KmsResult<KmsReply> {
         let reply = self.get(path).await?;
         if reply.status.is_success() { Ok(reply) } else { Err(error(path, &reply)) }
     }
@@ -143,7 +143,13 @@ impl VaultTransit {
         }
     }
 
-    async fn call(&self, operation: &str, field: &str, data: &str, context: WrapContext) -> KmsResult<Reply> {
+    async fn call(
+        &self,
+        operation: &str,
+        field: &str,
+        data: &str,
+        context: WrapContext,
+    ) -> KmsResult<KmsReply> {
         let path = self.path(operation);
         let body = json!({ field: data, "associated_data": BASE64_STANDARD.encode(context.aad()) });
         let request = with_body(self.authorized(post_json(self.url(&path))).await?, body)?;
@@ -168,7 +174,7 @@ fn in_namespace(request: Builder) -> Builder {
 }
 
 /// Vault has no error codes, so the message determines the problem.
-fn error(path: &str, reply: &Reply) -> KmsError {
+fn error(path: &str, reply: &KmsReply) -> KmsError {
     const PROBLEMS: [(&str, KmsProblem); 9] = [
         ("invalid token", KmsProblem::CredentialsRejected),
         ("key not found", KmsProblem::KeyNotFound),

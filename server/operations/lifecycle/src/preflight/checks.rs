@@ -127,13 +127,13 @@ struct MemberChecks<'a> {
 }
 
 /// The result of one check. `None` means that the check passed.
-type Outcome = Option<(GateVerdict, GateProblem)>;
+type CheckOutcome = Option<(GateVerdict, GateProblem)>;
 
-fn blocks(problem: GateProblem) -> Outcome {
+fn blocks(problem: GateProblem) -> CheckOutcome {
     Some((GateVerdict::Blocks, problem))
 }
 
-fn warns(problem: GateProblem) -> Outcome {
+fn warns(problem: GateProblem) -> CheckOutcome {
     Some((GateVerdict::Warns, problem))
 }
 
@@ -208,7 +208,7 @@ impl<'a> MemberChecks<'a> {
     }
 
     /// Records the result of a check. Returns `false` if the result blocks the operation.
-    fn record(&mut self, check: GateCheck, outcome: Outcome) -> bool {
+    fn record(&mut self, check: GateCheck, outcome: CheckOutcome) -> bool {
         let (verdict, problem) = outcome.unzip();
         let verdict = verdict.unwrap_or(GateVerdict::Passes);
         let member = Some(self.report.member.name.clone());
@@ -266,14 +266,14 @@ impl<'a> MemberChecks<'a> {
     }
 }
 
-fn short_id(view: &ClusterView, id: FullNodeId) -> Outcome {
+fn short_id(view: &ClusterView, id: FullNodeId) -> CheckOutcome {
     let members = view.membership.members.keys();
     let mut known = members.chain(&view.admitted);
     let colliding = known.find(|other| **other != id && other.short() == id.short());
     colliding.and_then(|colliding| blocks(GateProblem::NodeIdCollision { with: *colliding }))
 }
 
-fn identity(view: &ClusterView, report: &MemberReport, facts: &MemberCapabilities) -> Outcome {
+fn identity(view: &ClusterView, report: &MemberReport, facts: &MemberCapabilities) -> CheckOutcome {
     if facts.name != report.member.name {
         return blocks(GateProblem::WrongNode { found: facts.name.clone() });
     }
@@ -286,12 +286,12 @@ fn identity(view: &ClusterView, report: &MemberReport, facts: &MemberCapabilitie
     None
 }
 
-fn version(needed: ClusterVersion, facts: &MemberCapabilities) -> Outcome {
+fn version(needed: ClusterVersion, facts: &MemberCapabilities) -> CheckOutcome {
     let error = facts.versions.check(needed).err()?;
     blocks(GateProblem::VersionUnsupported { build: facts.build.clone(), error })
 }
 
-fn encryption(facts: &MemberCapabilities) -> Outcome {
+fn encryption(facts: &MemberCapabilities) -> CheckOutcome {
     match (facts.encryption, &facts.kek) {
         (false, _) => blocks(GateProblem::EncryptionNotEnabled),
         (true, None) => blocks(GateProblem::NoKek),
@@ -299,7 +299,7 @@ fn encryption(facts: &MemberCapabilities) -> Outcome {
     }
 }
 
-fn kek(gate: Gate, facts: &MemberCapabilities) -> Outcome {
+fn kek(gate: Gate, facts: &MemberCapabilities) -> CheckOutcome {
     match &facts.probe {
         KekProbeResult::Unwrapped => None,
         // A rewrap uses the KEK of the leader, which may be the one that the operator is about to destroy.
@@ -315,7 +315,7 @@ fn kek(gate: Gate, facts: &MemberCapabilities) -> Outcome {
     }
 }
 
-fn state(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome {
+fn state(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> CheckOutcome {
     let (own, theirs) = (view.control.control_index, facts.control_index);
     if own == theirs {
         let same = facts.fingerprint == view.control.fingerprint();
@@ -328,7 +328,7 @@ fn state(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome 
     if gate.requires_all_members() { blocks(problem) } else { warns(problem) }
 }
 
-fn keys(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome {
+fn keys(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> CheckOutcome {
     let active = |purpose| Some((view.control.keys.active(purpose)?, purpose));
     let (key, purpose) =
         Purpose::ALL.into_iter().filter_map(active).find(|(key, _)| !facts.has_unwrapped(*key))?;
@@ -336,7 +336,7 @@ fn keys(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome {
     if gate.requires_unwrapped_keys() { blocks(problem) } else { warns(problem) }
 }
 
-fn epochs(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome {
+fn epochs(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> CheckOutcome {
     let encrypting = facts
         .keys
         .iter()
@@ -355,7 +355,7 @@ fn epochs(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome
 }
 
 /// Checks the clock skew. Network latency can look like skew, so half of the round-trip time is subtracted.
-fn clock(gate: Gate, report: &MemberReport, facts: &MemberCapabilities) -> Outcome {
+fn clock(gate: Gate, report: &MemberReport, facts: &MemberCapabilities) -> CheckOutcome {
     let difference = Duration::from_millis(facts.unix_ms.abs_diff(report.asked_ms));
     let skew = difference.saturating_sub(report.took / 2);
     let problem = GateProblem::ClockSkew { ms: millis(skew) };
@@ -366,7 +366,7 @@ fn clock(gate: Gate, report: &MemberReport, facts: &MemberCapabilities) -> Outco
     }
 }
 
-fn disk(facts: &MemberCapabilities) -> Outcome {
+fn disk(facts: &MemberCapabilities) -> CheckOutcome {
     let (free, reserve) = (facts.disk.free, facts.disk.reserve);
     match free {
         free if free < reserve => blocks(GateProblem::DiskFull { free, reserve }),

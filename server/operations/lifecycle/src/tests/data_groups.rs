@@ -1,13 +1,13 @@
 //! Tests of operations in a cluster with a data group.
 
-use elastickv_fsm::{DataGroup, PlacementSettings, Replica, ReplicaState};
+use elastickv_fsm::{CatalogReplica, DataGroup, PlacementSettings, ReplicaState};
 
 use super::retiring::{counts, refusal, replaced, retirement};
 use super::*;
 
 /// Gives each voter a replica of group 2.
 fn add_data_group(sim: &Sim) {
-    let replica = Replica { id: ReplicaId::new(1), state: ReplicaState::Active };
+    let replica = CatalogReplica { id: ReplicaId::new(1), state: ReplicaState::Active };
     let group = DataGroup { replicas: (0..3).map(|at| (node_id(at), replica)).collect(), ranges: 0 };
     sim.set_voters(|node| {
         let catalog = Arc::make_mut(&mut node.state.catalog);

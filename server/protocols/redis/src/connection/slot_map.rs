@@ -28,7 +28,7 @@ pub struct SlotMap {
 }
 
 /// The address of a member's port, the groups that it leads, and the version of its catalog.
-type Report = (String, Vec<(GroupId, Term)>, LogIndex);
+type PortReport = (String, Vec<(GroupId, Term)>, LogIndex);
 
 #[derive(Debug)]
 pub struct SlotDirectory {
@@ -138,7 +138,7 @@ impl SlotDirectory {
         map
     }
 
-    fn report(&self, router: &Router) -> Report {
+    fn report(&self, router: &Router) -> PortReport {
         let groups = router.groups().all();
         let led = groups.iter().filter_map(|group| Some((group.id(), group.group().leading_term()?)));
         (
@@ -152,7 +152,7 @@ impl SlotDirectory {
 impl Procedure for SlotDirectory {
     const NAME: &'static str = "redis.leaderships";
     type Request = ();
-    type Response = Report;
+    type Response = PortReport;
 
     async fn execute(&self, Call { router, .. }: Call<'_>, (): &()) -> Result<Self::Response, StoreError> {
         Ok(self.report(router))

@@ -57,7 +57,7 @@ struct RootKey {
 }
 
 /// `None` if the key does not exist, and otherwise its expiry time.
-type KeyState = Option<Option<u64>>;
+type KeyPresence = Option<Option<u64>>;
 
 /// What a command has done to a key.
 #[derive(derive_more::Debug)]
@@ -65,8 +65,8 @@ type KeyState = Option<Option<u64>>;
 pub struct KeyChange {
     pub database: u8,
     pub name: Bytes,
-    pub before: KeyState,
-    pub after: KeyState,
+    pub before: KeyPresence,
+    pub after: KeyPresence,
 }
 
 /// Gives one command, transaction or script access to the rows.
@@ -84,7 +84,7 @@ pub struct Storage<'t> {
     /// Most commands use their key several times.
     last_key: Cell<Option<RootKey>>,
     /// The written keys with their earlier states, if someone wants to know them.
-    written: RefCell<Option<Vec<(RootKey, KeyState)>>>,
+    written: RefCell<Option<Vec<(RootKey, KeyPresence)>>>,
 }
 
 impl<'t> Storage<'t> {
@@ -118,7 +118,7 @@ impl<'t> Storage<'t> {
         Ok(self.rows.delete(key.row)?)
     }
 
-    fn state(&self, key: &RootKey) -> Result<KeyState> {
+    fn state(&self, key: &RootKey) -> Result<KeyPresence> {
         Ok(self.rows.get_unvalidated(&key.row)?.map(|row| row.expire_at))
     }
 

@@ -4,7 +4,7 @@ use elastickv_types::LogIndex;
 
 use super::GroupHandle;
 use crate::group::TakeSnapshotError;
-use crate::snapshots::{SnapshotBytes, SnapshotFile, SnapshotId, SnapshotsError};
+use crate::snapshots::{SnapshotBytes, SnapshotError, SnapshotFile, SnapshotId};
 
 /// A snapshot that can be downloaded until a newer snapshot is taken.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ impl GroupHandle {
             let (snapshots, replica) = (self.inner.snapshots.clone(), self.inner.replica.clone());
             let verified = elastickv_sys::task::blocking(move || snapshots.verify_current(&replica)).await;
             let verified = verified.map_err(|error| TakeSnapshotError::Stopped(error.to_string()))?;
-            if matches!(verified, Err(SnapshotsError::DamagedRow { .. })) {
+            if matches!(verified, Err(SnapshotError::DamagedRow { .. })) {
                 self.report_damaged_store();
             }
             let verified = verified?;
@@ -51,7 +51,7 @@ impl GroupHandle {
     }
 
     /// Opens a snapshot for reading. Returns `None` if a newer snapshot has replaced it.
-    pub fn snapshot_bytes(&self, id: SnapshotId) -> Result<Option<SnapshotBytes>, SnapshotsError> {
+    pub fn snapshot_bytes(&self, id: SnapshotId) -> Result<Option<SnapshotBytes>, SnapshotError> {
         self.inner.snapshots.bytes_of(id)
     }
 }

@@ -15,7 +15,7 @@ use crate::log_space;
 use crate::peer_transport::{
     AppendAnswer, AppendCall, SnapshotOffer, TakeLeadershipCall, VoteAnswer, VoteCall,
 };
-use crate::snapshots::{SnapshotId, SnapshotsError};
+use crate::snapshots::{SnapshotError, SnapshotId};
 use crate::state_machine::raft_snapshot;
 use crate::term_limit::{TermTooHigh, check_term};
 
@@ -29,7 +29,7 @@ pub enum InboundError {
     #[error("invalid request: {0}")]
     Invalid(String),
     #[error(transparent)]
-    Snapshot(#[from] SnapshotsError),
+    Snapshot(#[from] SnapshotError),
     #[error(transparent)]
     Term(#[from] TermTooHigh),
     #[error("this replica has lost log entries that it had acknowledged")]
@@ -228,11 +228,11 @@ impl GroupHandle {
             if head.applied.last <= applied.last {
                 return Ok(());
             }
-            replica.adopt_keys(&head.applied.state).map_err(SnapshotsError::from)?;
+            replica.adopt_keys(&head.applied.state).map_err(SnapshotError::from)?;
         }
         replica.can_write_rows(head.keyring_version).map_err(|error| match error.waits_for() {
             Some(key) => InboundError::NoKey(key),
-            None => SnapshotsError::from(error).into(),
+            None => SnapshotError::from(error).into(),
         })
     }
 }

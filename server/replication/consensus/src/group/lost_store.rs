@@ -12,7 +12,7 @@ use elastickv_sys::random::SharedRandom;
 use elastickv_types::{GroupId, LogIndex};
 
 use crate::member::Member;
-use crate::snapshots::{self, SnapshotId, Snapshots, SnapshotsError};
+use crate::snapshots::{self, SnapshotError, SnapshotId, Snapshots};
 use crate::stored_group::StoredGroup;
 
 #[derive(Debug)]
@@ -47,17 +47,17 @@ impl LostStore {
     }
 
     /// Returns the offset of the first chunk that is missing.
-    pub fn begin(&self, id: SnapshotId, bytes: u64) -> Result<u64, SnapshotsError> {
+    pub fn begin(&self, id: SnapshotId, bytes: u64) -> Result<u64, SnapshotError> {
         self.snapshots.offer(id, bytes)
     }
 
     /// Returns the offset of the next chunk.
-    pub fn write(&self, id: SnapshotId, offset: u64, chunk: &[u8]) -> Result<u64, SnapshotsError> {
+    pub fn write(&self, id: SnapshotId, offset: u64, chunk: &[u8]) -> Result<u64, SnapshotError> {
         self.snapshots.receive(id, offset, chunk)
     }
 
     /// Verifies the snapshot. The group installs it when it starts.
-    pub fn finish(&self, id: SnapshotId, bytes: u64, crc32c: u32) -> Result<(), SnapshotsError> {
+    pub fn finish(&self, id: SnapshotId, bytes: u64, crc32c: u32) -> Result<(), SnapshotError> {
         self.snapshots.make_current(self.snapshots.complete(id, bytes, crc32c)?).map(drop)
     }
 }

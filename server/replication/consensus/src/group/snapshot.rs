@@ -7,7 +7,7 @@ use elastickv_types::{LogId, LogIndex};
 use openraft::async_runtime::WatchReceiver;
 
 use super::GroupHandle;
-use crate::snapshots::{LogHold, SnapshotContent, SnapshotsError};
+use crate::snapshots::{LogHold, SnapshotContent, SnapshotError};
 
 /// How often to check whether a snapshot is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub enum TakeSnapshotError {
     #[error(transparent)]
-    Snapshots(#[from] SnapshotsError),
+    Snapshots(#[from] SnapshotError),
     #[error("the group has stopped: {0}")]
     Stopped(String),
 }
@@ -85,7 +85,7 @@ impl GroupHandle {
         let (replica, snapshots) = (self.inner.replica.clone(), self.inner.snapshots.clone());
         let build = move || snapshots.build_with(&replica, reserve, content);
         let file = task::blocking(build).await.map_err(stopped)??;
-        let last = file.last().ok_or(SnapshotsError::Nothing)?;
+        let last = file.last().ok_or(SnapshotError::Nothing)?;
         let taken = SnapshotTaken { last, bytes: file.bytes };
         self.inner.snapshots.set_ready(file);
         self.hand_to_library(last).await?;
@@ -130,7 +130,7 @@ impl GroupHandle {
     pub async fn purge(&self, snapshot: LogId, keep: u64) -> Result<LogIndex, TakeSnapshotError> {
         let engine = self.inner.replica.engine.clone();
         let persisted = task::blocking(move || engine.persist()).await.map_err(stopped)?;
-        persisted.map_err(SnapshotsError::from)?;
+        persisted.map_err(SnapshotError::from)?;
         let current_index =
             self.inner.snapshots.current().and_then(|file| file.last()).map_or(0, |last| last.index.get());
         let end = snapshot.index.get().min(current_index).checked_sub(keep);

@@ -13,7 +13,7 @@ use elastickv_mvcc::rewrite::key_of_row;
 use elastickv_sys::{pause_point, task};
 use elastickv_types::KeyId;
 
-use super::{BUILDING, SnapshotContent, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
+use super::{BUILDING, SnapshotContent, SnapshotError, SnapshotFile, SnapshotId, Snapshots};
 use crate::replica::Replica;
 
 /// After this many bytes, a build syncs its file and checks the free disk space. A single sync of a large snapshot
@@ -34,7 +34,7 @@ impl Snapshots {
     /// Writes the current state to a new snapshot file, which becomes the current snapshot. At least
     /// `reserve` bytes of the disk stay free. On failure, the unfinished file is removed and nothing else
     /// changes.
-    pub fn build(&self, replica: &Replica, reserve: u64) -> Result<SnapshotFile, SnapshotsError> {
+    pub fn build(&self, replica: &Replica, reserve: u64) -> Result<SnapshotFile, SnapshotError> {
         self.build_with(replica, reserve, SnapshotContent::Rows)
     }
 
@@ -43,11 +43,11 @@ impl Snapshots {
         replica: &Replica,
         reserve: u64,
         content: SnapshotContent,
-    ) -> Result<SnapshotFile, SnapshotsError> {
+    ) -> Result<SnapshotFile, SnapshotError> {
         let _build_lock = self.building.lock();
         loop {
             match self.try_build(replica, reserve, content) {
-                Err(SnapshotsError::NewerKey { key }) if replica.keys.knows(key) => {
+                Err(SnapshotError::NewerKey { key }) if replica.keys.knows(key) => {
                     tracing::info!(
                         %key,
                         "restarting a snapshot, because rows are encrypted under a newer key"
@@ -66,7 +66,7 @@ impl Snapshots {
         replica: &Replica,
         reserve: u64,
         content: SnapshotContent,
-    ) -> Result<SnapshotFile, SnapshotsError> {
+    ) -> Result<SnapshotFile, SnapshotError> {
         // A head is small, and may replace a copy. So it may use the reserve.
         if content == SnapshotContent::Rows {
             // The store can be smaller than the last copy after many deletions, and a part of it is garbage.
@@ -108,11 +108,11 @@ impl Snapshots {
         path: &std::path::Path,
         reserve: u64,
         content: SnapshotContent,
-    ) -> Result<(SnapshotHead, u64), SnapshotsError> {
+    ) -> Result<(SnapshotHead, u64), SnapshotError> {
         let (read, membership) = replica.consistent_view()?;
         pause_point!(SnapshotBegun);
         if read.applied.last.is_none() {
-            return Err(SnapshotsError::Nothing);
+            return Err(SnapshotError::Nothing);
         }
         // The receiver knows the keys in the snapshot. For a data group, it waits for the keys that this node uses now.
         let keyring = replica.keys.store().map(|store| Arc::clone(&store.keyring()));
@@ -168,10 +168,10 @@ fn row_for_snapshot(
     row_key: &[u8],
     value: Bytes,
     is_known: impl Fn(KeyId) -> bool,
-) -> Result<Bytes, SnapshotsError> {
+) -> Result<Bytes, SnapshotError> {
     let value = cipher.prepare_outgoing(row_key, value)?;
     match key_of_row(&value)? {
-        Some(key) if !is_known(key) => Err(SnapshotsError::NewerKey { key }),
+        Some(key) if !is_known(key) => Err(SnapshotError::NewerKey { key }),
         _ => Ok(value),
     }
 }

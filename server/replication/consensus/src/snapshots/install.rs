@@ -8,7 +8,7 @@ use elastickv_fsm::{
 use elastickv_mvcc::RowError;
 use elastickv_sys::{failpoint, task};
 
-use super::{SnapshotFile, Snapshots, SnapshotsError};
+use super::{SnapshotError, SnapshotFile, Snapshots};
 use crate::replica::{GroupWaitReason, Replica};
 
 /// Approximate size of a batch of rows.
@@ -22,7 +22,7 @@ impl Snapshots {
     /// If the installation fails before the switch to the new generation, the old state is intact. The node removes the
     /// unfinished generation when it restarts. If the installation fails later, the store has either the new state or
     /// the old state. A node with the old state installs the snapshot again when it restarts.
-    pub fn install(&self, replica: &Replica, file: SnapshotFile) -> Result<(), SnapshotsError> {
+    pub fn install(&self, replica: &Replica, file: SnapshotFile) -> Result<(), SnapshotError> {
         // The next step may remove old keys from the sidecar. So rows that were re-encrypted must be durable first.
         wait_for_space(replica, || replica.engine.persist())?;
         replica.adopt_keys(&file.head.applied.state)?;
@@ -111,20 +111,20 @@ fn wait_for_key<T>(replica: &Replica, attempt: impl Fn() -> Result<T, RowError>)
     }
 }
 
-fn write(replica: &Replica, batch: Batch) -> Result<(), SnapshotsError> {
+fn write(replica: &Replica, batch: Batch) -> Result<(), SnapshotError> {
     wait_for_space(replica, || replica.engine.write(batch.clone()))
 }
 
 /// Retries while the disk is full, and reports the wait in the status. Blocks the thread.
-fn wait_for_space<E: Into<SnapshotsError>>(
+fn wait_for_space<E: Into<SnapshotError>>(
     replica: &Replica,
     attempt: impl Fn() -> Result<(), E>,
-) -> Result<(), SnapshotsError> {
+) -> Result<(), SnapshotError> {
     loop {
         match attempt().map_err(E::into) {
             Err(
-                SnapshotsError::Engine(EngineError::Full { .. })
-                | SnapshotsError::Perform(PerformError::Engine(EngineError::Full { .. })),
+                SnapshotError::Engine(EngineError::Full { .. })
+                | SnapshotError::Perform(PerformError::Engine(EngineError::Full { .. })),
             ) => replica.set_waiting(Some(GroupWaitReason::DiskSpace)),
             other => {
                 replica.set_waiting(None);

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use elastickv_engine::{EngineError, KeyspaceName};
-use elastickv_fsm::{SnapshotError, SnapshotHead, SnapshotReader, SnapshotSection, read_snapshot_head};
+use elastickv_fsm::{SnapshotFileError, SnapshotHead, SnapshotReader, SnapshotSection, read_snapshot_head};
 use elastickv_mvcc::{RowError, RowKey};
 use elastickv_sys::files::{File, OpenMode, SharedFiles};
 use elastickv_sys::random::SharedRandom;
@@ -94,9 +94,9 @@ impl SnapshotFile {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum SnapshotsError {
+pub enum SnapshotError {
     #[error(transparent)]
-    Snapshot(#[from] SnapshotError),
+    Snapshot(#[from] SnapshotFileError),
     #[error(transparent)]
     Perform(#[from] elastickv_fsm::PerformError),
     #[error(transparent)]
@@ -123,11 +123,11 @@ pub enum SnapshotsError {
     Nothing,
 }
 
-impl SnapshotsError {
+impl SnapshotError {
     /// Whether the disk is full. This is not a fault; the caller can retry later.
     pub fn is_full(&self) -> bool {
         match self {
-            Self::Snapshot(SnapshotError::Io { error, .. }) | Self::Dir { error, .. } => {
+            Self::Snapshot(SnapshotFileError::Io { error, .. }) | Self::Dir { error, .. } => {
                 error.kind() == io::ErrorKind::StorageFull
             }
             Self::Full { .. } | Self::Engine(EngineError::Full { .. }) => true,
@@ -172,8 +172,8 @@ impl Snapshots {
         files: SharedFiles,
         random: SharedRandom,
         reserve: u64,
-    ) -> Result<Self, SnapshotsError> {
-        let dir_error = |error| SnapshotsError::Dir { dir: dir.display().to_string(), error };
+    ) -> Result<Self, SnapshotError> {
+        let dir_error = |error| SnapshotError::Dir { dir: dir.display().to_string(), error };
         files.create_dir_all(dir).map_err(dir_error)?;
         let received_files = ReceivedFiles::new(files.clone());
         let snapshots = Self {
@@ -206,11 +206,11 @@ impl Snapshots {
         Ok(snapshots)
     }
 
-    fn dir_error(&self, error: io::Error) -> SnapshotsError {
-        SnapshotsError::Dir { dir: self.dir.display().to_string(), error }
+    fn dir_error(&self, error: io::Error) -> SnapshotError {
+        SnapshotError::Dir { dir: self.dir.display().to_string(), error }
     }
 
-    fn adopt(&self, id: SnapshotId, path: PathBuf) -> Result<(), SnapshotsError> {
+    fn adopt(&self, id: SnapshotId, path: PathBuf) -> Result<(), SnapshotError> {
         let bytes = self.files.open(&path, OpenMode::Read).and_then(|file| file.len());
         let bytes = bytes.map_err(|error| self.dir_error(error))?;
         match read_snapshot_head(&*self.files, &path, self.group) {
@@ -220,11 +220,12 @@ impl Snapshots {
             Ok(_) => {
                 let (file, reason) =
                     (path.display().to_string(), "its name does not match its content".to_owned());
-                self.set_aside(&path, &SnapshotError::Damaged { file, offset: 0, reason })
+                self.set_aside(&path, &SnapshotFileError::Damaged { file, offset: 0, reason })
             }
-            Err(error @ SnapshotError::Damaged { .. } | error @ SnapshotError::HeaderUnknownMagic { .. }) => {
-                self.set_aside(&path, &error)
-            }
+            Err(
+                error @ SnapshotFileError::Damaged { .. }
+                | error @ SnapshotFileError::HeaderUnknownMagic { .. },
+            ) => self.set_aside(&path, &error),
             Err(error) => Err(error.into()),
         }
     }
@@ -232,7 +233,7 @@ impl Snapshots {
     /// Compares `file` with the current snapshot, keeps the newer snapshot, and deletes the older snapshot. An older
     /// snapshot must never become current, because the log may already be purged up to the newer snapshot. `file` may
     /// already be the current snapshot. This happens at startup, when an outdated store is restored from that snapshot.
-    pub(crate) fn make_current(&self, file: SnapshotFile) -> Result<SnapshotFile, SnapshotsError> {
+    pub(crate) fn make_current(&self, file: SnapshotFile) -> Result<SnapshotFile, SnapshotError> {
         let mut current = self.current.lock();
         let (kept, obsolete) = match current.take() {
             Some(newer) if newer.last() > file.last() => (newer, Some(file)),
@@ -256,7 +257,7 @@ impl Snapshots {
         self.idle_checks.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn set_aside(&self, path: &Path, damage: &SnapshotError) -> Result<(), SnapshotsError> {
+    fn set_aside(&self, path: &Path, damage: &SnapshotFileError) -> Result<(), SnapshotError> {
         tracing::error!(group = self.group.get(), %damage, "set aside a damaged snapshot");
         *self.damage.lock() = Some(damage.to_string());
         let aside = path.with_added_extension(DAMAGED.trim_start_matches('.'));
@@ -290,7 +291,7 @@ impl Snapshots {
 
     /// Names of files that may still contain old rows: damaged snapshots, interrupted transfers, and
     /// unfinished builds that could not be removed.
-    pub fn leftovers(&self) -> Result<Vec<String>, SnapshotsError> {
+    pub fn leftovers(&self) -> Result<Vec<String>, SnapshotError> {
         let in_progress = self.in_progress.lock().as_ref().map(|(name, _)| name.clone());
         let names = self.files.list(&self.dir).map_err(|error| self.dir_error(error))?;
         let is_leftover = |name: &String| {
@@ -303,7 +304,7 @@ impl Snapshots {
 
     /// Waits until no snapshot is being built, and removes the leftovers. An incoming transfer restarts from the
     /// beginning.
-    pub fn remove_leftovers(&self) -> Result<Vec<String>, SnapshotsError> {
+    pub fn remove_leftovers(&self) -> Result<Vec<String>, SnapshotError> {
         let _guard = self.building.lock();
         let mut incoming = self.incoming.lock();
         *incoming = None;
@@ -335,7 +336,7 @@ impl Snapshots {
     pub fn verify_current(
         &self,
         replica: &Replica,
-    ) -> Result<Option<(SnapshotFile, SnapshotBytes, u32)>, SnapshotsError> {
+    ) -> Result<Option<(SnapshotFile, SnapshotBytes, u32)>, SnapshotError> {
         let Some(file) = self.current().filter(SnapshotFile::has_rows) else { return Ok(None) };
         // The receiver will need the log after this snapshot, even if a newer snapshot is taken meanwhile.
         let log_hold = self.hold_log(&file);
@@ -343,7 +344,7 @@ impl Snapshots {
         let Some(bytes) = self.bytes_of(file.id)? else { return Ok(None) };
         match self.verify(&file.path, &bytes.file, replica) {
             Ok(crc32c) => Ok(Some((file, bytes, crc32c))),
-            Err(SnapshotsError::Snapshot(error @ SnapshotError::Damaged { .. })) => {
+            Err(SnapshotError::Snapshot(error @ SnapshotFileError::Damaged { .. })) => {
                 tracing::error!(
                     group = self.group.get(), %error,
                     "replacing a damaged snapshot with a new one"
@@ -355,7 +356,7 @@ impl Snapshots {
     }
 
     /// Verifies all sections and rows. Returns the checksum of the file.
-    fn verify(&self, path: &Path, file: &Arc<dyn File>, replica: &Replica) -> Result<u32, SnapshotsError> {
+    fn verify(&self, path: &Path, file: &Arc<dyn File>, replica: &Replica) -> Result<u32, SnapshotError> {
         let mut reader = SnapshotReader::from_file(file.clone(), path, self.group)?;
         while let Some(section) = reader.next_section()? {
             let (SnapshotSection::Rows(rows) | SnapshotSection::Locks(rows)) = section else { continue };
@@ -368,7 +369,7 @@ impl Snapshots {
         self.checksum(&**file)
     }
 
-    fn checksum(&self, file: &dyn File) -> Result<u32, SnapshotsError> {
+    fn checksum(&self, file: &dyn File) -> Result<u32, SnapshotError> {
         let read = || -> io::Result<u32> {
             let len = file.len()?;
             let mut buffer = vec![0; 1 << 20];
@@ -386,13 +387,13 @@ impl Snapshots {
     }
 
     /// Fails if fewer than `reserve` bytes would remain free.
-    fn check_free_space(&self, bytes: u64, reserve: u64) -> Result<(), SnapshotsError> {
+    fn check_free_space(&self, bytes: u64, reserve: u64) -> Result<(), SnapshotError> {
         let free = self.files.space(&self.dir).map_err(|error| self.dir_error(error))?.free;
         let needed = reserve.saturating_add(bytes);
         if free >= needed {
             return Ok(());
         }
-        Err(SnapshotsError::Full { dir: self.dir.display().to_string(), free, needed })
+        Err(SnapshotError::Full { dir: self.dir.display().to_string(), free, needed })
     }
 
     fn finished_path(&self, head: &SnapshotHead, id: SnapshotId, content: SnapshotContent) -> PathBuf {
@@ -419,7 +420,7 @@ fn explain_damage(
     error: RowError,
     path: &Path,
     offset: u64,
-) -> Result<SnapshotsError, EngineError> {
+) -> Result<SnapshotError, EngineError> {
     if !error.is_damage() {
         return Ok(error.into());
     }
@@ -430,10 +431,10 @@ fn explain_damage(
     };
     let opened = read.view.get(&keyspace, key)?.map(|value| read.cipher.decrypt(key, value));
     if opened.is_some_and(|opened| opened.is_err_and(|error| error.is_damage())) {
-        return Ok(SnapshotsError::DamagedRow { row, keyspace, error: Box::new(error) });
+        return Ok(SnapshotError::DamagedRow { row, keyspace, error: Box::new(error) });
     }
     let (file, reason) = (path.display().to_string(), error.to_string());
-    Ok(SnapshotError::Damaged { file, offset, reason }.into())
+    Ok(SnapshotFileError::Damaged { file, offset, reason }.into())
 }
 
 pub fn finished_path_in(dir: &Path, head: &SnapshotHead, id: [u8; 16]) -> PathBuf {

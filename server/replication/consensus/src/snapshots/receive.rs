@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use elastickv_fsm::{SnapshotError, SnapshotHead, read_snapshot_head};
+use elastickv_fsm::{SnapshotFileError, SnapshotHead, read_snapshot_head};
 use elastickv_sys::files::{File, OpenMode};
 
-use super::{INCOMING, SnapshotContent, SnapshotFile, SnapshotId, Snapshots, SnapshotsError, parse_id};
+use super::{INCOMING, SnapshotContent, SnapshotError, SnapshotFile, SnapshotId, Snapshots, parse_id};
 
 /// Chunks start at multiples of this size. So after a crash, the file length shows where the last chunk starts.
 /// Only that chunk may be incomplete.
@@ -30,13 +30,13 @@ impl Snapshots {
 
     /// Starts or continues a transfer, and returns how many bytes are already durable. Cancels the transfer
     /// of any other snapshot.
-    pub fn offer(&self, id: SnapshotId, bytes: u64) -> Result<u64, SnapshotsError> {
+    pub fn offer(&self, id: SnapshotId, bytes: u64) -> Result<u64, SnapshotError> {
         let continued_at = self.open_incoming(id, bytes)?;
         tracing::info!(group = self.group.get(), snapshot = %id, bytes, continued_at, "receiving a snapshot");
         Ok(continued_at)
     }
 
-    fn open_incoming(&self, id: SnapshotId, bytes: u64) -> Result<u64, SnapshotsError> {
+    fn open_incoming(&self, id: SnapshotId, bytes: u64) -> Result<u64, SnapshotError> {
         let mut incoming = self.incoming.lock();
         if let Some(transfer) = incoming.as_ref().filter(|transfer| transfer.id == id) {
             return Ok(transfer.durable);
@@ -54,7 +54,7 @@ impl Snapshots {
         Ok(durable)
     }
 
-    fn remove_other_incoming(&self, id: SnapshotId) -> Result<(), SnapshotsError> {
+    fn remove_other_incoming(&self, id: SnapshotId) -> Result<(), SnapshotError> {
         for name in self.files.list(&self.dir).map_err(|error| self.dir_error(error))? {
             let other = name.strip_suffix(INCOMING).is_some_and(|found| parse_id(found) != Some(id));
             if other {
@@ -65,12 +65,12 @@ impl Snapshots {
     }
 
     /// The head of a received snapshot. `None` if there is no such snapshot, or if the head cannot be read.
-    pub fn incoming_head(&self, id: SnapshotId) -> Result<Option<SnapshotHead>, SnapshotsError> {
+    pub fn incoming_head(&self, id: SnapshotId) -> Result<Option<SnapshotHead>, SnapshotError> {
         let transfer = self.incoming.lock().clone().filter(|transfer| transfer.id == id);
         let Some(transfer) = transfer else { return Ok(None) };
         match read_snapshot_head(&*self.files, &transfer.path, self.group) {
             Ok(head) => Ok(Some(head)),
-            Err(error @ SnapshotError::Io { .. }) => Err(error.into()),
+            Err(error @ SnapshotFileError::Io { .. }) => Err(error.into()),
             // `complete` will detect and report the damage.
             Err(_) => Ok(None),
         }
@@ -82,10 +82,10 @@ impl Snapshots {
     }
 
     /// Writes a chunk. Returns the total number of durable bytes.
-    pub fn receive(&self, id: SnapshotId, offset: u64, data: &[u8]) -> Result<u64, SnapshotsError> {
+    pub fn receive(&self, id: SnapshotId, offset: u64, data: &[u8]) -> Result<u64, SnapshotError> {
         let transfer = self.incoming.lock().clone().filter(|transfer| transfer.id == id);
         let durable = transfer.as_ref().map_or(0, |transfer| transfer.durable);
-        let gap = SnapshotsError::Gap { id, offset, durable };
+        let gap = SnapshotError::Gap { id, offset, durable };
         let Some(transfer) = transfer.filter(|transfer| transfer.durable == offset) else { return Err(gap) };
         self.check_free_space(data.len() as u64, self.reserve)?;
         let synced = transfer.file.write_all_at(data, offset).and_then(|()| transfer.file.sync_data());
@@ -99,10 +99,10 @@ impl Snapshots {
     }
 
     /// Verifies a completely received snapshot and gives it its final name.
-    pub fn complete(&self, id: SnapshotId, bytes: u64, crc32c: u32) -> Result<SnapshotFile, SnapshotsError> {
+    pub fn complete(&self, id: SnapshotId, bytes: u64, crc32c: u32) -> Result<SnapshotFile, SnapshotError> {
         let transfer = self.incoming.lock().clone().filter(|transfer| transfer.id == id);
         let durable = transfer.as_ref().map_or(0, |transfer| transfer.durable);
-        let gap = SnapshotsError::Gap { id, offset: bytes, durable };
+        let gap = SnapshotError::Gap { id, offset: bytes, durable };
         let Some(transfer) = transfer.filter(|transfer| transfer.durable >= bytes) else { return Err(gap) };
         let checked = self.check_complete(&transfer, bytes, crc32c);
         *self.incoming.lock() = None;
@@ -121,12 +121,12 @@ impl Snapshots {
         transfer: &IncomingSnapshot,
         bytes: u64,
         crc32c: u32,
-    ) -> Result<SnapshotFile, SnapshotsError> {
+    ) -> Result<SnapshotFile, SnapshotError> {
         let synced = transfer.file.set_len(bytes).and_then(|()| transfer.file.sync_data());
         synced.map_err(|error| self.dir_error(error))?;
         let found = self.checksum(&*transfer.file)?;
         if found != crc32c {
-            return Err(SnapshotsError::Checksum { id: transfer.id, found, expected: crc32c });
+            return Err(SnapshotError::Checksum { id: transfer.id, found, expected: crc32c });
         }
         let head = read_snapshot_head(&*self.files, &transfer.path, self.group)?;
         let path = self.finished_path(&head, transfer.id, SnapshotContent::Rows);

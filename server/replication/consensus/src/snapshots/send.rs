@@ -14,7 +14,7 @@ use elastickv_types::LogIndex;
 use scopeguard::ScopeGuard;
 
 use super::key_version::control_position;
-use super::{CHUNK_BYTES, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
+use super::{CHUNK_BYTES, SnapshotError, SnapshotFile, SnapshotId, Snapshots};
 
 /// Closing a deleted snapshot frees its disk space, which can take seconds. This guard closes it in place.
 type OpenSnapshot = ScopeGuard<Arc<dyn File>, fn(Arc<dyn File>)>;
@@ -69,7 +69,7 @@ impl Snapshots {
     }
 
     /// Opens a snapshot for reading. Returns `None` if a newer snapshot has replaced it.
-    pub fn bytes_of(&self, id: SnapshotId) -> Result<Option<SnapshotBytes>, SnapshotsError> {
+    pub fn bytes_of(&self, id: SnapshotId) -> Result<Option<SnapshotBytes>, SnapshotError> {
         let is_current = |found: &SnapshotFile| found.id == id && found.has_rows();
         let Some(found) = self.current().filter(is_current) else { return Ok(None) };
         let file = match self.files.open(&found.path, OpenMode::Read) {

@@ -269,7 +269,7 @@ fn a_damaged_row_is_never_sent() {
     flip_a_bit_of(&sender, b"secret");
     let file = built_of(&sender, &local, 10);
     let error = local.verify_current(&sender).unwrap_err();
-    assert!(matches!(error, SnapshotsError::DamagedRow { .. }), "{error}");
+    assert!(matches!(error, SnapshotError::DamagedRow { .. }), "{error}");
     let message = error.to_string();
     assert!(message.starts_with("RowKey(6 bytes at 1) in the keyspace"), "{message}");
     assert_eq!(single_file(dir.path()), file.path, "the snapshot still allows a purge of the log");

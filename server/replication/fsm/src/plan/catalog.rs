@@ -5,7 +5,8 @@ use elastickv_types::{FullNodeId, GroupId, LogIndex, MoveId, RangeId, ReplicaId,
 use super::range_answer::RangeRejection;
 use crate::command::CatalogCommand;
 use crate::state::{
-    Catalog, CatalogChange, GroupState, PlannedAction, RangeDescriptor, RangeMove, Replica, ReplicaState,
+    Catalog, CatalogChange, CatalogReplica, GroupState, PlannedAction, RangeDescriptor, RangeMove,
+    ReplicaState,
 };
 
 type Changes = Result<Vec<CatalogChange>, RangeRejection>;
@@ -36,7 +37,7 @@ pub fn plan(
 }
 
 fn changes(catalog: &Catalog, at: LogIndex, command: CatalogCommand) -> Changes {
-    let joining = Replica { id: ReplicaId::new(at.get()), state: ReplicaState::Joining };
+    let joining = CatalogReplica { id: ReplicaId::new(at.get()), state: ReplicaState::Joining };
     let one_if = |is_needed: bool, change| Ok(is_needed.then_some(change).into_iter().collect());
     match command {
         CatalogCommand::Configure(settings) => {
@@ -61,7 +62,7 @@ fn changes(catalog: &Catalog, at: LogIndex, command: CatalogCommand) -> Changes 
             let found = replica(catalog, group, node, id).ok_or(RangeRejection::UnknownReplica(id))?;
             // A node may create a joining replica. So a replica that has voted must never return to that state.
             let is_needed = found.state != state && state != ReplicaState::Joining;
-            one_if(is_needed, CatalogChange::Replica(group, node, Some(Replica { id, state })))
+            one_if(is_needed, CatalogChange::Replica(group, node, Some(CatalogReplica { id, state })))
         }
         CatalogCommand::RemoveReplica { group, node, replica: id } => {
             one_if(replica(catalog, group, node, id).is_some(), CatalogChange::Replica(group, node, None))
@@ -73,7 +74,7 @@ fn changes(catalog: &Catalog, at: LogIndex, command: CatalogCommand) -> Changes 
     }
 }
 
-fn replica(catalog: &Catalog, group: GroupId, node: FullNodeId, id: ReplicaId) -> Option<Replica> {
+fn replica(catalog: &Catalog, group: GroupId, node: FullNodeId, id: ReplicaId) -> Option<CatalogReplica> {
     catalog.replica(group, node).filter(|found| found.id == id)
 }
 

@@ -52,7 +52,7 @@ pub(crate) const SECTION_BYTES: usize = 1 << 20;
 pub(crate) const MAX_SECTION_LEN: u64 = 32 << 20;
 
 #[derive(Debug, thiserror::Error)]
-pub enum SnapshotError {
+pub enum SnapshotFileError {
     #[error("the snapshot {file}: {error}")]
     Io { file: String, error: std::io::Error },
     #[error("the snapshot {file} starts with {found:02x?}, which is not a header that this build supports")]

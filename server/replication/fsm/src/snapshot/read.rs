@@ -9,7 +9,7 @@ use elastickv_sys::files::{File, Files, OpenMode};
 use elastickv_types::{GroupId, LogIndex, RequestId, Timestamp};
 
 use super::{
-    FRAME_BYTES, HEADER_V2_LEN, MAGIC_V1, MAGIC_V2, MAX_SECTION_LEN, OUTCOME_BYTES, SnapshotError,
+    FRAME_BYTES, HEADER_V2_LEN, MAGIC_V1, MAGIC_V2, MAX_SECTION_LEN, OUTCOME_BYTES, SnapshotFileError,
     SnapshotHead, TAG_END, TAG_LOCKS, TAG_REQUESTS, TAG_ROWS, TAG_STATE, TAG_TRANSACTIONS,
 };
 use crate::command::request_created_at;
@@ -25,7 +25,7 @@ pub fn read_snapshot_head(
     files: &dyn Files,
     path: &Path,
     group: GroupId,
-) -> Result<SnapshotHead, SnapshotError> {
+) -> Result<SnapshotHead, SnapshotFileError> {
     SnapshotReader::open(files, path, group).map(|reader| reader.head)
 }
 
@@ -86,16 +86,16 @@ enum SectionKind {
 }
 
 impl SnapshotReader {
-    pub fn open(files: &dyn Files, path: &Path, group: GroupId) -> Result<Self, SnapshotError> {
-        let io_error = |error| SnapshotError::Io { file: path.display().to_string(), error };
+    pub fn open(files: &dyn Files, path: &Path, group: GroupId) -> Result<Self, SnapshotFileError> {
+        let io_error = |error| SnapshotFileError::Io { file: path.display().to_string(), error };
         Self::from_file(files.open(path, OpenMode::Read).map_err(io_error)?, path, group)
     }
 
     /// Reads a file that is already open. This works even if the file has been deleted since it was opened.
     /// The path is only used in error messages.
-    pub fn from_file(file: Arc<dyn File>, path: &Path, group: GroupId) -> Result<Self, SnapshotError> {
+    pub fn from_file(file: Arc<dyn File>, path: &Path, group: GroupId) -> Result<Self, SnapshotFileError> {
         let name = path.display().to_string();
-        let len = file.len().map_err(|error| SnapshotError::Io { file: name.clone(), error })?;
+        let len = file.len().map_err(|error| SnapshotFileError::Io { file: name.clone(), error })?;
         let (file, mut offset) = (SectionFile { file, name, len }, 0);
         let (ceiling_ms, cutover) = file.header(&mut offset)?;
         let start = offset;
@@ -108,7 +108,7 @@ impl SnapshotReader {
         }
         let head = SnapshotHead::decode(&body).map_err(damaged)?;
         if head.group != group {
-            return Err(SnapshotError::OtherGroup {
+            return Err(SnapshotFileError::OtherGroup {
                 file: file.name,
                 found: head.group.get(),
                 expected: group,
@@ -132,7 +132,7 @@ impl SnapshotReader {
     }
 
     /// Returns the next section, or `None` after a valid end section.
-    pub fn next_section(&mut self) -> Result<Option<SnapshotSection>, SnapshotError> {
+    pub fn next_section(&mut self) -> Result<Option<SnapshotSection>, SnapshotFileError> {
         let (start, mut end) = (self.offset, self.offset);
         let (tag, body) = self.file.section(&mut end)?;
         self.offset = end;
@@ -279,7 +279,7 @@ struct SectionFile {
 
 impl SectionFile {
     /// Returns the timestamp ceiling and the raft cutover index. Ignores additional header fields from newer releases.
-    fn header(&self, offset: &mut u64) -> Result<(u64, Option<LogIndex>), SnapshotError> {
+    fn header(&self, offset: &mut u64) -> Result<(u64, Option<LogIndex>), SnapshotFileError> {
         let magic = self.read(offset, 8, "the header")?.get_u64().to_be_bytes();
         match &magic {
             MAGIC_V1 => Ok((self.read(offset, 8, "the header")?.get_u64(), None)),
@@ -293,12 +293,12 @@ impl SectionFile {
                 let mut fields = self.read(offset, len.into(), "the header")?;
                 Ok((fields.get_u64(), Some(LogIndex::new(fields.get_u64()))))
             }
-            _ => Err(SnapshotError::HeaderUnknownMagic { file: self.name.clone(), found: magic }),
+            _ => Err(SnapshotFileError::HeaderUnknownMagic { file: self.name.clone(), found: magic }),
         }
     }
 
     /// Reads a section and verifies its checksum. The length is checked before memory is allocated.
-    fn section(&self, offset: &mut u64) -> Result<(u8, Bytes), SnapshotError> {
+    fn section(&self, offset: &mut u64) -> Result<(u8, Bytes), SnapshotFileError> {
         let start = *offset;
         let damaged = |reason| Err(self.damaged(start, reason));
         let left = self.len.saturating_sub(start);
@@ -320,17 +320,17 @@ impl SectionFile {
         Ok((tag, body))
     }
 
-    fn read(&self, offset: &mut u64, len: usize, what: &str) -> Result<Bytes, SnapshotError> {
+    fn read(&self, offset: &mut u64, len: usize, what: &str) -> Result<Bytes, SnapshotFileError> {
         let mut bytes = vec![0; len];
         self.file.read_exact_at(&mut bytes, *offset).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => self.damaged(*offset, format!("it ends in the middle of {what}")),
-            _ => SnapshotError::Io { file: self.name.clone(), error },
+            _ => SnapshotFileError::Io { file: self.name.clone(), error },
         })?;
         *offset += len as u64;
         Ok(bytes.into())
     }
 
-    fn damaged(&self, offset: u64, reason: String) -> SnapshotError {
-        SnapshotError::Damaged { file: self.name.clone(), offset, reason }
+    fn damaged(&self, offset: u64, reason: String) -> SnapshotFileError {
+        SnapshotFileError::Damaged { file: self.name.clone(), offset, reason }
     }
 }

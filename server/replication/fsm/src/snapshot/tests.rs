@@ -59,13 +59,13 @@ fn write(head: &SnapshotHead, fill: impl FnOnce(&mut SnapshotWriter)) -> (Vec<u8
     (files.get(path).unwrap(), summary)
 }
 
-fn open(file: &[u8], group: GroupId) -> Result<SnapshotReader, SnapshotError> {
+fn open(file: &[u8], group: GroupId) -> Result<SnapshotReader, SnapshotFileError> {
     let (files, path) = (MemoryFiles::default(), Path::new("/snapshot"));
     files.put(path, file.to_vec());
     SnapshotReader::open(&files, path, group)
 }
 
-fn read(file: &[u8]) -> Result<Vec<(Bytes, Bytes)>, SnapshotError> {
+fn read(file: &[u8]) -> Result<Vec<(Bytes, Bytes)>, SnapshotFileError> {
     let mut reader = open(file, GroupId::CONTROL)?;
     assert_eq!(*reader.head(), head());
     let mut rows = Vec::new();
@@ -129,7 +129,7 @@ fn the_header_contains_the_raft_cutover() {
     assert_eq!(read(&later).unwrap(), head);
     for len in [0, 15, 17, 1025, 0xffff_u16] {
         let wrong = [&whole[..8], &len.to_be_bytes(), &whole[10..]].concat();
-        assert!(matches!(read(&wrong), Err(SnapshotError::Damaged { .. })), "{len}");
+        assert!(matches!(read(&wrong), Err(SnapshotFileError::Damaged { .. })), "{len}");
     }
 
     // The header must agree with the state section.
@@ -142,14 +142,14 @@ fn the_header_contains_the_raft_cutover() {
     let old = [&b"EKVTHLC1"[..], &whole[10..18], &whole[26..]].concat();
     assert!(read(&old).unwrap_err().to_string().ends_with("have different cutovers"));
     let unknown = [&b"EKVTHLC3"[..], &whole[8..]].concat();
-    assert!(matches!(read(&unknown), Err(SnapshotError::HeaderUnknownMagic { .. })));
+    assert!(matches!(read(&unknown), Err(SnapshotFileError::HeaderUnknownMagic { .. })));
     for cut in 0..26 {
         assert!(read(&whole[..cut]).is_err(), "cut at {cut}");
     }
 }
 
 /// Reads a snapshot that contains these sections after the state.
-fn of_sections(sections: &[(u8, Vec<u8>)]) -> Result<(), SnapshotError> {
+fn of_sections(sections: &[(u8, Vec<u8>)]) -> Result<(), SnapshotFileError> {
     let (mut whole, _) = write(&head(), |_| {});
     whole.truncate(whole.len() - END_BYTES);
     let rows = sections.iter().filter(|(tag, _)| *tag == TAG_ROWS).count() as u64;

@@ -9,7 +9,7 @@ use elastickv_sys::files::{File, Files, OpenMode};
 use elastickv_types::{RequestId, Timestamp};
 
 use super::{
-    HEADER_V2_LEN, MAGIC_V1, MAGIC_V2, MAX_SECTION_LEN, OUTCOME_BYTES, SECTION_BYTES, SnapshotError,
+    HEADER_V2_LEN, MAGIC_V1, MAGIC_V2, MAX_SECTION_LEN, OUTCOME_BYTES, SECTION_BYTES, SnapshotFileError,
     SnapshotHead, SnapshotSummary, TAG_END, TAG_LOCKS, TAG_REQUESTS, TAG_ROWS, TAG_STATE, TAG_TRANSACTIONS,
 };
 use crate::state::{CommitPosition, TransactionOutcome};
@@ -30,7 +30,7 @@ pub struct SnapshotWriter {
 
 impl SnapshotWriter {
     /// Creates a file with the header and the state section.
-    pub fn create(files: &dyn Files, path: &Path, head: &SnapshotHead) -> Result<Self, SnapshotError> {
+    pub fn create(files: &dyn Files, path: &Path, head: &SnapshotHead) -> Result<Self, SnapshotFileError> {
         let file = files.open(path, OpenMode::New).map_err(|error| io_error(path, error))?;
         let mut writer = Self {
             file,
@@ -48,7 +48,7 @@ impl SnapshotWriter {
     }
 
     /// Adds the result of a request. Requests come first, in ascending order.
-    pub fn request(&mut self, request: &RequestId, first: CommitPosition) -> Result<(), SnapshotError> {
+    pub fn request(&mut self, request: &RequestId, first: CommitPosition) -> Result<(), SnapshotFileError> {
         self.append(TAG_REQUESTS, &[request.as_bytes(), &first.to_bytes()])
     }
 
@@ -58,24 +58,24 @@ impl SnapshotWriter {
         &mut self,
         start_ts: Timestamp,
         outcome: TransactionOutcome,
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<(), SnapshotFileError> {
         let mut outcome = outcome.to_bytes();
         outcome.resize(OUTCOME_BYTES, 0);
         self.append(TAG_TRANSACTIONS, &[&start_ts.get().to_be_bytes(), &outcome])
     }
 
     /// Adds a lock in its stored form. Locks come after the transactions, in key order.
-    pub fn lock(&mut self, key: &[u8], value: &[u8]) -> Result<(), SnapshotError> {
+    pub fn lock(&mut self, key: &[u8], value: &[u8]) -> Result<(), SnapshotFileError> {
         self.pair(TAG_LOCKS, key, value)
     }
 
     /// Adds a row in its stored form. Rows come after the locks, in key order.
-    pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), SnapshotError> {
+    pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), SnapshotFileError> {
         self.rows += 1;
         self.pair(TAG_ROWS, key, value)
     }
 
-    fn pair(&mut self, tag: u8, key: &[u8], value: &[u8]) -> Result<(), SnapshotError> {
+    fn pair(&mut self, tag: u8, key: &[u8], value: &[u8]) -> Result<(), SnapshotFileError> {
         let too_long = |error| io_error(&self.path, io::Error::other(error));
         let len = |part: &[u8]| u32::try_from(part.len()).map(u32::to_be_bytes).map_err(too_long);
         let (key_len, value_len) = (len(key)?, len(value)?);
@@ -87,12 +87,12 @@ impl SnapshotWriter {
     }
 
     /// Syncs the sections that are complete.
-    pub fn sync(&self) -> Result<(), SnapshotError> {
+    pub fn sync(&self) -> Result<(), SnapshotFileError> {
         self.file.sync_data().map_err(|error| io_error(&self.path, error))
     }
 
     /// Writes the end section and syncs the file.
-    pub fn finish(mut self) -> Result<SnapshotSummary, SnapshotError> {
+    pub fn finish(mut self) -> Result<SnapshotSummary, SnapshotFileError> {
         self.flush()?;
         let sections = self.sections + 1;
         self.section(TAG_END, &[self.rows.to_be_bytes(), sections.to_be_bytes()].concat())?;
@@ -101,7 +101,7 @@ impl SnapshotWriter {
     }
 
     /// Appends one element. A section ends if the tag changes or the section is full.
-    fn append(&mut self, tag: u8, parts: &[&[u8]]) -> Result<(), SnapshotError> {
+    fn append(&mut self, tag: u8, parts: &[&[u8]]) -> Result<(), SnapshotFileError> {
         if self.section_tag != tag {
             self.flush()?;
             self.section_tag = tag;
@@ -110,7 +110,7 @@ impl SnapshotWriter {
         if self.section_body.len() >= SECTION_BYTES { self.flush() } else { Ok(()) }
     }
 
-    fn flush(&mut self) -> Result<(), SnapshotError> {
+    fn flush(&mut self) -> Result<(), SnapshotFileError> {
         if self.section_body.is_empty() {
             return Ok(());
         }
@@ -118,7 +118,7 @@ impl SnapshotWriter {
         self.section(self.section_tag, &body)
     }
 
-    fn section(&mut self, tag: u8, body: &[u8]) -> Result<(), SnapshotError> {
+    fn section(&mut self, tag: u8, body: &[u8]) -> Result<(), SnapshotFileError> {
         // No reader accepts longer sections.
         if body.len() as u64 > MAX_SECTION_LEN {
             let reason = format!("a section of {} bytes is too long", body.len());
@@ -134,7 +134,7 @@ impl SnapshotWriter {
         self.write(&out)
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotFileError> {
         self.file.write_all_at(bytes, self.offset).map_err(|error| io_error(&self.path, error))?;
         self.offset += bytes.len() as u64;
         self.crc32c = elastickv_crc::crc32c_append(self.crc32c, bytes);
@@ -160,6 +160,6 @@ fn header(head: &SnapshotHead) -> BytesMut {
     out
 }
 
-fn io_error(path: &Path, error: io::Error) -> SnapshotError {
-    SnapshotError::Io { file: path.display().to_string(), error }
+fn io_error(path: &Path, error: io::Error) -> SnapshotFileError {
+    SnapshotFileError::Io { file: path.display().to_string(), error }
 }

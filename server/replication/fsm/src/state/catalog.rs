@@ -45,7 +45,7 @@ pub enum ReplicaState {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Replica {
+pub struct CatalogReplica {
     pub id: ReplicaId,
     pub state: ReplicaState,
 }
@@ -53,7 +53,7 @@ pub struct Replica {
 /// A group other than the control group.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DataGroup {
-    pub replicas: BTreeMap<FullNodeId, Replica>,
+    pub replicas: BTreeMap<FullNodeId, CatalogReplica>,
     /// The number of its ranges.
     pub ranges: u64,
 }
@@ -102,7 +102,7 @@ pub enum CatalogChange {
     Placement(PlacementSettings),
     PutRange(RangeDescriptor),
     RemoveRange(RangeId),
-    Replica(GroupId, FullNodeId, Option<Replica>),
+    Replica(GroupId, FullNodeId, Option<CatalogReplica>),
     Move(MoveId, Option<RangeMove>),
 }
 
@@ -213,7 +213,7 @@ impl Catalog {
         self.moves.values().any(|running| running.from == group || running.to == group)
     }
 
-    pub fn replica(&self, group: GroupId, node: FullNodeId) -> Option<Replica> {
+    pub fn replica(&self, group: GroupId, node: FullNodeId) -> Option<CatalogReplica> {
         self.groups.get(&group)?.replicas.get(&node).copied()
     }
 

@@ -35,8 +35,8 @@ use crate::command::UnixMillis;
 
 pub use action::PlannedAction;
 pub use catalog::{
-    Catalog, CatalogChange, DataGroup, PlacementSettings, RangeDescriptor, RangeMove, Replica, ReplicaState,
-    Segment,
+    Catalog, CatalogChange, CatalogReplica, DataGroup, PlacementSettings, RangeDescriptor, RangeMove,
+    ReplicaState, Segment,
 };
 pub use cluster_version::{ClusterVersion, SupportedVersions, UnsupportedVersion};
 pub use control::ControlState;

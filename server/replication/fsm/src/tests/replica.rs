@@ -7,7 +7,7 @@ use elastickv_types::*;
 
 use crate::*;
 
-pub struct Replica<S> {
+pub struct CatalogReplica<S> {
     pub store: S,
     pub rows: KeyspaceName,
     pub applied: AppliedState,
@@ -16,7 +16,7 @@ pub struct Replica<S> {
     rules: PlanningRules,
 }
 
-impl<S: TestEngine> Replica<S> {
+impl<S: TestEngine> CatalogReplica<S> {
     pub fn new(group: GroupId, rules: PlanningRules) -> Self {
         let (store, keyspaces) = (S::new(), GroupKeyspaces::new(group));
         let rows = keyspaces.rows(Generation::FIRST);

@@ -22,7 +22,7 @@ const MAX_BOUND_BYTES: usize = 512;
 #[derive(Default)]
 pub(super) struct Gaps {
     /// The steps of each gap by its start, oldest first. Gaps do not overlap.
-    gaps: BTreeMap<Bytes, VecDeque<Step>>,
+    gaps: BTreeMap<Bytes, VecDeque<GapStep>>,
     /// A reader reports a gap after it has opened its view. So it may have missed some of these puts.
     recent_puts: VecDeque<(SeqNo, Bytes)>,
     /// `recent_puts` has all puts from this sequence number on. They are recorded only after the first report.
@@ -31,7 +31,7 @@ pub(super) struct Gaps {
 
 /// Readers with at least this view and this time can skip the keys up to `end`.
 #[derive(Clone)]
-pub(super) struct Step {
+pub(super) struct GapStep {
     pub(super) end: Bytes,
     pub(super) view: SeqNo,
     pub(super) time: u64,
@@ -61,7 +61,7 @@ impl Gaps {
     }
 
     /// `next_sequence` is the sequence number of the next put.
-    pub(super) fn add(&mut self, start: Bytes, mut step: Step, next_sequence: SeqNo) {
+    pub(super) fn add(&mut self, start: Bytes, mut step: GapStep, next_sequence: SeqNo) {
         let is_long = start.len().max(step.end.len()) > MAX_BOUND_BYTES;
         if is_long || step.view < *self.complete_from.get_or_insert(next_sequence) {
             return;

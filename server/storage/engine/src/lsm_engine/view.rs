@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, Guard, IterGuardImpl, SeqNo};
 
-use super::gaps::Step;
+use super::gaps::GapStep;
 use super::store::LsmStore;
 use super::tree::{KeyspaceTree, TreesByName};
 use crate::{
@@ -145,7 +145,7 @@ impl View for LsmView {
         if let Some(tree) = self.trees.get(keyspace) {
             // The sequence number is read under the lock, so it is above every put that was not recorded.
             let mut gaps = tree.gaps.lock();
-            gaps.add(start, Step { end, view: self.sequence, time }, self.store.sequence.get());
+            gaps.add(start, GapStep { end, view: self.sequence, time }, self.store.sequence.get());
         }
     }
 

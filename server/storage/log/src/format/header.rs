@@ -25,7 +25,7 @@ const MAGIC: &[u8; 8] = b"ekv-rlog";
 const FORMAT: u32 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Header {
+pub(crate) struct SegmentHeader {
     pub id: SegmentId,
     pub group: GroupId,
     pub seq: Seq,
@@ -48,7 +48,7 @@ impl BadHeader {
     }
 }
 
-impl Header {
+impl SegmentHeader {
     pub(crate) fn encode(&self) -> [u8; HEADER_BYTES as usize] {
         let fields = [self.id.get(), self.group.get(), self.seq.get().into(), self.size.into()];
         with_preamble(MAGIC, FORMAT, &fields)
@@ -109,19 +109,19 @@ fn checksum(bytes: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    fn header() -> Header {
+    fn header() -> SegmentHeader {
         let group = GroupId::from_u64(7).unwrap();
-        Header { id: SegmentId::from_random(42), group, seq: Seq::FIRST, size: 4096 }
+        SegmentHeader { id: SegmentId::from_random(42), group, seq: Seq::FIRST, size: 4096 }
     }
 
     #[test]
     fn every_flipped_bit_is_detected() {
         let good = header().encode();
-        assert_eq!(Header::decode(&good), Ok(header()));
+        assert_eq!(SegmentHeader::decode(&good), Ok(header()));
         for bit in 0..good.len() * 8 {
             let mut bad = good;
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(Header::decode(&bad), Err(BadHeader::Damage(..))), "bit {bit}");
+            assert!(matches!(SegmentHeader::decode(&bad), Err(BadHeader::Damage(..))), "bit {bit}");
         }
     }
 
@@ -131,6 +131,6 @@ mod tests {
         other[11] = 2;
         let checksum = checksum(&other).to_be_bytes();
         other[12..16].copy_from_slice(&checksum);
-        assert_eq!(Header::decode(&other), Err(BadHeader::Format(2)));
+        assert_eq!(SegmentHeader::decode(&other), Err(BadHeader::Format(2)));
     }
 }

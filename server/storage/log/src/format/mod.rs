@@ -12,7 +12,7 @@ pub(crate) mod identity;
 
 pub(crate) use body::{LogMetadata, LogRecord, OpeningRecord};
 pub(crate) use frame::{FRAME_BYTES, Frame, RecordKind, record_bytes};
-pub(crate) use header::{HEADER_BYTES, Header};
+pub(crate) use header::{HEADER_BYTES, SegmentHeader};
 
 use std::num::{NonZeroU32, NonZeroU64};
 

@@ -17,7 +17,7 @@ const INVALID_TYPE: CommandError = CommandError::fixed(
 );
 
 #[derive(Clone, Copy)]
-struct Field {
+struct Bitfield {
     is_signed: bool,
     width: u64,
     offset: u64,
@@ -31,15 +31,15 @@ enum Overflow {
 }
 
 #[derive(Clone, Copy)]
-enum Change {
+enum BitfieldChange {
     Set(i64),
     Increment(i64),
 }
 
 struct FieldOperation {
-    field: Field,
+    field: Bitfield,
     /// `None` for `GET`.
-    change: Option<Change>,
+    change: Option<BitfieldChange>,
     overflow: Overflow,
 }
 
@@ -59,9 +59,9 @@ fn parse_operations(args: &mut Args<'_>) -> Result<Vec<FieldOperation>> {
     let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
     while let Some(name) = args.optional() {
         let (field, change) = match (name.to_ascii_lowercase().as_slice(), args.len()) {
-            (b"get", 2..) => (Field::parse(args)?, None),
-            (b"set", 3..) => (Field::parse(args)?, Some(Change::Set(args.integer()?))),
-            (b"incrby", 3..) => (Field::parse(args)?, Some(Change::Increment(args.integer()?))),
+            (b"get", 2..) => (Bitfield::parse(args)?, None),
+            (b"set", 3..) => (Bitfield::parse(args)?, Some(BitfieldChange::Set(args.integer()?))),
+            (b"incrby", 3..) => (Bitfield::parse(args)?, Some(BitfieldChange::Increment(args.integer()?))),
             (b"overflow", 1..) => {
                 let modes = [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];
                 overflow =
@@ -94,18 +94,18 @@ impl FieldOperation {
         let old = field.read(value);
         let wanted = match change {
             None => return Some(old),
-            Some(Change::Set(number)) if field.is_signed => number.into(),
+            Some(BitfieldChange::Set(number)) if field.is_signed => number.into(),
             // For an unsigned field, Redis treats a negative number as too large.
-            Some(Change::Set(number)) => number.cast_unsigned().into(),
-            Some(Change::Increment(number)) => i128::from(old) + i128::from(number),
+            Some(BitfieldChange::Set(number)) => number.cast_unsigned().into(),
+            Some(BitfieldChange::Increment(number)) => i128::from(old) + i128::from(number),
         };
         let new = field.fit(wanted, overflow)?;
         field.write(value, new);
-        Some(if matches!(change, Some(Change::Set(_))) { old } else { new })
+        Some(if matches!(change, Some(BitfieldChange::Set(_))) { old } else { new })
     }
 }
 
-impl Field {
+impl Bitfield {
     /// Parses a type such as `i16` and an offset. The offset `#n` means `n` times the width.
     fn parse(args: &mut Args<'_>) -> Result<Self> {
         let (sign, width) = args.bytes()?.split_first().ok_or(INVALID_TYPE)?;
@@ -161,10 +161,10 @@ mod tests {
 
     #[test]
     fn the_widest_field_overflows_in_each_mode() {
-        let (field, mut value) = (Field { is_signed: true, width: 64, offset: 3 }, [0; 9]);
+        let (field, mut value) = (Bitfield { is_signed: true, width: 64, offset: 3 }, [0; 9]);
         field.write(&mut value, i64::MAX);
         let results = [Overflow::Fail, Overflow::Saturate, Overflow::Wrap].map(|overflow| {
-            FieldOperation { field, change: Some(Change::Increment(1)), overflow }.apply(&mut value)
+            FieldOperation { field, change: Some(BitfieldChange::Increment(1)), overflow }.apply(&mut value)
         });
         assert_eq!(results, [None, Some(i64::MAX), Some(i64::MIN)]);
         assert_eq!(value, [0x10, 0, 0, 0, 0, 0, 0, 0, 0]);

@@ -4,7 +4,7 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::rdb::Reader;
+use super::rdb::RdbReader;
 
 const END: u8 = 0xff;
 const LISTPACK_HEADER_BYTES: usize = 6;
@@ -12,7 +12,7 @@ const ZIPLIST_HEADER_BYTES: usize = 10;
 /// In a ziplist, this byte says that the size of the previous element follows in four more bytes.
 const LONG_PREVIOUS_SIZE: u8 = 0xfe;
 
-impl Reader<'_> {
+impl RdbReader<'_> {
     pub fn listpack(&mut self) -> Option<Vec<Bytes>> {
         self.nested()?.elements(LISTPACK_HEADER_BYTES, |reader| {
             let before = reader.input.len();

@@ -7,7 +7,7 @@
 use bytes::{BufMut, Bytes};
 
 use super::payload::verify;
-use super::rdb::{MemoryBudget, Reader, put_string};
+use super::rdb::{MemoryBudget, RdbReader, put_string};
 use crate::error::{CommandError, Result};
 
 const LIBRARY: u8 = 0xf5;
@@ -29,7 +29,7 @@ pub fn decode_libraries(payload: &Bytes) -> Result<Vec<Bytes>> {
     let (body, _) =
         verify(payload).ok_or(CommandError::fixed("ERR DUMP payload version or checksum are wrong"))?;
     let budget = MemoryBudget::new();
-    let mut reader = Reader { input: payload.slice_ref(body), budget: &budget };
+    let mut reader = RdbReader { input: payload.slice_ref(body), budget: &budget };
     let next_source = || match reader.byte()? {
         LIBRARY => Some(reader.string().ok_or(CommandError::fixed("ERR Bad data format"))),
         _ => Some(Err(CommandError::fixed("ERR given type is not a function"))),

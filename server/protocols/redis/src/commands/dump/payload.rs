@@ -9,7 +9,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::rdb::{MemoryBudget, Reader, put_length, put_sequence, put_string};
+use super::rdb::{MemoryBudget, RdbReader, put_length, put_sequence, put_string};
 use super::stream::{StreamFormat, non_negative, put_stream};
 use crate::commands::streams::StreamContent;
 use crate::error::{CommandError, Result};
@@ -77,7 +77,7 @@ impl Value {
         let (body, version) =
             verify(payload).ok_or(CommandError::fixed("ERR DUMP payload version or checksum are wrong"))?;
         let budget = MemoryBudget::new();
-        let mut reader = Reader { input: payload.slice_ref(body), budget: &budget };
+        let mut reader = RdbReader { input: payload.slice_ref(body), budget: &budget };
         match reader.value(version) {
             Some(value) if !reader.input.has_remaining() && !value.is_empty_collection() => Ok(value),
             _ if budget.is_exceeded() => {
@@ -144,7 +144,7 @@ pub(super) fn verify(payload: &[u8]) -> Option<(&[u8], u16)> {
         .then_some((body, u16::from_le_bytes(*version)))
 }
 
-impl Reader<'_> {
+impl RdbReader<'_> {
     fn value(&mut self, version: u16) -> Option<Value> {
         let is_valkey = version >= FIRST_VALKEY_VERSION;
         Some(match self.byte()? {

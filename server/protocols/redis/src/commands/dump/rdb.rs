@@ -38,12 +38,12 @@ impl MemoryBudget {
 /// Each method returns `None` if the input is invalid or exceeds the budget.
 #[derive(derive_more::Debug)]
 #[debug("Reader({} bytes)", input.len())]
-pub struct Reader<'b> {
+pub struct RdbReader<'b> {
     pub input: Bytes,
     pub budget: &'b MemoryBudget,
 }
 
-impl Reader<'_> {
+impl RdbReader<'_> {
     pub fn byte(&mut self) -> Option<u8> {
         self.input.try_get_u8().ok()
     }

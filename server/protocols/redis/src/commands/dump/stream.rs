@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::{Buf, BufMut, Bytes};
 
 use super::compact::ListpackWriter;
-use super::rdb::{Reader, put_length, put_sequence, put_string};
+use super::rdb::{RdbReader, put_length, put_sequence, put_string};
 use crate::commands::streams::{
     Consumer, GroupContent, GroupPosition, NODE_ENTRIES, PendingEntry, StreamContent, StreamEntry, StreamId,
     StreamState,
@@ -36,7 +36,7 @@ pub enum StreamFormat {
     WithReleases,
 }
 
-impl Reader<'_> {
+impl RdbReader<'_> {
     pub fn stream(&mut self, format: StreamFormat) -> Option<StreamContent> {
         let entries: Vec<_> = self.sequence(Self::node)?.into_iter().flatten().collect();
         let (len, last_id) = (self.length()?, self.id()?);

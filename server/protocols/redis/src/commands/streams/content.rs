@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::group::{Consumer, Group, GroupPosition, PendingEntry};
+use super::group::{Consumer, ConsumerGroup, GroupPosition, PendingEntry};
 use super::id::{ALL_IDS, StreamId};
 use super::lag::StreamExtent;
 use super::stream::{Stream, StreamEntry, StreamState};
@@ -31,7 +31,7 @@ pub struct GroupContent {
 impl StreamContent {
     pub fn load(db: Database<'_>, key: &Bytes) -> Result<Self> {
         let stream = Stream::open(db, key)?;
-        let load_group = |group: &Group<'_>| {
+        let load_group = |group: &ConsumerGroup<'_>| {
             let pending = group.pending_entries(None, ALL_IDS)?.collect::<Result<_>>()?;
             let (name, position) = (group.name.clone(), group.position);
             Ok(GroupContent { name, position, consumers: group.consumers()?, pending })
@@ -46,8 +46,11 @@ impl StreamContent {
         stream.set_state(self.state)?;
         stream.append(self.entries.iter().map(|entry| (entry.id, entry.fields.as_slice())))?;
         self.groups.iter().try_for_each(|content| {
-            let group =
-                Group { stream: stream.clone(), name: content.name.clone(), position: content.position };
+            let group = ConsumerGroup {
+                stream: stream.clone(),
+                name: content.name.clone(),
+                position: content.position,
+            };
             group.save()?;
             content.consumers.iter().try_for_each(|consumer| group.save_consumer(consumer))?;
             content.pending.iter().try_for_each(|entry| group.save_pending(entry))

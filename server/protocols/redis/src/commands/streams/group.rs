@@ -22,7 +22,7 @@ const SEEN_INTERVAL_MS: u64 = 1000;
 
 #[derive(Clone, derive_more::Debug)]
 #[debug("Group")]
-pub struct Group<'t> {
+pub struct ConsumerGroup<'t> {
     pub stream: Stream<'t>,
     pub name: Bytes,
     pub position: GroupPosition,
@@ -56,12 +56,12 @@ pub struct PendingEntry {
 }
 
 impl<'t> Stream<'t> {
-    pub fn group(&self, name: &Bytes) -> Result<Option<Group<'t>>> {
+    pub fn group(&self, name: &Bytes) -> Result<Option<ConsumerGroup<'t>>> {
         let value = self.collection.tree(GROUPS_TREE).get(name)?;
         value.map(|value| self.decode_group(Entry { key: name.clone(), value })).transpose()
     }
 
-    pub fn required_group(&self, key: &[u8], name: &Bytes) -> Result<Group<'t>> {
+    pub fn required_group(&self, key: &[u8], name: &Bytes) -> Result<ConsumerGroup<'t>> {
         self.group(name)?.ok_or_else(|| {
             CommandError::new(format!(
                 "NOGROUP No such consumer group '{}' for key name '{}'",
@@ -71,7 +71,7 @@ impl<'t> Stream<'t> {
         })
     }
 
-    pub fn groups(&self) -> Result<Vec<Group<'t>>> {
+    pub fn groups(&self) -> Result<Vec<ConsumerGroup<'t>>> {
         self.collection
             .tree(GROUPS_TREE)
             .entries(0..u64::MAX)?
@@ -83,16 +83,16 @@ impl<'t> Stream<'t> {
         self.collection.tree(GROUPS_TREE).len()
     }
 
-    fn decode_group(&self, entry: Entry) -> Result<Group<'t>> {
+    fn decode_group(&self, entry: Entry) -> Result<ConsumerGroup<'t>> {
         let position = decode(entry.value, |bytes| {
             let last_delivered_id = bytes.try_get_u128()?.into();
             Ok(GroupPosition { last_delivered_id, entries_read: known(bytes.try_get_u64()?) })
         })?;
-        Ok(Group { stream: self.clone(), name: entry.key, position })
+        Ok(ConsumerGroup { stream: self.clone(), name: entry.key, position })
     }
 }
 
-impl<'t> Group<'t> {
+impl<'t> ConsumerGroup<'t> {
     pub fn save(&self) -> Result<()> {
         let GroupPosition { last_delivered_id, entries_read } = self.position;
         let value = [last_delivered_id.to_bytes().as_slice(), &entries_read.unwrap_or(UNKNOWN).to_be_bytes()]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::group::{Group, GroupPosition};
+use super::group::{ConsumerGroup, GroupPosition};
 use super::id::StreamId;
 use super::stream::Stream;
 use crate::args::Args;
@@ -29,7 +29,7 @@ pub fn create(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     if stream.group(name)?.is_some() {
         return Err(CommandError::fixed("BUSYGROUP Consumer Group name already exists"));
     }
-    Group { stream, name: name.clone(), position: GroupPosition { last_delivered_id, entries_read } }
+    ConsumerGroup { stream, name: name.clone(), position: GroupPosition { last_delivered_id, entries_read } }
         .save()?;
     Ok(Reply::OK)
 }
@@ -40,7 +40,7 @@ pub fn set_id(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     args.end()?;
     let last_delivered_id =
         if id == "$" { group.stream.state()?.last_id } else { StreamId::parse_bound(id, 0)? };
-    Group { position: GroupPosition { last_delivered_id, entries_read }, ..group }.save()?;
+    ConsumerGroup { position: GroupPosition { last_delivered_id, entries_read }, ..group }.save()?;
     Ok(Reply::OK)
 }
 
@@ -76,7 +76,7 @@ fn open_stream<'t>(context: &Context<'t>, key: &Bytes) -> Result<Stream<'t>> {
     Stream::existing(context.db(), key)?.ok_or(MISSING_KEY)
 }
 
-fn open_group<'t>(context: &Context<'t>, args: &mut Args<'_>) -> Result<Group<'t>> {
+fn open_group<'t>(context: &Context<'t>, args: &mut Args<'_>) -> Result<ConsumerGroup<'t>> {
     let key = args.bytes()?;
     open_stream(context, key)?.required_group(key, args.bytes()?)
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::NODE_ENTRIES;
-use super::group::{Consumer, Group, PendingEntry};
+use super::group::{Consumer, ConsumerGroup, PendingEntry};
 use super::id::ALL_IDS;
 use super::lag::StreamExtent;
 use super::stream::Stream;
@@ -16,7 +16,7 @@ use crate::reply::Reply;
 const DEFAULT_COUNT: usize = 10;
 const NEVER: Reply = Reply::Integer(-1);
 
-type Field = (&'static str, Reply);
+type InfoField = (&'static str, Reply);
 
 pub fn stream(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let stream = open(context, args.bytes()?)?;
@@ -24,7 +24,7 @@ pub fn stream(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     args.end()?;
     let extent = stream.extent()?;
     let nodes = extent.len.div_ceil(NODE_ENTRIES);
-    let mut fields: Vec<Field> = vec![
+    let mut fields: Vec<InfoField> = vec![
         ("length", extent.len.into()),
         ("radix-tree-keys", nodes.into()),
         ("radix-tree-nodes", (nodes + 1).into()),
@@ -57,11 +57,11 @@ fn parse_count(args: &mut Args<'_>) -> Result<usize> {
     })
 }
 
-fn full_group(group: &Group<'_>, extent: &StreamExtent, count: usize) -> Result<Reply> {
+fn full_group(group: &ConsumerGroup<'_>, extent: &StreamExtent, count: usize) -> Result<Reply> {
     let describe = |PendingEntry { id, consumer, delivered_at, deliveries }| {
         Reply::Array(vec![id.into(), consumer.into(), delivered_at.into(), deliveries.into()])
     };
-    let mut fields: Vec<Field> = vec![("name", group.name.clone().into())];
+    let mut fields: Vec<InfoField> = vec![("name", group.name.clone().into())];
     fields.extend(position_fields(group, extent));
     fields.extend([
         ("pel-count", group.pending_index(None).len()?.into()),
@@ -77,7 +77,7 @@ fn full_group(group: &Group<'_>, extent: &StreamExtent, count: usize) -> Result<
     Ok(Reply::map(fields))
 }
 
-fn full_consumer(group: &Group<'_>, consumer: &Consumer, count: usize) -> Result<Reply> {
+fn full_consumer(group: &ConsumerGroup<'_>, consumer: &Consumer, count: usize) -> Result<Reply> {
     let describe = |PendingEntry { id, delivered_at, deliveries, .. }| {
         Reply::Array(vec![id.into(), delivered_at.into(), deliveries.into()])
     };
@@ -95,7 +95,7 @@ pub fn groups(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let stream = open(context, args.bytes()?)?;
     let extent = stream.extent()?;
     array(stream.groups()?.iter().map(|group| {
-        let fields: [Field; 3] = [
+        let fields: [InfoField; 3] = [
             ("name", group.name.clone().into()),
             ("consumers", group.consumer_count()?.into()),
             ("pending", group.pending_index(None).len()?.into()),
@@ -118,7 +118,7 @@ pub fn consumers(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     }))
 }
 
-fn position_fields(group: &Group<'_>, extent: &StreamExtent) -> [Field; 3] {
+fn position_fields(group: &ConsumerGroup<'_>, extent: &StreamExtent) -> [InfoField; 3] {
     [
         ("last-delivered-id", group.position.last_delivered_id.into()),
         ("entries-read", group.position.entries_read.into()),

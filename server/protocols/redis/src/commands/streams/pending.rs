@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::group::{Group, PendingEntry};
+use super::group::{ConsumerGroup, PendingEntry};
 use super::id::StreamId;
 use super::stream::{Stream, StreamEntry};
 use crate::args::Args;
@@ -43,7 +43,7 @@ pub fn xpending(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     idle.take(count).map(|entry| entry.map(describe)).collect::<Result<_>>().map(Reply::Array)
 }
 
-fn summary(group: &Group<'_>) -> Result<Reply> {
+fn summary(group: &ConsumerGroup<'_>) -> Result<Reply> {
     let mut consumers = Vec::new();
     for consumer in group.consumers()? {
         let count = group.pending_index(Some(&consumer.name)).len()?;
@@ -57,7 +57,7 @@ fn summary(group: &Group<'_>) -> Result<Reply> {
 }
 
 /// How `XCLAIM` and `XAUTOCLAIM` assign an entry.
-struct Claim<'a> {
+struct ClaimOptions<'a> {
     consumer: &'a Bytes,
     min_idle: u64,
     now: u64,
@@ -73,14 +73,14 @@ enum ClaimOutcome {
     NotIdle,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> ClaimOptions<'a> {
     fn parse(args: &mut Args<'a>, now: u64) -> Result<Self> {
         let consumer = args.bytes()?;
         let min_idle = integer_option(args, "min-idle-time")?.try_into().unwrap_or(0);
         Ok(Self { consumer, min_idle, now, delivered_at: now, deliveries: None, just_id: false })
     }
 
-    fn attempt(&self, group: &Group<'_>, pending: &PendingEntry) -> Result<ClaimOutcome> {
+    fn attempt(&self, group: &ConsumerGroup<'_>, pending: &PendingEntry) -> Result<ClaimOutcome> {
         match group.stream.get(pending.id)? {
             None => group.acknowledge(pending.id).map(|_| ClaimOutcome::Deleted),
             Some(_) if pending.idle_ms(self.now) < self.min_idle => Ok(ClaimOutcome::NotIdle),
@@ -88,7 +88,12 @@ impl<'a> Claim<'a> {
         }
     }
 
-    fn assign(&self, group: &Group<'_>, entry: StreamEntry, earlier_deliveries: u64) -> Result<Reply> {
+    fn assign(
+        &self,
+        group: &ConsumerGroup<'_>,
+        entry: StreamEntry,
+        earlier_deliveries: u64,
+    ) -> Result<Reply> {
         group.save_pending(&PendingEntry {
             id: entry.id,
             consumer: self.consumer.clone(),
@@ -108,7 +113,7 @@ impl<'a> Claim<'a> {
 
 pub fn xclaim(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let mut group = open_group(context, args.bytes()?, args.bytes()?)?;
-    let mut claim = Claim::parse(args, context.now_ms())?;
+    let mut claim = ClaimOptions::parse(args, context.now_ms())?;
     let ids: Vec<_> = args.clone().rest().iter().map_while(|id| StreamId::parse(id).ok()).collect();
     args.take(ids.len())?;
     let (is_forced, last_id) = parse_claim_options(args, &mut claim)?;
@@ -131,7 +136,7 @@ pub fn xclaim(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 /// Returns the options `FORCE` and `LASTID`.
-fn parse_claim_options(args: &mut Args<'_>, claim: &mut Claim<'_>) -> Result<(bool, StreamId)> {
+fn parse_claim_options(args: &mut Args<'_>, claim: &mut ClaimOptions<'_>) -> Result<(bool, StreamId)> {
     let (mut is_forced, mut last_id) = (false, StreamId::MIN);
     while let Some(option) = args.peek() {
         if args.keyword("FORCE") {
@@ -155,7 +160,7 @@ fn parse_claim_options(args: &mut Args<'_>, claim: &mut Claim<'_>) -> Result<(bo
 
 pub fn xautoclaim(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let (key, name) = (args.bytes()?, args.bytes()?);
-    let mut claim = Claim::parse(args, context.now_ms())?;
+    let mut claim = ClaimOptions::parse(args, context.now_ms())?;
     let (mut start, mut count) = (Some(StreamId::parse_start(args.bytes()?)?), DEFAULT_AUTOCLAIM_COUNT);
     while !args.is_empty() {
         if args.keyword("JUSTID") {
@@ -193,7 +198,7 @@ fn parse_autoclaim_count(args: &mut Args<'_>) -> Result<usize> {
     }
 }
 
-fn first_pending(group: &Group<'_>, start: Option<StreamId>) -> Result<Option<PendingEntry>> {
+fn first_pending(group: &ConsumerGroup<'_>, start: Option<StreamId>) -> Result<Option<PendingEntry>> {
     let Some(start) = start else { return Ok(None) };
     group.pending_entries(None, start..=StreamId::MAX)?.next().transpose()
 }
@@ -204,7 +209,7 @@ fn integer_option(args: &mut Args<'_>, what: &str) -> Result<i64> {
     })
 }
 
-fn open_group<'t>(context: &Context<'t>, key: &Bytes, name: &Bytes) -> Result<Group<'t>> {
+fn open_group<'t>(context: &Context<'t>, key: &Bytes, name: &Bytes) -> Result<ConsumerGroup<'t>> {
     Stream::open(context.db(), key)?.group(name)?.ok_or_else(|| {
         CommandError::new(format!("NOGROUP No such key '{}' or consumer group '{}'", quote(key), quote(name)))
     })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::group::{Group, PendingEntry};
+use super::group::{ConsumerGroup, PendingEntry};
 use super::id::StreamId;
 use super::stream::Stream;
 use crate::args::Args;
@@ -146,7 +146,7 @@ fn open_group<'t>(
     key: &Bytes,
     name: &Bytes,
     options: &ReadOptions<'_>,
-) -> Result<Group<'t>> {
+) -> Result<ConsumerGroup<'t>> {
     let key_type = context.db().info(key)?.map(|info| info.key_type);
     let is_stream = key_type == Some(KeyType::Stream);
     if is_stream && let Some(group) = Stream::open(context.db(), key)?.group(name)? {
@@ -170,7 +170,7 @@ fn open_group<'t>(
 }
 
 struct GroupReader<'a> {
-    group: &'a Group<'a>,
+    group: &'a ConsumerGroup<'a>,
     consumer: &'a Bytes,
     now: u64,
     options: &'a ReadOptions<'a>,
@@ -186,7 +186,7 @@ impl GroupReader<'_> {
         let extent = group.stream.extent()?;
         let position =
             entries.iter().fold(group.position, |position, entry| extent.advance(position, entry.id));
-        Group { position, ..group.clone() }.save()?;
+        ConsumerGroup { position, ..group.clone() }.save()?;
         if !options.no_ack {
             for id in entries.iter().map(|entry| entry.id) {
                 group.save_pending(&PendingEntry {

@@ -42,7 +42,7 @@ pub const COMMANDS: &[Command] = &[
     Command::session("lolwut", -1, SessionHandler::new(version), "Return the version of the server"),
 ];
 
-type Section = fn(&RedisService, &mut Report);
+type Section = fn(&RedisService, &mut InfoText);
 
 /// The title of each section, whether it is shown by default, and its contents.
 const SECTIONS: &[(&str, bool, Section)] = &[
@@ -57,9 +57,9 @@ const SECTIONS: &[(&str, bool, Section)] = &[
 ];
 
 #[derive(Default)]
-struct Report(String);
+struct InfoText(String);
 
-impl Report {
+impl InfoText {
     fn title(&mut self, title: &str) {
         let separator = if self.0.is_empty() { "" } else { "\r\n" };
         // Writing to memory cannot fail.
@@ -76,7 +76,7 @@ async fn info(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     let is_named = |title: &str| names.iter().any(|name| name.eq_ignore_ascii_case(title.as_bytes()));
     let (wants_default, wants_all) =
         (names.is_empty() || is_named("default"), is_named("all") || is_named("everything"));
-    let mut report = Report::default();
+    let mut report = InfoText::default();
     for (title, is_default, section) in SECTIONS {
         if wants_all || (wants_default && *is_default) || is_named(title) {
             report.title(title);
@@ -104,7 +104,7 @@ async fn info(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     Ok(session.encode(plain_text(report.0)))
 }
 
-fn server(service: &RedisService, report: &mut Report) {
+fn server(service: &RedisService, report: &mut InfoText) {
     let uptime = service.settings.clock.now().since(service.started).as_secs();
     report.field("redis_version", REDIS_VERSION);
     report.field("elastickv_version", VERSION);
@@ -119,13 +119,13 @@ fn server(service: &RedisService, report: &mut Report) {
     report.field("uptime_in_days", uptime / (24 * 3600));
 }
 
-fn clients(service: &RedisService, report: &mut Report) {
+fn clients(service: &RedisService, report: &mut InfoText) {
     report.field("connected_clients", service.settings.statistics.connected_clients.load(Relaxed));
     report.field("maxclients", service.settings.max_clients);
     report.field("blocked_clients", service.executor.shared.waits.blocked_clients());
 }
 
-fn memory(service: &RedisService, report: &mut Report) {
+fn memory(service: &RedisService, report: &mut InfoText) {
     if let Some(bytes) = elastickv_sys::process::resident_bytes() {
         report.field("used_memory", bytes);
         report.field("used_memory_human", format_args!("{:.2}M", bytes as f64 / f64::from(1 << 20)));
@@ -137,13 +137,13 @@ fn memory(service: &RedisService, report: &mut Report) {
     report.field("maxmemory_policy", "noeviction");
 }
 
-fn persistence(_: &RedisService, report: &mut Report) {
+fn persistence(_: &RedisService, report: &mut InfoText) {
     for name in ["loading", "async_loading", "rdb_bgsave_in_progress", "aof_rewrite_in_progress"] {
         report.field(name, 0);
     }
 }
 
-fn stats(service: &RedisService, report: &mut Report) {
+fn stats(service: &RedisService, report: &mut InfoText) {
     let (statistics, subscribers) =
         (&service.settings.statistics, &service.executor.shared.pubsub.subscribers);
     report.field("total_connections_received", statistics.accepted_connections.load(Relaxed));
@@ -160,14 +160,14 @@ fn stats(service: &RedisService, report: &mut Report) {
     report.field("total_error_replies", statistics.error_replies.load(Relaxed));
 }
 
-fn replication(service: &RedisService, report: &mut Report) {
+fn replication(service: &RedisService, report: &mut InfoText) {
     report.field("role", "master");
     report.field("connected_slaves", 0);
     report.field("elastickv_is_leader", u8::from(service.store.leading_term().is_some()));
     report.field("elastickv_members", service.store.members().len());
 }
 
-fn command_stats(service: &RedisService, report: &mut Report) {
+fn command_stats(service: &RedisService, report: &mut InfoText) {
     for CommandTotals { name, calls, time, rejected, failed } in service.settings.statistics.commands() {
         let (micros, average) = (time.as_micros(), time.as_micros() as f64 / calls.max(1) as f64);
         let errors = format!("rejected_calls={rejected},failed_calls={failed}");
@@ -176,14 +176,14 @@ fn command_stats(service: &RedisService, report: &mut Report) {
     }
 }
 
-fn error_stats(service: &RedisService, report: &mut Report) {
+fn error_stats(service: &RedisService, report: &mut InfoText) {
     for (code, count) in service.settings.statistics.error_codes() {
         report.field(format_args!("errorstat_{code}"), format_args!("count={count}"));
     }
 }
 
 /// Shows only the databases that the client may read as a whole.
-fn keyspace(counts: Counts, permissions: &Permissions, report: &mut Report) {
+fn keyspace(counts: Counts, permissions: &Permissions, report: &mut InfoText) {
     report.title("Keyspace");
     let is_shown = |(database, count): &(u8, KeyCount)| {
         count.keys > 0

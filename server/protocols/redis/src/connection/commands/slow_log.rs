@@ -31,10 +31,10 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 #[derive(Default)]
-pub struct SlowLog(Mutex<Entries>);
+pub struct SlowLog(Mutex<SlowLogEntries>);
 
 #[derive(Default)]
-struct Entries {
+struct SlowLogEntries {
     newest_first: VecDeque<Reply>,
     next_id: u64,
 }

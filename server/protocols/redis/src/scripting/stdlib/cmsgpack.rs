@@ -146,7 +146,7 @@ struct Decoder<'a> {
 }
 
 /// The beginning of a value.
-enum Header {
+enum ValueHeader {
     Scalar(Value),
     String(u64),
     Array(u64),
@@ -157,16 +157,16 @@ impl Decoder<'_> {
     fn value(&mut self, depth: usize) -> Result<Value> {
         self.meter.work(64)?;
         match self.header()? {
-            Header::Scalar(value) => Ok(value),
-            Header::String(length) => {
+            ValueHeader::Scalar(value) => Ok(value),
+            ValueHeader::String(length) => {
                 let bytes = self.input.split_off(..length as usize).ok_or_else(missing_bytes)?;
                 create_string(self.meter.lua, bytes).map(Value::String)
             }
             _ if depth == MAX_UNPACK_DEPTH => Err(Error::runtime("Too many nested tables in input.")),
-            Header::Array(length) => {
+            ValueHeader::Array(length) => {
                 self.table(length, depth + 1, |_, index| Ok(Value::Number(index as f64)))
             }
-            Header::Map(length) => self.table(length, depth + 1, |decoder, _| decoder.value(depth + 1)),
+            ValueHeader::Map(length) => self.table(length, depth + 1, |decoder, _| decoder.value(depth + 1)),
         }
     }
 
@@ -183,17 +183,17 @@ impl Decoder<'_> {
         Ok(Value::Table(table))
     }
 
-    fn header(&mut self) -> Result<Header> {
+    fn header(&mut self) -> Result<ValueHeader> {
         let input = &mut self.input;
         let marker = input.try_get_u8().map_err(|_| missing_bytes())?;
-        let number = |number: f64| Header::Scalar(Value::Number(number));
+        let number = |number: f64| ValueHeader::Scalar(Value::Number(number));
         let header = match marker {
             ..SHORT_MAP | 0xe0.. => Ok(number((marker as i8).into())),
-            SHORT_MAP..SHORT_ARRAY => Ok(Header::Map((marker - SHORT_MAP).into())),
-            SHORT_ARRAY..SHORT_STRING => Ok(Header::Array((marker - SHORT_ARRAY).into())),
-            SHORT_STRING..NIL => Ok(Header::String((marker - SHORT_STRING).into())),
-            NIL => Ok(Header::Scalar(Value::Nil)),
-            FALSE | TRUE => Ok(Header::Scalar(Value::Boolean(marker == TRUE))),
+            SHORT_MAP..SHORT_ARRAY => Ok(ValueHeader::Map((marker - SHORT_MAP).into())),
+            SHORT_ARRAY..SHORT_STRING => Ok(ValueHeader::Array((marker - SHORT_ARRAY).into())),
+            SHORT_STRING..NIL => Ok(ValueHeader::String((marker - SHORT_STRING).into())),
+            NIL => Ok(ValueHeader::Scalar(Value::Nil)),
+            FALSE | TRUE => Ok(ValueHeader::Scalar(Value::Boolean(marker == TRUE))),
             FLOAT_32 => input.try_get_f32().map(|value| number(value.into())),
             FLOAT_64 => input.try_get_f64().map(number),
             UNSIGNED_8..SIGNED_8 => {
@@ -203,9 +203,9 @@ impl Decoder<'_> {
                 let width = 1 << (marker - SIGNED_8);
                 input.try_get_uint(width).map(|bits| number(sign_extend(bits, width) as f64))
             }
-            STRING_8..ARRAY_16 => input.try_get_uint(1 << (marker - STRING_8)).map(Header::String),
-            ARRAY_16..MAP_16 => input.try_get_uint(2 << (marker - ARRAY_16)).map(Header::Array),
-            MAP_16..0xe0 => input.try_get_uint(2 << (marker - MAP_16)).map(Header::Map),
+            STRING_8..ARRAY_16 => input.try_get_uint(1 << (marker - STRING_8)).map(ValueHeader::String),
+            ARRAY_16..MAP_16 => input.try_get_uint(2 << (marker - ARRAY_16)).map(ValueHeader::Array),
+            MAP_16..0xe0 => input.try_get_uint(2 << (marker - MAP_16)).map(ValueHeader::Map),
             _ => return Err(Error::runtime("Bad data format in input.")),
         };
         header.map_err(|_| missing_bytes())

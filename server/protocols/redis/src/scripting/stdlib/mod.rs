@@ -24,7 +24,7 @@ const MAX_RESULTS: usize = 8_000;
 /// The state that a script can change through library functions.
 #[derive(Default)]
 pub struct LibraryState {
-    json: Rc<Cell<cjson::Settings>>,
+    json: Rc<Cell<cjson::CjsonSettings>>,
     random: Rc<random::Generator>,
 }
 

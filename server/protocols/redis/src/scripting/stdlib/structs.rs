@@ -11,7 +11,7 @@ const MAX_INTEGER_BYTES: usize = 32;
 const NATIVE_ALIGNMENT: usize = 8;
 
 #[derive(Clone, Copy)]
-enum Field {
+enum StructField {
     Number {
         kind: NumberKind,
         size: usize,
@@ -52,22 +52,22 @@ fn pack(lua: &Lua, (format, values): (BorrowedBytes, MultiValue)) -> Result<LuaS
     let mut position = 1;
     while let Some(field) = format.next_field()? {
         output.put_repeated(&[0], format.padding(field, output.len()))?;
-        if let Field::Padding = field {
+        if let StructField::Padding = field {
             output.put(&[0])?;
             continue;
         }
         position += 1;
         let (value, invalid) =
             (values.next().unwrap_or_default(), |problem| bad_argument(position, "pack", problem));
-        if let Field::Number { kind, size } = field {
+        if let StructField::Number { kind, size } = field {
             let number = lua.coerce_number(value)?.ok_or_else(|| invalid("number expected"))?;
             output.put(&format.reorder(encode_number(number, kind, size)))?;
             continue;
         }
         let bytes = lua.coerce_string(value)?.ok_or_else(|| invalid("string expected"))?.as_bytes();
         match field {
-            Field::Chars { size: 0 } => output.put(&bytes)?,
-            Field::Chars { size } => {
+            StructField::Chars { size: 0 } => output.put(&bytes)?,
+            StructField::Chars { size } => {
                 output.put(bytes.get(..size).ok_or_else(|| invalid("string too short"))?)?
             }
             _ => output.put(&bytes).and_then(|()| output.put(&[0]))?,
@@ -89,22 +89,26 @@ fn unpack(
         offset += format.padding(field, offset);
         let rest = data.get(offset..).ok_or_else(too_short)?;
         let size = match field {
-            Field::Chars { size: 0 } => {
+            StructField::Chars { size: 0 } => {
                 let size = results.pop_back().as_ref().and_then(as_number);
                 size.ok_or_else(|| Error::runtime("format 'c0' needs a previous size"))? as i64 as usize
             }
-            Field::Number { size, .. } | Field::Chars { size } => size,
-            Field::Padding => 1,
-            Field::ZeroTerminated => {
+            StructField::Number { size, .. } | StructField::Chars { size } => size,
+            StructField::Padding => 1,
+            StructField::ZeroTerminated => {
                 memchr::memchr(0, rest).ok_or_else(|| Error::runtime("unfinished string in data"))?
             }
         };
         let bytes = rest.get(..size).ok_or_else(too_short)?;
-        offset += size + usize::from(matches!(field, Field::ZeroTerminated));
+        offset += size + usize::from(matches!(field, StructField::ZeroTerminated));
         let value = match field {
-            Field::Padding => continue,
-            Field::Number { kind, .. } => Value::Number(decode_number(&format.reorder(bytes.to_vec()), kind)),
-            Field::Chars { .. } | Field::ZeroTerminated => Value::String(create_string(lua, bytes)?),
+            StructField::Padding => continue,
+            StructField::Number { kind, .. } => {
+                Value::Number(decode_number(&format.reorder(bytes.to_vec()), kind))
+            }
+            StructField::Chars { .. } | StructField::ZeroTerminated => {
+                Value::String(create_string(lua, bytes)?)
+            }
         };
         push_result(&mut results, value)?;
     }
@@ -117,10 +121,14 @@ fn size(lua: &Lua, format: BorrowedBytes) -> Result<usize> {
     while let Some(field) = format.next_field()? {
         total += format.padding(field, total);
         total += match field {
-            Field::ZeroTerminated => return Err(bad_argument(1, "size", "option 's' has no fixed size")),
-            Field::Chars { size: 0 } => return Err(bad_argument(1, "size", "option 'c0' has no fixed size")),
-            Field::Number { size, .. } | Field::Chars { size } => size,
-            Field::Padding => 1,
+            StructField::ZeroTerminated => {
+                return Err(bad_argument(1, "size", "option 's' has no fixed size"));
+            }
+            StructField::Chars { size: 0 } => {
+                return Err(bad_argument(1, "size", "option 'c0' has no fixed size"));
+            }
+            StructField::Number { size, .. } | StructField::Chars { size } => size,
+            StructField::Padding => 1,
         };
     }
     Ok(total)
@@ -151,7 +159,7 @@ impl<'a> Format<'a> {
         Self { remaining: format, is_big_endian: false, max_alignment: 1, meter: Meter::new(lua) }
     }
 
-    fn next_field(&mut self) -> Result<Option<Field>> {
+    fn next_field(&mut self) -> Result<Option<StructField>> {
         while let Some(&option) = self.remaining.split_off_first() {
             self.meter.work(16)?;
             match option {
@@ -167,12 +175,12 @@ impl<'a> Format<'a> {
         Ok(None)
     }
 
-    fn field(&mut self, option: u8) -> Result<Field> {
+    fn field(&mut self, option: u8) -> Result<StructField> {
         let integer = if option.is_ascii_lowercase() { NumberKind::Signed } else { NumberKind::Unsigned };
         let (kind, size) = match option {
-            b'x' => return Ok(Field::Padding),
-            b's' => return Ok(Field::ZeroTerminated),
-            b'c' => return Ok(Field::Chars { size: self.number(1)? }),
+            b'x' => return Ok(StructField::Padding),
+            b's' => return Ok(StructField::ZeroTerminated),
+            b'c' => return Ok(StructField::Chars { size: self.number(1)? }),
             b'f' => (NumberKind::Float, 4),
             b'd' => (NumberKind::Float, 8),
             b'b' | b'B' => (integer, 1),
@@ -182,7 +190,7 @@ impl<'a> Format<'a> {
             _ => return Err(Error::runtime(format!("invalid format option '{}'", char::from(option)))),
         };
         match size <= MAX_INTEGER_BYTES {
-            true => Ok(Field::Number { kind, size }),
+            true => Ok(StructField::Number { kind, size }),
             false => Err(Error::runtime(format!(
                 "integral size {size} is larger than limit of {MAX_INTEGER_BYTES}"
             ))),
@@ -197,8 +205,8 @@ impl<'a> Format<'a> {
     }
 
     /// The number of bytes that align a field at this offset.
-    fn padding(&self, field: Field, offset: usize) -> usize {
-        let Field::Number { size: size @ 1.., .. } = field else { return 0 };
+    fn padding(&self, field: StructField, offset: usize) -> usize {
+        let StructField::Number { size: size @ 1.., .. } = field else { return 0 };
         let alignment = size.min(self.max_alignment);
         (alignment - (offset & (alignment - 1))) & (alignment - 1)
     }

@@ -25,7 +25,7 @@ use crate::peer_clients::PeerClients;
 use crate::peer_transport::SharedTransport;
 use crate::quorum::Quorum;
 use crate::replica::{GroupWaitReason, Replica, ReplicaError};
-use crate::snapshots::{self, Snapshots, SnapshotsError};
+use crate::snapshots::{self, SnapshotError, Snapshots};
 use crate::state_machine::StateMachine;
 use crate::watchdog;
 
@@ -55,7 +55,7 @@ pub enum OpenGroupError {
     #[error("the keys of this node do not match its store: {0}")]
     Keys(NodeKeysError),
     #[error(transparent)]
-    Snapshots(#[from] SnapshotsError),
+    Snapshots(#[from] SnapshotError),
     #[error("invalid configuration of the group: {0}")]
     Config(String),
     /// Acknowledged entries are missing in the log.

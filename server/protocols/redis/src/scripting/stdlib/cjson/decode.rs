@@ -2,10 +2,10 @@
 
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
-use super::{ESCAPES, MAX_DEPTH, Settings, Switch};
+use super::{CjsonSettings, ESCAPES, MAX_DEPTH, Switch};
 use crate::scripting::watchdog::{Meter, create_string};
 
-pub fn decode(lua: &Lua, settings: Settings, text: &[u8]) -> Result<Value> {
+pub fn decode(lua: &Lua, settings: CjsonSettings, text: &[u8]) -> Result<Value> {
     let (meter, open) = (Meter::new(lua), Vec::new());
     let mut parser = Parser { length: text.len(), remaining: text, token_start: 0, open, settings, meter };
     let mut token = parser.token()?;
@@ -13,8 +13,8 @@ pub fn decode(lua: &Lua, settings: Settings, text: &[u8]) -> Result<Value> {
         let mut step = parser.begin_value(token)?;
         token = loop {
             match step {
-                Step::NextValue(token) => break token,
-                Step::Complete(value) => match parser.open.pop() {
+                DecodeStep::NextValue(token) => break token,
+                DecodeStep::Complete(value) => match parser.open.pop() {
                     Some(parent) => step = parser.add_entry(parent, value)?,
                     None => return parser.end().map(|()| value),
                 },
@@ -23,7 +23,7 @@ pub fn decode(lua: &Lua, settings: Settings, text: &[u8]) -> Result<Value> {
     }
 }
 
-enum Token {
+enum JsonToken {
     Punctuation(u8),
     Scalar(Value),
     End,
@@ -37,10 +37,10 @@ enum OpenTable {
     Object(Table, LuaString),
 }
 
-enum Step {
+enum DecodeStep {
     Complete(Value),
     /// Contains the first token of the next entry of the innermost open table.
-    NextValue(Token),
+    NextValue(JsonToken),
 }
 
 struct Parser<'a> {
@@ -48,15 +48,15 @@ struct Parser<'a> {
     remaining: &'a [u8],
     token_start: usize,
     open: Vec<OpenTable>,
-    settings: Settings,
+    settings: CjsonSettings,
     meter: Meter<'a>,
 }
 
 impl Parser<'_> {
-    fn begin_value(&mut self, token: Token) -> Result<Step> {
+    fn begin_value(&mut self, token: JsonToken) -> Result<DecodeStep> {
         let bracket = match token {
-            Token::Scalar(value) => return Ok(Step::Complete(value)),
-            Token::Punctuation(bracket @ (b'[' | b'{')) => bracket,
+            JsonToken::Scalar(value) => return Ok(DecodeStep::Complete(value)),
+            JsonToken::Punctuation(bracket @ (b'[' | b'{')) => bracket,
             other => return Err(self.unexpected("value", &other)),
         };
         let depth = self.open.len() + 1;
@@ -67,41 +67,43 @@ impl Parser<'_> {
         }
         let table = self.meter.lua.create_table()?;
         match (bracket, self.token()?) {
-            (b'[', Token::Punctuation(b']')) | (b'{', Token::Punctuation(b'}')) => Ok(complete(table)),
+            (b'[', JsonToken::Punctuation(b']')) | (b'{', JsonToken::Punctuation(b'}')) => {
+                Ok(complete(table))
+            }
             (b'[', token) => Ok(self.begin_entry(OpenTable::Array(table, 1), token)),
             (_, token) => self.begin_member(table, token),
         }
     }
 
-    fn begin_entry(&mut self, table: OpenTable, token: Token) -> Step {
+    fn begin_entry(&mut self, table: OpenTable, token: JsonToken) -> DecodeStep {
         self.open.push(table);
-        Step::NextValue(token)
+        DecodeStep::NextValue(token)
     }
 
-    fn begin_member(&mut self, table: Table, token: Token) -> Result<Step> {
-        let Token::Scalar(Value::String(key)) = token else {
+    fn begin_member(&mut self, table: Table, token: JsonToken) -> Result<DecodeStep> {
+        let JsonToken::Scalar(Value::String(key)) = token else {
             return Err(self.unexpected("object key string", &token));
         };
         match self.token()? {
-            Token::Punctuation(b':') => {
+            JsonToken::Punctuation(b':') => {
                 self.token().map(|token| self.begin_entry(OpenTable::Object(table, key), token))
             }
             other => Err(self.unexpected("colon", &other)),
         }
     }
 
-    fn add_entry(&mut self, parent: OpenTable, value: Value) -> Result<Step> {
+    fn add_entry(&mut self, parent: OpenTable, value: Value) -> Result<DecodeStep> {
         match &parent {
             OpenTable::Array(table, index) => table.raw_seti(*index, value)?,
             OpenTable::Object(table, key) => table.raw_set(key, value)?,
         }
         match (parent, self.token()?) {
-            (OpenTable::Array(table, _), Token::Punctuation(b']'))
-            | (OpenTable::Object(table, _), Token::Punctuation(b'}')) => Ok(complete(table)),
-            (OpenTable::Array(table, index), Token::Punctuation(b',')) => {
+            (OpenTable::Array(table, _), JsonToken::Punctuation(b']'))
+            | (OpenTable::Object(table, _), JsonToken::Punctuation(b'}')) => Ok(complete(table)),
+            (OpenTable::Array(table, index), JsonToken::Punctuation(b',')) => {
                 self.token().map(|token| self.begin_entry(OpenTable::Array(table, index + 1), token))
             }
-            (OpenTable::Object(table, _), Token::Punctuation(b',')) => {
+            (OpenTable::Object(table, _), JsonToken::Punctuation(b',')) => {
                 self.token().and_then(|token| self.begin_member(table, token))
             }
             (OpenTable::Array(..), other) => Err(self.unexpected("comma or array end", &other)),
@@ -111,7 +113,7 @@ impl Parser<'_> {
 
     fn end(&mut self) -> Result<()> {
         match self.token()? {
-            Token::End => Ok(()),
+            JsonToken::End => Ok(()),
             other => Err(self.unexpected("the end", &other)),
         }
     }
@@ -120,15 +122,15 @@ impl Parser<'_> {
         self.length - self.remaining.len()
     }
 
-    fn token(&mut self) -> Result<Token> {
+    fn token(&mut self) -> Result<JsonToken> {
         self.meter.work(64)?;
         self.remaining = self.remaining.trim_ascii_start();
         self.token_start = self.offset();
         let token;
         (token, self.remaining) = match self.remaining {
-            [] => return Ok(Token::End),
+            [] => return Ok(JsonToken::End),
             [byte @ (b'{' | b'}' | b'[' | b']' | b':' | b','), rest @ ..] => {
-                (Token::Punctuation(*byte), rest)
+                (JsonToken::Punctuation(*byte), rest)
             }
             [b'"', rest @ ..] => {
                 self.remaining = rest;
@@ -144,7 +146,7 @@ impl Parser<'_> {
         Ok(token)
     }
 
-    fn string(&mut self) -> Result<Token> {
+    fn string(&mut self) -> Result<JsonToken> {
         let mut bytes = Vec::new();
         let problem = loop {
             let plain_length = memchr::memchr2(b'"', b'\\', self.remaining).unwrap_or(self.remaining.len());
@@ -153,7 +155,7 @@ impl Parser<'_> {
             self.remaining = match self.remaining {
                 [b'"', rest @ ..] => {
                     self.remaining = rest;
-                    return Ok(Token::Scalar(Value::String(create_string(self.meter.lua, &bytes)?)));
+                    return Ok(JsonToken::Scalar(Value::String(create_string(self.meter.lua, &bytes)?)));
                 }
                 escape @ [b'\\', b'u', ..] => {
                     let Some((character, rest)) = unicode_escape(escape) else {
@@ -172,45 +174,47 @@ impl Parser<'_> {
             };
         };
         self.token_start = self.offset();
-        Ok(Token::Invalid(problem))
+        Ok(JsonToken::Invalid(problem))
     }
 
-    fn unexpected(&self, expected: &str, token: &Token) -> Error {
+    fn unexpected(&self, expected: &str, token: &JsonToken) -> Error {
         let found = match token {
-            Token::Punctuation(b'{') => "T_OBJ_BEGIN",
-            Token::Punctuation(b'}') => "T_OBJ_END",
-            Token::Punctuation(b'[') => "T_ARR_BEGIN",
-            Token::Punctuation(b']') => "T_ARR_END",
-            Token::Punctuation(b':') => "T_COLON",
-            Token::Punctuation(_) => "T_COMMA",
-            Token::Scalar(Value::String(_)) => "T_STRING",
-            Token::Scalar(Value::Number(_)) => "T_NUMBER",
-            Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
-            Token::Scalar(_) => "T_NULL",
-            Token::End => "T_END",
-            Token::Invalid(problem) => problem,
+            JsonToken::Punctuation(b'{') => "T_OBJ_BEGIN",
+            JsonToken::Punctuation(b'}') => "T_OBJ_END",
+            JsonToken::Punctuation(b'[') => "T_ARR_BEGIN",
+            JsonToken::Punctuation(b']') => "T_ARR_END",
+            JsonToken::Punctuation(b':') => "T_COLON",
+            JsonToken::Punctuation(_) => "T_COMMA",
+            JsonToken::Scalar(Value::String(_)) => "T_STRING",
+            JsonToken::Scalar(Value::Number(_)) => "T_NUMBER",
+            JsonToken::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
+            JsonToken::Scalar(_) => "T_NULL",
+            JsonToken::End => "T_END",
+            JsonToken::Invalid(problem) => problem,
         };
         Error::runtime(format!("Expected {expected} but found {found} at character {}", self.token_start + 1))
     }
 }
 
-fn complete(table: Table) -> Step {
-    Step::Complete(Value::Table(table))
+fn complete(table: Table) -> DecodeStep {
+    DecodeStep::Complete(Value::Table(table))
 }
 
 /// Parses a literal or a number.
-fn parse_word(word: &[u8], accepts_invalid_numbers: bool) -> Token {
+fn parse_word(word: &[u8], accepts_invalid_numbers: bool) -> JsonToken {
     let number =
         || str::from_utf8(word).ok().and_then(|text| text.parse().ok().or_else(|| parse_hexadecimal(text)));
     let (number, problem) = match word.strip_prefix(b"-").unwrap_or(word) {
-        _ if word == b"null" => return Token::Scalar(Value::NULL),
-        _ if word == b"true" || word == b"false" => return Token::Scalar(Value::Boolean(word == b"true")),
+        _ if word == b"null" => return JsonToken::Scalar(Value::NULL),
+        _ if word == b"true" || word == b"false" => {
+            return JsonToken::Scalar(Value::Boolean(word == b"true"));
+        }
         [b'0', b'0'..=b'9' | b'x' | b'X', ..] if !accepts_invalid_numbers => (None, "invalid number"),
         [b'0'..=b'9', ..] => (number(), "invalid number"),
         [b'+' | b'i' | b'I' | b'n' | b'N', ..] if accepts_invalid_numbers => (number(), "invalid token"),
         _ => (None, "invalid token"),
     };
-    number.map_or(Token::Invalid(problem), |number| Token::Scalar(Value::Number(number)))
+    number.map_or(JsonToken::Invalid(problem), |number| JsonToken::Scalar(Value::Number(number)))
 }
 
 fn parse_hexadecimal(text: &str) -> Option<f64> {

@@ -5,13 +5,13 @@ use std::ops::RangeInclusive;
 use mlua::table::TablePairs;
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
-use super::{ESCAPES, MAX_DEPTH, Settings, Switch};
+use super::{CjsonSettings, ESCAPES, MAX_DEPTH, Switch};
 use crate::number::format_float;
 use crate::scripting::convert::as_number;
 use crate::scripting::stdlib::array_shape;
 use crate::scripting::watchdog::Output;
 
-pub fn encode(lua: &Lua, settings: Settings, value: Value) -> Result<LuaString> {
+pub fn encode(lua: &Lua, settings: CjsonSettings, value: Value) -> Result<LuaString> {
     let mut encoder = Encoder { output: Output::new(lua), settings };
     match value {
         Value::Table(table) => encoder.table(&table, 1)?,
@@ -22,17 +22,17 @@ pub fn encode(lua: &Lua, settings: Settings, value: Value) -> Result<LuaString> 
 
 struct Encoder<'l> {
     output: Output<'l>,
-    settings: Settings,
+    settings: CjsonSettings,
 }
 
 /// The entries of a table that were not written yet.
-enum Entries<'t> {
+enum TableEntries<'t> {
     Array(&'t Table, RangeInclusive<usize>),
     Object(TablePairs<'t, Value, Value>),
 }
 
 struct OpenTable<'t> {
-    entries: Entries<'t>,
+    entries: TableEntries<'t>,
     needs_comma: bool,
 }
 
@@ -51,8 +51,8 @@ impl Encoder<'_> {
             return Err(Error::runtime(format!("Cannot serialise, excessive nesting ({depth})")));
         }
         let (bracket, entries) = match self.array_length(table)? {
-            Some(length) => (b"[", Entries::Array(table, 1..=length)),
-            None => (b"{", Entries::Object(table.pairs())),
+            Some(length) => (b"[", TableEntries::Array(table, 1..=length)),
+            None => (b"{", TableEntries::Object(table.pairs())),
         };
         self.output.put(bracket)?;
         Ok(Box::new(OpenTable { entries, needs_comma: false }))
@@ -63,7 +63,7 @@ impl Encoder<'_> {
         let Some((count @ 1.., length)) = array_shape(&mut self.output.meter, table)? else {
             return Ok(None);
         };
-        let Settings { sparse_convert, sparse_ratio, sparse_safe, .. } = self.settings;
+        let CjsonSettings { sparse_convert, sparse_ratio, sparse_safe, .. } = self.settings;
         match sparse_ratio > 0 && length > count.saturating_mul(sparse_ratio).max(sparse_safe) {
             false => Ok(Some(length)),
             true if sparse_convert == Switch::Off => {
@@ -77,11 +77,11 @@ impl Encoder<'_> {
     fn write_until_child(&mut self, open: &mut OpenTable<'_>) -> Result<Option<Table>> {
         loop {
             let (key, value) = match &mut open.entries {
-                Entries::Array(table, indexes) => match indexes.next() {
+                TableEntries::Array(table, indexes) => match indexes.next() {
                     Some(index) => (None, table.raw_get(index)?),
                     None => return self.output.put(b"]").map(|()| None),
                 },
-                Entries::Object(pairs) => match pairs.next().transpose()? {
+                TableEntries::Object(pairs) => match pairs.next().transpose()? {
                     Some((key, value)) => (Some(key), value),
                     None => return self.output.put(b"}").map(|()| None),
                 },

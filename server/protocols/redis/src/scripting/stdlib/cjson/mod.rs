@@ -26,7 +26,7 @@ const ESCAPES: [(u8, u8); 8] = [
 ];
 
 #[derive(Clone, Copy)]
-pub struct Settings {
+pub struct CjsonSettings {
     encode_max_depth: usize,
     decode_max_depth: usize,
     /// The number of significant digits.
@@ -44,7 +44,7 @@ pub struct Settings {
     sparse_safe: usize,
 }
 
-impl Default for Settings {
+impl Default for CjsonSettings {
     fn default() -> Self {
         Self {
             encode_max_depth: MAX_DEPTH,
@@ -68,7 +68,7 @@ enum Switch {
     Null,
 }
 
-type SettingField<T> = fn(&mut Settings) -> &mut T;
+type SettingField<T> = fn(&mut CjsonSettings) -> &mut T;
 
 const SWITCHES: [(&str, SettingField<Switch>); 3] = [
     ("encode_invalid_numbers", |settings| &mut settings.encode_invalid_numbers),
@@ -82,7 +82,7 @@ const LIMITS: [(&str, SettingField<usize>, usize); 3] = [
     ("encode_number_precision", |settings| &mut settings.precision, MAX_PRECISION),
 ];
 
-pub fn module(lua: &Lua, settings: &Rc<Cell<Settings>>) -> Result<Table> {
+pub fn module(lua: &Lua, settings: &Rc<Cell<CjsonSettings>>) -> Result<Table> {
     let json = lua.create_table_from([("_NAME", "cjson"), ("_VERSION", "2.1.0")])?;
     json.raw_set("null", Value::NULL)?;
     define(lua, &json, "new", |lua, ()| module(lua, &Rc::default()))?;
@@ -115,7 +115,7 @@ pub fn module(lua: &Lua, settings: &Rc<Cell<Settings>>) -> Result<Table> {
 }
 
 /// Changes a setting if a value is given. Returns the current value.
-fn configure<T: Copy>(shared: &Cell<Settings>, field: SettingField<T>, value: Option<T>) -> T {
+fn configure<T: Copy>(shared: &Cell<CjsonSettings>, field: SettingField<T>, value: Option<T>) -> T {
     let mut settings = shared.get();
     let value = value.unwrap_or(*field(&mut settings));
     *field(&mut settings) = value;
