@@ -30,6 +30,7 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
     page.read_node(node);
     node.hosting.replicas().iter().for_each(|replica| page.read_group(&replica.group));
     page.read_memory(node);
+    page.read_workers(node);
     page.read_balancer(node);
     page.read_backups(node);
     page.read_encryption(node);
@@ -129,6 +130,14 @@ impl MetricsPage {
         self.counter("memory_evictions", help, memory.evictions);
         let help = "Requests and reads that did not fit into the memory budget";
         self.counter("memory_refusals", help, memory.refusals);
+    }
+
+    fn read_workers(&mut self, node: &Node) {
+        let mut failing = BTreeMap::<&str, u32>::new();
+        for worker in node.workers() {
+            *failing.entry(worker.name).or_default() += u32::from(worker.last_error.is_some());
+        }
+        self.family("failing_workers", "Background workers that keep failing", "worker", failing);
     }
 
     fn read_backups(&mut self, node: &Node) {

@@ -13,6 +13,7 @@ use elastickv_store::{Group, HostNode, Store, StoreError};
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::worker::WorkerStatus;
 use elastickv_txn::{AdmissionCheck, AdmissionError};
 use elastickv_types::{FullNodeId, GroupId};
 use tonic::Status;
@@ -132,6 +133,15 @@ impl ServingState {
 }
 
 impl Node {
+    /// The background workers of this node and of its replicas.
+    pub fn workers(&self) -> Vec<WorkerStatus> {
+        let mut workers = self.store.supervisor().workers();
+        for replica in self.store.groups().all() {
+            workers.extend(replica.group().supervisor().workers());
+        }
+        workers
+    }
+
     pub fn me(&self) -> FullNodeId {
         self.config.node_name.full_id()
     }

@@ -8,6 +8,7 @@ use elastickv_fsm::ClusterVersion;
 use elastickv_lifecycle::{Operations, RaiseVersionError};
 use elastickv_proto::v1;
 use elastickv_proto::v1::cluster_server::Cluster;
+use elastickv_sys::worker::WorkerStatus;
 use elastickv_txn::DigestPosition;
 use elastickv_types::{LogIndex, Timestamp};
 use tonic::{Code, Request, Response, Status};
@@ -93,6 +94,10 @@ fn cluster_time(node: &Node) -> Timestamp {
     groups.iter().map(|group| group.group().timestamps().promised()).fold(clock.now(), Timestamp::max)
 }
 
+fn failing_worker(WorkerStatus { name, group, last_error }: WorkerStatus) -> Option<v1::FailingWorker> {
+    Some(v1::FailingWorker { name: name.to_owned(), group, last_error: last_error? })
+}
+
 #[tonic::async_trait]
 impl Cluster for ClusterService {
     async fn describe(&self, _request: Request<v1::DescribeRequest>) -> RpcResult<v1::DescribeResponse> {
@@ -122,6 +127,7 @@ impl Cluster for ClusterService {
             certificates_rejected,
             catalog_version: node.store.groups().catalog().version.get(),
             unreachable_members: node.store.unreachable_members().iter().map(ToString::to_string).collect(),
+            failing_workers: node.workers().into_iter().filter_map(failing_worker).collect(),
             cluster_time_ms: cluster_time(node).unix_ms(),
             cluster_version: node.control_group().applied().state.cluster_version().0,
         }))

@@ -27,3 +27,4 @@ pub mod simulation;
 pub mod supervisor;
 pub mod task;
 pub mod token_bucket;
+pub mod worker;

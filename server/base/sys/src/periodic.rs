@@ -52,14 +52,6 @@ pub fn sleep(duration: Duration) -> Sleep {
     tokio::time::sleep_until(deadline(duration))
 }
 
-/// Calls `work` with a clone of `context` after each pause of `interval`. Never returns.
-pub async fn repeat<C: Clone, F: Future<Output = ()>>(interval: Duration, context: C, work: fn(C) -> F) {
-    loop {
-        sleep(interval).await;
-        work(context.clone()).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::{periodic, task};
+use crate::task;
+use crate::worker::{Worker, WorkerError, WorkerRegistry, WorkerStatus};
 
 /// The background tasks of a node or of a group, and its first fault. A panic of a task is a fault.
 ///
@@ -18,9 +19,16 @@ struct SupervisorState {
     /// Each running task has one receiver.
     is_cancelled: watch::Sender<bool>,
     fault: watch::Sender<Option<String>>,
+    /// `None` for the supervisor of a node.
+    group: Option<u64>,
+    workers: WorkerRegistry,
 }
 
 impl Supervisor {
+    pub fn of_group(group: u64) -> Self {
+        Self(Arc::new(SupervisorState { group: Some(group), ..SupervisorState::default() }))
+    }
+
     pub fn start(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
         let mut is_cancelled = self.0.is_cancelled.subscribe();
         let supervisor = self.clone();
@@ -34,13 +42,22 @@ impl Supervisor {
         });
     }
 
-    /// Calls `work` with a clone of `context` after each pause of `interval`.
-    pub fn repeat<C, F>(&self, name: &'static str, interval: Duration, context: C, work: fn(C) -> F)
+    /// Starts a worker that runs a round with a clone of `context` after each pause of `interval`.
+    pub fn repeat<C, F>(&self, name: &'static str, interval: Duration, context: C, round: fn(C) -> F)
     where
         C: Clone + Send + 'static,
-        F: Future<Output = ()> + Send + 'static,
+        F: Future<Output = Result<(), WorkerError>> + Send + 'static,
     {
-        self.start(name, periodic::repeat(interval, context, work));
+        self.start(name, self.worker(name).repeat(interval, context, round));
+    }
+
+    /// Creates a worker for a task that chooses its own pauses.
+    pub fn worker(&self, name: &'static str) -> Worker {
+        self.0.workers.add(name, self.0.group)
+    }
+
+    pub fn workers(&self) -> Vec<WorkerStatus> {
+        self.0.workers.statuses()
     }
 
     /// Records a fault, unless there already is one, and cancels all tasks.
@@ -97,7 +114,7 @@ mod tests {
         let supervisor = Supervisor::default();
         let resource = Arc::new(());
         hold(&supervisor, resource.clone());
-        supervisor.repeat("repeat", Duration::ZERO, resource.clone(), |_| async {});
+        supervisor.repeat("repeat", Duration::ZERO, resource.clone(), |_| async { Ok(()) });
         tokio::task::yield_now().await;
         assert!(Arc::strong_count(&resource) >= 3);
         supervisor.stop().await;

@@ -3,6 +3,7 @@
 use elastickv_consensus::GroupError;
 use elastickv_fsm::RangeRejection;
 use elastickv_store::StoreError;
+use elastickv_sys::worker::WorkerError;
 use elastickv_txn::WriteError;
 use elastickv_types::{GroupId, NodeName};
 
@@ -45,5 +46,15 @@ impl From<WriteError> for RangesError {
 impl From<GroupError> for RangesError {
     fn from(error: GroupError) -> Self {
         WriteError::Group(error).into()
+    }
+}
+
+impl From<RangesError> for WorkerError {
+    fn from(error: RangesError) -> Self {
+        match error {
+            RangesError::Store(error) => error.into(),
+            // The status of the placement shows these errors.
+            _ => Self { message: error.to_string(), is_transient: true },
+        }
     }
 }

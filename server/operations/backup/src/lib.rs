@@ -19,6 +19,7 @@ use elastickv_kek::Kek;
 use elastickv_ranges::Balancer;
 use elastickv_repository::{BackupError, ErrorKind, Result};
 use elastickv_store::{NameHash, Store};
+use elastickv_sys::worker::Worker;
 use elastickv_types::{ClusterId, GroupId, NodeName, Span, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -91,6 +92,10 @@ impl Backups {
 
     fn store(&self) -> &Store {
         &self.parts.store
+    }
+
+    fn worker(&self, name: &'static str) -> Worker {
+        self.store().groups().control().group().worker(name)
     }
 
     fn now(&self) -> Timestamp {

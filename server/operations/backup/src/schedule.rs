@@ -132,6 +132,10 @@ impl Backups {
 
     async fn repeat(self: &Arc<Self>, work: Work, schedule: &Schedule, progress: &Progress) -> Infallible {
         let (mut changes, mut has_warned) = (self.changes.subscribe(), false);
+        let worker = self.worker(match work {
+            Work::Increments => "backup increments",
+            Work::FullCopies => "full backups",
+        });
         let options = CopyOptions { progress, rate: None, patience: PATIENCE };
         loop {
             changes.mark_unchanged();
@@ -146,12 +150,12 @@ impl Backups {
                     "garbage collection no longer waits for the scheduled backups; they will have a gap"
                 );
             }
-            match result {
-                Ok(due) => {
+            match worker.record_round(result) {
+                Some(due) => {
                     let pause = Duration::from_millis(due.unix_ms().saturating_sub(self.now().unix_ms()));
                     drop(timeout(pause.min(MAX_IDLE_TIME), changes.changed()).await);
                 }
-                Err(_) => sleep(schedule.every.min(MAX_FAILURE_PAUSE)).await,
+                None => sleep(schedule.every.min(MAX_FAILURE_PAUSE)).await,
             }
         }
     }
@@ -161,10 +165,6 @@ impl Backups {
         let known = self.state().problems.get(work as usize).cloned().flatten();
         if known.map(|error| error.kind) == problem.map(|error| error.kind) {
             return;
-        }
-        match problem {
-            Some(error) => tracing::warn!(?work, %error, "the scheduled backup fails"),
-            None => tracing::info!(?work, "the scheduled backup works again"),
         }
         let record = |state: &mut BackupState| {
             state.problems.get_mut(work as usize).into_iter().for_each(|slot| *slot = problem.cloned());

@@ -1,6 +1,7 @@
 //! The errors of backups and restores. Their texts contain no keys of users, no values and no credentials.
 
 use elastickv_kek::KekError;
+use elastickv_sys::worker::WorkerError;
 use serde::{Deserialize, Serialize};
 
 /// The name of each variant is the stable reason that clients see.
@@ -65,5 +66,12 @@ impl From<KekError> for BackupError {
             _ if error.is_transient() => ErrorKind::KekUnavailable.with(error),
             _ => ErrorKind::KekRefused.with(error),
         }
+    }
+}
+
+/// An unavailable target or KEK counts as permanent, because the cluster cannot repair it.
+impl From<BackupError> for WorkerError {
+    fn from(error: BackupError) -> Self {
+        Self { message: error.message, is_transient: error.kind == ErrorKind::GroupUnavailable }
     }
 }

@@ -1,5 +1,10 @@
-//! The background work on buckets. It runs on the leader of the directory's group. The rows show which work is left, so
-//! a new leader continues it.
+//! The background work on buckets. Two workers visit all buckets in each round:
+//!
+//! - The *sweep* deletes the chunks that no object uses, measures each bucket, and forgets deleted buckets.
+//! - The *expiry* applies the lifecycle rules, and ends abandoned uploads.
+//!
+//! Both run on the leader of the group that serves the directory of buckets. The rows show which work is left, so a new
+//! leader continues it. An error in one bucket does not stop the work on the others.
 
 use std::collections::{HashMap, HashSet};
 use std::future::ready;
@@ -8,13 +13,14 @@ use std::time::Duration;
 
 use elastickv_aws::Mode;
 use elastickv_store::{Group, UNRESTRICTED};
+use elastickv_sys::worker::{Worker, WorkerError, paced};
 use elastickv_types::GroupId;
 use elastickv_types::key_spaces::S3_DIRECTORY;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 use crate::service::S3Service;
 use crate::settings::{DAY_MS, LifecycleRule, Setting};
 use crate::storage::{
@@ -32,46 +38,39 @@ const CONCURRENT_BUCKETS: usize = 4;
 const LISTED_BUCKETS: usize = 10_000;
 
 pub fn start(service: Arc<S3Service>) {
-    service
-        .port
-        .store
-        .clone()
-        .while_leading("S3 buckets", move |group| work_while_serving(service.clone(), group));
+    let store = service.port.store.clone();
+    store.while_leading("S3 buckets", move |group| work_while_serving(service.clone(), group));
 }
 
 async fn work_while_serving(service: Arc<S3Service>, group: Arc<Group>) {
-    loop {
-        group.wait_until_serving(S3_DIRECTORY, true).await;
-        // Only the node that measures the buckets must report them.
-        let _measurements = scopeguard::guard((), |()| service.settings.statistics.buckets.lock().clear());
-        tokio::select! {
-            () = group.wait_until_serving(S3_DIRECTORY, false) => {}
-            () = sweep_regularly(&service) => {}
-            () = expire_regularly(&service, &group) => {}
-        }
+    let work = || async {
+        tokio::join!(sweep_regularly(&service, &group), expire_regularly(&service, &group));
+    };
+    group.while_serving(S3_DIRECTORY, work).await;
+}
+
+/// The message may contain names and values, so only the code is reported.
+impl From<Error> for WorkerError {
+    fn from(error: Error) -> Self {
+        // A client can delete a bucket during a round.
+        let is_transient =
+            matches!(error.code, Code::ServiceUnavailable | Code::SlowDown | Code::NoSuchBucket);
+        Self { message: format!("{:?}", error.code), is_transient }
     }
 }
 
-fn report<T>(result: Result<T>) -> Option<T> {
-    result
-        .inspect_err(|error| tracing::debug!(?error, "a background task for S3 buckets was interrupted"))
-        .ok()
+/// Records a step, with the id of its bucket.
+fn record_step<T>(worker: &Worker, bucket: BucketId, result: Result<T>) -> Option<T> {
+    worker.record_step(result.map_err(|error| WorkerError::from(error).context(format!("bucket {bucket}"))))
 }
 
-async fn pause(service: &S3Service, began: Instant) {
+async fn pause_after_round(service: &S3Service, began: Instant) {
     let interval = Duration::from_millis(service.chunks.grace_ms() / SWEEPS_PER_LEASE);
     sleep((began.elapsed() * PAUSE_FACTOR).clamp(interval, MAX_PAUSE)).await;
 }
 
-/// Pauses after a step for as long as the step took, so that clients have at least half of the time.
-async fn paced<T>(step: impl Future<Output = T>) -> T {
-    let began = Instant::now();
-    let output = step.await;
-    sleep(began.elapsed().min(Duration::from_secs(1))).await;
-    output
-}
-
-async fn all_buckets(service: &S3Service) -> Vec<BucketSummary> {
+/// Includes the deleted buckets. Retries until it has the whole list, and each failed attempt counts as a round.
+async fn all_buckets(service: &S3Service, worker: &Worker) -> Vec<BucketSummary> {
     let mut buckets = Vec::<BucketSummary>::new();
     loop {
         let after = buckets.last().map(|last| last.name.clone()).unwrap_or_default();
@@ -82,8 +81,9 @@ async fn all_buckets(service: &S3Service) -> Vec<BucketSummary> {
             permissions: UNRESTRICTED.clone(),
             ..ListBuckets::default()
         };
-        let Some(page) = report(service.commands.run(request, Mode::StaleRead).await) else {
-            pause(service, Instant::now()).await;
+        let Some(page) = worker.record_step(service.commands.run(request, Mode::StaleRead).await) else {
+            worker.end_round();
+            pause_after_round(service, Instant::now()).await;
             continue;
         };
         let is_last = page.len() < LISTED_BUCKETS;
@@ -94,78 +94,111 @@ async fn all_buckets(service: &S3Service) -> Vec<BucketSummary> {
     }
 }
 
-async fn sweep_regularly(service: &S3Service) {
+async fn sweep_regularly(service: &S3Service, group: &Group) {
+    let worker = &group.group().worker("S3 sweep");
+    // Only the node that measures the buckets may report them.
+    let measurements = &service.settings.statistics.buckets;
+    let _clear = scopeguard::guard((), |()| measurements.lock().clear());
     loop {
         let began = Instant::now();
-        let unavailable = &Mutex::default();
-        let measured = stream::iter(all_buckets(service).await).map(|bucket| async move {
-            let usage = sweep_bucket(service, bucket.id, unavailable).await?;
-            if bucket.is_deleted {
-                report(service.commands.run(ForgetBucket(bucket.id), Mode::IdempotentWrite).await);
-            }
-            (!bucket.is_deleted).then(|| (bucket.id.to_string(), usage))
-        });
-        let measured = measured.buffer_unordered(CONCURRENT_BUCKETS).filter_map(ready).collect().await;
-        *service.settings.statistics.buckets.lock() = measured;
-        pause(service, began).await;
+        let sweep = BucketSweep { service, worker, unavailable: Mutex::default() };
+        let measured = stream::iter(all_buckets(service, worker).await)
+            .map(|bucket| sweep.visit_bucket(bucket))
+            .buffer_unordered(CONCURRENT_BUCKETS)
+            .filter_map(ready)
+            .collect()
+            .await;
+        *measurements.lock() = measured;
+        worker.end_round();
+        pause_after_round(service, began).await;
     }
 }
 
-/// Skips the groups that have failed during this sweep, because each call would wait for its timeout.
-async fn sweep_bucket(
-    service: &S3Service,
-    bucket: BucketId,
-    unavailable: &Mutex<HashSet<GroupId>>,
-) -> Option<BucketUsage> {
-    let mut total = Some(BucketUsage::default());
-    for (group, shards) in service.shards_by_group(bucket) {
-        let mut usage = None;
-        if !unavailable.lock().contains(&group) {
-            let result = sweep_shards(service, bucket, shards).await;
-            let is_unavailable = result.as_ref().is_err_and(|error| error.code == Code::ServiceUnavailable);
-            unavailable.lock().extend(is_unavailable.then_some(group));
-            usage = report(result);
-        }
-        total = total.zip(usage).map(|(total, usage)| total.plus(usage));
-    }
-    total
+/// One round of the sweep.
+struct BucketSweep<'a> {
+    service: &'a S3Service,
+    worker: &'a Worker,
+    /// The rest of the round skips these groups, because each call would wait for its timeout.
+    unavailable: Mutex<HashSet<GroupId>>,
 }
 
-async fn sweep_shards(service: &S3Service, bucket: BucketId, shards: Vec<u8>) -> Result<BucketUsage> {
-    let end = Instant::now() + DELETION_TIME;
-    loop {
-        let inspect = Inspect { bucket, shards: shards.clone(), finds_garbage: true };
-        let (usage, work) = service.commands.run(inspect, Mode::StaleRead).await?;
-        if work.is_empty() || Instant::now() >= end {
-            return Ok(usage);
+impl BucketSweep<'_> {
+    /// Returns the id and the usage of the bucket. `None` if the bucket is deleted, or if a group has not answered.
+    async fn visit_bucket(&self, bucket: BucketSummary) -> Option<(String, BucketUsage)> {
+        let mut total = Some(BucketUsage::default());
+        for (group, shards) in self.service.shards_by_group(bucket.id) {
+            let usage = self.visit_group(bucket.id, group, shards).await;
+            total = total.zip(usage).map(|(total, usage)| total.plus(usage));
         }
-        for deletion in work {
-            // A deletion also needs the groups of the chunks, so its failure says nothing about this group.
-            if report(paced(service.commands.run(deletion, Mode::IdempotentWrite)).await).is_none() {
+        let total = total?;
+        if bucket.is_deleted {
+            let forgotten = self.service.commands.run(ForgetBucket(bucket.id), Mode::IdempotentWrite).await;
+            record_step(self.worker, bucket.id, forgotten);
+            return None;
+        }
+        Some((bucket.id.to_string(), total))
+    }
+
+    async fn visit_group(&self, bucket: BucketId, group: GroupId, shards: Vec<u8>) -> Option<BucketUsage> {
+        if self.unavailable.lock().contains(&group) {
+            return None;
+        }
+        let result = self.delete_garbage(bucket, shards).await;
+        if result.as_ref().is_err_and(|error| error.code == Code::ServiceUnavailable) {
+            self.unavailable.lock().insert(group);
+        }
+        record_step(self.worker, bucket, result)
+    }
+
+    /// Returns the last measured usage of the shards.
+    async fn delete_garbage(&self, bucket: BucketId, shards: Vec<u8>) -> Result<BucketUsage> {
+        let commands = &self.service.commands;
+        let deadline = Instant::now() + DELETION_TIME;
+        loop {
+            let inspect = Inspect { bucket, shards: shards.clone(), finds_garbage: true };
+            let (usage, deletions) = commands.run(inspect, Mode::StaleRead).await?;
+            if deletions.is_empty() || Instant::now() >= deadline {
                 return Ok(usage);
             }
+            for deletion in deletions {
+                // A deletion also needs the groups of the chunks, so its failure says nothing about this group.
+                let deleted = paced(commands.run(deletion, Mode::IdempotentWrite)).await;
+                if record_step(self.worker, bucket, deleted).is_none() {
+                    return Ok(usage);
+                }
+            }
         }
     }
 }
 
-/// All periods end at midnight. So a shard needs one pass per day, and one after each change of its bucket.
+/// One visit of all shards of a bucket. It can take several rounds.
+///
+/// The periods of all rules end at midnight, so a bucket needs one pass per day, and one after each of its changes.
+struct ExpiryPass {
+    revision: u64,
+    day: u64,
+    shards_left: Vec<ShardId>,
+}
+
 async fn expire_regularly(service: &S3Service, group: &Group) {
-    // For each bucket: the revision and the day of its pass, and the shards that are left.
-    let mut passes = HashMap::new();
+    let worker = &group.group().worker("S3 expiry");
+    let mut passes = HashMap::<BucketId, ExpiryPass>::new();
     loop {
         let began = Instant::now();
         let day = group.clock().wall_time().unix_ms() / DAY_MS;
-        let running = stream::iter(all_buckets(service).await).map(|bucket| {
-            let pass = (bucket.revision, day);
-            let earlier = passes.remove(&bucket.id).filter(|(earlier, _)| *earlier == pass);
-            let mut left = earlier.map_or_else(|| Vec::from_iter(bucket.id.shards()), |(_, left)| left);
+        let running = stream::iter(all_buckets(service, worker).await).map(|bucket| {
+            let mut pass = match passes.remove(&bucket.id) {
+                Some(pass) if pass.revision == bucket.revision && pass.day == day => pass,
+                _ => ExpiryPass { revision: bucket.revision, day, shards_left: bucket.id.shards().collect() },
+            };
             async move {
-                report(expire(service, &bucket, &mut left).await);
-                (bucket.id, (pass, left))
+                record_step(worker, bucket.id, expire(service, &bucket, &mut pass.shards_left).await);
+                (bucket.id, pass)
             }
         });
         passes = running.buffer_unordered(CONCURRENT_BUCKETS).collect().await;
-        pause(service, began).await;
+        worker.end_round();
+        pause_after_round(service, began).await;
     }
 }
 
@@ -176,7 +209,9 @@ async fn expire(service: &S3Service, summary: &BucketSummary, left: &mut Vec<Sha
     let mut revision = summary.revision;
     if summary.has_lifecycle && !left.is_empty() {
         let bucket = commands.run(GetBucket(summary.id), Mode::Read).await?;
-        rules = bucket.documents.get(&Setting::Lifecycle).map_or(Ok(rules), LifecycleRule::all_of)?;
+        if let Some(document) = bucket.documents.get(&Setting::Lifecycle) {
+            rules = LifecycleRule::all_of(document)?;
+        }
         revision = bucket.revision;
     }
     while let Some(&shard) = left.first() {
@@ -185,7 +220,7 @@ async fn expire(service: &S3Service, summary: &BucketSummary, left: &mut Vec<Sha
         while let Some(cursor) = next {
             let step =
                 Expire { shard, revision, rules: rules.clone(), cursor, grace_ms: service.chunks.grace_ms() };
-            // Most steps change nothing, and so need not delay the writes of clients.
+            // Most steps change nothing. A read finds that out without delaying the writes of clients.
             let needs_write;
             (needs_write, next) = paced(commands.run(step.clone(), Mode::Read)).await?;
             if needs_write {

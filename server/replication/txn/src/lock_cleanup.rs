@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use elastickv_consensus::GroupHandle;
 use elastickv_fsm::{KeyLock, UnixMillis};
+use elastickv_sys::worker::WorkerError;
 
 use crate::clock::HybridClock;
 use crate::proposer::Proposer;
-use crate::steps::TransactionStep;
+use crate::steps::{TransactionStep, TransactionStepError};
+use crate::write::WriteError;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -24,13 +26,16 @@ pub fn start(group: &GroupHandle, clock: HybridClock, proposer: Proposer) {
     );
 }
 
-async fn roll_back_expired((group, clock, proposer): (GroupHandle, HybridClock, Proposer)) {
+async fn roll_back_expired(
+    (group, clock, proposer): (GroupHandle, HybridClock, Proposer),
+) -> Result<(), WorkerError> {
     while let Some(KeyLock { start_ts, expires_at }) = group.locked().first
         && expires_at <= UnixMillis::new(clock.now().unix_ms())
     {
-        // Errors are usually temporary, such as a full disk. Retry at the next interval.
-        if proposer.step(TransactionStep::RollBack { start_ts }).await.is_err() {
-            break;
+        if let Err(error) = proposer.step(TransactionStep::RollBack { start_ts }).await {
+            let is_damage = matches!(error, TransactionStepError::Write(WriteError::Damaged(_)));
+            return Err(WorkerError { message: error.to_string(), is_transient: !is_damage });
         }
     }
+    Ok(())
 }

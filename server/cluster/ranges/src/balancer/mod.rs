@@ -148,6 +148,7 @@ impl Balancer {
     async fn run(self: Arc<Self>) {
         let BalancerParts { store, wake, .. } = &*self.parts;
         let heartbeat = self.parts.control().config().heartbeat;
+        let worker = self.parts.control().worker("balancer");
         let mut pause = heartbeat;
         let _forget_term = scopeguard::guard((), |()| drop(self.leader.lock().take()));
         while !store.is_stopping() {
@@ -157,10 +158,8 @@ impl Balancer {
                 Err(_) => (pause + heartbeat / 2).min(heartbeat * HEARTBEATS_PER_IDLE_ROUND),
             };
             let catalog = store.groups().catalog();
-            if (catalog.placement.is_some() || !catalog.groups.is_empty())
-                && let Err(error) = self.round().await
-            {
-                tracing::debug!(%error, "the balancer has skipped a round");
+            if catalog.placement.is_some() || !catalog.groups.is_empty() {
+                worker.record_round(self.round().await);
             }
         }
     }

@@ -17,13 +17,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// One log entry deletes this much. Each replica reads the rows while it applies the entry, which delays other writes.
 const CHUNK_ROWS: usize = 4096;
 const CHUNK_BYTES: usize = 16 << 20;
+
 /// Runs while this node leads the group.
 pub(super) async fn clear_regularly(store: Store, group: Arc<Group>) {
+    let worker = group.group().worker("moved rows");
     loop {
         periodic::sleep(CHECK_INTERVAL).await;
-        if let Err(error) = cancel_ended_import(&store, &group).await.and(clear(&group, &Span::ALL).await) {
-            tracing::debug!(group = group.id().get(), %error, "cannot delete moved rows yet");
-        }
+        worker.record_step(cancel_ended_import(&store, &group).await);
+        worker.record_round(clear(&group, &Span::ALL).await);
     }
 }
 

@@ -11,6 +11,7 @@ use elastickv_consensus::EraseError;
 use elastickv_fsm::Ownership;
 use elastickv_store::{Group, Store};
 use elastickv_sys::periodic;
+use elastickv_sys::worker::Worker;
 use elastickv_txn::{AdmissionError, DiskUse};
 use elastickv_types::{GroupId, SpanSet};
 use tokio::time::{Instant, timeout};
@@ -53,27 +54,26 @@ fn needed_keys(ownership: &Ownership) -> SpanSet {
 }
 
 pub(super) async fn reclaim_regularly(store: Store) {
-    let mut replicas = BTreeMap::<GroupId, DiskContents>::new();
+    let mut replicas = BTreeMap::<GroupId, (DiskContents, Worker)>::new();
     loop {
         replicas.retain(|id, _| store.groups().by_id(*id).is_some());
         let ids: Vec<_> = store.groups().all().into_iter().map(|group| group.id()).collect();
         for id in ids {
             let Some(group) = store.groups().by_id(id) else { continue };
             let ownership = group.group().applied().state.ownership;
-            let contents = replicas.entry(id).or_insert_with(|| DiskContents::new(&ownership));
+            let (contents, worker) = replicas.entry(id).or_insert_with(|| {
+                (DiskContents::new(&ownership), group.group().worker("disk space of moved rows"))
+            });
             if !contents.observe(&ownership) {
                 continue;
             }
             let began = Instant::now();
-            let pause = match reclaim(&group).await {
-                Ok(()) => {
+            let pause = match worker.record_round(reclaim(&group).await) {
+                Some(()) => {
                     contents.keys = needed_keys(&ownership);
                     MIN_PAUSE
                 }
-                Err(error) => {
-                    tracing::warn!(group = id.get(), %error, "cannot free the disk space of moved rows yet");
-                    FAILURE_BACKOFF
-                }
+                None => FAILURE_BACKOFF,
             };
             contents.not_before = Instant::now() + pause.max(began.elapsed() * PAUSE_FACTOR);
         }

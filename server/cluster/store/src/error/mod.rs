@@ -10,6 +10,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use elastickv_consensus::GroupError;
+use elastickv_sys::worker::WorkerError;
 use elastickv_txn::{LimitError, MemoryExhausted, ReadFailure, TransactionStepError, WriteError};
 use elastickv_types::FullNodeId;
 use serde::{Deserialize, Serialize};
@@ -155,6 +156,14 @@ impl StoreError {
             Self::Read(ReadFailure::Group(error)) | Self::Write(WriteError::Group(error)) => Some(error),
             _ => None,
         }
+    }
+}
+
+impl From<StoreError> for WorkerError {
+    fn from(error: StoreError) -> Self {
+        let is_permanent =
+            matches!(error.kind(), ErrorKind::Denied | ErrorKind::Invalid | ErrorKind::Damaged);
+        Self { message: error.to_string(), is_transient: !is_permanent }
     }
 }
 

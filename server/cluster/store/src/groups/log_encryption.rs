@@ -31,7 +31,8 @@ pub(super) fn start(groups: &Arc<Groups>, group: &Arc<Group>, timeout: Duration)
                 groups.encrypt_new_group(&group).await?;
                 groups.raise_key_floor(&group).await
             };
-            drop(tokio::time::timeout(timeout, follow).await);
+            let followed = tokio::time::timeout(timeout, follow).await;
+            Ok(followed.map_err(|_| StoreError::outcome_unknown())??)
         },
     );
 }

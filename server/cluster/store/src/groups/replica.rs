@@ -101,8 +101,19 @@ impl Group {
         ownership.owned.iter().find_map(|span| span.keys().intersection(keys)).map(|common| common.to_span())
     }
 
+    /// Starts `work` each time this group begins to serve `key`. Cancels it when the key moves away or is restored.
+    pub async fn while_serving<F: Future<Output = ()>>(&self, key: &[u8], work: impl Fn() -> F) {
+        loop {
+            self.wait_until_serving(key, true).await;
+            tokio::select! {
+                () = work() => self.wait_until_serving(key, false).await,
+                () = self.wait_until_serving(key, false) => {}
+            }
+        }
+    }
+
     /// Waits until this replica serves a key, or until it no longer does.
-    pub async fn wait_until_serving(&self, key: &[u8], is_serving: bool) {
+    async fn wait_until_serving(&self, key: &[u8], is_serving: bool) {
         let served =
             self.group().wait_for_state(|state| state.ownership.serves(KeySet::Key(key)) == is_serving);
         // If the group has failed, its supervisor cancels the caller.

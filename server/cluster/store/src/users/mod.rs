@@ -88,8 +88,11 @@ impl UserRegistry {
 
     /// While the group of the users is down, the node keeps its copy. So the keys of other groups stay available.
     async fn load_regularly(self) {
+        let worker = self.kv.router().supervisor().worker("users");
         loop {
-            if self.load(Consistency::Linearizable).await.is_err() && !self.users().is_loaded() {
+            let loaded = self.load(Consistency::Linearizable).await;
+            worker.record_round(loaded.and_then(|table| table.check_complete()));
+            if !self.users().is_loaded() {
                 drop(self.load(Consistency::Stale).await);
             }
             periodic::sleep(if self.users().is_loaded() { CHECK_INTERVAL } else { FIRST_LOAD_INTERVAL })

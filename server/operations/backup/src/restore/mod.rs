@@ -160,6 +160,7 @@ impl Backups {
 
     pub(crate) async fn run_restores(self: Arc<Self>) {
         self.wait_until_ready().await;
+        let worker = self.worker("restore");
         let mut changes = self.changes.subscribe();
         loop {
             changes.mark_unchanged();
@@ -175,8 +176,7 @@ impl Backups {
                 () = self.wait_for_state(has_changed) => Ok(()),
             };
             job.set_obstacle(advanced.as_ref().err());
-            if let Err(error) = advanced {
-                tracing::warn!(%error, "a restore cannot continue yet; its keys stay unavailable");
+            if worker.record_round(advanced).is_none() {
                 sleep(MAX_RETRY_PAUSE).await;
             }
             match self.state().last_restore.filter(|(id, _)| *id == restore.job) {

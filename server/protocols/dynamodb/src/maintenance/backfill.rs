@@ -1,6 +1,6 @@
 //! Adds the existing items to a new index. Meanwhile, the writes of clients already maintain the whole index.
 
-use super::Worker;
+use super::TaskRunner;
 use super::step::Step;
 use crate::error::Result;
 use crate::storage::{Database, DatasetId};
@@ -15,10 +15,10 @@ pub fn advance(db: &Database<'_>, table: &Table, index: &Index) -> Result<Option
     Ok(step.next(table).map(|key| Backfill { after: Some(item_to_json(&key)) }))
 }
 
-pub(super) async fn run(worker: &Worker<'_>, table: &str, index: DatasetId) -> Result<()> {
+pub(super) async fn run(runner: &TaskRunner<'_>, table: &str, index: DatasetId) -> Result<()> {
     loop {
         let table = table.to_owned();
-        if !worker.write(move |db| advance_and_save(db, &table, index)).await? {
+        if !runner.write(move |db| advance_and_save(db, &table, index)).await? {
             return Ok(());
         }
     }

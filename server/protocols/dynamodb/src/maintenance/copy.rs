@@ -15,7 +15,7 @@ use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::Worker;
+use super::TaskRunner;
 use super::step::{STEP_ITEMS, Step};
 use crate::error::{Error, Exception, Result};
 use crate::storage::{Database, DatasetId, RecordKind, parse_item};
@@ -81,22 +81,22 @@ pub fn find(db: &Database<'_>, target: DatasetId) -> Result<Option<Job>> {
     db.record(RecordKind::Copy, &target.to_string())
 }
 
-pub(super) async fn run(worker: &Worker<'_>, target: DatasetId) -> Result<()> {
+pub(super) async fn run(runner: &TaskRunner<'_>, target: DatasetId) -> Result<()> {
     let found =
-        worker.read(Freshness::Acknowledged, move |db| Ok((find(db, target)?, db.shared.gc_retention)));
+        runner.read(Freshness::Acknowledged, move |db| Ok((find(db, target)?, db.shared.gc_retention)));
     let (Some(job), gc_retention) = found.await? else { return Ok(()) };
-    if job.is_from_another_cluster(&worker.operations.store).await? {
-        return abandon(worker, target, "it has begun in the cluster that this one was restored from").await;
+    if job.is_from_another_cluster(&runner.operations.store).await? {
+        return abandon(runner, target, "it has begun in the cluster that this one was restored from").await;
     }
     tokio::select! {
-        result = job.copy_pages(worker) => result,
-        () = job.hold(&worker.operations.store, gc_retention.min(MAX_LEASE) / RENEWALS_PER_LEASE) => Ok(()),
+        result = job.copy_pages(runner) => result,
+        () = job.hold(&runner.operations.store, gc_retention.min(MAX_LEASE) / RENEWALS_PER_LEASE) => Ok(()),
     }
 }
 
-async fn abandon(worker: &Worker<'_>, target: DatasetId, error: impl std::fmt::Display) -> Result<()> {
+async fn abandon(runner: &TaskRunner<'_>, target: DatasetId, error: impl std::fmt::Display) -> Result<()> {
     tracing::warn!(%error, %target, "deleting a DynamoDB backup or restore that cannot be completed");
-    worker.write(move |db| find(db, target)?.map_or(Ok(()), |job| job.abandon(db))).await
+    runner.write(move |db| find(db, target)?.map_or(Ok(()), |job| job.abandon(db))).await
 }
 
 impl Job {
@@ -108,15 +108,15 @@ impl Job {
         Ok(secret.found.is_some_and(|secret| secret.commit_ts > self.at))
     }
 
-    async fn copy_pages(&self, worker: &Worker<'_>) -> Result<()> {
+    async fn copy_pages(&self, runner: &TaskRunner<'_>) -> Result<()> {
         let (target, mut next) = (self.target, Some(Bytes::from(self.next.clone())));
         while let Some(start) = next {
-            let read = async { Ok(self.scan(&worker.operations.store, start, PAGE_ITEMS, None).await) };
-            let page = match worker.step(read).await? {
+            let read = async { Ok(self.scan(&runner.operations.store, start, PAGE_ITEMS, None).await) };
+            let page = match runner.step(read).await? {
                 Ok(page) => Arc::new(page),
                 // A read has this kind of error only if garbage collection has passed its timestamp.
                 Err(error) if error.kind() == ErrorKind::Conflict => {
-                    return abandon(worker, target, error).await;
+                    return abandon(runner, target, error).await;
                 }
                 Err(error) => return Err(error.into()),
             };
@@ -125,7 +125,7 @@ impl Job {
                 find(db, target)?.map_or(Ok(Progress::Ended), |job| job.write(db, &page))
             };
             loop {
-                match worker.write(write.clone()).await? {
+                match runner.write(write.clone()).await? {
                     Progress::SamePage => {}
                     Progress::NextPage => break,
                     Progress::Ended => return Ok(()),

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_store::Freshness;
+use elastickv_sys::worker::Worker;
 use tokio::time::sleep;
 
-use super::Worker;
+use super::TaskRunner;
 use super::step::Step;
 use crate::error::{Error, Result};
 use crate::storage::{Database, DatasetId};
@@ -26,25 +27,30 @@ const MAX_SCAN_PAUSE: Duration = Duration::from_secs(3600);
 
 /// Runs until the table is deleted or has no TTL attribute. If an item cannot be read or deleted, the task fails
 /// after the scan.
-pub(super) async fn run(worker: &Worker<'_>, name: &str, dataset: DatasetId) -> Result<()> {
+pub(super) async fn run(
+    runner: &TaskRunner<'_>,
+    worker: &Worker,
+    name: &str,
+    dataset: DatasetId,
+) -> Result<()> {
     let (mut after, mut scanned, mut failure) = (None, 0_u32, None);
     loop {
         let (owned_name, start) = (name.to_owned(), after.take());
-        let read = worker.read(Freshness::Stale, move |db| {
+        let read = runner.read(Freshness::Stale, move |db| {
             let table = table_with_ttl(db, &owned_name, dataset)?;
             table.map(|table| Ok((Step::read_undamaged(db, &table, start.as_ref())?, table))).transpose()
         });
-        let Some(((step, damage), table)) = worker.step(read).await? else { return Ok(()) };
+        let Some(((step, damage), table)) = runner.step(read).await? else { return Ok(()) };
         failure = damage.or(failure);
         (after, scanned) = (step.next(&table), scanned.saturating_add(step.items.len() as u32));
 
         // In an idle cluster, the time of a stale snapshot does not advance.
-        let now_ms = worker.home.group.clock().wall_time().unix_ms();
+        let now_ms = runner.home.group.clock().wall_time().unix_ms();
         let expired: Vec<Item> =
             step.items.into_iter().filter(|item| is_expired(&table, item, now_ms)).collect();
         let delete = |items: Vec<Item>| {
             let table = table.clone();
-            worker.write(move |db| delete_expired(db, &table, &items))
+            runner.write(move |db| delete_expired(db, &table, &items))
         };
         match expired.is_empty() {
             true => sleep(STEP_PAUSE).await,
@@ -54,6 +60,7 @@ pub(super) async fn run(worker: &Worker<'_>, name: &str, dataset: DatasetId) -> 
             sleep(MAX_SCAN_PAUSE.min(MIN_SCAN_PAUSE + SCAN_PAUSE_PER_ITEM * std::mem::take(&mut scanned)))
                 .await;
             failure.take().map_or(Ok(()), Err)?;
+            worker.end_round();
         }
     }
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_store::{Freshness, Group, Home, ReadPace, Transaction, Work};
+use elastickv_sys::worker::{Worker, WorkerError};
 use elastickv_types::key_spaces::DYNAMODB_DEFINITIONS;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -20,7 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::executor::{RunOperation, lost_response};
 use crate::storage::{Database, DatasetId, RecordKind};
 use crate::table::Table;
@@ -52,7 +53,7 @@ enum Task {
     Cleanup(DatasetId),
 }
 
-struct Worker<'a> {
+struct TaskRunner<'a> {
     operations: &'a RunOperation,
     home: Home<'a>,
     turn: Mutex<()>,
@@ -65,47 +66,56 @@ pub fn start(operations: Arc<RunOperation>) {
 
 async fn work_while_serving(operations: Arc<RunOperation>, group: Arc<Group>) {
     let home = Home { group: &group, partition: DYNAMODB_DEFINITIONS };
-    let worker = Worker { operations: &operations, home, turn: Mutex::new(()) };
-    loop {
-        group.wait_until_serving(home.partition, true).await;
-        tokio::select! {
-            () = worker.lead() => {}
-            () = group.wait_until_serving(home.partition, false) => {}
+    let runner = TaskRunner { operations: &operations, home, turn: Mutex::new(()) };
+    group.while_serving(home.partition, || runner.lead()).await;
+}
+
+/// The message may contain attribute values, so only the exception is reported.
+impl From<Error> for WorkerError {
+    fn from(error: Error) -> Self {
+        Self { message: error.exception.name(), is_transient: error.is_temporary() }
+    }
+}
+
+/// A damaged record is an error in the list, so that it does not stop the work on all other tables.
+fn find_tasks(db: &Database<'_>) -> Result<Vec<Result<Task>>> {
+    let mut tasks = Vec::new();
+    for table in records(db, RecordKind::Table) {
+        match table? {
+            Ok(table) => tasks.extend(tasks_of_table(table).into_iter().map(Ok)),
+            Err(damage) => tasks.push(Err(damage)),
         }
     }
-}
-
-fn find_tasks(db: &Database<'_>) -> Result<Vec<Task>> {
-    let mut tasks = Vec::new();
-    for table in readable_records(db, RecordKind::Table) {
-        let Table { name, dataset, indexes, settings, .. } = table?;
-        let incomplete = indexes.iter().filter(|index| index.backfill.is_some());
-        tasks.extend(incomplete.map(|index| Task::Backfill { table: name.clone(), index: index.dataset }));
-        tasks.extend(settings.ttl_attribute.map(|_| Task::Expiry { table: name, dataset }));
+    for job in records(db, RecordKind::Copy) {
+        tasks.push(job?.map(|copy::Job { target, .. }| Task::Copy { target }));
     }
-    let copies = readable_records(db, RecordKind::Copy)
-        .map(|job| job.map(|copy::Job { target, .. }| Task::Copy { target }));
-    let cleanups =
-        readable_records(db, RecordKind::DroppedDataset).take(MAX_CLEANUPS).map(|id| id.map(Task::Cleanup));
-    tasks.into_iter().map(Ok).chain(copies).chain(cleanups).collect()
+    for dataset in records(db, RecordKind::DroppedDataset).take(MAX_CLEANUPS) {
+        tasks.push(dataset?.map(Task::Cleanup));
+    }
+    Ok(tasks)
 }
 
-/// Skips damaged records, so that one of them does not stop the work on all other tables.
-fn readable_records<T: DeserializeOwned>(
+fn tasks_of_table(Table { name, dataset, indexes, settings, .. }: Table) -> Vec<Task> {
+    let incomplete = indexes.iter().filter(|index| index.backfill.is_some());
+    let backfills = incomplete.map(|index| Task::Backfill { table: name.clone(), index: index.dataset });
+    let expiry = settings.ttl_attribute.map(|_| Task::Expiry { table: name.clone(), dataset });
+    backfills.chain(expiry).collect()
+}
+
+/// The outer error is temporary, and ends the search. The inner error concerns only one record.
+fn records<T: DeserializeOwned>(
     db: &Database<'_>,
     kind: RecordKind,
-) -> impl Iterator<Item = Result<T>> {
-    db.records(kind, None).filter(move |record| match record {
-        Err(error) if !error.is_temporary() => {
-            tracing::warn!(?kind, ?error, "the background work for DynamoDB tables skips a record");
-            false
-        }
-        _ => true,
+) -> impl Iterator<Item = Result<Result<T>>> {
+    db.records(kind, None).map(|record| match record {
+        Err(error) if error.is_temporary() => Err(error),
+        record => Ok(record),
     })
 }
 
-impl Worker<'_> {
+impl TaskRunner<'_> {
     async fn lead(&self) {
+        let worker = self.home.group.group().worker("DynamoDB tables");
         let (mut started, mut running) = (HashSet::new(), FuturesUnordered::new());
         let (mut next_search, mut pause) = (Instant::now(), CHECK_INTERVAL);
         // A stale read never writes to the Raft log, so a cluster without tables stays idle.
@@ -113,8 +123,11 @@ impl Worker<'_> {
         loop {
             if next_search <= Instant::now() {
                 let found = self.read(std::mem::replace(&mut freshness, Freshness::Stale), find_tasks).await;
-                let new = found.into_iter().flatten().filter(|task| started.insert(task.clone()));
+                let found = worker.record_step(found).into_iter().flatten();
+                let readable = found.filter_map(|task| worker.record_step(task));
+                let new = readable.filter(|task| started.insert(task.clone()));
                 running.extend(new.map(|task| self.perform(task)));
+                worker.end_round();
                 (next_search, pause) = (Instant::now() + pause, MAX_SEARCH_PAUSE.min(2 * pause));
                 continue;
             }
@@ -135,15 +148,13 @@ impl Worker<'_> {
     }
 
     async fn perform(&self, task: Task) -> Task {
+        let worker = self.home.group.group().worker("DynamoDB tasks");
         let mut pause = CHECK_INTERVAL;
-        while let Err(error) = self.attempt(&task).await {
-            if error.is_temporary() || self.operations.store.is_stopping() {
-                tracing::debug!(?task, ?error, "a background task for DynamoDB tables was interrupted");
+        while let Err(error) = self.attempt(&task, &worker).await {
+            let is_interrupted = error.is_temporary() || self.operations.store.is_stopping();
+            worker.record_round::<()>(Err(WorkerError::from(error).context(format!("{task:?}"))));
+            if is_interrupted {
                 break;
-            }
-            // The first failure may be an unknown outcome after a leader change.
-            if pause > CHECK_INTERVAL {
-                tracing::warn!(?task, ?error, retry_in = ?pause, "a background task for DynamoDB tables keeps failing");
             }
             sleep(pause).await;
             pause = MAX_RETRY_PAUSE.min(2 * pause);
@@ -151,10 +162,10 @@ impl Worker<'_> {
         task
     }
 
-    async fn attempt(&self, task: &Task) -> Result<()> {
+    async fn attempt(&self, task: &Task, worker: &Worker) -> Result<()> {
         match task {
             Task::Backfill { table, index } => backfill::run(self, table, *index).await,
-            Task::Expiry { table, dataset } => expiry::run(self, table, *dataset).await,
+            Task::Expiry { table, dataset } => expiry::run(self, worker, table, *dataset).await,
             Task::Copy { target } => copy::run(self, *target).await,
             Task::Cleanup(dataset) => self.clean_up(*dataset).await,
         }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroUsize;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use elastickv_sys::periodic;
 use elastickv_types::{Span, millis};
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::EventFlags;
 use crate::executor::SharedState;
@@ -38,6 +39,7 @@ pub async fn report_expiries(executor: Executor, shared: Arc<SharedState>, group
     // Unlike `ReadAt::Newest`, this needs no other group.
     let now = || ReadAt::Timestamp(group.clock().now());
     let (mut setting, mut after) = (shared.notifications.0.subscribe(), now());
+    let worker = group.group().worker("Redis expiries");
     loop {
         while !is_wanted(setting.borrow_and_update().0) {
             drop(setting.changed().await);
@@ -46,9 +48,15 @@ pub async fn report_expiries(executor: Executor, shared: Arc<SharedState>, group
         let spans = owned_spans(&group);
         let follow = |span| Follower { executor: &executor, shared: &shared, group: &group, span }.run(after);
         let following = async {
-            if let Err(error) = try_join_all(spans.iter().map(follow)).await {
-                tracing::debug!(%error, "cannot watch Redis keys for their expiry");
-            }
+            let mut followers = pin!(try_join_all(spans.iter().map(follow)));
+            let ended = loop {
+                match timeout(MIN_SCAN_INTERVAL, &mut followers).await {
+                    Ok(ended) => break ended,
+                    // A watch ends only with an error, so a period without one counts as a round.
+                    Err(_) => worker.end_round(),
+                }
+            };
+            worker.record_round(ended);
             periodic::sleep(CHECK_INTERVAL).await;
         };
         let until_outdated = async {
@@ -58,7 +66,7 @@ pub async fn report_expiries(executor: Executor, shared: Arc<SharedState>, group
         };
         tokio::select! {
             () = following => {}
-            () = until_outdated => {}
+            () = until_outdated => worker.end_round(),
         }
         after = now();
     }

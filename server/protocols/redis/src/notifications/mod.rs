@@ -109,11 +109,12 @@ impl Notifications {
     }
 
     async fn check_regularly(self: Arc<Self>, store: Store) {
+        let worker = store.supervisor().worker("Redis notifications");
         loop {
             let read =
                 store.kv().get(Requester::INTERNAL, &EVENTS_KEY, ReadAt::Newest, Consistency::Stale).await;
             let pause = if read.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL };
-            if let Some(row) = read.ok().and_then(|read| read.found) {
+            if let Some(row) = worker.record_round(read).and_then(|read| read.found) {
                 self.adopt((EventFlags::parse(&row.value).unwrap_or_default(), row.commit_ts));
             }
             periodic::sleep(pause).await;

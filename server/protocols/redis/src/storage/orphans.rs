@@ -25,26 +25,27 @@ const COMMIT_TIME_LIMIT: Duration = Duration::from_secs(5);
 /// clients.
 pub async fn collect_orphans(executor: Executor, group: Arc<Group>) {
     let last_commit = || group.group().timestamps().last_commit_ts;
+    let worker = group.group().worker("Redis orphans");
     loop {
-        let (commit_before, mut is_idle) = (last_commit(), true);
+        let commit_before = last_commit();
+        let mut is_idle = true;
         let Span { start, end } = layout::database_span(0..=DATABASES - 1);
         let mut from = start;
         while let Some(span) = group.next_owned(KeySpan { start: &from, end: &end }) {
-            let (owners, next) = find_owners(&executor, &group, span.clone()).await.unwrap_or_else(|_| {
+            let found = worker.record_step(find_owners(&executor, &group, span.clone()).await);
+            let (owners, next) = found.unwrap_or_else(|| {
                 is_idle = false;
                 (Vec::new(), None)
             });
             is_idle &= owners.is_empty();
-            let deleted =
-                delete_orphans(&executor, Home { group: &group, partition: &span.start }, owners).await;
-            if let Err(error) = &deleted {
-                tracing::debug!(%error, "cannot delete unused pages of Redis collections yet");
-            }
+            let home = Home { group: &group, partition: &span.start };
+            let deleted = worker.record_step(delete_orphans(&executor, home, owners).await);
             if next.is_some() && deleted.unwrap_or(0) == 0 {
                 periodic::sleep(CHECK_INTERVAL).await;
             }
             from = next.unwrap_or(span.end);
         }
+        worker.end_round();
         periodic::sleep(CHECK_INTERVAL).await;
         while is_idle && last_commit() == commit_before {
             periodic::sleep(CHECK_INTERVAL).await;

@@ -22,6 +22,7 @@ use elastickv_fsm::{Payload, decode_command, is_always_clear};
 use elastickv_keyring::KeyringError;
 use elastickv_log::{Log, LogError};
 use elastickv_sys::task;
+use elastickv_sys::worker::WorkerError;
 use elastickv_types::LogIndex;
 use tokio::sync::oneshot;
 
@@ -56,6 +57,13 @@ pub enum EraseError {
     NotPurged { first: LogIndex, end: LogIndex },
     #[error("the group has stopped: {0}")]
     Stopped(String),
+}
+
+impl From<EraseError> for WorkerError {
+    fn from(error: EraseError) -> Self {
+        let is_transient = error.is_full() || error.is_cancelled() || matches!(error, EraseError::Stopped(_));
+        Self { message: error.to_string(), is_transient }
+    }
 }
 
 impl EraseError {

@@ -29,6 +29,7 @@ use elastickv_mvcc::RecentChanges;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::supervisor::Supervisor;
+use elastickv_sys::worker::{Worker, WorkerError};
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, RequestId, Term, Timestamp};
 use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
@@ -396,12 +397,18 @@ impl GroupHandle {
         name: &'static str,
         interval: Duration,
         context: C,
-        work: fn(C) -> F,
+        round: fn(C) -> F,
     ) where
         C: Clone + Send + 'static,
-        F: Future<Output = ()> + Send + 'static,
+        F: Future<Output = Result<(), WorkerError>> + Send + 'static,
     {
-        self.while_leading(name, move || elastickv_sys::periodic::repeat(interval, context.clone(), work));
+        let supervisor = self.supervisor().clone();
+        self.while_leading(name, move || supervisor.worker(name).repeat(interval, context.clone(), round));
+    }
+
+    /// Creates a worker of this group, for a task that chooses its own pauses.
+    pub fn worker(&self, name: &'static str) -> Worker {
+        self.supervisor().worker(name)
     }
 
     pub fn is_leader(&self) -> bool {

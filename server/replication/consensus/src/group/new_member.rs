@@ -60,7 +60,9 @@ impl GroupHandle {
         self.supervisor().start("snapshots for new members", async move {
             loop {
                 wanted.notified().await;
-                if !handle.snapshot_and_purge(0, SnapshotContent::Rows).await {
+                if let Err(error) = handle.snapshot_and_purge(0, SnapshotContent::Rows).await {
+                    let group = handle.group().get();
+                    tracing::warn!(group, %error, "cannot take a snapshot; trying again later");
                     // Another leader may have an intact store, or more space.
                     if handle.inner.snapshots.current().is_some_and(|current| !current.has_rows()) {
                         handle.inner.snapshot_failed.notify_one();

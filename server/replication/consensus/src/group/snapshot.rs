@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use elastickv_sys::task;
+use elastickv_sys::worker::WorkerError;
 use elastickv_types::{LogId, LogIndex};
 use openraft::async_runtime::WatchReceiver;
 
@@ -28,6 +29,13 @@ pub enum TakeSnapshotError {
     Snapshots(#[from] SnapshotError),
     #[error("the group has stopped: {0}")]
     Stopped(String),
+}
+
+/// A lack of space is permanent here: the disk can be too full for a snapshot while it still accepts writes.
+impl From<TakeSnapshotError> for WorkerError {
+    fn from(error: TakeSnapshotError) -> Self {
+        Self { message: error.to_string(), is_transient: matches!(error, TakeSnapshotError::Stopped(_)) }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -167,8 +175,9 @@ impl GroupHandle {
     pub(super) fn start_periodic_snapshots(&self) {
         self.supervisor().repeat("snapshots", CHECK_INTERVAL, self.clone(), |group| async move {
             if group.config().snapshot_entries.is_some_and(|entries| group.is_snapshot_due(entries)) {
-                group.snapshot_and_purge(group.config().keep_log_entries, group.usual_content()).await;
+                group.snapshot_and_purge(group.config().keep_log_entries, group.usual_content()).await?;
             }
+            Ok(())
         });
     }
 
@@ -226,16 +235,14 @@ impl GroupHandle {
         ends.map(|end| snapshot.get().saturating_sub(end.get())).max().unwrap_or(0)
     }
 
-    /// Returns whether a snapshot was taken. The purge may not have happened yet.
-    pub(super) async fn snapshot_and_purge(&self, keep: u64, content: SnapshotContent) -> bool {
+    /// Succeeds if a snapshot was taken. The purge may not have happened yet.
+    pub(super) async fn snapshot_and_purge(
+        &self,
+        keep: u64,
+        content: SnapshotContent,
+    ) -> Result<(), TakeSnapshotError> {
         let group = self.group().get();
-        let taken = match self.build_snapshot(self.inner.snapshots.reserve, content).await {
-            Ok(taken) => taken,
-            Err(error) => {
-                tracing::warn!(group, %error, "cannot take a snapshot; trying again later");
-                return false;
-            }
-        };
+        let taken = self.build_snapshot(self.inner.snapshots.reserve, content).await?;
         let (last, bytes) = (taken.last.index, self.log_limit());
         // Keep the entries that slow members need, as long as these entries are smaller than the store.
         let missing = self
@@ -251,6 +258,6 @@ impl GroupHandle {
             Ok(Err(error)) => tracing::warn!(group, %error, "cannot purge the log; trying again later"),
             Err(_) => tracing::info!(group, "the log is in use and will be purged with the next snapshot"),
         }
-        true
+        Ok(())
     }
 }

@@ -14,6 +14,7 @@ use elastickv_engine::EngineError;
 use elastickv_mvcc::gc::GcBudget;
 use elastickv_mvcc::{ReadPins, RowError};
 use elastickv_sys::periodic;
+use elastickv_sys::worker::WorkerError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -76,6 +77,7 @@ async fn collect(
     stats: Arc<Mutex<GcStats>>,
     admission: AdmissionCheck,
 ) {
+    let worker = group.worker("garbage collection");
     let mut last: Option<Compaction> = None;
     let mut threshold = RoundThreshold::new(rate, Instant::now());
     loop {
@@ -87,15 +89,21 @@ async fn collect(
         let is_full = || admission(DiskUse::Grows) == Err(AdmissionError::StorageFull);
         let may_wait = || group.replica().has_counted_all_writes() && !is_full();
         if needs_gc && (threshold.is_reached(Instant::now()) || !may_wait()) {
-            let pause = match step(&group, &pins, &stats).await {
+            let result = step(&group, &pins, &stats).await;
+            let pause = match &result {
                 Ok(step) => {
-                    threshold.record_step(&step, Instant::now());
+                    threshold.record_step(step, Instant::now());
                     time_for(step.visited as u64, rate)
                 }
-                Err(backoff) => backoff,
+                Err(error) if error.is_transient => DISK_FULL_BACKOFF,
+                Err(_) => FAILURE_BACKOFF,
             };
+            worker.record_round(result);
             tokio::time::sleep(pause).await;
         } else {
+            if !needs_gc {
+                worker.end_round();
+            }
             // Compact even if this process has deleted nothing yet: versions that were deleted before a
             // restart may still use disk space.
             if last.as_ref().is_none_or(|last| last.is_outdated(deleted, Instant::now())) && is_full() {
@@ -148,37 +156,30 @@ async fn reclaim(group: &GroupHandle, admission: &AdmissionCheck) -> bool {
     }
 }
 
-/// Runs one step. If the step fails, the result is the backoff before the next attempt.
+/// Runs one step. The only transient error is a full disk.
 async fn step(
     group: &GroupHandle,
     pins: &ReadPins,
     stats: &Mutex<GcStats>,
-) -> Result<GcStepResult, Duration> {
-    let (step_group, step_pins) = (group.clone(), pins.clone());
-    let Ok(result) =
-        elastickv_sys::task::blocking(move || step_group.replica().gc_step(&step_pins, STEP_BUDGET)).await
-    else {
-        return Err(FAILURE_BACKOFF);
-    };
-    match result {
-        Ok(step) => {
-            let mut total = stats.lock();
-            total.visited += step.visited as u64;
-            total.deleted += step.deleted as u64;
-            total.undecryptable += step.undecryptable as u64;
-            drop(total);
-            if step.undecryptable > 0 {
-                let (group, rows) = (group.group().get(), step.undecryptable);
-                tracing::warn!(group, rows, "old versions cannot be decrypted and are kept");
-            }
-            Ok(step)
-        }
-        Err(RowError::Engine(EngineError::Full { .. })) => Err(DISK_FULL_BACKOFF),
-        Err(error) => {
-            tracing::error!(group = group.group().get(), %error, "cannot remove old versions");
-            Err(FAILURE_BACKOFF)
-        }
+) -> Result<GcStepResult, WorkerError> {
+    let step_group = group.clone();
+    let step_pins = pins.clone();
+    let step = elastickv_sys::task::blocking(move || step_group.replica().gc_step(&step_pins, STEP_BUDGET))
+        .await
+        .map_err(|_| WorkerError { message: "a step has panicked".to_owned(), is_transient: false })?
+        .map_err(|error| WorkerError {
+            message: error.to_string(),
+            is_transient: matches!(error, RowError::Engine(EngineError::Full { .. })),
+        })?;
+    if step.undecryptable > 0 {
+        let group = group.group().get();
+        tracing::warn!(group, rows = step.undecryptable, "old versions cannot be decrypted and are kept");
     }
+    let mut total = stats.lock();
+    total.visited += step.visited as u64;
+    total.deleted += step.deleted as u64;
+    total.undecryptable += step.undecryptable as u64;
+    Ok(step)
 }
 
 fn time_for(rows: u64, rate: NonZeroU32) -> Duration {

@@ -246,7 +246,11 @@ impl GroupHandle {
     /// Finishes a membership change that an earlier leader left incomplete. A change of voters consists of two log
     /// entries (joint consensus). While the second entry is missing, no other change is possible.
     pub(super) fn finish_changes(&self) {
-        self.repeat_while_leading("membership", CHECK_INTERVAL, self.clone(), Self::finish_change);
+        self.repeat_while_leading("membership", CHECK_INTERVAL, self.clone(), |group| async move {
+            // Only a lost quorum or a concurrent change can prevent this, so there are no permanent errors.
+            group.finish_change().await;
+            Ok(())
+        });
     }
 
     async fn finish_change(self) {

@@ -259,7 +259,7 @@ impl PreparedGroup {
             .await
             .map_err(|error| OpenGroupError::Raft(error.to_string()))?;
         quorum.watch(raft.metrics());
-        let supervisor = Supervisor::default();
+        let supervisor = Supervisor::of_group(group.get());
         watchdog::start(&replica, config.apply_deadline, supervisor.clone());
         let handle = GroupHandle {
             inner: Arc::new(GroupInner {
