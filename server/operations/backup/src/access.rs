@@ -1,66 +1,20 @@
 //! How a node reaches the objects of a backup.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_repository::{
-    Backup, Description, ErrorKind, Location, Reply, Repository, Request, Result, Storage,
-};
+use elastickv_repository::{Backup, Description, ErrorKind, Reply, Repository, Request, Result, Storage};
 use elastickv_store::{Call, Procedure, Store, StoreError};
 use elastickv_types::GroupId;
 use futures_util::future::{BoxFuture, join_all};
-use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use crate::jobs::{CLIENT_TIMEOUT, Jobs};
-use crate::{Backups, unavailable};
+use crate::retry::unavailable;
+use crate::service::Backups;
+use crate::target::{BackupRef, JobId, Target};
 
 const MAX_OPEN_BACKUPS: usize = 4;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
-
-pub type JobId = [u8; 16];
-
-#[derive(Clone, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
-pub enum Target {
-    /// Each node uses this URL, with its own credentials.
-    #[display("{_0}")]
-    Shared(String),
-    /// A directory on the machine of the client that follows the job.
-    #[display("{directory}")]
-    Client { job: JobId, directory: String },
-}
-
-/// Names a backup. The checksum covers its key, so nobody can make the nodes write with another key, or with none.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct BackupRef {
-    pub target: Target,
-    pub id: String,
-    pub header_checksum: [u8; 32],
-}
-
-/// The backups that this node has used last. Opening a backup may need a KMS.
-pub(crate) type OpenBackups = Mutex<VecDeque<(BackupRef, Arc<Backup>)>>;
-
-impl Target {
-    pub(crate) fn location(url: &str) -> Result<Location> {
-        match url.parse()? {
-            Location::Directory(_) => Err(ErrorKind::BadTarget
-                .with("the nodes need a URL; for a directory that all nodes have mounted, use file:///PATH")),
-            shared => Ok(shared),
-        }
-    }
-}
-
-impl BackupRef {
-    pub fn new(target: &Target, description: &Description) -> Self {
-        Self {
-            target: target.clone(),
-            id: description.header.id.clone(),
-            header_checksum: description.header_checksum,
-        }
-    }
-}
 
 /// Passes each request to the client of a job, through the leader of the control group.
 struct ClientStorage {

@@ -20,11 +20,12 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::access::{BackupRef, JobId, Target};
 use crate::export::{Export, ExportRequest, ReadClockLeads, clock_leads};
 use crate::jobs::{JobOutcome, Progress};
-use crate::state::Chain;
-use crate::{Backups, KnownBackup, Retries, retry, unavailable};
+use crate::retry::{Retries, retry, unavailable};
+use crate::service::Backups;
+use crate::state::{Chain, KnownBackup};
+use crate::target::{BackupRef, JobId, Target};
 
 const OBJECT_BYTES: u64 = 4 << 20;
 const MIN_OBJECT_BYTES: u64 = 64 << 10;

@@ -17,8 +17,9 @@ use elastickv_types::{Span, SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::access::BackupRef;
-use crate::{Backups, group_unavailable};
+use crate::retry::group_unavailable;
+use crate::service::Backups;
+use crate::target::BackupRef;
 
 /// A view of the store is open for one page.
 pub(crate) const PAGE_BYTES: usize = 1 << 20;

@@ -10,20 +10,18 @@ use std::time::Duration;
 
 use elastickv_repository::{BackupError, ErrorKind, Reply, Request, Result};
 use elastickv_store::{Call, Procedure, StoreError};
-use elastickv_sys::task;
 use elastickv_sys::token_bucket::{self, TokenBucket};
-use elastickv_types::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::access::{JobId, Target};
-use crate::restore::RestoreOutcome;
-use crate::{Backups, KnownBackup, unavailable};
+use crate::retry::unavailable;
+use crate::state::{KnownBackup, RestoreOutcome};
+use crate::target::JobId;
 
 /// A client that has not called for this long is gone.
 pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_TIME: Duration = Duration::from_millis(200);
+pub(crate) const POLL_TIME: Duration = Duration::from_millis(200);
 const MAX_JOBS: usize = 16;
 /// Limits the size of a response, and of the next request.
 const REQUESTS_PER_POLL: usize = 4;
@@ -108,12 +106,32 @@ impl Job {
         self.state.lock().obstacle = error.map(ToString::to_string);
     }
 
-    fn is_finished(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.state.lock().outcome.is_some()
     }
 
-    fn is_abandoned(&self) -> bool {
+    pub fn is_abandoned(&self) -> bool {
         self.state.lock().last_call.elapsed() > CLIENT_TIMEOUT
+    }
+
+    pub fn is_restore(&self) -> bool {
+        self.creates.is_none()
+    }
+
+    /// Delivers the replies of the client, and waits briefly for a new request or the outcome.
+    pub async fn poll(&self, replies: Vec<(u64, Reply)>) -> JobStatus {
+        let news = self.wake.notified();
+        for (number, reply) in replies {
+            if let Some((_, sender)) = self.state.lock().requests.remove(&number) {
+                drop(sender.send(reply));
+            }
+        }
+        let status = self.status();
+        if status.outcome.is_some() || !status.requests.is_empty() {
+            return status;
+        }
+        drop(timeout(POLL_TIME, news).await);
+        self.status()
     }
 
     /// A request is sent again until it has its reply, because a response can get lost.
@@ -133,7 +151,7 @@ impl Job {
 }
 
 impl Jobs {
-    fn get(&self, id: JobId) -> Option<Arc<Job>> {
+    pub fn get(&self, id: JobId) -> Option<Arc<Job>> {
         self.0.lock().get(&id).cloned()
     }
 
@@ -147,7 +165,7 @@ impl Jobs {
     }
 
     /// Returns `None` if the job already exists. A backup replaces an earlier one with the same target.
-    fn insert(&self, id: JobId, creates: Option<String>) -> Result<Option<Arc<Job>>> {
+    pub fn insert(&self, id: JobId, creates: Option<String>) -> Result<Option<Arc<Job>>> {
         let mut jobs = self.0.lock();
         if jobs.contains_key(&id) {
             return Ok(None);
@@ -187,82 +205,5 @@ impl Procedure for Jobs {
             }
         }
         Ok(Err(ErrorKind::BackupCancelled.with("the command that has this directory is no longer running")))
-    }
-}
-
-impl Backups {
-    /// Runs a job until it ends, or until this node stops leading. Its client then starts it on the next leader. If
-    /// `work` returns `None`, the job continues as the restore of the cluster.
-    pub(crate) fn start_job<F>(
-        self: &Arc<Self>,
-        id: JobId,
-        creates: Option<&Target>,
-        work: impl FnOnce(Arc<Job>) -> F,
-    ) -> Result<()>
-    where
-        F: Future<Output = Result<Option<JobOutcome>>> + Send + 'static,
-    {
-        let Some(job) = self.jobs.insert(id, creates.map(Target::to_string))? else { return Ok(()) };
-        let (backups, work, term) = (self.clone(), work(job.clone()), self.store().leading_term());
-        task::spawn(async move {
-            let is_wanted =
-                || backups.store().leading_term() == term && !job.is_finished() && !job.is_abandoned();
-            let unwanted = async {
-                while is_wanted() {
-                    sleep(POLL_TIME).await;
-                }
-            };
-            let outcome = tokio::select! {
-                outcome = work => outcome.transpose(),
-                () = unwanted => Some(Err(ErrorKind::BackupCancelled.with("the command has stopped following the job"))),
-            };
-            match outcome {
-                _ if backups.store().leading_term() != term => backups.jobs.remove(id),
-                // The restore was recorded although the outcome of its proposal was unknown.
-                _ if backups.state().restore.is_some_and(|restore| restore.job == id) => {}
-                Some(outcome) => job.finish(outcome),
-                None => {}
-            }
-        });
-        Ok(())
-    }
-
-    pub fn is_restore(&self, id: JobId) -> bool {
-        self.jobs.get(id).is_some_and(|job| job.creates.is_none())
-    }
-
-    /// Takes the replies of a client, and waits briefly for news. Returns `None` if this leader does not know the job.
-    pub async fn follow(&self, id: JobId, replies: Vec<(u64, Reply)>) -> Option<JobStatus> {
-        let ended = || self.state().last_restore.filter(|(last, _)| *last == id).map(|(_, outcome)| outcome);
-        let Some(job) = self.jobs.get(id) else {
-            return Some(JobStatus {
-                outcome: Some(ended()?.map(JobOutcome::Restored)),
-                ..JobStatus::default()
-            });
-        };
-        let news = job.wake.notified();
-        for (number, reply) in replies {
-            if let Some((_, sender)) = job.state.lock().requests.remove(&number) {
-                drop(sender.send(reply));
-            }
-        }
-        let status = job.status();
-        if status.outcome.is_some() || !status.requests.is_empty() {
-            return Some(status);
-        }
-        drop(timeout(POLL_TIME, news).await);
-        Some(job.status())
-    }
-
-    /// Calls the leader of a group. The errors of the store are transient, unless the procedure says otherwise.
-    pub(crate) async fn call<T, P: Procedure<Response = Result<T>>>(
-        &self,
-        procedure: &P,
-        group: GroupId,
-        request: &P::Request,
-        time_limit: Duration,
-    ) -> Result<T> {
-        let answer = self.store().call_group(procedure, group, request, time_limit).await;
-        answer.map_err(|error| crate::group_unavailable(group, error))?
     }
 }

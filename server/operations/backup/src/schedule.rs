@@ -11,11 +11,12 @@ use elastickv_types::{Timestamp, millis};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::access::Target;
 use crate::copy::CopyOptions;
 use crate::jobs::Progress;
-use crate::state::Chain;
-use crate::{BackupState, Backups, KnownBackup, Schedule};
+use crate::retry::retry;
+use crate::service::Backups;
+use crate::state::{BackupState, Chain, KnownBackup, Schedule};
+use crate::target::Target;
 
 const HOLD: [u8; 16] = *b"scheduled-backup";
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -184,7 +185,7 @@ impl Backups {
         }
         let up_to = match chain.next {
             Some(up_to) => up_to,
-            None => crate::retry(PATIENCE, || self.cluster_timestamp()).await?,
+            None => retry(PATIENCE, || self.cluster_timestamp()).await?,
         };
         let update = |change: fn(&mut BackupState, Chain), chain: Chain| {
             self.save(move |state| {

@@ -14,9 +14,10 @@ use elastickv_types::key_spaces::NAME_SECRET;
 use elastickv_types::{GroupId, SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::access::BackupRef;
 use crate::export::{PAGE_BYTES, page_limits, read, row};
-use crate::{Backups, group_unavailable};
+use crate::retry::group_unavailable;
+use crate::service::Backups;
+use crate::target::BackupRef;
 
 /// The writes of clients to other keys wait while a group applies one entry.
 const ENTRY_ROWS: usize = 4096;

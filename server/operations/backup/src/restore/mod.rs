@@ -11,100 +11,31 @@
 mod apply;
 mod plan;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU64;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_fsm::OwnershipCommand;
 use elastickv_ranges::mover;
-use elastickv_repository::{BackupError, Contents, ErrorKind, Moment, Result};
+use elastickv_repository::{Contents, ErrorKind, Moment, Result};
 use elastickv_types::key_spaces::NAME_SECRET;
 use elastickv_types::{GroupId, SpanSet, Timestamp};
 use futures_util::future::{join_all, try_join_all};
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::access::{BackupRef, JobId, Target};
 use crate::jobs::{JobOutcome, Progress};
-use crate::{BackupState, Backups, MAX_RETRY_PAUSE, group_unavailable, retry, unavailable};
+use crate::retry::{MAX_RETRY_PAUSE, group_unavailable, retry, unavailable};
+use crate::service::Backups;
+use crate::state::{BackupState, Phase, RunningRestore};
+use crate::target::JobId;
 use apply::{Apply, Block, Blocked, Step, StepSource};
+pub use plan::{RestoreRequest, Scope};
 
 /// The keys are unavailable while a restore fails. After these times, it is undone.
 const BLOCK_PATIENCE: Duration = Duration::from_secs(30);
 const WRITE_PATIENCE: Duration = Duration::from_secs(120);
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// The debug output omits keys and names.
-#[derive(Clone, derive_more::Debug)]
-pub enum Scope {
-    /// The users are included only if the cluster has none.
-    All,
-    /// The gRPC keys with a prefix.
-    #[debug("Prefix")]
-    Prefix(bytes::Bytes),
-    RedisDatabases(Vec<u8>),
-    #[debug("Table")]
-    Table(String),
-    #[debug("Queue")]
-    Queue(String),
-    #[debug("Bucket")]
-    Bucket(String),
-    /// The keys that a recovery has left without a group.
-    LostRanges,
-}
-
-#[derive(Clone, Debug)]
-pub struct RestoreRequest {
-    pub target: Target,
-    /// The backup to use. By default, it is the newest one that covers `moment`.
-    pub backup_id: Option<String>,
-    pub moment: Moment,
-    pub scope: Scope,
-    pub rate: Option<NonZeroU64>,
-    pub allows_unencrypted: bool,
-    pub is_dry_run: bool,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RestoreOutcome {
-    pub backup_id: String,
-    /// The timestamp of the data in the backup.
-    pub at: Timestamp,
-    /// The timestamp of the restored rows in this cluster. `None` until it is chosen.
-    pub commit_ts: Option<Timestamp>,
-    /// The size of the objects that have rows of the keys.
-    pub bytes: u64,
-    pub groups: u64,
-    pub restores_users: bool,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct RunningRestore {
-    pub job: JobId,
-    id: Timestamp,
-    source: BackupRef,
-    spans: SpanSet,
-    rate: Option<NonZeroU64>,
-    /// Whether rows must not depend on rows outside of `spans`.
-    checks_references: bool,
-    /// Whether members may have loaded another secret for the hashes of names.
-    replaces_secret: bool,
-    /// The group that takes the keys, if no group owns them.
-    new_group: Option<GroupId>,
-    /// The groups that may have stopped serving the keys.
-    groups: BTreeSet<GroupId>,
-    outcome: RestoreOutcome,
-    phase: Phase,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-enum Phase {
-    Writing,
-    Undoing(BackupError),
-    Ending(Option<BackupError>),
-}
 
 pub(crate) fn register(backups: &Arc<Backups>) {
     backups.store().register(Arc::new(Block));

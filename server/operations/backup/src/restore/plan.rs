@@ -1,26 +1,61 @@
 //! Finds the backup and the keys of a restore. Nothing here changes a value.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_fsm::PlacementSettings;
 use elastickv_ranges::ControlLeader;
-use elastickv_repository::{Backup, Contents, DataObject, ErrorKind, Placement, Result};
+use elastickv_repository::{Backup, Contents, DataObject, ErrorKind, Moment, Placement, Result};
 use elastickv_store::{Consistency, Direction, NameHasher, RangeScan, ReadAt, Requester};
 use elastickv_types::key_spaces::{NAME_SECRET, REDIS_KEYS, RESERVED_PREFIX, USERS};
 use elastickv_types::{NodeName, Span, SpanSet};
 use futures_util::future::join_all;
 
-use super::{BLOCK_PATIENCE, Phase, RestoreOutcome, RestoreRequest, RunningRestore, Scope};
-use crate::access::{BackupRef, JobId, Target};
 use crate::export::ReadClockLeads;
-use crate::{BackupState, Backups, retry, unavailable};
+use crate::retry::{retry, unavailable};
+use crate::service::Backups;
+use crate::state::{BackupState, Phase, RestoreOutcome, RunningRestore};
+use crate::target::{BackupRef, JobId, Target};
 
 /// A cluster with fewer rows counts as new. Its keys are spread over the nodes before the data arrives.
 const MAX_ROWS_OF_NEW_CLUSTER: usize = 100;
+/// How long a step of the planning may fail before the restore is refused.
+const PLAN_PATIENCE: Duration = Duration::from_secs(30);
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The debug output omits keys and names.
+#[derive(Clone, derive_more::Debug)]
+pub enum Scope {
+    /// The users are included only if the cluster has none.
+    All,
+    /// The gRPC keys with a prefix.
+    #[debug("Prefix")]
+    Prefix(Bytes),
+    RedisDatabases(Vec<u8>),
+    #[debug("Table")]
+    Table(String),
+    #[debug("Queue")]
+    Queue(String),
+    #[debug("Bucket")]
+    Bucket(String),
+    /// The keys that a recovery has left without a group.
+    LostRanges,
+}
+
+#[derive(Clone, Debug)]
+pub struct RestoreRequest {
+    pub target: Target,
+    /// The backup to use. By default, it is the newest one that covers `moment`.
+    pub backup_id: Option<String>,
+    pub moment: Moment,
+    pub scope: Scope,
+    pub rate: Option<NonZeroU64>,
+    pub allows_unencrypted: bool,
+    pub is_dry_run: bool,
+}
 
 pub(super) fn check_idle(state: &BackupState) -> Result<()> {
     if state.is_restoring() {
@@ -81,7 +116,7 @@ impl Backups {
         if is_lost && !request.is_dry_run {
             new_group = Some(leader.create_group_for_lost_keys().await.map_err(unavailable)?);
         } else if matches!(request.scope, Scope::All) && !request.is_dry_run {
-            retry(BLOCK_PATIENCE, || self.prepare_new_cluster(&leader, &source.contents)).await?;
+            retry(PLAN_PATIENCE, || self.prepare_new_cluster(&leader, &source.contents)).await?;
         }
         Ok(RunningRestore {
             job,
@@ -142,7 +177,7 @@ impl Backups {
                 .await
                 .map_err(unavailable)
         };
-        Ok(retry(BLOCK_PATIENCE, read).await?.found.map(|found| found.value))
+        Ok(retry(PLAN_PATIENCE, read).await?.found.map(|found| found.value))
     }
 
     /// Also returns whether the restore replaces the cluster's secret for the hashes of names.

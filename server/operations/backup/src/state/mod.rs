@@ -1,16 +1,18 @@
 //! The replicated state of backups. It is one record of the control group, so every node can read it.
 
+mod restore;
+
 use std::time::Duration;
 
-use elastickv_fsm::{CatalogCommand, Command, CommandAnswer, serialized};
+use elastickv_fsm::serialized;
 use elastickv_repository::{BackupError, Result, Summary};
 use elastickv_store::Store;
 use elastickv_types::{KekLabel, LogIndex, Timestamp, millis};
 use serde::{Deserialize, Serialize};
 
-use crate::access::{BackupRef, JobId};
-use crate::restore::{RestoreOutcome, RunningRestore};
-use crate::{Backups, unavailable};
+use crate::target::{BackupRef, JobId};
+pub use restore::RestoreOutcome;
+pub(crate) use restore::{Phase, RunningRestore};
 
 /// The cluster remembers this many backups that no schedule deletes, and at least one for each KEK.
 const MAX_UNMANAGED_BACKUPS: usize = 32;
@@ -72,7 +74,7 @@ impl BackupState {
         Self::with_index(store).1
     }
 
-    fn with_index(store: &Store) -> (Option<LogIndex>, Self) {
+    pub(crate) fn with_index(store: &Store) -> (Option<LogIndex>, Self) {
         let record = store.groups().control().group().with_state(|state| state.backups.clone());
         let state = record.as_ref().and_then(|(_, state)| serialized::decode(state));
         (record.map(|(index, _)| index), state.unwrap_or_default())
@@ -139,55 +141,6 @@ impl BackupState {
         let oldest = unmanaged.iter().find(|backup| has_successor(backup)).map(|backup| backup.id.clone());
         if let Some(id) = oldest.filter(|_| unmanaged.len() > MAX_UNMANAGED_BACKUPS) {
             self.backups.retain(|backup| backup.id != id);
-        }
-    }
-}
-
-impl Backups {
-    pub(crate) fn state(&self) -> BackupState {
-        BackupState::of(self.store())
-    }
-
-    /// Changes the state. This node must lead the control group.
-    pub(crate) async fn update<T>(&self, change: impl FnOnce(&mut BackupState) -> Result<T>) -> Result<T> {
-        let _saving = self.saving.lock().await;
-        let control = self.store().groups().control();
-        control.group().wait_for_acknowledged_writes().await.map_err(unavailable)?;
-        let (expected, before) = BackupState::with_index(self.store());
-        let mut state = before.clone();
-        let output = change(&mut state)?;
-        if state == before {
-            return Ok(output);
-        }
-        // The proposal may take effect even if it fails, or if the caller is cancelled.
-        let _announce = scopeguard::guard((), |()| self.changes.send_replace(()));
-        let command =
-            Command::Catalog(CatalogCommand::SaveBackups { expected, state: serialized::encode(&state) });
-        match control.propose(&command).await.map_err(unavailable)? {
-            CommandAnswer::Ranges(answer) => answer.map(|_| output).map_err(unavailable),
-            _ => Err(unavailable("the state of backups was not saved")),
-        }
-    }
-
-    /// Like [`Self::update`], for a change that cannot fail.
-    pub(crate) async fn save(&self, change: impl FnOnce(&mut BackupState)) -> Result<()> {
-        self.update(|state| {
-            change(state);
-            Ok(())
-        })
-        .await
-    }
-
-    /// Waits until this node has changed the state so that `condition` holds.
-    pub(crate) async fn wait_for_state(&self, condition: impl Fn(BackupState) -> bool) {
-        // The result locks the channel, and a cancelled `update` sends on it. So it must not reach a `select!`.
-        drop(self.changes.subscribe().wait_for(|()| condition(self.state())).await);
-    }
-
-    /// Waits until this node leads the control group and has its current state.
-    pub(crate) async fn wait_until_ready(&self) {
-        while self.store().groups().control().wait_for_leadership().await.is_err() {
-            tokio::time::sleep(crate::FIRST_RETRY_PAUSE).await;
         }
     }
 }

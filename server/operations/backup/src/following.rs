@@ -1,0 +1,68 @@
+//! Runs a job for as long as its client follows it.
+//!
+//! The client chooses the id of its job, and polls the leader of the control group. If a new leader does not know the
+//! id, the client starts the job again.
+
+use std::sync::Arc;
+
+use elastickv_repository::{ErrorKind, Reply, Result};
+use elastickv_sys::task;
+use tokio::time::sleep;
+
+use crate::jobs::{Job, JobOutcome, JobStatus, POLL_TIME};
+use crate::service::Backups;
+use crate::target::{JobId, Target};
+
+impl Backups {
+    /// Runs a job until it ends, or until this node stops leading. Its client then starts it on the next leader. If
+    /// `work` returns `None`, the job continues as the restore of the cluster.
+    pub(crate) fn start_job<F>(
+        self: &Arc<Self>,
+        id: JobId,
+        creates: Option<&Target>,
+        work: impl FnOnce(Arc<Job>) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<Option<JobOutcome>>> + Send + 'static,
+    {
+        let Some(job) = self.jobs.insert(id, creates.map(Target::to_string))? else { return Ok(()) };
+        let (backups, work, term) = (self.clone(), work(job.clone()), self.store().leading_term());
+        task::spawn(async move {
+            let is_wanted =
+                || backups.store().leading_term() == term && !job.is_finished() && !job.is_abandoned();
+            let unwanted = async {
+                while is_wanted() {
+                    sleep(POLL_TIME).await;
+                }
+            };
+            let outcome = tokio::select! {
+                outcome = work => outcome.transpose(),
+                () = unwanted => Some(Err(ErrorKind::BackupCancelled.with("the command has stopped following the job"))),
+            };
+            match outcome {
+                _ if backups.store().leading_term() != term => backups.jobs.remove(id),
+                // The restore was recorded although the outcome of its proposal was unknown.
+                _ if backups.state().restore.is_some_and(|restore| restore.job == id) => {}
+                Some(outcome) => job.finish(outcome),
+                None => {}
+            }
+        });
+        Ok(())
+    }
+
+    pub fn is_restore(&self, id: JobId) -> bool {
+        self.jobs.get(id).is_some_and(|job| job.is_restore())
+    }
+
+    /// Takes the replies of a client, and waits briefly for news. Returns `None` if this leader does not know the job.
+    pub async fn follow(&self, id: JobId, replies: Vec<(u64, Reply)>) -> Option<JobStatus> {
+        let ended = || self.state().last_restore.filter(|(last, _)| *last == id).map(|(_, outcome)| outcome);
+        let Some(job) = self.jobs.get(id) else {
+            return Some(JobStatus {
+                outcome: Some(ended()?.map(JobOutcome::Restored)),
+                ..JobStatus::default()
+            });
+        };
+        Some(job.poll(replies).await)
+    }
+}

@@ -1,0 +1,58 @@
+//! Retries with exponential backoff. A backup or a restore must outlast elections, moves and short outages of its target.
+
+use std::time::Duration;
+
+use elastickv_repository::{BackupError, ErrorKind, Result};
+use elastickv_types::GroupId;
+use tokio::time::{Instant, sleep};
+
+pub(crate) const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const MAX_RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+pub(crate) fn unavailable(cause: impl ToString) -> BackupError {
+    ErrorKind::GroupUnavailable.with(cause)
+}
+
+pub(crate) fn group_unavailable(group: GroupId, cause: impl std::fmt::Display) -> BackupError {
+    unavailable(format!("group {group}: {cause}"))
+}
+
+/// The pauses between the attempts of some work.
+pub(crate) struct Retries {
+    /// How long the work may fail before its error is final.
+    patience: Duration,
+    failing_since: Option<Instant>,
+    pause: Duration,
+}
+
+impl Retries {
+    pub fn new(patience: Duration) -> Self {
+        Self { patience, failing_since: None, pause: FIRST_RETRY_PAUSE }
+    }
+
+    /// Returns the error if it is final. Otherwise, waits for the next attempt.
+    pub async fn after(&mut self, error: BackupError) -> Result<()> {
+        if !error.is_transient()
+            || self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience
+        {
+            return Err(error);
+        }
+        tracing::debug!(%error, "repeating a step of a backup or a restore");
+        sleep(self.pause).await;
+        self.pause = MAX_RETRY_PAUSE.min(2 * self.pause);
+        Ok(())
+    }
+}
+
+pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(
+    patience: Duration,
+    attempt: impl Fn() -> F,
+) -> Result<T> {
+    let mut retries = Retries::new(patience);
+    loop {
+        match attempt().await {
+            Ok(done) => return Ok(done),
+            Err(error) => retries.after(error).await?,
+        }
+    }
+}

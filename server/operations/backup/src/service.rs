@@ -1,0 +1,156 @@
+//! What all work of this crate shares: the node, its calls to other groups, and the changes of the replicated state.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_fsm::{CatalogCommand, Command, CommandAnswer, serialized};
+use elastickv_kek::Kek;
+use elastickv_ranges::Balancer;
+use elastickv_repository::{Backup, BackupError, Result};
+use elastickv_store::{NameHash, Procedure, Store};
+use elastickv_sys::worker::Worker;
+use elastickv_types::{ClusterId, GroupId, NodeName, Span, Timestamp};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::jobs::Jobs;
+use crate::retry::{FIRST_RETRY_PAUSE, group_unavailable, unavailable};
+use crate::state::BackupState;
+use crate::target::BackupRef;
+
+type HashName<'a> = &'a dyn Fn(&[u8]) -> NameHash;
+
+/// What a restore must know about the rows of the protocols.
+#[derive(Clone, Copy, Debug)]
+pub struct RowFormats {
+    /// The key of the row that defines a DynamoDB table.
+    pub table_key: fn(HashName<'_>, &str) -> Bytes,
+    /// All other rows of a table, given its definition.
+    pub table_spans: fn(HashName<'_>, &[u8]) -> Option<Vec<Span>>,
+    /// The rows of an SQS queue. The first span has only its definition.
+    pub queue_spans: fn(HashName<'_>, &str) -> Vec<Span>,
+    /// The same for an S3 bucket.
+    pub bucket_spans: fn(HashName<'_>, &str) -> Vec<Span>,
+    /// The key of the row that a Redis row depends on.
+    pub referenced_row: fn(&[u8], &Bytes) -> Option<Bytes>,
+}
+
+#[derive(derive_more::Debug)]
+#[debug("BackupParts")]
+pub struct BackupParts {
+    pub store: Store,
+    pub balancer: Arc<Balancer>,
+    pub node: NodeName,
+    pub cluster_id: Box<dyn Fn() -> Option<ClusterId> + Send + Sync>,
+    /// `None` on a node without encryption.
+    pub kek: Option<Kek>,
+    pub compresses: bool,
+    pub formats: RowFormats,
+}
+
+#[derive(derive_more::Debug)]
+#[debug("Backups")]
+pub struct Backups {
+    pub(crate) parts: BackupParts,
+    /// The backups that this node has used last. Opening a backup may need a KMS.
+    pub(crate) opened: Mutex<VecDeque<(BackupRef, Arc<Backup>)>>,
+    pub(crate) jobs: Arc<Jobs>,
+    /// Locked during a change of the state.
+    saving: tokio::sync::Mutex<()>,
+    /// Gets a signal after each change of the state by this node.
+    pub(crate) changes: watch::Sender<()>,
+}
+
+impl Backups {
+    pub(crate) fn new(parts: BackupParts) -> Self {
+        Self {
+            parts,
+            opened: Mutex::default(),
+            jobs: Arc::default(),
+            saving: tokio::sync::Mutex::default(),
+            changes: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.parts.store
+    }
+
+    pub(crate) fn worker(&self, name: &'static str) -> Worker {
+        self.store().groups().control().group().worker(name)
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        self.store().groups().control().clock().wall_time()
+    }
+
+    pub(crate) fn cluster_id(&self) -> Result<ClusterId> {
+        (self.parts.cluster_id)().ok_or_else(|| unavailable("this node belongs to no cluster"))
+    }
+
+    /// Names this node in an error, because the nodes may have different credentials, files and KEKs.
+    pub(crate) fn here(&self, error: BackupError) -> BackupError {
+        error.context(format!("on {}", self.parts.node))
+    }
+
+    /// Calls the leader of a group. The errors of the store are transient, unless the procedure says otherwise.
+    pub(crate) async fn call<T, P: Procedure<Response = Result<T>>>(
+        &self,
+        procedure: &P,
+        group: GroupId,
+        request: &P::Request,
+        time_limit: Duration,
+    ) -> Result<T> {
+        let answer = self.store().call_group(procedure, group, request, time_limit).await;
+        answer.map_err(|error| group_unavailable(group, error))?
+    }
+
+    pub(crate) fn state(&self) -> BackupState {
+        BackupState::of(self.store())
+    }
+
+    /// Changes the state. This node must lead the control group.
+    pub(crate) async fn update<T>(&self, change: impl FnOnce(&mut BackupState) -> Result<T>) -> Result<T> {
+        let _saving = self.saving.lock().await;
+        let control = self.store().groups().control();
+        control.group().wait_for_acknowledged_writes().await.map_err(unavailable)?;
+        let (expected, before) = BackupState::with_index(self.store());
+        let mut state = before.clone();
+        let output = change(&mut state)?;
+        if state == before {
+            return Ok(output);
+        }
+        // The proposal may take effect even if it fails, or if the caller is cancelled.
+        let _announce = scopeguard::guard((), |()| self.changes.send_replace(()));
+        let command =
+            Command::Catalog(CatalogCommand::SaveBackups { expected, state: serialized::encode(&state) });
+        match control.propose(&command).await.map_err(unavailable)? {
+            CommandAnswer::Ranges(answer) => answer.map(|_| output).map_err(unavailable),
+            _ => Err(unavailable("the state of backups was not saved")),
+        }
+    }
+
+    /// Like [`Self::update`], for a change that cannot fail.
+    pub(crate) async fn save(&self, change: impl FnOnce(&mut BackupState)) -> Result<()> {
+        self.update(|state| {
+            change(state);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until this node has changed the state so that `condition` holds.
+    pub(crate) async fn wait_for_state(&self, condition: impl Fn(BackupState) -> bool) {
+        // The result locks the channel, and a cancelled `update` sends on it. So it must not reach a `select!`.
+        drop(self.changes.subscribe().wait_for(|()| condition(self.state())).await);
+    }
+
+    /// Waits until this node leads the control group and has its current state.
+    pub(crate) async fn wait_until_ready(&self) {
+        while self.store().groups().control().wait_for_leadership().await.is_err() {
+            tokio::time::sleep(FIRST_RETRY_PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The records of a restore.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU64;
+
+use elastickv_repository::BackupError;
+use elastickv_types::{GroupId, SpanSet, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::target::{BackupRef, JobId};
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RestoreOutcome {
+    pub backup_id: String,
+    /// The timestamp of the data in the backup.
+    pub at: Timestamp,
+    /// The timestamp of the restored rows in this cluster. `None` until it is chosen.
+    pub commit_ts: Option<Timestamp>,
+    /// The size of the objects that have rows of the keys.
+    pub bytes: u64,
+    pub groups: u64,
+    pub restores_users: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct RunningRestore {
+    pub job: JobId,
+    pub id: Timestamp,
+    pub source: BackupRef,
+    pub spans: SpanSet,
+    pub rate: Option<NonZeroU64>,
+    /// Whether rows must not depend on rows outside of `spans`.
+    pub checks_references: bool,
+    /// Whether members may have loaded another secret for the hashes of names.
+    pub replaces_secret: bool,
+    /// The group that takes the keys, if no group owns them.
+    pub new_group: Option<GroupId>,
+    /// The groups that may have stopped serving the keys.
+    pub groups: BTreeSet<GroupId>,
+    pub outcome: RestoreOutcome,
+    pub phase: Phase,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Phase {
+    Writing,
+    Undoing(BackupError),
+    Ending(Option<BackupError>),
+}

@@ -1,0 +1,44 @@
+//! Where a backup is, and how the nodes name it to each other.
+
+use elastickv_repository::{Description, ErrorKind, Location, Result};
+use serde::{Deserialize, Serialize};
+
+pub type JobId = [u8; 16];
+
+#[derive(Clone, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
+pub enum Target {
+    /// Each node uses this URL, with its own credentials.
+    #[display("{_0}")]
+    Shared(String),
+    /// A directory on the machine of the client that follows the job.
+    #[display("{directory}")]
+    Client { job: JobId, directory: String },
+}
+
+/// Names a backup. The checksum covers its key, so nobody can make the nodes write with another key, or with none.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct BackupRef {
+    pub target: Target,
+    pub id: String,
+    pub header_checksum: [u8; 32],
+}
+
+impl Target {
+    pub(crate) fn location(url: &str) -> Result<Location> {
+        match url.parse()? {
+            Location::Directory(_) => Err(ErrorKind::BadTarget
+                .with("the nodes need a URL; for a directory that all nodes have mounted, use file:///PATH")),
+            shared => Ok(shared),
+        }
+    }
+}
+
+impl BackupRef {
+    pub fn new(target: &Target, description: &Description) -> Self {
+        Self {
+            target: target.clone(),
+            id: description.header.id.clone(),
+            header_checksum: description.header_checksum,
+        }
+    }
+}
