@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_backup::{
-    BackupParts, BackupState, Backups, JobId, JobOutcome, JobStatus, KnownBackup, RestoreOutcome,
-    RestoreRequest, RowFormats, Schedule, Scope, Target,
+    BackupParts, BackupState, BackupTarget, Backups, JobId, JobOutcome, JobStatus, KnownBackup,
+    RestoreOutcome, RestoreRequest, RestoreScope, RowFormats, Schedule,
 };
 use elastickv_crypto::Compression;
 use elastickv_proto::v1::backup_server::Backup;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::{self, backup_target, object_request, restore_request};
-use elastickv_repository::{BackupError, ErrorKind, Location, Moment, Reply, Verb};
+use elastickv_repository::{BackupError, ErrorKind, Location, Moment, StorageReply, Verb};
 use elastickv_store::{ResourceKind, Role};
 use elastickv_types::{KekLabel, Timestamp, millis};
 use tonic::{Code, Request, Response, Status};
@@ -69,32 +69,32 @@ fn checked_url(url: &str) -> Result<String, ErrorResponse> {
     Ok(url.parse::<Location>().map_err(refusal)?.to_string())
 }
 
-fn target(job: JobId, target: Option<v1::BackupTarget>) -> Result<Target, ErrorResponse> {
+fn target(job: JobId, target: Option<v1::BackupTarget>) -> Result<BackupTarget, ErrorResponse> {
     match target.and_then(|target| target.place) {
-        Some(backup_target::Place::Url(url)) => Ok(Target::Shared(checked_url(&url)?)),
+        Some(backup_target::Place::Url(url)) => Ok(BackupTarget::Shared(checked_url(&url)?)),
         Some(backup_target::Place::ClientDirectory(directory)) if directory.len() <= MAX_DIRECTORY_BYTES => {
-            Ok(Target::Client { job, directory })
+            Ok(BackupTarget::Client { job, directory })
         }
         _ => Err(ErrorResponse::malformed("the request has no valid target")),
     }
 }
 
-fn scope(scope: Option<restore_request::Scope>) -> Result<Scope, ErrorResponse> {
+fn scope(scope: Option<restore_request::Scope>) -> Result<RestoreScope, ErrorResponse> {
     use restore_request::Scope as Wire;
     Ok(match scope {
-        None => Scope::All,
-        Some(Wire::Prefix(prefix)) => Scope::Prefix(prefix),
-        Some(Wire::Table(name)) => Scope::Table(name),
-        Some(Wire::Queue(name)) => Scope::Queue(name),
-        Some(Wire::Bucket(name)) => Scope::Bucket(name),
-        Some(Wire::LostRanges(_)) => Scope::LostRanges,
+        None => RestoreScope::All,
+        Some(Wire::Prefix(prefix)) => RestoreScope::Prefix(prefix),
+        Some(Wire::Table(name)) => RestoreScope::Table(name),
+        Some(Wire::Queue(name)) => RestoreScope::Queue(name),
+        Some(Wire::Bucket(name)) => RestoreScope::Bucket(name),
+        Some(Wire::LostRanges(_)) => RestoreScope::LostRanges,
         Some(Wire::RedisDatabases(it))
             if it.numbers.is_empty() || it.numbers.iter().any(|it| *it >= REDIS_DATABASES) =>
         {
             return Err(ErrorResponse::malformed("the Redis databases have the numbers 0 to 15"));
         }
         Some(Wire::RedisDatabases(it)) => {
-            Scope::RedisDatabases(it.numbers.iter().map(|it| *it as u8).collect())
+            RestoreScope::RedisDatabases(it.numbers.iter().map(|it| *it as u8).collect())
         }
     })
 }
@@ -121,7 +121,7 @@ fn restored(
     v1::Restored { backup_id, at: at.get(), commit_ts, bytes, groups, users: restores_users }
 }
 
-fn object_request((number, request): (u64, elastickv_repository::Request)) -> v1::ObjectRequest {
+fn object_request((number, request): (u64, elastickv_repository::StorageRequest)) -> v1::ObjectRequest {
     let verb = match request.verb {
         Verb::Get => object_request::Verb::Get,
         Verb::Put => object_request::Verb::Put,
@@ -175,7 +175,7 @@ impl Backup for BackupService {
         let id = job_id(&request.job_id)?;
         let target = target(id, request.target)?;
         caller.set_subject(target.to_string());
-        if matches!(target, Target::Shared(_)) {
+        if matches!(target, BackupTarget::Shared(_)) {
             self.require_admin(&caller)?;
         }
         self.backups.create(id, target, NonZeroU64::new(request.rate)).map_err(refusal)?;
@@ -211,8 +211,10 @@ impl Backup for BackupService {
         if self.backups.is_restore(id) {
             self.require_admin(&caller)?;
         }
-        let replies =
-            request.replies.into_iter().map(|it| (it.number, Reply { data: it.data, names: it.names }));
+        let replies = request
+            .replies
+            .into_iter()
+            .map(|it| (it.number, StorageReply { data: it.data, names: it.names }));
         let Some(JobStatus { done_bytes, total_bytes, obstacle, requests, outcome }) =
             self.backups.follow(id, replies.collect()).await
         else {

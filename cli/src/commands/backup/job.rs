@@ -174,7 +174,7 @@ impl<'a> Job<'a> {
             object_request::Verb::List => Verb::List,
             object_request::Verb::Delete => Verb::Delete,
         };
-        let request = elastickv_repository::Request { verb, name: asked.name, data: asked.data };
+        let request = elastickv_repository::StorageRequest { verb, name: asked.name, data: asked.data };
         let reply = directory.serve(request, self.may_write).await?;
         Ok(v1::ObjectReply { number: asked.number, data: reply.data, names: reply.names })
     }

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_repository::{Backup, Description, ErrorKind, Reply, Repository, Request, Result, Storage};
+use elastickv_repository::{
+    Backup, BackupStorage, Description, ErrorKind, Repository, Result, StorageReply, StorageRequest,
+};
 use elastickv_store::{Call, Procedure, Store, StoreError};
 use elastickv_types::GroupId;
 use futures_util::future::{BoxFuture, join_all};
 
-use crate::jobs::{CLIENT_TIMEOUT, Jobs};
+use crate::jobs::{CLIENT_TIMEOUT, FollowedJobs};
 use crate::retry::unavailable;
 use crate::service::Backups;
-use crate::target::{BackupRef, JobId, Target};
+use crate::target::{BackupRef, BackupTarget, JobId};
 
 const MAX_OPEN_BACKUPS: usize = 4;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -19,12 +21,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Passes each request to the client of a job, through the leader of the control group.
 struct ClientStorage {
     store: Store,
-    jobs: Arc<Jobs>,
+    jobs: Arc<FollowedJobs>,
     job: JobId,
 }
 
-impl Storage for ClientStorage {
-    fn execute(&self, request: Request) -> BoxFuture<'_, Result<Reply>> {
+impl BackupStorage for ClientStorage {
+    fn execute(&self, request: StorageRequest) -> BoxFuture<'_, Result<StorageReply>> {
         Box::pin(async move {
             let request = (self.job, request);
             self.store
@@ -36,9 +38,9 @@ impl Storage for ClientStorage {
 }
 
 /// Checks that a member can reach a backup, and can unwrap its key.
-pub(crate) struct Probe(pub Arc<Backups>);
+pub(crate) struct ProbeBackup(pub Arc<Backups>);
 
-impl Procedure for Probe {
+impl Procedure for ProbeBackup {
     const NAME: &'static str = "backup.probe";
     type Request = BackupRef;
     type Response = Result<()>;
@@ -49,12 +51,12 @@ impl Procedure for Probe {
 }
 
 impl Backups {
-    pub(crate) fn repository(&self, target: &Target) -> Result<Repository> {
+    pub(crate) fn repository(&self, target: &BackupTarget) -> Result<Repository> {
         match target {
-            Target::Shared(url) => {
-                elastickv_sys::task::in_place(|| Repository::open(&Target::location(url)?))
+            BackupTarget::Shared(url) => {
+                elastickv_sys::task::in_place(|| Repository::open(&BackupTarget::location(url)?))
             }
-            Target::Client { job, directory } => {
+            BackupTarget::Client { job, directory } => {
                 let storage =
                     ClientStorage { store: self.store().clone(), jobs: self.jobs.clone(), job: *job };
                 Ok(Repository::new(Arc::new(storage), directory.clone()))
@@ -99,7 +101,7 @@ impl Backups {
 
     /// Fails if a member that answers cannot use a backup.
     pub(crate) async fn probe_members(self: &Arc<Self>, reference: &BackupRef) -> Result<()> {
-        let (probe, members) = (Probe(self.clone()), self.store().members());
+        let (probe, members) = (ProbeBackup(self.clone()), self.store().members());
         let calls = members
             .iter()
             .map(|member| self.store().call_member(&probe, member.id, reference, PROBE_TIMEOUT));

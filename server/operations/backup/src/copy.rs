@@ -20,12 +20,12 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::export::{Export, ExportRequest, ReadClockLeads, clock_leads};
-use crate::jobs::{JobOutcome, Progress};
+use crate::export::{ExportRequest, ExportRows, ReadClockLeads, clock_leads};
+use crate::jobs::{CopyProgress, JobOutcome};
 use crate::retry::{Retries, retry, unavailable};
 use crate::service::Backups;
-use crate::state::{Chain, KnownBackup};
-use crate::target::{BackupRef, JobId, Target};
+use crate::state::{GrowingBackup, KnownBackup};
+use crate::target::{BackupRef, BackupTarget, JobId};
 
 const OBJECT_BYTES: u64 = 4 << 20;
 const MIN_OBJECT_BYTES: u64 = 64 << 10;
@@ -39,14 +39,14 @@ const MANUAL_PATIENCE: Duration = Duration::from_secs(20);
 /// How one copy runs.
 #[derive(Clone, Copy)]
 pub(crate) struct CopyOptions<'a> {
-    pub progress: &'a Progress,
+    pub progress: &'a CopyProgress,
     pub rate: Option<NonZeroU64>,
     /// How long the copy may fail without progress.
     pub patience: Duration,
 }
 
 /// A manifest that is not complete.
-struct Draft {
+struct DraftManifest {
     manifest: Manifest,
     remaining: SpanSet,
 }
@@ -65,7 +65,7 @@ impl Backups {
     }
 
     /// Starts a backup by hand. It continues an unfinished one in the same target.
-    pub fn create(self: &Arc<Self>, id: JobId, target: Target, rate: Option<NonZeroU64>) -> Result<()> {
+    pub fn create(self: &Arc<Self>, id: JobId, target: BackupTarget, rate: Option<NonZeroU64>) -> Result<()> {
         let (backups, its_target) = (self.clone(), target.clone());
         self.start_job(id, Some(&target), |job| async move {
             let options = CopyOptions { progress: &job.progress, rate, patience: MANUAL_PATIENCE };
@@ -81,7 +81,7 @@ impl Backups {
     async fn create_now(
         self: &Arc<Self>,
         job: JobId,
-        target: &Target,
+        target: &BackupTarget,
         options: CopyOptions<'_>,
     ) -> Result<KnownBackup> {
         let (repository, unfinished) = self.prepare_target(target, false).await?;
@@ -91,33 +91,33 @@ impl Backups {
                 && found.header.key.is_some() == self.cluster_kek().is_some()
         };
         if let Some(found) = unfinished.last().filter(is_own) {
-            match self.complete_by_hand(job, self.chain(target, found), now, options).await {
+            match self.complete_by_hand(job, self.growing_backup(target, found), now, options).await {
                 Err(error) if matches!(error.kind, ErrorKind::VersionsCollected | ErrorKind::KekMismatch) => {
                 }
                 resumed => return resumed,
             }
         }
-        let chain = self.begin_backup(target, &repository, &unfinished, false).await?;
+        let growing = self.begin_backup(target, &repository, &unfinished, false).await?;
         // On a full disk, a backup must work even if it could not be resumed.
-        drop(self.save(|state| state.remember_header(chain.reference.header_checksum)).await);
-        self.complete_by_hand(job, chain, now, options).await
+        drop(self.save(|state| state.remember_header(growing.reference.header_checksum)).await);
+        self.complete_by_hand(job, growing, now, options).await
     }
 
     /// A backup that was resumed gets an increment, so that it has all writes up to `now`.
     async fn complete_by_hand(
         self: &Arc<Self>,
         job: JobId,
-        mut chain: Chain,
+        mut growing: GrowingBackup,
         now: Timestamp,
         options: CopyOptions<'_>,
     ) -> Result<KnownBackup> {
-        let (hold, from) = (HoldId::from_bytes(job), chain.known.from);
+        let (hold, from) = (HoldId::from_bytes(job), growing.known.from);
         let copy = async {
-            chain.known.summary = self.extend(&chain, from, options).await?;
+            growing.known.summary = self.extend(&growing, from, options).await?;
             if from < now {
-                chain.known.summary = self.extend(&chain, now, options).await?;
+                growing.known.summary = self.extend(&growing, now, options).await?;
             }
-            Ok(chain.known)
+            Ok(growing.known)
         };
         tokio::select! {
             known = copy => known,
@@ -128,11 +128,11 @@ impl Backups {
     /// Fails if the target has backups of another cluster. Returns the unfinished backups of one kind.
     pub(crate) async fn prepare_target(
         &self,
-        target: &Target,
+        target: &BackupTarget,
         is_scheduled: bool,
     ) -> Result<(Repository, Vec<Description>)> {
-        if let Target::Shared(url) = target {
-            Target::location(url)?.create()?;
+        if let BackupTarget::Shared(url) = target {
+            BackupTarget::location(url)?.create()?;
         }
         let repository = self.repository(target)?;
         let listed = repository.list().await?;
@@ -146,11 +146,11 @@ impl Backups {
     /// Deletes the `unfinished` backups, and writes the header of a new one that all members can use.
     pub(crate) async fn begin_backup(
         self: &Arc<Self>,
-        target: &Target,
+        target: &BackupTarget,
         repository: &Repository,
         unfinished: &[Description],
         is_scheduled: bool,
-    ) -> Result<Chain> {
+    ) -> Result<GrowingBackup> {
         for old in unfinished {
             repository.delete(&old.header.id).await?;
         }
@@ -161,20 +161,20 @@ impl Backups {
         let (cluster, from) =
             (self.cluster_id()?, retry(MANUAL_PATIENCE, || self.cluster_timestamp()).await?);
         let backup = Backup::create(repository.clone(), (cluster, from, is_scheduled), kek).await?;
-        let chain = self.chain(target, backup.description());
+        let growing = self.growing_backup(target, backup.description());
         // Another cluster may have begun at the same time.
         let checked = async {
             repository.list().await?;
-            self.probe_members(&chain.reference).await
+            self.probe_members(&growing.reference).await
         };
         if let Err(error) = checked.await {
-            drop(repository.delete(&chain.known.id).await);
+            drop(repository.delete(&growing.known.id).await);
             return Err(error);
         }
-        Ok(chain)
+        Ok(growing)
     }
 
-    fn chain(&self, target: &Target, description: &Description) -> Chain {
+    fn growing_backup(&self, target: &BackupTarget, description: &Description) -> GrowingBackup {
         let header = &description.header;
         let known = KnownBackup {
             target: target.to_string(),
@@ -184,7 +184,7 @@ impl Backups {
             kek: header.key.as_ref().map(|key| key.kek.clone()),
             is_scheduled: header.scheduled,
         };
-        Chain {
+        GrowingBackup {
             known,
             reference: BackupRef::new(target, description),
             next: None,
@@ -195,14 +195,14 @@ impl Backups {
     /// Writes the next manifest of a backup, with the data up to a timestamp.
     pub(crate) async fn extend(
         self: &Arc<Self>,
-        chain: &Chain,
+        growing: &GrowingBackup,
         up_to: Timestamp,
         options: CopyOptions<'_>,
     ) -> Result<Summary> {
-        let (before, patience) = (chain.known.summary, options.patience);
-        let backup = retry(patience, || self.open(&chain.reference)).await?;
+        let (before, patience) = (growing.known.summary, options.patience);
+        let backup = retry(patience, || self.open(&growing.reference)).await?;
         // If the target was emptied, further increments would only look like a backup.
-        retry(patience, || backup.repository().header(&chain.known.id)).await?;
+        retry(patience, || backup.repository().header(&growing.known.id)).await?;
         let (mut manifest, mut selection) = (None, Selection::Changes { after: before.until, up_to });
         if before.manifests == 0 {
             manifest = retry(patience, || backup.read_checkpoint()).await?;
@@ -210,9 +210,9 @@ impl Backups {
         }
         let manifest = manifest.unwrap_or(Manifest { after: before.until, up_to, ..Manifest::default() });
         let finished = manifest.objects.iter().flat_map(|object| object.spans.iter().cloned()).collect();
-        let draft = Mutex::new(Draft { manifest, remaining: SpanSet::all().without(&finished) });
+        let draft = Mutex::new(DraftManifest { manifest, remaining: SpanSet::all().without(&finished) });
         let copied = tokio::select! {
-            copied = self.copy(Some(&chain.reference), selection, &draft, options) => copied,
+            copied = self.copy(Some(&growing.reference), selection, &draft, options) => copied,
             never = write_checkpoints(&backup, &draft, options.progress), if before.manifests == 0 => match never {},
         };
         let mut manifest = draft.into_inner().manifest;
@@ -247,8 +247,9 @@ impl Backups {
         if at > self.cluster_timestamp().await? {
             return Err(ErrorKind::OutsideWindow.with(format!("the timestamp {at} is in the future")));
         }
-        let draft = Mutex::new(Draft { manifest: Manifest::default(), remaining: SpanSet::all() });
-        let options = CopyOptions { progress: &Progress::default(), rate: None, patience: MANUAL_PATIENCE };
+        let draft = Mutex::new(DraftManifest { manifest: Manifest::default(), remaining: SpanSet::all() });
+        let options =
+            CopyOptions { progress: &CopyProgress::default(), rate: None, patience: MANUAL_PATIENCE };
         tokio::select! {
             read = self.copy(None, Selection::Values { at, unexpired_at }, &draft, options) => read?,
             never = self.store().kv().keep_readable(HoldId::from_bytes(id), || Some(at)) => match never {},
@@ -261,7 +262,7 @@ impl Backups {
         self: &Arc<Self>,
         backup: Option<&BackupRef>,
         selection: Selection,
-        draft: &Mutex<Draft>,
+        draft: &Mutex<DraftManifest>,
         options: CopyOptions<'_>,
     ) -> Result<()> {
         let mut retries = Retries::new(options.patience);
@@ -293,14 +294,14 @@ impl Backups {
         self: &Arc<Self>,
         group: GroupId,
         mut request: ExportRequest,
-        draft: &Mutex<Draft>,
+        draft: &Mutex<DraftManifest>,
         options: CopyOptions<'_>,
     ) -> Result<()> {
         loop {
-            let exported = self.call(&Export(self.clone()), group, &request, EXPORT_TIMEOUT).await?;
+            let exported = self.call(&ExportRows(self.clone()), group, &request, EXPORT_TIMEOUT).await?;
             let bytes = exported.object.bytes;
             {
-                let Draft { manifest, remaining } = &mut *draft.lock();
+                let DraftManifest { manifest, remaining } = &mut *draft.lock();
                 *remaining = remaining.without(&exported.finished);
                 manifest.digest = manifest.digest.plus(exported.digest);
                 manifest.objects.extend(request.backup.is_some().then_some(exported.object));
@@ -312,7 +313,11 @@ impl Backups {
     }
 }
 
-async fn write_checkpoints(backup: &Backup, draft: &Mutex<Draft>, progress: &Progress) -> Infallible {
+async fn write_checkpoints(
+    backup: &Backup,
+    draft: &Mutex<DraftManifest>,
+    progress: &CopyProgress,
+) -> Infallible {
     let mut due_bytes = 1;
     loop {
         sleep(CHECKPOINT_INTERVAL).await;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use elastickv_fsm::KeySet;
 use elastickv_mvcc::{ChangedVersion, FeedLimits, RowError, RowKey, SelectedPage, Selection};
 use elastickv_ranges::{StoredRows, StoredRowsError};
-use elastickv_repository::{BackupError, ClockLead, DataObject, Digest, ErrorKind, Result, Row};
+use elastickv_repository::{BackupError, BackupRow, ClockLead, DataObject, Digest, ErrorKind, Result};
 use elastickv_store::{Call, Group, Procedure, StoreError};
 use elastickv_sys::random;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -28,12 +28,12 @@ const PAGE_ROWS: usize = 50_000;
 const MAX_READ_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) fn register(backups: &Arc<Backups>) {
-    backups.store().register(Arc::new(Export(backups.clone())));
+    backups.store().register(Arc::new(ExportRows(backups.clone())));
     backups.store().register(Arc::new(ReadClockLeads));
 }
 
 /// Reads the next rows of some keys, and writes them as one object.
-pub(crate) struct Export(pub Arc<Backups>);
+pub(crate) struct ExportRows(pub Arc<Backups>);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ExportRequest {
@@ -55,7 +55,7 @@ pub(crate) struct Exported {
     pub next: Option<Bytes>,
 }
 
-impl Procedure for Export {
+impl Procedure for ExportRows {
     const NAME: &'static str = "backup.export";
     type Request = ExportRequest;
     type Response = Result<Exported>;
@@ -76,7 +76,7 @@ impl Procedure for Export {
     }
 }
 
-impl Export {
+impl ExportRows {
     async fn export(&self, group: &Group, request: &ExportRequest) -> Result<Exported> {
         let (rows, next) = read_rows(group, request).await?;
         let end = next.as_ref().map(|row_key| RowKey::decode(row_key).map(|it| it.user_key)).transpose();
@@ -115,7 +115,7 @@ async fn close_timestamp(group: &Group, spans: &SpanSet, at: Timestamp) -> Resul
 }
 
 /// Pauses for a third of the time, which leaves capacity for clients.
-async fn read_rows(group: &Group, request: &ExportRequest) -> Result<(Vec<Row>, Option<Bytes>)> {
+async fn read_rows(group: &Group, request: &ExportRequest) -> Result<(Vec<BackupRow>, Option<Bytes>)> {
     let ExportRequest { selection, spans, object_bytes, .. } = request;
     let (mut rows, mut bytes, mut from, began) = (Vec::new(), 0, request.from.clone(), Instant::now());
     loop {
@@ -147,9 +147,9 @@ pub(crate) fn page_limits(page_bytes: usize) -> FeedLimits {
     FeedLimits { page_bytes, scanned_rows: PAGE_ROWS, ..FeedLimits::default() }
 }
 
-pub(crate) fn row(ChangedVersion { key, version }: ChangedVersion) -> Row {
+pub(crate) fn row(ChangedVersion { key, version }: ChangedVersion) -> BackupRow {
     let value = (!version.tombstone).then_some(version.value);
-    Row { key, commit_ts: version.commit_ts, expire_at: version.expire_at, value }
+    BackupRow { key, commit_ts: version.commit_ts, expire_at: version.expire_at, value }
 }
 
 /// Reads the store of a replica. If a row is damaged, another member becomes the leader and continues the work.
@@ -170,7 +170,7 @@ pub(crate) fn read<T>(
 }
 
 /// The first sample is at a random position, so that small objects count too.
-fn samples(rows: &[Row]) -> Vec<Bytes> {
+fn samples(rows: &[BackupRow]) -> Vec<Bytes> {
     let (mut bytes, mut samples) = (random::fast_u64() % DataObject::SAMPLE_BYTES, Vec::new());
     for row in rows {
         bytes += row.bytes() as u64;

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use elastickv_repository::{ErrorKind, Reply, Result};
+use elastickv_repository::{ErrorKind, Result, StorageReply};
 use elastickv_sys::task;
 use tokio::time::sleep;
 
-use crate::jobs::{Job, JobOutcome, JobStatus, POLL_TIME};
+use crate::jobs::{FollowedJob, JobOutcome, JobStatus, POLL_TIME};
 use crate::service::Backups;
-use crate::target::{JobId, Target};
+use crate::target::{BackupTarget, JobId};
 
 impl Backups {
     /// Runs a job until it ends, or until this node stops leading. Its client then starts it on the next leader. If
@@ -19,13 +19,13 @@ impl Backups {
     pub(crate) fn start_job<F>(
         self: &Arc<Self>,
         id: JobId,
-        creates: Option<&Target>,
-        work: impl FnOnce(Arc<Job>) -> F,
+        creates: Option<&BackupTarget>,
+        work: impl FnOnce(Arc<FollowedJob>) -> F,
     ) -> Result<()>
     where
         F: Future<Output = Result<Option<JobOutcome>>> + Send + 'static,
     {
-        let Some(job) = self.jobs.insert(id, creates.map(Target::to_string))? else { return Ok(()) };
+        let Some(job) = self.jobs.insert(id, creates.map(BackupTarget::to_string))? else { return Ok(()) };
         let (backups, work, term) = (self.clone(), work(job.clone()), self.store().leading_term());
         task::spawn(async move {
             let is_wanted =
@@ -55,7 +55,7 @@ impl Backups {
     }
 
     /// Takes the replies of a client, and waits briefly for news. Returns `None` if this leader does not know the job.
-    pub async fn follow(&self, id: JobId, replies: Vec<(u64, Reply)>) -> Option<JobStatus> {
+    pub async fn follow(&self, id: JobId, replies: Vec<(u64, StorageReply)>) -> Option<JobStatus> {
         let ended = || self.state().last_restore.filter(|(last, _)| *last == id).map(|(_, outcome)| outcome);
         let Some(job) = self.jobs.get(id) else {
             return Some(JobStatus {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use elastickv_repository::{BackupError, ErrorKind, Reply, Request, Result};
+use elastickv_repository::{BackupError, ErrorKind, Result, StorageReply, StorageRequest};
 use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_sys::token_bucket::{self, TokenBucket};
 use parking_lot::Mutex;
@@ -39,15 +39,15 @@ pub struct JobStatus {
     pub total_bytes: u64,
     /// Why a restore cannot end.
     pub obstacle: Option<String>,
-    pub requests: Vec<(u64, Request)>,
+    pub requests: Vec<(u64, StorageRequest)>,
     pub outcome: Option<Result<JobOutcome>>,
 }
 
 #[derive(Default)]
-pub(crate) struct Jobs(Mutex<HashMap<JobId, Arc<Job>>>);
+pub(crate) struct FollowedJobs(Mutex<HashMap<JobId, Arc<FollowedJob>>>);
 
-pub(crate) struct Job {
-    pub progress: Progress,
+pub(crate) struct FollowedJob {
+    pub progress: CopyProgress,
     state: Mutex<JobState>,
     wake: Notify,
     /// The target of a backup. `None` for a restore.
@@ -59,18 +59,18 @@ struct JobState {
     outcome: Option<Result<JobOutcome>>,
     obstacle: Option<String>,
     last_request: u64,
-    requests: BTreeMap<u64, (Request, oneshot::Sender<Reply>)>,
+    requests: BTreeMap<u64, (StorageRequest, oneshot::Sender<StorageReply>)>,
 }
 
 /// Counts the bytes of some work, and limits its rate.
 #[derive(Default)]
-pub(crate) struct Progress {
+pub(crate) struct CopyProgress {
     pub done: AtomicU64,
     pub total: AtomicU64,
     bucket: Mutex<TokenBucket<Instant>>,
 }
 
-impl Progress {
+impl CopyProgress {
     /// Waits as long as `bytes` take at this rate.
     pub async fn add(&self, bytes: u64, rate: Option<NonZeroU64>) {
         self.done.fetch_add(bytes, Ordering::Relaxed);
@@ -80,7 +80,7 @@ impl Progress {
     }
 }
 
-impl Job {
+impl FollowedJob {
     fn new(creates: Option<String>) -> Arc<Self> {
         let state = JobState {
             last_call: Instant::now(),
@@ -90,7 +90,7 @@ impl Job {
             requests: BTreeMap::new(),
         };
         Arc::new(Self {
-            progress: Progress::default(),
+            progress: CopyProgress::default(),
             state: Mutex::new(state),
             wake: Notify::new(),
             creates,
@@ -119,7 +119,7 @@ impl Job {
     }
 
     /// Delivers the replies of the client, and waits briefly for a new request or the outcome.
-    pub async fn poll(&self, replies: Vec<(u64, Reply)>) -> JobStatus {
+    pub async fn poll(&self, replies: Vec<(u64, StorageReply)>) -> JobStatus {
         let news = self.wake.notified();
         for (number, reply) in replies {
             if let Some((_, sender)) = self.state.lock().requests.remove(&number) {
@@ -150,14 +150,14 @@ impl Job {
     }
 }
 
-impl Jobs {
-    pub fn get(&self, id: JobId) -> Option<Arc<Job>> {
+impl FollowedJobs {
+    pub fn get(&self, id: JobId) -> Option<Arc<FollowedJob>> {
         self.0.lock().get(&id).cloned()
     }
 
     /// The job of a restore that this leader continues.
-    pub fn of_restore(&self, id: JobId) -> Arc<Job> {
-        self.0.lock().entry(id).or_insert_with(|| Job::new(None)).clone()
+    pub fn of_restore(&self, id: JobId) -> Arc<FollowedJob> {
+        self.0.lock().entry(id).or_insert_with(|| FollowedJob::new(None)).clone()
     }
 
     pub fn remove(&self, id: JobId) {
@@ -165,7 +165,7 @@ impl Jobs {
     }
 
     /// Returns `None` if the job already exists. A backup replaces an earlier one with the same target.
-    pub fn insert(&self, id: JobId, creates: Option<String>) -> Result<Option<Arc<Job>>> {
+    pub fn insert(&self, id: JobId, creates: Option<String>) -> Result<Option<Arc<FollowedJob>>> {
         let mut jobs = self.0.lock();
         if jobs.contains_key(&id) {
             return Ok(None);
@@ -177,16 +177,20 @@ impl Jobs {
         if jobs.values().filter(|job| !job.is_finished()).count() >= MAX_JOBS {
             return Err(unavailable("too many backups and restores are running"));
         }
-        Ok(Some(jobs.entry(id).or_insert(Job::new(creates)).clone()))
+        Ok(Some(jobs.entry(id).or_insert(FollowedJob::new(creates)).clone()))
     }
 }
 
-impl Procedure for Jobs {
+impl Procedure for FollowedJobs {
     const NAME: &'static str = "backup.ask-client";
-    type Request = (JobId, Request);
-    type Response = Result<Reply>;
+    type Request = (JobId, StorageRequest);
+    type Response = Result<StorageReply>;
 
-    async fn execute(&self, _: Call<'_>, (id, request): &Self::Request) -> Result<Result<Reply>, StoreError> {
+    async fn execute(
+        &self,
+        _: Call<'_>,
+        (id, request): &Self::Request,
+    ) -> Result<Result<StorageReply>, StoreError> {
         let Some(job) = self.get(*id) else {
             return Ok(Err(unavailable("the leader does not know the job")));
         };

@@ -18,10 +18,10 @@ mod target;
 use std::sync::Arc;
 
 pub use jobs::{JobOutcome, JobStatus};
-pub use restore::{RestoreRequest, Scope};
+pub use restore::{RestoreRequest, RestoreScope};
 pub use service::{BackupParts, Backups, RowFormats};
 pub use state::{BackupState, KnownBackup, RestoreOutcome, Schedule};
-pub use target::{JobId, Target};
+pub use target::{BackupTarget, JobId};
 
 impl Backups {
     /// Registers the procedures of this crate, and starts its tasks. Every node must call this.
@@ -29,7 +29,7 @@ impl Backups {
         let backups = Arc::new(Self::new(parts));
         let (store, control) = (backups.store(), backups.store().groups().control().group());
         store.register(backups.jobs.clone());
-        store.register(Arc::new(access::Probe(backups.clone())));
+        store.register(Arc::new(access::ProbeBackup(backups.clone())));
         export::register(&backups);
         restore::register(&backups);
         let (scheduler, restorer) = (backups.clone(), backups.clone());

@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::copy::CopyOptions;
-use crate::jobs::Progress;
+use crate::jobs::CopyProgress;
 use crate::retry::retry;
 use crate::service::Backups;
-use crate::state::{BackupState, Chain, KnownBackup, Schedule};
-use crate::target::Target;
+use crate::state::{BackupState, GrowingBackup, KnownBackup, Schedule};
+use crate::target::BackupTarget;
 
 const HOLD: [u8; 16] = *b"scheduled-backup";
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,14 +31,14 @@ const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(15);
 const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
-enum Work {
+enum ScheduledWork {
     Increments = 0,
     FullCopies = 1,
 }
 
 impl Schedule {
     fn check(&self) -> Result<()> {
-        Target::location(&self.target)?;
+        BackupTarget::location(&self.target)?;
         let problem = if self.every < MIN_INTERVAL || self.full_every < self.every {
             "increments need an interval of at least 1s, and full copies need a longer one"
         } else if self.max_hold > MAX_HOLD {
@@ -58,8 +58,8 @@ fn ends_backup(error: &BackupError) -> bool {
     matches!(error.kind, VersionsCollected | BackupIncomplete | BackupAltered | KekMismatch)
 }
 
-fn is(slot: &Option<Chain>, chain: &Chain) -> bool {
-    slot.as_ref().is_some_and(|other| other.reference == chain.reference)
+fn is(slot: &Option<GrowingBackup>, growing: &GrowingBackup) -> bool {
+    slot.as_ref().is_some_and(|other| other.reference == growing.reference)
 }
 
 impl Backups {
@@ -89,8 +89,8 @@ impl Backups {
         self.save(|state| (state.current, state.next) = (None, None)).await
     }
 
-    async fn begin_scheduled(self: &Arc<Self>, schedule: &Schedule) -> Result<Chain> {
-        let target = Target::Shared(schedule.target.clone());
+    async fn begin_scheduled(self: &Arc<Self>, schedule: &Schedule) -> Result<GrowingBackup> {
+        let target = BackupTarget::Shared(schedule.target.clone());
         let (repository, unfinished) = self.prepare_target(&target, true).await?;
         self.begin_backup(&target, &repository, &unfinished, true).await
     }
@@ -103,7 +103,7 @@ impl Backups {
                 drop(changes.changed().await);
                 continue;
             };
-            let (progress, last_upload) = (Progress::default(), Mutex::new((0, self.now())));
+            let (progress, last_upload) = (CopyProgress::default(), Mutex::new((0, self.now())));
             let needed = || {
                 let (bytes, at) = &mut *last_upload.lock();
                 if std::mem::replace(bytes, progress.done.load(Ordering::Relaxed)) != *bytes {
@@ -113,8 +113,8 @@ impl Backups {
             };
             tokio::select! {
                 () = self.wait_for_state(|state| state.schedule.as_ref() != Some(&schedule)) => {}
-                never = self.repeat(Work::Increments, &schedule, &progress) => match never {},
-                never = self.repeat(Work::FullCopies, &schedule, &progress) => match never {},
+                never = self.repeat(ScheduledWork::Increments, &schedule, &progress) => match never {},
+                never = self.repeat(ScheduledWork::FullCopies, &schedule, &progress) => match never {},
                 never = self.store().kv().keep_readable(HoldId::from_bytes(HOLD), needed) => match never {},
             }
         }
@@ -125,24 +125,29 @@ impl Backups {
         let (state, now) = (self.state(), self.now());
         let limit = now.saturating_sub_ms(millis(schedule.every + schedule.max_hold));
         let is_failing = state.is_failing();
-        let increments = state.current.map(|chain| chain.known.summary.until);
-        let full_copy = state.next.map(|chain| chain.known.from);
+        let increments = state.current.map(|growing| growing.known.summary.until);
+        let full_copy = state.next.map(|growing| growing.known.from);
         let increments = increments.filter(|until| *until >= limit || !is_failing);
         increments.into_iter().chain(full_copy.filter(|_| last_upload >= limit)).min()
     }
 
-    async fn repeat(self: &Arc<Self>, work: Work, schedule: &Schedule, progress: &Progress) -> Infallible {
+    async fn repeat(
+        self: &Arc<Self>,
+        work: ScheduledWork,
+        schedule: &Schedule,
+        progress: &CopyProgress,
+    ) -> Infallible {
         let (mut changes, mut has_warned) = (self.changes.subscribe(), false);
         let worker = self.worker(match work {
-            Work::Increments => "backup increments",
-            Work::FullCopies => "full backups",
+            ScheduledWork::Increments => "backup increments",
+            ScheduledWork::FullCopies => "full backups",
         });
         let options = CopyOptions { progress, rate: None, patience: PATIENCE };
         loop {
             changes.mark_unchanged();
             let result = match work {
-                Work::Increments => self.increment(schedule, options).await,
-                Work::FullCopies => self.full_copy(schedule, options).await,
+                ScheduledWork::Increments => self.increment(schedule, options).await,
+                ScheduledWork::FullCopies => self.full_copy(schedule, options).await,
             };
             self.record_problem(work, result.as_ref().err()).await;
             let has_expired = self.state().has_hold_expired(self.now());
@@ -162,7 +167,7 @@ impl Backups {
     }
 
     /// The text of a failure changes with each attempt, so only a new kind of failure is recorded.
-    async fn record_problem(&self, work: Work, problem: Option<&BackupError>) {
+    async fn record_problem(&self, work: ScheduledWork, problem: Option<&BackupError>) {
         let known = self.state().problems.get(work as usize).cloned().flatten();
         if known.map(|error| error.kind) == problem.map(|error| error.kind) {
             return;
@@ -176,56 +181,61 @@ impl Backups {
 
     /// Writes an increment if one is due. Returns when the next one is due.
     async fn increment(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
-        let Some(chain) = self.state().current.filter(|chain| self.may_continue(chain)) else {
+        let Some(growing) = self.state().current.filter(|growing| self.may_continue(growing)) else {
             return Ok(Timestamp::MAX);
         };
-        let due = chain.known.summary.until.saturating_add_ms(millis(schedule.every));
+        let due = growing.known.summary.until.saturating_add_ms(millis(schedule.every));
         if due > self.now() && !self.state().has_gap_before_next() {
             return Ok(due);
         }
-        let up_to = match chain.next {
+        let up_to = match growing.next {
             Some(up_to) => up_to,
             None => retry(PATIENCE, || self.cluster_timestamp()).await?,
         };
-        let update = |change: fn(&mut BackupState, Chain), chain: Chain| {
+        let update = |change: fn(&mut BackupState, GrowingBackup), growing: GrowingBackup| {
             self.save(move |state| {
-                if is(&state.current, &chain) {
-                    change(state, chain);
+                if is(&state.current, &growing) {
+                    change(state, growing);
                 }
             })
         };
-        update(|state, chain| state.current = Some(chain), Chain { next: Some(up_to), ..chain.clone() })
-            .await?;
-        match self.extend(&chain, up_to, options).await {
+        update(
+            |state, growing| state.current = Some(growing),
+            GrowingBackup { next: Some(up_to), ..growing.clone() },
+        )
+        .await?;
+        match self.extend(&growing, up_to, options).await {
             Ok(summary) => {
-                let extended = Chain { known: KnownBackup { summary, ..chain.known }, next: None, ..chain };
+                let extended =
+                    GrowingBackup { known: KnownBackup { summary, ..growing.known }, next: None, ..growing };
                 update(make_current, extended).await.map(|()| Timestamp::ZERO)
             }
             Err(error) if ends_backup(&error) => {
-                update(|state, _| state.current = None, chain).await.and(Err(error))
+                update(|state, _| state.current = None, growing).await.and(Err(error))
             }
             Err(error) => Err(error),
         }
     }
 
     /// Once the cluster has DEKs, no more data may go into a backup that is not encrypted.
-    fn may_continue(&self, chain: &Chain) -> bool {
-        chain.known.kek.is_some() || self.cluster_kek().is_none()
+    fn may_continue(&self, growing: &GrowingBackup) -> bool {
+        growing.known.kek.is_some() || self.cluster_kek().is_none()
     }
 
     /// Writes a full copy if one is due, and otherwise deletes expired backups. Returns when to look again.
     async fn full_copy(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
         let state = self.state();
-        let Some(chain) = state.next.clone().filter(|chain| self.may_continue(chain)) else {
+        let Some(growing) = state.next.clone().filter(|growing| self.may_continue(growing)) else {
             // A backup needs the KEK of its start. After a change of the KEK, the old one must become dispensable.
-            let current = state.current.as_ref().filter(|chain| chain.cluster_kek == self.cluster_kek());
-            let due = current.map(|chain| chain.known.from.saturating_add_ms(millis(schedule.full_every)));
+            let current = state.current.as_ref().filter(|growing| growing.cluster_kek == self.cluster_kek());
+            let due =
+                current.map(|growing| growing.known.from.saturating_add_ms(millis(schedule.full_every)));
             if let Some((current, due)) = current.zip(due).filter(|(_, due)| *due > self.now()) {
                 return Ok(due.min(self.delete_expired(&state, current).await?));
             }
-            let chain = self.begin_scheduled(schedule).await?;
+            let growing = self.begin_scheduled(schedule).await?;
             let is_wanted = |state: &BackupState| state.schedule.as_ref() == Some(schedule);
-            self.save(|state| state.next = if is_wanted(state) { Some(chain) } else { state.next.take() })
+            self.save(|state| state.next = if is_wanted(state) { Some(growing) } else { state.next.take() })
                 .await?;
             return Ok(Timestamp::ZERO);
         };
@@ -234,13 +244,16 @@ impl Backups {
         if state.has_gap_before_next() && can_continue && matches!(state.problems, [None, _]) {
             return Ok(Timestamp::MAX);
         }
-        let copied = self.extend(&chain, chain.known.from, options).await;
+        let copied = self.extend(&growing, growing.known.from, options).await;
         if copied.as_ref().err().is_none_or(ends_backup) {
             self.save(|state| {
-                if state.next.take_if(|next| next.reference == chain.reference).is_some()
+                if state.next.take_if(|next| next.reference == growing.reference).is_some()
                     && let Ok(summary) = copied
                 {
-                    make_current(state, Chain { known: KnownBackup { summary, ..chain.known }, ..chain });
+                    make_current(
+                        state,
+                        GrowingBackup { known: KnownBackup { summary, ..growing.known }, ..growing },
+                    );
                 }
             })
             .await?;
@@ -249,7 +262,7 @@ impl Backups {
     }
 
     /// Deletes nothing unless the current backup is intact. Returns when the next backup expires.
-    async fn delete_expired(&self, state: &BackupState, current: &Chain) -> Result<Timestamp> {
+    async fn delete_expired(&self, state: &BackupState, current: &GrowingBackup) -> Result<Timestamp> {
         let expiring = state.backups.iter().filter_map(|backup| Some((state.expiry(backup)?, backup)));
         let Some((expiry, backup)) = expiring.min_by_key(|(expiry, _)| *expiry) else {
             return Ok(Timestamp::MAX);
@@ -264,8 +277,10 @@ impl Backups {
         };
         let intact = match checked.await {
             Err(error) if !error.is_transient() && error.kind != ErrorKind::TargetDenied => {
-                self.save(|state| drop(state.current.take_if(|chain| chain.reference == current.reference)))
-                    .await?;
+                self.save(|state| {
+                    drop(state.current.take_if(|growing| growing.reference == current.reference))
+                })
+                .await?;
                 return Err(error);
             }
             intact => intact?,
@@ -276,7 +291,7 @@ impl Backups {
     }
 }
 
-fn make_current(state: &mut BackupState, chain: Chain) {
-    state.remember(chain.known.clone());
-    state.current = Some(chain);
+fn make_current(state: &mut BackupState, growing: GrowingBackup) {
+    state.remember(growing.known.clone());
+    state.current = Some(growing);
 }

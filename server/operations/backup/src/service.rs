@@ -15,7 +15,7 @@ use elastickv_types::{ClusterId, GroupId, NodeName, Span, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::jobs::Jobs;
+use crate::jobs::FollowedJobs;
 use crate::retry::{FIRST_RETRY_PAUSE, group_unavailable, unavailable};
 use crate::state::BackupState;
 use crate::target::BackupRef;
@@ -56,7 +56,7 @@ pub struct Backups {
     pub(crate) parts: BackupParts,
     /// The backups that this node has used last. Opening a backup may need a KMS.
     pub(crate) opened: Mutex<VecDeque<(BackupRef, Arc<Backup>)>>,
-    pub(crate) jobs: Arc<Jobs>,
+    pub(crate) jobs: Arc<FollowedJobs>,
     /// Locked during a change of the state.
     saving: tokio::sync::Mutex<()>,
     /// Gets a signal after each change of the state by this node.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 pub type JobId = [u8; 16];
 
 #[derive(Clone, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
-pub enum Target {
+pub enum BackupTarget {
     /// Each node uses this URL, with its own credentials.
     #[display("{_0}")]
     Shared(String),
@@ -18,12 +18,12 @@ pub enum Target {
 /// Names a backup. The checksum covers its key, so nobody can make the nodes write with another key, or with none.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct BackupRef {
-    pub target: Target,
+    pub target: BackupTarget,
     pub id: String,
     pub header_checksum: [u8; 32],
 }
 
-impl Target {
+impl BackupTarget {
     pub(crate) fn location(url: &str) -> Result<Location> {
         match url.parse()? {
             Location::Directory(_) => Err(ErrorKind::BadTarget
@@ -34,7 +34,7 @@ impl Target {
 }
 
 impl BackupRef {
-    pub fn new(target: &Target, description: &Description) -> Self {
+    pub fn new(target: &BackupTarget, description: &Description) -> Self {
         Self {
             target: target.clone(),
             id: description.header.id.clone(),

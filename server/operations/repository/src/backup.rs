@@ -23,8 +23,8 @@ use crate::documents::{FORMAT, SignedSummary};
 use crate::repository::{CHECKPOINT, CONCURRENT_READS, HEADER, SUMMARY, document, id_prefix, manifest_name};
 use crate::storage::MAX_OBJECT_BYTES;
 use crate::{
-    DataObject, Description, ErrorKind, Header, Manifest, Moment, Repository, Result, Row, Summary, Verb,
-    WrappedBackupKey,
+    BackupHeader, BackupRow, DataObject, Description, ErrorKind, Manifest, Moment, Repository, Result,
+    Summary, Verb, WrappedBackupKey,
 };
 
 const KEK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,7 +77,7 @@ impl Backup {
             key = Some(material);
         }
         let id = format!("{}-{:08x}", id_prefix(from.unix_ms()), random.u64() as u32);
-        let header = Header { format: FORMAT, id, cluster_id, from, scheduled, key: wrapped };
+        let header = BackupHeader { format: FORMAT, id, cluster_id, from, scheduled, key: wrapped };
         let (text, header_checksum) = document(&header);
         let description = Description { header, header_checksum, signed: None };
         let backup = Self { repository, description, key, random, compresses: true };
@@ -87,7 +87,7 @@ impl Backup {
 
     /// Unwraps the key of a backup, and authenticates its header and its summary.
     pub async fn open(repository: Repository, description: Description, kek: Option<&Kek>) -> Result<Self> {
-        let Header { id, cluster_id, key, .. } = &description.header;
+        let BackupHeader { id, cluster_id, key, .. } = &description.header;
         let key = match key {
             Some(key) => {
                 let unwrapped = unwrap(*cluster_id, key, kek).await;
@@ -177,7 +177,7 @@ impl Backup {
     }
 
     /// Writes a data object. Returns its name and its size.
-    pub async fn write_rows(&self, rows: &[Row]) -> Result<(String, u64)> {
+    pub async fn write_rows(&self, rows: &[BackupRow]) -> Result<(String, u64)> {
         let name = hex::encode(self.random.bytes16());
         let path = format!("data/{name}");
         let object =
@@ -185,7 +185,7 @@ impl Backup {
         Ok((name, self.put(&path, object).await?))
     }
 
-    pub async fn read_rows(&self, object: &DataObject) -> Result<Vec<Row>> {
+    pub async fn read_rows(&self, object: &DataObject) -> Result<Vec<BackupRow>> {
         let Some(name) = &object.name else { return Ok(Vec::new()) };
         self.read(&format!("data/{name}"), object.bytes, |content| postcard::from_bytes(content).ok()).await
     }

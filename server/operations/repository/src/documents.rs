@@ -11,7 +11,7 @@ pub(crate) const FORMAT: u32 = 1;
 /// Not encrypted, but every other object is bound to its checksum. It never changes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Header {
+pub struct BackupHeader {
     pub format: u32,
     pub id: String,
     pub cluster_id: ClusterId,

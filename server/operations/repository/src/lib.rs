@@ -23,9 +23,9 @@ mod storage;
 mod tests;
 
 pub use backup::{Backup, Contents};
-pub use documents::{ClockLead, DataObject, Header, Manifest, Placement, Summary, WrappedBackupKey};
+pub use documents::{BackupHeader, ClockLead, DataObject, Manifest, Placement, Summary, WrappedBackupKey};
 pub use error::{BackupError, ErrorKind, Result};
 pub use location::Location;
 pub use repository::{Description, Listed, Moment, Repository, time_text};
-pub use rows::{Digest, Row};
-pub use storage::{Reply, Request, Storage, Verb};
+pub use rows::{BackupRow, Digest};
+pub use storage::{BackupStorage, StorageReply, StorageRequest, Verb};

@@ -11,7 +11,10 @@ use sha2::{Digest, Sha256};
 
 use crate::documents::{FORMAT, SignedSummary};
 use crate::storage::ObjectStorage;
-use crate::{BackupError, ErrorKind, Header, Location, Reply, Request, Result, Storage, Summary, Verb};
+use crate::{
+    BackupError, BackupHeader, BackupStorage, ErrorKind, Location, Result, StorageReply, StorageRequest,
+    Summary, Verb,
+};
 
 pub(crate) const HEADER: &str = "header.json";
 pub(crate) const SUMMARY: &str = "summary.json";
@@ -24,14 +27,14 @@ const ID_TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 #[debug("Repository({name})")]
 #[display("{name}")]
 pub struct Repository {
-    storage: Arc<dyn Storage>,
+    storage: Arc<dyn BackupStorage>,
     name: String,
 }
 
 /// The documents of a backup that are not encrypted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Description {
-    pub header: Header,
+    pub header: BackupHeader,
     pub header_checksum: [u8; 32],
     /// `None` until the full copy is complete.
     pub(crate) signed: Option<SignedSummary>,
@@ -108,7 +111,7 @@ impl Moment {
 }
 
 impl Repository {
-    pub fn new(storage: Arc<dyn Storage>, name: String) -> Self {
+    pub fn new(storage: Arc<dyn BackupStorage>, name: String) -> Self {
         Self { storage, name }
     }
 
@@ -117,7 +120,11 @@ impl Repository {
     }
 
     /// Executes a request of another machine. It reaches no other file than the objects of backups.
-    pub async fn serve(&self, Request { verb, name, data }: Request, may_write: bool) -> Result<Reply> {
+    pub async fn serve(
+        &self,
+        StorageRequest { verb, name, data }: StorageRequest,
+        may_write: bool,
+    ) -> Result<StorageReply> {
         let is_in_backup = name.split_once('/').is_some_and(|(id, _)| is_id(id));
         let is_allowed = match verb {
             Verb::List => is_in_backup || name.is_empty(),
@@ -140,7 +147,7 @@ impl Repository {
         format!("{}/{name}", base.trim_end_matches('/'))
     }
 
-    pub(crate) async fn execute(&self, verb: Verb, name: String, data: Bytes) -> Result<Reply> {
+    pub(crate) async fn execute(&self, verb: Verb, name: String, data: Bytes) -> Result<StorageReply> {
         let action = match verb {
             Verb::Get => "read",
             Verb::Put => "write",
@@ -148,7 +155,10 @@ impl Repository {
             Verb::Delete => "delete",
         };
         let context = format!("cannot {action} {}", self.shown(&name));
-        self.storage.execute(Request { verb, name, data }).await.map_err(|error| error.context(context))
+        self.storage
+            .execute(StorageRequest { verb, name, data })
+            .await
+            .map_err(|error| error.context(context))
     }
 
     pub(crate) async fn get(&self, name: &str) -> Result<Option<Bytes>> {
@@ -190,7 +200,7 @@ impl Repository {
     /// Reads the header only. The result has no summary.
     pub async fn header(&self, id: &str) -> Result<Description> {
         let name = format!("{id}/{HEADER}");
-        let (header, header_checksum): (Header, _) =
+        let (header, header_checksum): (BackupHeader, _) =
             self.read_document(&name).await?.ok_or_else(|| self.missing(&name))?;
         if header.id != id {
             return Err(self.altered(&name));
@@ -240,7 +250,8 @@ impl Repository {
     /// Fails if one of the backups belongs to another cluster.
     pub fn check_cluster(&self, backups: &[Listed], cluster: ClusterId) -> Result<()> {
         let mut headers = backups.iter().filter_map(|listed| Some(&listed.description.as_ref().ok()?.header));
-        let Some(Header { id, cluster_id, .. }) = headers.find(|header| header.cluster_id != cluster) else {
+        let Some(BackupHeader { id, cluster_id, .. }) = headers.find(|header| header.cluster_id != cluster)
+        else {
             return Ok(());
         };
         let text = format!("{} belongs to cluster {cluster_id}, not to cluster {cluster}", self.shown(id));

@@ -7,8 +7,8 @@ use sha2::{Digest as _, Sha256};
 
 /// One version of a key. A data object is a list of rows in key order. The newest version of a key comes first.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
-#[debug("Row(at {commit_ts})")]
-pub struct Row {
+#[debug("BackupRow(at {commit_ts})")]
+pub struct BackupRow {
     pub key: Bytes,
     pub commit_ts: Timestamp,
     /// Unix time in milliseconds; zero means never.
@@ -17,7 +17,7 @@ pub struct Row {
     pub value: Option<Bytes>,
 }
 
-impl Row {
+impl BackupRow {
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
@@ -33,8 +33,8 @@ pub struct Digest {
 
 impl Digest {
     /// Commit timestamps do not count, because a restore assigns new ones.
-    pub fn of(rows: &[Row]) -> Self {
-        let of_row = |row: &Row| {
+    pub fn of(rows: &[BackupRow]) -> Self {
+        let of_row = |row: &BackupRow| {
             let hash = Sha256::new()
                 .chain_update((row.key.len() as u64).to_be_bytes())
                 .chain_update(&row.key)

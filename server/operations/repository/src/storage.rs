@@ -28,28 +28,28 @@ pub enum Verb {
 
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
 #[debug("{verb:?} {name}")]
-pub struct Request {
+pub struct StorageRequest {
     pub verb: Verb,
     pub name: String,
     pub data: Bytes,
 }
 
 #[derive(Clone, Default, derive_more::Debug, Serialize, Deserialize)]
-#[debug("Reply")]
-pub struct Reply {
+#[debug("StorageReply")]
+pub struct StorageReply {
     /// `None` if there is no such object.
     pub data: Option<Bytes>,
     pub names: Vec<String>,
 }
 
-pub trait Storage: Send + Sync {
-    fn execute(&self, request: Request) -> BoxFuture<'_, Result<Reply>>;
+pub trait BackupStorage: Send + Sync {
+    fn execute(&self, request: StorageRequest) -> BoxFuture<'_, Result<StorageReply>>;
 }
 
 pub(crate) struct ObjectStorage(pub Arc<dyn ObjectStore>);
 
-impl Storage for ObjectStorage {
-    fn execute(&self, request: Request) -> BoxFuture<'_, Result<Reply>> {
+impl BackupStorage for ObjectStorage {
+    fn execute(&self, request: StorageRequest) -> BoxFuture<'_, Result<StorageReply>> {
         Box::pin(async move {
             self.try_execute(request).await.map_err(|error| classify(&error).with(cause(&error)))
         })
@@ -57,9 +57,12 @@ impl Storage for ObjectStorage {
 }
 
 impl ObjectStorage {
-    async fn try_execute(&self, Request { verb, name, data }: Request) -> object_store::Result<Reply> {
+    async fn try_execute(
+        &self,
+        StorageRequest { verb, name, data }: StorageRequest,
+    ) -> object_store::Result<StorageReply> {
         let (store, path) = (&self.0, Path::parse(&name)?);
-        let mut reply = Reply::default();
+        let mut reply = StorageReply::default();
         match verb {
             Verb::Get => reply.data = unless_missing(self.get(&path).await)?,
             Verb::Put => drop(store.put(&path, data.into()).await?),

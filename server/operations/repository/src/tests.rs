@@ -40,7 +40,7 @@ impl Fixture {
         let backup = Backup::create(self.repository.clone(), (cluster, ts(from), true), self.kek.as_ref());
         let (backup, mut summary) = (backup.await.unwrap(), Summary::default());
         for at in [from, from + 10_000, from + 20_000] {
-            let row = Row {
+            let row = BackupRow {
                 key: "k".into(),
                 commit_ts: ts(at),
                 expire_at: 0,

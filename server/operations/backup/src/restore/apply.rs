@@ -7,7 +7,7 @@ use bytes::Bytes;
 use elastickv_fsm::{Mutation, Mutations, OwnershipCommand, RangeRejection};
 use elastickv_mvcc::{RowReader, Selection};
 use elastickv_ranges::{StoredRows, mover};
-use elastickv_repository::{BackupError, DataObject, ErrorKind, Result, Row};
+use elastickv_repository::{BackupError, BackupRow, DataObject, ErrorKind, Result};
 use elastickv_store::{Call, Group, Procedure, StoreError};
 use elastickv_txn::{DiskUse, ReadFailure, WriteError};
 use elastickv_types::key_spaces::NAME_SECRET;
@@ -23,10 +23,10 @@ use crate::target::BackupRef;
 const ENTRY_ROWS: usize = 4096;
 
 /// Makes a group stop serving keys. Idempotent.
-pub(super) struct Block;
+pub(super) struct BlockKeys;
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Blocked {
+pub(super) struct BlockedKeys {
     /// The keys of the restore that the group owns.
     pub spans: SpanSet,
     /// The step at which an interrupted restore continues.
@@ -48,10 +48,10 @@ fn all_rows(stored: &StoredRows) -> RowReader<'_> {
     RowReader { oldest: Timestamp::ZERO, ..stored.rows() }
 }
 
-impl Procedure for Block {
+impl Procedure for BlockKeys {
     const NAME: &'static str = "restore.block";
     type Request = (Timestamp, SpanSet);
-    type Response = Result<Blocked>;
+    type Response = Result<BlockedKeys>;
 
     async fn execute(
         &self,
@@ -74,7 +74,7 @@ impl Procedure for Block {
             let (ownership, now) = (&stored.state().ownership, stored.state().last_commit_ts);
             let secret = Some(NAME_SECRET).filter(|key| spans.contains(key) && ownership.owned.contains(key));
             let secret = secret.map(|key| all_rows(stored).get(key, Timestamp::MAX)).transpose()?.flatten();
-            Ok(Some(Blocked {
+            Ok(Some(BlockedKeys {
                 spans: ownership.owned.intersection(spans),
                 step: ownership.restore.as_ref().map_or(0, |restore| restore.step),
                 now,
@@ -83,15 +83,15 @@ impl Procedure for Block {
         });
         let now = group.leader_time().await.map_err(ReadFailure::from)?;
         let locked = || group_unavailable(group.id(), "an unfinished transaction uses the keys");
-        Ok(blocked.and_then(|it| it.ok_or_else(locked)).map(|it| Blocked { now: now.max(it.now), ..it }))
+        Ok(blocked.and_then(|it| it.ok_or_else(locked)).map(|it| BlockedKeys { now: now.max(it.now), ..it }))
     }
 }
 
 /// Applies one object of a backup, or undoes a restore. Idempotent.
-pub(super) struct Apply(pub Arc<Backups>);
+pub(super) struct ApplyStep(pub Arc<Backups>);
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Step {
+pub(super) struct RestoreStep {
     pub id: Timestamp,
     pub number: u64,
     pub commit_ts: Timestamp,
@@ -110,12 +110,16 @@ pub(super) struct StepSource {
     pub allowed_references: Option<SpanSet>,
 }
 
-impl Procedure for Apply {
+impl Procedure for ApplyStep {
     const NAME: &'static str = "restore.apply";
-    type Request = Step;
+    type Request = RestoreStep;
     type Response = Result<()>;
 
-    async fn execute(&self, Call { group, .. }: Call<'_>, step: &Step) -> Result<Result<()>, StoreError> {
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        step: &RestoreStep,
+    ) -> Result<Result<()>, StoreError> {
         group.wait_for_leadership().await?;
         let writer = StepWriter { backups: &self.0, group, step };
         let applied = match &step.source {
@@ -129,7 +133,7 @@ impl Procedure for Apply {
 struct StepWriter<'a> {
     backups: &'a Backups,
     group: &'a Group,
-    step: &'a Step,
+    step: &'a RestoreStep,
 }
 
 impl StepWriter<'_> {
@@ -149,7 +153,7 @@ impl StepWriter<'_> {
             for row in current {
                 self.check_reference(source, &row)?;
                 match wanted.get(&row.key) {
-                    None => deletions.push(Row { value: None, ..row }),
+                    None => deletions.push(BackupRow { value: None, ..row }),
                     Some(same) if (&same.value, same.expire_at) == (&row.value, row.expire_at) => {
                         drop(wanted.remove(&row.key))
                     }
@@ -162,7 +166,7 @@ impl StepWriter<'_> {
         self.write(wanted.into_values().collect()).await
     }
 
-    fn check_reference(&self, source: &StepSource, row: &Row) -> Result<()> {
+    fn check_reference(&self, source: &StepSource, row: &BackupRow) -> Result<()> {
         let (Some(allowed), Some(value)) = (&source.allowed_references, &row.value) else { return Ok(()) };
         if (self.backups.parts.formats.referenced_row)(&row.key, value)
             .is_some_and(|other| !allowed.contains(&other))
@@ -187,11 +191,12 @@ impl StepWriter<'_> {
                 let earlier = read(self.group, |stored| {
                     let (mut rows, mut bytes) = (Vec::new(), 0);
                     while bytes < PAGE_BYTES
-                        && let Some(Row { key, .. }) = written.pop()
+                        && let Some(BackupRow { key, .. }) = written.pop()
                     {
                         let found = all_rows(stored).get(&key, before)?;
                         let expire_at = found.as_ref().map_or(0, |found| found.expire_at);
-                        let row = Row { key, commit_ts, expire_at, value: found.map(|found| found.value) };
+                        let row =
+                            BackupRow { key, commit_ts, expire_at, value: found.map(|found| found.value) };
                         bytes += row.bytes();
                         rows.push(row);
                     }
@@ -203,7 +208,7 @@ impl StepWriter<'_> {
         Ok(())
     }
 
-    fn select(&self, selection: Selection, from: &Bytes) -> Result<(Vec<Row>, Option<Bytes>)> {
+    fn select(&self, selection: Selection, from: &Bytes) -> Result<(Vec<BackupRow>, Option<Bytes>)> {
         let page = read(self.group, |stored| {
             // The group may still have rows of keys that have moved away.
             let spans = self.step.spans.without(&stored.state().ownership.garbage);
@@ -212,16 +217,16 @@ impl StepWriter<'_> {
         Ok((page.versions.into_iter().map(row).collect(), page.next))
     }
 
-    async fn write(&self, rows: Vec<Row>) -> Result<()> {
+    async fn write(&self, rows: Vec<BackupRow>) -> Result<()> {
         let mut rest = rows.as_slice();
         while !rest.is_empty() {
             let mut bytes = 0;
-            let fits = |row: &&Row| {
+            let fits = |row: &&BackupRow| {
                 bytes += row.bytes();
                 bytes <= PAGE_BYTES
             };
             let (entry, later) = rest.split_at(rest.iter().take(ENTRY_ROWS).take_while(fits).count().max(1));
-            let mutations = entry.iter().map(|Row { key, value, expire_at, .. }| match value {
+            let mutations = entry.iter().map(|BackupRow { key, value, expire_at, .. }| match value {
                 Some(value) => Mutation::Put { key, value, expire_at: *expire_at },
                 None => Mutation::Delete { key },
             });
@@ -233,7 +238,7 @@ impl StepWriter<'_> {
     }
 
     async fn propose(&self, mutations: Mutations) -> Result<()> {
-        let Step { id, number: step, commit_ts, .. } = *self.step;
+        let RestoreStep { id, number: step, commit_ts, .. } = *self.step;
         let proposed =
             mover::propose_here(self.group, OwnershipCommand::Restore { id, step, commit_ts, mutations })
                 .await;

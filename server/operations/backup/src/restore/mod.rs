@@ -24,13 +24,13 @@ use elastickv_types::{GroupId, SpanSet, Timestamp};
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::sleep;
 
-use crate::jobs::{JobOutcome, Progress};
+use crate::jobs::{CopyProgress, JobOutcome};
 use crate::retry::{MAX_RETRY_PAUSE, group_unavailable, retry, unavailable};
 use crate::service::Backups;
-use crate::state::{BackupState, Phase, RunningRestore};
+use crate::state::{BackupState, RestorePhase, RunningRestore};
 use crate::target::JobId;
-use apply::{Apply, Block, Blocked, Step, StepSource};
-pub use plan::{RestoreRequest, Scope};
+use apply::{ApplyStep, BlockKeys, BlockedKeys, RestoreStep, StepSource};
+pub use plan::{RestoreRequest, RestoreScope};
 
 /// The keys are unavailable while a restore fails. After these times, it is undone.
 const BLOCK_PATIENCE: Duration = Duration::from_secs(30);
@@ -38,8 +38,8 @@ const WRITE_PATIENCE: Duration = Duration::from_secs(120);
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) fn register(backups: &Arc<Backups>) {
-    backups.store().register(Arc::new(Block));
-    backups.store().register(Arc::new(Apply(backups.clone())));
+    backups.store().register(Arc::new(BlockKeys));
+    backups.store().register(Arc::new(ApplyStep(backups.clone())));
 }
 
 impl Backups {
@@ -65,11 +65,13 @@ impl Backups {
     /// Returns the job of the restore that is now undone. `None` if no restore is running, or if it is too late.
     pub async fn cancel_restore(&self) -> Result<Option<JobId>> {
         self.update(|state| {
-            let Some(restore) = state.restore.as_mut().filter(|it| it.phase != Phase::Ending(None)) else {
+            let Some(restore) = state.restore.as_mut().filter(|it| it.phase != RestorePhase::Ending(None))
+            else {
                 return Ok(None);
             };
-            if restore.phase == Phase::Writing {
-                restore.phase = Phase::Undoing(ErrorKind::BackupCancelled.with("the restore was cancelled"));
+            if restore.phase == RestorePhase::Writing {
+                restore.phase =
+                    RestorePhase::Undoing(ErrorKind::BackupCancelled.with("the restore was cancelled"));
             }
             Ok(Some(restore.job))
         })
@@ -119,13 +121,16 @@ impl Backups {
     }
 
     /// Completes the current phase.
-    async fn advance(self: &Arc<Self>, mut restore: RunningRestore, progress: &Progress) -> Result<()> {
+    async fn advance(self: &Arc<Self>, mut restore: RunningRestore, progress: &CopyProgress) -> Result<()> {
         let next = match restore.phase.clone() {
-            Phase::Writing => {
-                self.write(&mut restore, progress).await.map_or_else(Phase::Undoing, |()| Phase::Ending(None))
+            RestorePhase::Writing => self
+                .write(&mut restore, progress)
+                .await
+                .map_or_else(RestorePhase::Undoing, |()| RestorePhase::Ending(None)),
+            RestorePhase::Undoing(error) => {
+                self.undo(&restore).await.map(|()| RestorePhase::Ending(Some(error)))?
             }
-            Phase::Undoing(error) => self.undo(&restore).await.map(|()| Phase::Ending(Some(error)))?,
-            Phase::Ending(error) => {
+            RestorePhase::Ending(error) => {
                 self.end(&restore, error.is_none()).await?;
                 let outcome = error.map_or(Ok(restore.outcome), Err);
                 tracing::info!(?outcome, "a restore has ended");
@@ -152,7 +157,7 @@ impl Backups {
         .await
     }
 
-    async fn write(self: &Arc<Self>, restore: &mut RunningRestore, progress: &Progress) -> Result<()> {
+    async fn write(self: &Arc<Self>, restore: &mut RunningRestore, progress: &CopyProgress) -> Result<()> {
         let contents = retry(WRITE_PATIENCE, || async {
             self.open_complete(&restore.source).await?.contents(Moment::Timestamp(restore.outcome.at)).await
         });
@@ -168,7 +173,10 @@ impl Backups {
     }
 
     /// Makes the owners stop serving the keys, and chooses the commit timestamp. The keys then cannot move.
-    async fn block(&self, restore: &RunningRestore) -> Result<(BTreeMap<GroupId, Blocked>, RunningRestore)> {
+    async fn block(
+        &self,
+        restore: &RunningRestore,
+    ) -> Result<(BTreeMap<GroupId, BlockedKeys>, RunningRestore)> {
         let owners = match restore.new_group {
             Some(group) => vec![group],
             None => self.store().groups().catalog().keys_by_group(&restore.spans).into_keys().collect(),
@@ -201,9 +209,9 @@ impl Backups {
             .collect()
     }
 
-    async fn call_block(&self, restore: &RunningRestore) -> Result<BTreeMap<GroupId, Blocked>> {
+    async fn call_block(&self, restore: &RunningRestore) -> Result<BTreeMap<GroupId, BlockedKeys>> {
         let (groups, request) = (self.hosted_groups(restore), (restore.id, restore.spans.clone()));
-        let calls = groups.iter().map(|group| self.call(&Block, *group, &request, BLOCK_PATIENCE));
+        let calls = groups.iter().map(|group| self.call(&BlockKeys, *group, &request, BLOCK_PATIENCE));
         let answers = try_join_all(calls).await?;
         Ok(groups.into_iter().zip(answers).collect())
     }
@@ -212,9 +220,9 @@ impl Backups {
         self: &Arc<Self>,
         restore: &RunningRestore,
         group: GroupId,
-        part: &Blocked,
+        part: &BlockedKeys,
         contents: &Contents,
-        progress: &Progress,
+        progress: &CopyProgress,
     ) -> Result<()> {
         let mut steps = Vec::new();
         for (number, (is_full, object)) in (0..).zip(contents.objects()) {
@@ -224,7 +232,7 @@ impl Backups {
                 steps.push((number, is_full, object, spans));
             }
         }
-        let apply = Apply(self.clone());
+        let apply = ApplyStep(self.clone());
         for (number, is_full, object, spans) in steps {
             let source = StepSource {
                 backup: restore.source.clone(),
@@ -244,7 +252,7 @@ impl Backups {
         if restore.outcome.commit_ts.is_none() {
             return Ok(());
         }
-        let (apply, step) = (Apply(self.clone()), restore.step(u64::MAX, restore.spans.clone(), None));
+        let (apply, step) = (ApplyStep(self.clone()), restore.step(u64::MAX, restore.spans.clone(), None));
         let (apply, step) = (&apply, &step);
         // A group that is down must not keep the keys of the others unavailable.
         let calls = self.hosted_groups(restore).into_iter().map(|group| async move {
@@ -290,7 +298,13 @@ impl Backups {
 }
 
 impl RunningRestore {
-    fn step(&self, number: u64, spans: SpanSet, source: Option<StepSource>) -> Step {
-        Step { id: self.id, number, commit_ts: self.outcome.commit_ts.unwrap_or_default(), spans, source }
+    fn step(&self, number: u64, spans: SpanSet, source: Option<StepSource>) -> RestoreStep {
+        RestoreStep {
+            id: self.id,
+            number,
+            commit_ts: self.outcome.commit_ts.unwrap_or_default(),
+            spans,
+            source,
+        }
     }
 }

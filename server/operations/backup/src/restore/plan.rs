@@ -17,8 +17,8 @@ use futures_util::future::join_all;
 use crate::export::ReadClockLeads;
 use crate::retry::{retry, unavailable};
 use crate::service::Backups;
-use crate::state::{BackupState, Phase, RestoreOutcome, RunningRestore};
-use crate::target::{BackupRef, JobId, Target};
+use crate::state::{BackupState, RestoreOutcome, RestorePhase, RunningRestore};
+use crate::target::{BackupRef, BackupTarget, JobId};
 
 /// A cluster with fewer rows counts as new. Its keys are spread over the nodes before the data arrives.
 const MAX_ROWS_OF_NEW_CLUSTER: usize = 100;
@@ -28,7 +28,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The debug output omits keys and names.
 #[derive(Clone, derive_more::Debug)]
-pub enum Scope {
+pub enum RestoreScope {
     /// The users are included only if the cluster has none.
     All,
     /// The gRPC keys with a prefix.
@@ -47,11 +47,11 @@ pub enum Scope {
 
 #[derive(Clone, Debug)]
 pub struct RestoreRequest {
-    pub target: Target,
+    pub target: BackupTarget,
     /// The backup to use. By default, it is the newest one that covers `moment`.
     pub backup_id: Option<String>,
     pub moment: Moment,
-    pub scope: Scope,
+    pub scope: RestoreScope,
     pub rate: Option<NonZeroU64>,
     pub allows_unencrypted: bool,
     pub is_dry_run: bool,
@@ -73,7 +73,7 @@ fn not_in_backup<T>(what: &str, contents: &Contents) -> Result<T> {
     refused(format!("the backup has no such {what} at {at}; choose an earlier time"))
 }
 
-struct Source {
+struct RestoreSource {
     backup: Backup,
     contents: Contents,
 }
@@ -88,10 +88,10 @@ impl Backups {
         let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
         let source = self.open_source(request).await?;
         let reference = BackupRef::new(&request.target, source.backup.description());
-        if matches!(request.target, Target::Shared(_)) {
+        if matches!(request.target, BackupTarget::Shared(_)) {
             self.probe_members(&reference).await?;
         }
-        let is_lost = matches!(request.scope, Scope::LostRanges);
+        let is_lost = matches!(request.scope, RestoreScope::LostRanges);
         let (spans, replaces_secret) = match is_lost {
             true => (self.lost_keys(&leader, &source).await?, false),
             false => self.keys_of(&request.scope, &source).await?,
@@ -115,7 +115,7 @@ impl Backups {
         let mut new_group = None;
         if is_lost && !request.is_dry_run {
             new_group = Some(leader.create_group_for_lost_keys().await.map_err(unavailable)?);
-        } else if matches!(request.scope, Scope::All) && !request.is_dry_run {
+        } else if matches!(request.scope, RestoreScope::All) && !request.is_dry_run {
             retry(PLAN_PATIENCE, || self.prepare_new_cluster(&leader, &source.contents)).await?;
         }
         Ok(RunningRestore {
@@ -124,12 +124,12 @@ impl Backups {
             source: reference,
             spans,
             rate: request.rate,
-            checks_references: matches!(request.scope, Scope::RedisDatabases(_)),
+            checks_references: matches!(request.scope, RestoreScope::RedisDatabases(_)),
             replaces_secret,
             new_group,
             groups: BTreeSet::new(),
             outcome,
-            phase: Phase::Writing,
+            phase: RestorePhase::Writing,
         })
     }
 
@@ -141,7 +141,7 @@ impl Backups {
         members.into_iter().zip(answers).find(|(_, answer)| answer.is_err()).map(|(member, _)| member.name)
     }
 
-    async fn open_source(&self, request: &RestoreRequest) -> Result<Source> {
+    async fn open_source(&self, request: &RestoreRequest) -> Result<RestoreSource> {
         let repository = self.repository(&request.target)?;
         let description = repository.choose(request.backup_id.as_deref(), request.moment).await?;
         if description.header.key.is_none() && self.cluster_kek().is_some() && !request.allows_unencrypted {
@@ -152,10 +152,10 @@ impl Backups {
             return Err(ErrorKind::BackupNotEncrypted.with(text));
         }
         let backup = Backup::open(repository, description, self.parts.kek.as_ref()).await?;
-        Ok(Source { contents: backup.contents(request.moment).await?, backup })
+        Ok(RestoreSource { contents: backup.contents(request.moment).await?, backup })
     }
 
-    async fn lost_keys(&self, leader: &ControlLeader, source: &Source) -> Result<SpanSet> {
+    async fn lost_keys(&self, leader: &ControlLeader, source: &RestoreSource) -> Result<SpanSet> {
         let (theirs, ours) = (source.backup.description().header.cluster_id, self.cluster_id()?);
         if theirs != ours {
             let text = format!(
@@ -181,8 +181,12 @@ impl Backups {
     }
 
     /// Also returns whether the restore replaces the cluster's secret for the hashes of names.
-    async fn keys_of(&self, scope: &Scope, Source { backup, contents }: &Source) -> Result<(SpanSet, bool)> {
-        if let Scope::Prefix(prefix) = scope {
+    async fn keys_of(
+        &self,
+        scope: &RestoreScope,
+        RestoreSource { backup, contents }: &RestoreSource,
+    ) -> Result<(SpanSet, bool)> {
+        if let RestoreScope::Prefix(prefix) = scope {
             let client_keys =
                 SpanSet::from_iter([Span { start: Bytes::new(), end: Bytes::from_static(RESERVED_PREFIX) }]);
             let spans = client_keys.intersection(&SpanSet::from_iter([Span::with_prefix(prefix)]));
@@ -197,19 +201,22 @@ impl Backups {
         let needs_secret = theirs.is_some() && theirs != ours;
         let replaces_secret = needs_secret && ours.is_some();
         let mut spans = match scope {
-            Scope::RedisDatabases(_) | Scope::Table(_) | Scope::Queue(_) | Scope::Bucket(_)
+            RestoreScope::RedisDatabases(_)
+            | RestoreScope::Table(_)
+            | RestoreScope::Queue(_)
+            | RestoreScope::Bucket(_)
                 if replaces_secret =>
             {
                 let text = "the backup is from an unrelated cluster, so only all of its data or a prefix can be restored";
                 return Err(ErrorKind::BackupOfAnother.with(text));
             }
-            Scope::RedisDatabases(all) => {
+            RestoreScope::RedisDatabases(all) => {
                 all.iter().map(|it| Span::with_prefix(&[REDIS_KEYS, &[*it]].concat())).collect()
             }
-            Scope::Table(name) => self.keys_of_table(name, theirs, backup, contents).await?,
-            Scope::Queue(name) | Scope::Bucket(name) => {
+            RestoreScope::Table(name) => self.keys_of_table(name, theirs, backup, contents).await?,
+            RestoreScope::Queue(name) | RestoreScope::Bucket(name) => {
                 let (what, spans_of) = match scope {
-                    Scope::Queue(_) => ("queue", self.parts.formats.queue_spans),
+                    RestoreScope::Queue(_) => ("queue", self.parts.formats.queue_spans),
                     _ => ("bucket", self.parts.formats.bucket_spans),
                 };
                 let hasher = NameHasher::new(&theirs.unwrap_or_default());

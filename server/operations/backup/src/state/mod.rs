@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::target::{BackupRef, JobId};
 pub use restore::RestoreOutcome;
-pub(crate) use restore::{Phase, RunningRestore};
+pub(crate) use restore::{RestorePhase, RunningRestore};
 
 /// The cluster remembers this many backups that no schedule deletes, and at least one for each KEK.
 const MAX_UNMANAGED_BACKUPS: usize = 32;
@@ -41,7 +41,7 @@ pub struct KnownBackup {
 
 /// A backup that is being written or extended.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Chain {
+pub(crate) struct GrowingBackup {
     pub known: KnownBackup,
     pub reference: BackupRef,
     /// The end of the next manifest. It is recorded first, so that a former leader can only write an equal manifest.
@@ -55,9 +55,9 @@ pub struct BackupState {
     pub schedule: Option<Schedule>,
     pub(crate) scheduled_at: Timestamp,
     /// The scheduled backup that gets the increments.
-    pub(crate) current: Option<Chain>,
+    pub(crate) current: Option<GrowingBackup>,
     /// The scheduled backup whose full copy is not complete.
-    pub(crate) next: Option<Chain>,
+    pub(crate) next: Option<GrowingBackup>,
     /// The checksums of the headers of the latest backups by hand. Any other unfinished backup may be forged.
     pub(crate) begun_by_hand: Vec<[u8; 32]>,
     /// The complete backups, oldest first.

@@ -38,11 +38,11 @@ pub(crate) struct RunningRestore {
     /// The groups that may have stopped serving the keys.
     pub groups: BTreeSet<GroupId>,
     pub outcome: RestoreOutcome,
-    pub phase: Phase,
+    pub phase: RestorePhase,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Phase {
+pub(crate) enum RestorePhase {
     Writing,
     Undoing(BackupError),
     Ending(Option<BackupError>),
