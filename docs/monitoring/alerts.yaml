@@ -59,6 +59,13 @@ groups:
         annotations:
           summary: "backups have failed for so long that garbage collection no longer waits for them"
           action: "See the cause: elastickv-admin backup list"
+      - alert: ElastickvWorkerFailing
+        expr: elastickv_failing_workers > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the background worker '{{ $labels.worker }}' of {{ $labels.instance }} keeps failing"
+          action: "See its last error: elastickv-admin doctor"
       - alert: ElastickvCertificateExpiresSoon
         expr: (elastickv_certificate_expires_unix_seconds > 0) - time() < 30 * 86400
         labels: {severity: warning}

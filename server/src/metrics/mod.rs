@@ -141,7 +141,9 @@ impl MetricsPage {
     }
 
     fn read_backups(&mut self, node: &Node) {
-        let (state, now) = (BackupState::of(&node.store), node.store.groups().control().clock().wall_time());
+        // Zeros would look healthy. The leader reports a state that cannot be decoded in `failing_workers`.
+        let Ok(state) = BackupState::of(&node.store) else { return };
+        let now = node.store.groups().control().clock().wall_time();
         let help = "Age of the newest time that can be restored; 0 if the cluster has neither a backup nor a schedule";
         self.gauge("backup_age_seconds", help, state.age(now).as_secs());
         let interval = state.schedule.as_ref().map_or(0, |schedule| schedule.every.as_secs().max(1));

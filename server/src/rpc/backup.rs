@@ -146,9 +146,9 @@ impl BackupService {
         caller.actor.require(Role::Admin).map_err(|error| self.node.refusal(error))
     }
 
-    fn known_backups(&self) -> v1::KnownBackups {
-        let (state, now) =
-            (BackupState::of(&self.node.store), self.node.store.groups().control().clock().wall_time());
+    fn known_backups(&self) -> Result<v1::KnownBackups, ErrorResponse> {
+        let state = BackupState::of(&self.node.store).map_err(refusal)?;
+        let now = self.node.store.groups().control().clock().wall_time();
         let schedule = state.schedule.as_ref().map(|schedule| v1::BackupSchedule {
             url: schedule.target.clone(),
             every_ms: millis(schedule.every),
@@ -156,15 +156,15 @@ impl BackupService {
             keep_ms: millis(schedule.keep),
             max_hold_ms: millis(schedule.max_hold),
         });
-        v1::KnownBackups {
+        Ok(v1::KnownBackups {
             schedule,
             backups: state.backups.iter().map(|backup| known_backup(&state, backup)).collect(),
             age_ms: millis(state.age(now)),
-            problems: state.problems.iter().flatten().map(ToString::to_string).collect(),
+            problems: state.problems().map(ToString::to_string).collect(),
             hold_expired: state.has_hold_expired(now),
             copying: state.is_copying(),
             restoring: state.is_restoring(),
-        }
+        })
     }
 }
 
@@ -263,12 +263,12 @@ impl Backup for BackupService {
         };
         caller.set_subject(schedule.as_ref().map_or("off", |schedule| &schedule.target).to_owned());
         let changed = self.backups.set_schedule(schedule).await.map_err(refusal)?;
-        Ok(Response::new(v1::ScheduleBackupsResponse { changed, backups: Some(self.known_backups()) }))
+        Ok(Response::new(v1::ScheduleBackupsResponse { changed, backups: Some(self.known_backups()?) }))
     }
 
     async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> RpcResult<v1::KnownBackups> {
         self.begin(request).await?;
-        Ok(Response::new(self.known_backups()))
+        Ok(Response::new(self.known_backups()?))
     }
 
     async fn digest_values(

@@ -86,8 +86,9 @@ impl Backups {
     ) -> Result<KnownBackup> {
         let (repository, unfinished) = self.prepare_target(target, false).await?;
         let now = retry(options.patience, || self.cluster_timestamp()).await?;
+        // If the state cannot be decoded, a new backup by hand must still work.
         let is_own = |found: &&Description| {
-            self.state().begun_by_hand.contains(&found.header_checksum)
+            self.state().is_ok_and(|state| state.begun_by_hand.contains(&found.header_checksum))
                 && found.header.key.is_some() == self.cluster_kek().is_some()
         };
         if let Some(found) = unfinished.last().filter(is_own) {

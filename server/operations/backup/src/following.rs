@@ -42,7 +42,7 @@ impl Backups {
             match outcome {
                 _ if backups.store().leading_term() != term => backups.jobs.remove(id),
                 // The restore was recorded although the outcome of its proposal was unknown.
-                _ if backups.state().restore.is_some_and(|restore| restore.job == id) => {}
+                _ if backups.state().is_ok_and(|state| state.is_running_restore(id)) => {}
                 Some(outcome) => job.finish(outcome),
                 None => {}
             }
@@ -56,10 +56,11 @@ impl Backups {
 
     /// Takes the replies of a client, and waits briefly for news. Returns `None` if this leader does not know the job.
     pub async fn follow(&self, id: JobId, replies: Vec<(u64, StorageReply)>) -> Option<JobStatus> {
-        let ended = || self.state().last_restore.filter(|(last, _)| *last == id).map(|(_, outcome)| outcome);
         let Some(job) = self.jobs.get(id) else {
+            // If the state cannot be decoded, the client starts its restore again, and then gets that error.
+            let outcome = self.state().ok()?.restore_outcome(id)?;
             return Some(JobStatus {
-                outcome: Some(ended()?.map(JobOutcome::Restored)),
+                outcome: Some(outcome.map(JobOutcome::Restored)),
                 ..JobStatus::default()
             });
         };

@@ -28,12 +28,23 @@ const MAX_KEPT_BACKUPS: u32 = 200;
 /// A failure is reported after this time. The work continues.
 const PATIENCE: Duration = Duration::from_secs(5);
 const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(15);
+const UNDECODABLE_STATE_PAUSE: Duration = Duration::from_secs(1);
 const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
 enum ScheduledWork {
-    Increments = 0,
-    FullCopies = 1,
+    Increments,
+    /// Includes the deletion of expired backups.
+    FullCopies,
+}
+
+impl ScheduledWork {
+    fn problem(self, state: &mut BackupState) -> &mut Option<BackupError> {
+        match self {
+            Self::Increments => &mut state.increment_problem,
+            Self::FullCopies => &mut state.full_copy_problem,
+        }
+    }
 }
 
 impl Schedule {
@@ -64,11 +75,18 @@ fn is(slot: &Option<GrowingBackup>, growing: &GrowingBackup) -> bool {
 
 impl Backups {
     /// Sets or removes the schedule. Returns whether it has changed. All members that answer can use a new target.
+    ///
+    /// Removing the schedule also discards a state that cannot be decoded.
     pub async fn set_schedule(self: &Arc<Self>, schedule: Option<Schedule>) -> Result<bool> {
+        if schedule.is_none() && self.discard_undecodable_state().await? {
+            // The discarded state may have had a running restore, whose keys would stay unavailable.
+            self.end_forgotten_restores().await?;
+            return Ok(true);
+        }
         schedule.as_ref().map(Schedule::check).transpose()?;
         let target = |schedule: &Option<Schedule>| schedule.as_ref().map(|schedule| schedule.target.clone());
         let first = match &schedule {
-            Some(new) if target(&self.state().schedule) != target(&schedule) => {
+            Some(new) if target(&self.state()?.schedule) != target(&schedule) => {
                 Some(self.begin_scheduled(new).await?)
             }
             _ => None,
@@ -76,8 +94,11 @@ impl Backups {
         let now = self.now();
         self.update(|state| {
             if target(&state.schedule) != target(&schedule) {
-                (state.current, state.next, state.problems, state.scheduled_at) =
-                    (None, first, [None, None], now);
+                state.current = None;
+                state.next = first;
+                state.increment_problem = None;
+                state.full_copy_problem = None;
+                state.scheduled_at = now;
             }
             Ok(std::mem::replace(&mut state.schedule, schedule.clone()) != schedule)
         })
@@ -98,8 +119,13 @@ impl Backups {
     pub(crate) async fn follow_schedule(self: Arc<Self>) {
         self.wait_until_ready().await;
         let mut changes = self.changes.subscribe();
+        let worker = self.worker("backup schedule");
         loop {
-            let Some(schedule) = self.state().schedule else {
+            let Some(state) = worker.record_round(self.state()) else {
+                sleep(UNDECODABLE_STATE_PAUSE).await;
+                continue;
+            };
+            let Some(schedule) = state.schedule else {
                 drop(changes.changed().await);
                 continue;
             };
@@ -122,8 +148,8 @@ impl Backups {
 
     /// The timestamp for which garbage collection must wait. A backup that still uploads is not subject to the limit.
     fn needed_timestamp(&self, schedule: &Schedule, last_upload: Timestamp) -> Option<Timestamp> {
-        let (state, now) = (self.state(), self.now());
-        let limit = now.saturating_sub_ms(millis(schedule.every + schedule.max_hold));
+        let state = self.state().ok()?;
+        let limit = self.now().saturating_sub_ms(millis(schedule.every + schedule.max_hold));
         let is_failing = state.is_failing();
         let increments = state.current.map(|growing| growing.known.summary.until);
         let full_copy = state.next.map(|growing| growing.known.from);
@@ -150,7 +176,7 @@ impl Backups {
                 ScheduledWork::FullCopies => self.full_copy(schedule, options).await,
             };
             self.record_problem(work, result.as_ref().err()).await;
-            let has_expired = self.state().has_hold_expired(self.now());
+            let has_expired = self.state().is_ok_and(|state| state.has_hold_expired(self.now()));
             if !std::mem::replace(&mut has_warned, has_expired) && has_expired {
                 tracing::error!(
                     "garbage collection no longer waits for the scheduled backups; they will have a gap"
@@ -168,24 +194,21 @@ impl Backups {
 
     /// The text of a failure changes with each attempt, so only a new kind of failure is recorded.
     async fn record_problem(&self, work: ScheduledWork, problem: Option<&BackupError>) {
-        let known = self.state().problems.get(work as usize).cloned().flatten();
-        if known.map(|error| error.kind) == problem.map(|error| error.kind) {
-            return;
+        let known_kind =
+            self.state().map(|mut state| work.problem(&mut state).as_ref().map(|error| error.kind));
+        if known_kind != Ok(problem.map(|error| error.kind)) {
+            // If this fails, the next attempt records its result.
+            drop(self.save(|state| *work.problem(state) = problem.cloned()).await);
         }
-        let record = |state: &mut BackupState| {
-            state.problems.get_mut(work as usize).into_iter().for_each(|slot| *slot = problem.cloned());
-        };
-        // If this fails, the next attempt records its result.
-        drop(self.save(record).await);
     }
 
     /// Writes an increment if one is due. Returns when the next one is due.
     async fn increment(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
-        let Some(growing) = self.state().current.filter(|growing| self.may_continue(growing)) else {
+        let Some(growing) = self.state()?.current.filter(|growing| self.may_continue(growing)) else {
             return Ok(Timestamp::MAX);
         };
         let due = growing.known.summary.until.saturating_add_ms(millis(schedule.every));
-        if due > self.now() && !self.state().has_gap_before_next() {
+        if due > self.now() && !self.state()?.has_gap_before_next() {
             return Ok(due);
         }
         let up_to = match growing.next {
@@ -224,7 +247,7 @@ impl Backups {
 
     /// Writes a full copy if one is due, and otherwise deletes expired backups. Returns when to look again.
     async fn full_copy(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
-        let state = self.state();
+        let state = self.state()?;
         let Some(growing) = state.next.clone().filter(|growing| self.may_continue(growing)) else {
             // A backup needs the KEK of its start. After a change of the KEK, the old one must become dispensable.
             let current = state.current.as_ref().filter(|growing| growing.cluster_kek == self.cluster_kek());
@@ -241,7 +264,7 @@ impl Backups {
         };
         // The increments close the gap first, unless they cannot.
         let can_continue = state.current.as_ref().is_some_and(|current| self.may_continue(current));
-        if state.has_gap_before_next() && can_continue && matches!(state.problems, [None, _]) {
+        if state.has_gap_before_next() && can_continue && state.increment_problem.is_none() {
             return Ok(Timestamp::MAX);
         }
         let copied = self.extend(&growing, growing.known.from, options).await;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_fsm::{CatalogCommand, Command, CommandAnswer, serialized};
+use elastickv_fsm::{CatalogCommand, Command, CommandAnswer, record};
 use elastickv_kek::Kek;
 use elastickv_ranges::Balancer;
 use elastickv_repository::{Backup, BackupError, Result};
 use elastickv_store::{NameHash, Procedure, Store};
 use elastickv_sys::worker::Worker;
-use elastickv_types::{ClusterId, GroupId, NodeName, Span, Timestamp};
+use elastickv_types::{ClusterId, GroupId, LogIndex, NodeName, Span, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -107,27 +107,46 @@ impl Backups {
         answer.map_err(|error| group_unavailable(group, error))?
     }
 
-    pub(crate) fn state(&self) -> BackupState {
+    pub(crate) fn state(&self) -> Result<BackupState> {
         BackupState::of(self.store())
     }
 
     /// Changes the state. This node must lead the control group.
     pub(crate) async fn update<T>(&self, change: impl FnOnce(&mut BackupState) -> Result<T>) -> Result<T> {
         let _saving = self.saving.lock().await;
-        let control = self.store().groups().control();
-        control.group().wait_for_acknowledged_writes().await.map_err(unavailable)?;
-        let (expected, before) = BackupState::with_index(self.store());
+        let (index, before) = self.newest_state().await?;
+        let before = before?;
         let mut state = before.clone();
         let output = change(&mut state)?;
-        if state == before {
-            return Ok(output);
+        if state != before {
+            self.propose_state(index, &state).await?;
         }
+        Ok(output)
+    }
+
+    /// Replaces the state with an empty one if it cannot be decoded. Returns whether it has done so.
+    pub(crate) async fn discard_undecodable_state(&self) -> Result<bool> {
+        let _saving = self.saving.lock().await;
+        let (index, Err(_)) = self.newest_state().await? else { return Ok(false) };
+        self.propose_state(index, &BackupState::default()).await?;
+        tracing::warn!("discarded a backup state that could not be decoded");
+        Ok(true)
+    }
+
+    /// Like [`BackupState::with_index`], but includes all acknowledged changes.
+    async fn newest_state(&self) -> Result<(Option<LogIndex>, Result<BackupState>)> {
+        self.store().groups().control().group().wait_for_acknowledged_writes().await.map_err(unavailable)?;
+        Ok(BackupState::with_index(self.store()))
+    }
+
+    /// Fails unless `expected` is still the index of the last change.
+    async fn propose_state(&self, expected: Option<LogIndex>, state: &BackupState) -> Result<()> {
         // The proposal may take effect even if it fails, or if the caller is cancelled.
         let _announce = scopeguard::guard((), |()| self.changes.send_replace(()));
         let command =
-            Command::Catalog(CatalogCommand::SaveBackups { expected, state: serialized::encode(&state) });
-        match control.propose(&command).await.map_err(unavailable)? {
-            CommandAnswer::Ranges(answer) => answer.map(|_| output).map_err(unavailable),
+            Command::Catalog(CatalogCommand::SaveBackups { expected, state: record::encode(state) });
+        match self.store().groups().control().propose(&command).await.map_err(unavailable)? {
+            CommandAnswer::Ranges(answer) => answer.map(drop).map_err(unavailable),
             _ => Err(unavailable("the state of backups was not saved")),
         }
     }
@@ -141,10 +160,10 @@ impl Backups {
         .await
     }
 
-    /// Waits until this node has changed the state so that `condition` holds.
+    /// Waits until this node has changed the state so that `condition` holds. An undecodable state also ends the wait.
     pub(crate) async fn wait_for_state(&self, condition: impl Fn(BackupState) -> bool) {
         // The result locks the channel, and a cancelled `update` sends on it. So it must not reach a `select!`.
-        drop(self.changes.subscribe().wait_for(|()| condition(self.state())).await);
+        drop(self.changes.subscribe().wait_for(|()| self.state().map_or(true, &condition)).await);
     }
 
     /// Waits until this node leads the control group and has its current state.

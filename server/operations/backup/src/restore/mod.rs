@@ -27,7 +27,7 @@ use tokio::time::sleep;
 use crate::jobs::{CopyProgress, JobOutcome};
 use crate::retry::{MAX_RETRY_PAUSE, group_unavailable, retry, unavailable};
 use crate::service::Backups;
-use crate::state::{BackupState, RestorePhase, RunningRestore};
+use crate::state::{BackupState, EndedRestore, RestorePhase, RunningRestore};
 use crate::target::JobId;
 use apply::{ApplyStep, BlockKeys, BlockedKeys, RestoreStep, StepSource};
 pub use plan::{RestoreRequest, RestoreScope};
@@ -45,10 +45,8 @@ pub(crate) fn register(backups: &Arc<Backups>) {
 impl Backups {
     /// Starts a restore. Does nothing if the cluster already knows the job.
     pub fn restore(self: &Arc<Self>, id: JobId, request: RestoreRequest) -> Result<()> {
-        let state = self.state();
-        if state.restore.is_some_and(|it| it.job == id)
-            || state.last_restore.is_some_and(|(job, _)| job == id)
-        {
+        let state = self.state()?;
+        if state.is_running_restore(id) || state.restore_outcome(id).is_some() {
             return Ok(());
         }
         let backups = self.clone();
@@ -82,7 +80,7 @@ impl Backups {
     pub async fn end_forgotten_restores(&self) -> Result<()> {
         let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
         let groups = leader.ownership_of_groups().await.map_err(unavailable)?;
-        let running = self.state().restore.map(|restore| restore.id);
+        let running = self.state()?.restore.map(|restore| restore.id);
         for (group, restore) in groups.into_iter().filter_map(|(group, it)| Some((group, it.restore?))) {
             if Some(restore.id) != running {
                 self.unblock(group, restore.id, self.now()).await?;
@@ -97,7 +95,8 @@ impl Backups {
         let mut changes = self.changes.subscribe();
         loop {
             changes.mark_unchanged();
-            let Some(restore) = self.state().restore else {
+            // The worker of the schedule reports a state that cannot be decoded.
+            let Ok(Some(restore)) = self.state().map(|state| state.restore) else {
                 drop(changes.changed().await);
                 continue;
             };
@@ -112,8 +111,8 @@ impl Backups {
             if worker.record_round(advanced).is_none() {
                 sleep(MAX_RETRY_PAUSE).await;
             }
-            match self.state().last_restore.filter(|(id, _)| *id == restore.job) {
-                Some((_, outcome)) => job.finish(outcome.map(JobOutcome::Restored)),
+            match self.state().ok().and_then(|state| state.restore_outcome(restore.job)) {
+                Some(outcome) => job.finish(outcome.map(JobOutcome::Restored)),
                 // Only the end of the term removes a running job, so that a later term begins without its requests.
                 None => scopeguard::ScopeGuard::into_inner(forget),
             }
@@ -134,9 +133,11 @@ impl Backups {
                 self.end(&restore, error.is_none()).await?;
                 let outcome = error.map_or(Ok(restore.outcome), Err);
                 tracing::info!(?outcome, "a restore has ended");
-                return self
-                    .save(|state| (state.restore, state.last_restore) = (None, Some((restore.job, outcome))))
-                    .await;
+                let record_end = |state: &mut BackupState| {
+                    state.restore = None;
+                    state.last_restore = Some(EndedRestore { job: restore.job, outcome });
+                };
+                return self.save(record_end).await;
             }
         };
         self.change_restore(&restore, |saved| saved.phase = next).await.map(drop)

@@ -84,7 +84,7 @@ impl Backups {
         job: JobId,
         request: &RestoreRequest,
     ) -> Result<RunningRestore> {
-        check_idle(&self.state())?;
+        check_idle(&self.state()?)?;
         let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
         let source = self.open_source(request).await?;
         let reference = BackupRef::new(&request.target, source.backup.description());

@@ -1,18 +1,23 @@
 //! The replicated state of backups. It is one record of the control group, so every node can read it.
+//!
+//! The state machine treats the record as opaque bytes. The leader replaces it with a compare-and-swap on the log index
+//! of the last change, so a former leader cannot overwrite a newer state.
 
 mod restore;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
-use elastickv_fsm::serialized;
-use elastickv_repository::{BackupError, Result, Summary};
+use elastickv_fsm::record;
+use elastickv_repository::{BackupError, ErrorKind, Result, Summary};
 use elastickv_store::Store;
 use elastickv_types::{KekLabel, LogIndex, Timestamp, millis};
 use serde::{Deserialize, Serialize};
 
 use crate::target::{BackupRef, JobId};
 pub use restore::RestoreOutcome;
-pub(crate) use restore::{RestorePhase, RunningRestore};
+pub(crate) use restore::{EndedRestore, RestorePhase, RunningRestore};
 
 /// The cluster remembers this many backups that no schedule deletes, and at least one for each KEK.
 const MAX_UNMANAGED_BACKUPS: usize = 32;
@@ -62,22 +67,51 @@ pub struct BackupState {
     pub(crate) begun_by_hand: Vec<[u8; 32]>,
     /// The complete backups, oldest first.
     pub backups: Vec<KnownBackup>,
-    /// Why the last increment has failed, and why the last full copy or deletion has failed.
-    pub problems: [Option<BackupError>; 2],
+    /// Why the last increment has failed.
+    pub(crate) increment_problem: Option<BackupError>,
+    /// Why the last full copy, or the last deletion of an expired backup, has failed.
+    pub(crate) full_copy_problem: Option<BackupError>,
     pub(crate) restore: Option<RunningRestore>,
-    pub(crate) last_restore: Option<(JobId, Result<RestoreOutcome>)>,
+    pub(crate) last_restore: Option<EndedRestore>,
 }
 
 impl BackupState {
     /// The state as far as this node has applied it.
-    pub fn of(store: &Store) -> Self {
+    pub fn of(store: &Store) -> Result<Self> {
         Self::with_index(store).1
     }
 
-    pub(crate) fn with_index(store: &Store) -> (Option<LogIndex>, Self) {
-        let record = store.groups().control().group().with_state(|state| state.backups.clone());
-        let state = record.as_ref().and_then(|(_, state)| serialized::decode(state));
-        (record.map(|(index, _)| index), state.unwrap_or_default())
+    /// Also returns the log index of the last change, if there was one.
+    pub(crate) fn with_index(store: &Store) -> (Option<LogIndex>, Result<Self>) {
+        match store.groups().control().group().with_state(|state| state.backups.clone()) {
+            Some((index, stored)) => (Some(index), Self::decode(&stored)),
+            None => (None, Ok(Self::default())),
+        }
+    }
+
+    /// The error omits the text of the decoder, because that text could quote the keys of a restore.
+    fn decode(stored: &[u8]) -> Result<Self> {
+        record::decode(stored).map_err(|_| {
+            ErrorKind::BackupFormat.with(
+                "cannot decode the cluster's backup state, so scheduled backups and restores have stopped. If a newer \
+                 release has written it, run that release. Otherwise, discard it with `elastickv-admin backup schedule \
+                 --off`, and set the schedule again. This deletes no backups",
+            )
+        })
+    }
+
+    /// Why the scheduled backups fail. Empty if they work.
+    pub fn problems(&self) -> impl Iterator<Item = &BackupError> {
+        self.increment_problem.iter().chain(&self.full_copy_problem)
+    }
+
+    pub(crate) fn is_running_restore(&self, job: JobId) -> bool {
+        self.restore.as_ref().is_some_and(|restore| restore.job == job)
+    }
+
+    /// `None` unless `job` is the last restore that has ended.
+    pub(crate) fn restore_outcome(&self, job: JobId) -> Option<Result<RestoreOutcome>> {
+        self.last_restore.as_ref().filter(|ended| ended.job == job).map(|ended| ended.outcome.clone())
     }
 
     pub fn is_restoring(&self) -> bool {
@@ -109,7 +143,7 @@ impl BackupState {
 
     /// The increments also fail during a restore, but they continue when it ends.
     pub(crate) fn is_failing(&self) -> bool {
-        self.problems.iter().any(Option::is_some) && !self.is_restoring()
+        self.problems().next().is_some() && !self.is_restoring()
     }
 
     /// Whether the increments have failed for so long that garbage collection no longer waits for them.

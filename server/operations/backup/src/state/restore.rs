@@ -47,3 +47,10 @@ pub(crate) enum RestorePhase {
     Undoing(BackupError),
     Ending(Option<BackupError>),
 }
+
+/// Lets a client learn the outcome of its restore after a change of the leader.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct EndedRestore {
+    pub job: JobId,
+    pub outcome: Result<RestoreOutcome, BackupError>,
+}

@@ -1,0 +1,151 @@
+//! The stored form of the state. Each function checks one record, and returns it with its bytes.
+
+use elastickv_fsm::record::assert_format;
+use elastickv_types::{GroupId, Span, SpanSet};
+
+use super::*;
+use crate::target::BackupTarget;
+
+const JOB: JobId = [b'j'; 16];
+const STORED_JOB: &[u8] = b"\xdc\x00\x10jjjjjjjjjjjjjjjj";
+const CHECKSUM: [u8; 32] = [b'c'; 32];
+const STORED_CHECKSUM: &[u8] = b"\xdc\x00\x20cccccccccccccccccccccccccccccccc";
+
+#[track_caller]
+fn pinned<T: Serialize + serde::de::DeserializeOwned>(record: T, parts: &[&[u8]]) -> (T, Vec<u8>) {
+    let stored = parts.concat();
+    assert_format(&record, &stored);
+    (record, stored)
+}
+
+fn schedule() -> (Schedule, Vec<u8>) {
+    let [every, full_every, keep, max_hold] = [1, 2, 3, 4].map(Duration::from_secs);
+    let schedule = Schedule { target: "s3://b".into(), every, full_every, keep, max_hold };
+    pinned(schedule, &[b"\x95\xa6s3://b\x92\x01\x00\x92\x02\x00\x92\x03\x00\x92\x04\x00"])
+}
+
+fn known_backup() -> (KnownBackup, Vec<u8>) {
+    let backup = KnownBackup {
+        target: "s3://b".into(),
+        id: "id".into(),
+        from: Timestamp::from_u64(1),
+        summary: Summary { until: Timestamp::from_u64(2), manifests: 3, full_bytes: 4, increment_bytes: 5 },
+        kek: Some(KekLabel { provider: "p".into(), key: "k".into(), version: "v".into() }),
+        is_scheduled: true,
+    };
+    pinned(backup, &[b"\x96\xa6s3://b\xa2id\x01\x94\x02\x03\x04\x05\x93\xa1p\xa1k\xa1v\xc3"])
+}
+
+fn reference() -> (BackupRef, Vec<u8>) {
+    let reference = BackupRef {
+        target: BackupTarget::Shared("s3://b".into()),
+        id: "id".into(),
+        header_checksum: CHECKSUM,
+    };
+    pinned(reference, &[b"\x93\x81\xa6Shared\xa6s3://b\xa2id", STORED_CHECKSUM])
+}
+
+fn growing_backup() -> (GrowingBackup, Vec<u8>) {
+    let (known, stored_known) = known_backup();
+    let (reference, stored_reference) = reference();
+    let growing = GrowingBackup { known, reference, next: Some(Timestamp::from_u64(6)), cluster_kek: None };
+    pinned(growing, &[b"\x94", &stored_known, &stored_reference, b"\x06\xc0"])
+}
+
+fn error() -> (BackupError, Vec<u8>) {
+    pinned(ErrorKind::TargetDenied.with("no"), &[b"\x92\xacTargetDenied\xa2no"])
+}
+
+fn outcome() -> (RestoreOutcome, Vec<u8>) {
+    let outcome = RestoreOutcome {
+        backup_id: "id".into(),
+        at: Timestamp::from_u64(1),
+        commit_ts: Some(Timestamp::from_u64(2)),
+        bytes: 3,
+        groups: 4,
+        restores_users: false,
+    };
+    pinned(outcome, &[b"\x96\xa2id\x01\x02\x03\x04\xc2"])
+}
+
+fn running_restore() -> (RunningRestore, Vec<u8>) {
+    let (source, stored_source) = reference();
+    let (outcome, stored_outcome) = outcome();
+    let restore = RunningRestore {
+        job: JOB,
+        id: Timestamp::from_u64(7),
+        source,
+        spans: SpanSet::from_iter([Span::with_prefix(b"k")]),
+        rate: 8.try_into().ok(),
+        checks_references: true,
+        replaces_secret: false,
+        new_group: None,
+        groups: [GroupId::CONTROL].into(),
+        outcome,
+        phase: RestorePhase::Ending(None),
+    };
+    let spans_to_groups = b"\x91\x92\xc4\x01k\xc4\x01l\x08\xc3\xc2\xc0\x91\x01";
+    pinned(
+        restore,
+        &[
+            b"\x9b",
+            STORED_JOB,
+            b"\x07",
+            &stored_source,
+            spans_to_groups,
+            &stored_outcome,
+            b"\x81\xa6Ending\xc0",
+        ],
+    )
+}
+
+fn ended_restore() -> (EndedRestore, Vec<u8>) {
+    let (outcome, stored_outcome) = outcome();
+    pinned(
+        EndedRestore { job: JOB, outcome: Ok(outcome) },
+        &[b"\x92", STORED_JOB, b"\x81\xa2Ok", &stored_outcome],
+    )
+}
+
+#[test]
+fn the_state_and_its_records_can_gain_a_field() {
+    let state = BackupState {
+        schedule: Some(schedule().0),
+        scheduled_at: Timestamp::from_u64(9),
+        current: Some(growing_backup().0),
+        next: None,
+        begun_by_hand: vec![CHECKSUM],
+        backups: vec![known_backup().0],
+        increment_problem: Some(error().0),
+        full_copy_problem: None,
+        restore: Some(running_restore().0),
+        last_restore: Some(ended_restore().0),
+    };
+    let (state, stored) = pinned(
+        state,
+        &[
+            b"\x9a",
+            &schedule().1,
+            b"\x09",
+            &growing_backup().1,
+            b"\xc0\x91",
+            STORED_CHECKSUM,
+            b"\x91",
+            &known_backup().1,
+            &error().1,
+            b"\xc0",
+            &running_restore().1,
+            &ended_restore().1,
+        ],
+    );
+    assert_eq!(BackupState::decode(&stored), Ok(state));
+}
+
+#[test]
+fn a_damaged_state_is_a_permanent_error_that_names_the_way_out() {
+    let error = BackupState::decode(b"\x9a\xa6secret").unwrap_err();
+    let reported = elastickv_sys::worker::WorkerError::from(error);
+    assert!(!reported.is_transient);
+    assert!(reported.message.contains("`elastickv-admin backup schedule --off`"), "{reported:?}");
+    assert!(!reported.message.contains("secret"), "{reported:?}");
+}
