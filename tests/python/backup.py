@@ -4,6 +4,7 @@
 """
 
 import hashlib
+import io
 import json
 import sys
 from pathlib import Path
@@ -29,27 +30,30 @@ def unwrap(header, kek):
         raise SystemExit(f"cannot unwrap the key: it was wrapped by another KEK, {header['key']['kek']}")
 
 
+def unpack(stream):
+    """Read one MessagePack value. Rows need only nil, unsigned integers, byte strings and arrays."""
+
+    def number(size):
+        return int.from_bytes(stream.read(size), "big")
+
+    marker = number(1)
+    if marker < 0x80:
+        return marker
+    if 0x90 <= marker <= 0x9F:
+        return [unpack(stream) for _ in range(marker - 0x90)]
+    if 0xC4 <= marker <= 0xC6:
+        return stream.read(number(1 << (marker - 0xC4)))
+    if 0xCC <= marker <= 0xCF:
+        return number(1 << (marker - 0xCC))
+    if 0xDC <= marker <= 0xDD:
+        return [unpack(stream) for _ in range(number(2 << (marker - 0xDC)))]
+    assert marker == 0xC0, f"unexpected marker {marker:#x}"
+    return None
+
+
 def rows(content):
-    at = 0
-
-    def number():
-        nonlocal at
-        value = shift = 0
-        while True:
-            byte, at = content[at], at + 1
-            value, shift = value | (byte & 0x7F) << shift, shift + 7
-            if byte < 0x80:
-                return value
-
-    def string():
-        nonlocal at
-        length = number()
-        at += length
-        return content[at - length : at]
-
-    for _ in range(number()):
-        key, _commit_ts, _expire_at = string(), number(), number()
-        yield key, string() if number() else None
+    for key, _commit_ts, _expire_at, value in unpack(io.BytesIO(content)):
+        yield key, value
 
 
 def main(directory, kek_file):

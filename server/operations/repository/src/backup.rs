@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_crypto::{KeyMaterial, OBJECT_SALT_BYTES, OBJECT_TAG_BYTES, WrapContext};
+use elastickv_fsm::record;
 use elastickv_kek::Kek;
 use elastickv_sys::random::{SharedRandom, SystemRandom};
 use elastickv_sys::safety_rules::SafetyRule;
@@ -180,14 +181,13 @@ impl Backup {
     pub async fn write_rows(&self, rows: &[BackupRow]) -> Result<(String, u64)> {
         let name = hex::encode(self.random.bytes16());
         let path = format!("data/{name}");
-        let object =
-            in_place(|| self.encrypt(&path, &postcard::to_allocvec(rows).expect("a slice knows its length")));
+        let object = in_place(|| self.encrypt(&path, &record::encode(&rows)));
         Ok((name, self.put(&path, object).await?))
     }
 
     pub async fn read_rows(&self, object: &DataObject) -> Result<Vec<BackupRow>> {
         let Some(name) = &object.name else { return Ok(Vec::new()) };
-        self.read(&format!("data/{name}"), object.bytes, |content| postcard::from_bytes(content).ok()).await
+        self.read(&format!("data/{name}"), object.bytes, |content| record::decode(content).ok()).await
     }
 
     /// Writes the next manifest, and then the summary that makes it a part of the backup.

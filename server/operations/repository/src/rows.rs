@@ -50,3 +50,22 @@ impl Digest {
         Self { values: self.values + other.values, sum: self.sum.wrapping_add(other.sum) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use elastickv_fsm::record::assert_format;
+
+    use super::*;
+
+    #[test]
+    fn a_row_can_gain_a_field() {
+        let row = BackupRow {
+            key: "k".into(),
+            commit_ts: Timestamp::from_u64(1),
+            expire_at: 2,
+            value: Some("v".into()),
+        };
+        assert_format(&row, b"\x94\xc4\x01k\x01\x02\xc4\x01v");
+        assert_format(&BackupRow { value: None, ..row }, b"\x94\xc4\x01k\x01\x02\xc0");
+    }
+}
