@@ -101,7 +101,8 @@ impl Backups {
 
     /// Fails if a member that answers cannot use a backup.
     pub(crate) async fn probe_members(self: &Arc<Self>, reference: &BackupRef) -> Result<()> {
-        let (probe, members) = (ProbeBackup(self.clone()), self.store().members());
+        let probe = ProbeBackup(self.clone());
+        let members = self.store().members();
         let calls = members
             .iter()
             .map(|member| self.store().call_member(&probe, member.id, reference, PROBE_TIMEOUT));

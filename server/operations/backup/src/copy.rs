@@ -1,4 +1,8 @@
 //! Writes a full copy or an increment. All groups work in parallel, and each writes one object at a time.
+//!
+//! The copy tracks keys, not groups, because ranges can move meanwhile. It is complete when no keys remain. Its objects
+//! become a part of the backup only then, with their manifest. A full copy also saves its unfinished manifest as a
+//! *checkpoint*, from which a later attempt continues.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -48,6 +52,7 @@ pub(crate) struct CopyOptions<'a> {
 /// A manifest that is not complete.
 struct DraftManifest {
     manifest: Manifest,
+    /// The keys that no group has exported yet.
     remaining: SpanSet,
 }
 
@@ -66,7 +71,8 @@ impl Backups {
 
     /// Starts a backup by hand. It continues an unfinished one in the same target.
     pub fn create(self: &Arc<Self>, id: JobId, target: BackupTarget, rate: Option<NonZeroU64>) -> Result<()> {
-        let (backups, its_target) = (self.clone(), target.clone());
+        let backups = self.clone();
+        let its_target = target.clone();
         self.start_job(id, Some(&target), |job| async move {
             let options = CopyOptions { progress: &job.progress, rate, patience: MANUAL_PATIENCE };
             let created = backups.create_now(id, &its_target, options).await?;
@@ -94,6 +100,7 @@ impl Backups {
         if let Some(found) = unfinished.last().filter(is_own) {
             match self.complete_by_hand(job, self.growing_backup(target, found), now, options).await {
                 Err(error) if matches!(error.kind, ErrorKind::VersionsCollected | ErrorKind::KekMismatch) => {
+                    // This backup cannot be completed, so a new one replaces it.
                 }
                 resumed => return resumed,
             }
@@ -112,7 +119,8 @@ impl Backups {
         now: Timestamp,
         options: CopyOptions<'_>,
     ) -> Result<KnownBackup> {
-        let (hold, from) = (HoldId::from_bytes(job), growing.known.from);
+        let hold = HoldId::from_bytes(job);
+        let from = growing.known.from;
         let copy = async {
             growing.known.summary = self.extend(&growing, from, options).await?;
             if from < now {
@@ -157,10 +165,11 @@ impl Backups {
         }
         let kek = match (self.cluster_kek(), &self.parts.kek) {
             (Some(_), None) => return Err(self.here(ErrorKind::KekRefused.with("the node has no KEK"))),
-            (needed, kek) => needed.and(kek.as_ref()),
+            (Some(_), Some(kek)) => Some(kek),
+            (None, _) => None,
         };
-        let (cluster, from) =
-            (self.cluster_id()?, retry(MANUAL_PATIENCE, || self.cluster_timestamp()).await?);
+        let cluster = self.cluster_id()?;
+        let from = retry(MANUAL_PATIENCE, || self.cluster_timestamp()).await?;
         let backup = Backup::create(repository.clone(), (cluster, from, is_scheduled), kek).await?;
         let growing = self.growing_backup(target, backup.description());
         // Another cluster may have begun at the same time.
@@ -200,33 +209,36 @@ impl Backups {
         up_to: Timestamp,
         options: CopyOptions<'_>,
     ) -> Result<Summary> {
-        let (before, patience) = (growing.known.summary, options.patience);
+        let before = growing.known.summary;
+        let is_full_copy = before.manifests == 0;
+        let patience = options.patience;
         let backup = retry(patience, || self.open(&growing.reference)).await?;
         // If the target was emptied, further increments would only look like a backup.
         retry(patience, || backup.repository().header(&growing.known.id)).await?;
-        let (mut manifest, mut selection) = (None, Selection::Changes { after: before.until, up_to });
-        if before.manifests == 0 {
-            manifest = retry(patience, || backup.read_checkpoint()).await?;
-            selection = Selection::Values { at: up_to, unexpired_at: up_to };
-        }
-        let manifest = manifest.unwrap_or(Manifest { after: before.until, up_to, ..Manifest::default() });
+        let selection = if is_full_copy {
+            Selection::Values { at: up_to, unexpired_at: up_to }
+        } else {
+            Selection::Changes { after: before.until, up_to }
+        };
+        let checkpoint =
+            if is_full_copy { retry(patience, || backup.read_checkpoint()).await? } else { None };
+        let manifest = checkpoint.unwrap_or(Manifest { after: before.until, up_to, ..Manifest::default() });
         let finished = manifest.objects.iter().flat_map(|object| object.spans.iter().cloned()).collect();
         let draft = Mutex::new(DraftManifest { manifest, remaining: SpanSet::all().without(&finished) });
         let copied = tokio::select! {
             copied = self.copy(Some(&growing.reference), selection, &draft, options) => copied,
-            never = write_checkpoints(&backup, &draft, options.progress), if before.manifests == 0 => match never {},
+            never = write_checkpoints(&backup, &draft, options.progress), if is_full_copy => match never {},
         };
         let mut manifest = draft.into_inner().manifest;
         if let Err(error) = copied {
-            if before.manifests == 0 && !manifest.objects.is_empty() {
+            if is_full_copy && !manifest.objects.is_empty() {
                 drop(backup.write_checkpoint(&manifest).await);
             }
             return Err(error);
         }
         manifest.objects.retain(|object| !object.spans.is_empty());
         manifest.placement = self.store().groups().catalog().placement.map(placement);
-        manifest.clock_leads =
-            self.clock_leads(if before.manifests == 0 { up_to } else { before.until }).await;
+        manifest.clock_leads = self.clock_leads(if is_full_copy { up_to } else { before.until }).await;
         retry(patience, || backup.commit(before, &manifest)).await
     }
 
@@ -267,22 +279,24 @@ impl Backups {
         options: CopyOptions<'_>,
     ) -> Result<()> {
         let mut retries = Retries::new(options.patience);
+        // The rate limit pauses between objects, so an object should take about one second.
         let object_bytes =
             options.rate.map_or(OBJECT_BYTES, |rate| rate.get().clamp(MIN_OBJECT_BYTES, OBJECT_BYTES));
         loop {
             let remaining = draft.lock().remaining.clone();
-            let groups = self.store().groups().catalog().keys_by_group(&remaining).into_iter().map(
-                |(group, spans)| {
-                    let (backup, from, object_bytes) = (backup.cloned(), Bytes::new(), object_bytes as usize);
-                    self.copy_group(
-                        group,
-                        ExportRequest { backup, selection, spans, from, object_bytes },
-                        draft,
-                        options,
-                    )
-                },
-            );
-            let errors = join_all(groups).await.into_iter().filter_map(Result::err);
+            let keys_by_group = self.store().groups().catalog().keys_by_group(&remaining);
+            let copies = keys_by_group.into_iter().map(|(group, spans)| {
+                let request = ExportRequest {
+                    backup: backup.cloned(),
+                    selection,
+                    spans,
+                    from: Bytes::new(),
+                    object_bytes: object_bytes as usize,
+                };
+                self.copy_group(group, request, draft, options)
+            });
+            let errors = join_all(copies).await.into_iter().filter_map(Result::err);
+            // A permanent error takes precedence, because it ends the retries.
             let Some(error) = errors.min_by_key(|error| error.is_transient()) else { return Ok(()) };
             if draft.lock().remaining != remaining {
                 retries = Retries::new(options.patience);
@@ -305,15 +319,19 @@ impl Backups {
                 let DraftManifest { manifest, remaining } = &mut *draft.lock();
                 *remaining = remaining.without(&exported.finished);
                 manifest.digest = manifest.digest.plus(exported.digest);
-                manifest.objects.extend(request.backup.is_some().then_some(exported.object));
+                if request.backup.is_some() {
+                    manifest.objects.push(exported.object);
+                }
             }
             options.progress.add(bytes, options.rate).await;
             let Some(next) = exported.next else { return Ok(()) };
-            (request.spans, request.from) = (request.spans.without(&exported.finished), next);
+            request.spans = request.spans.without(&exported.finished);
+            request.from = next;
         }
     }
 }
 
+/// A checkpoint only saves work after an interruption, so its errors are ignored.
 async fn write_checkpoints(
     backup: &Backup,
     draft: &Mutex<DraftManifest>,

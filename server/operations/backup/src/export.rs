@@ -1,4 +1,8 @@
 //! The part of a backup that runs on the leader of each group.
+//!
+//! The leader first *closes* the timestamp of the backup: it waits for all transactions that could still commit at or
+//! below it. Otherwise, a backup could have a transaction in one group, but not in another. The leader then reads the
+//! rows page by page, and writes them to the target itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,9 +83,15 @@ impl Procedure for ExportRows {
 impl ExportRows {
     async fn export(&self, group: &Group, request: &ExportRequest) -> Result<Exported> {
         let (rows, next) = read_rows(group, request).await?;
-        let end = next.as_ref().map(|row_key| RowKey::decode(row_key).map(|it| it.user_key)).transpose();
-        let end = end.map_err(|reason| group_unavailable(group.id(), reason))?.unwrap_or_default();
+        let end = match &next {
+            Some(row_key) => {
+                RowKey::decode(row_key).map_err(|reason| group_unavailable(group.id(), reason))?.user_key
+            }
+            // An empty end means no upper bound.
+            None => Bytes::new(),
+        };
         let finished = request.spans.intersection(&SpanSet::from_iter([Span { start: Bytes::new(), end }]));
+        // The objects of a full copy also cover the gaps between their rows, where a restore must delete keys.
         let (spans, digest) = match request.selection {
             Selection::Values { .. } => (finished.clone(), in_place(|| Digest::of(&rows))),
             Selection::Changes { up_to, .. } => {
@@ -98,7 +108,8 @@ impl ExportRows {
             DataObject { name: None, bytes: 0, rows: rows.len() as u64, spans, samples: samples(&rows) };
         if let Some(reference) = request.backup.as_ref().filter(|_| !rows.is_empty()) {
             let (name, bytes) = self.0.open(reference).await?.write_rows(&rows).await?;
-            (object.name, object.bytes) = (Some(name), bytes);
+            object.name = Some(name);
+            object.bytes = bytes;
         }
         Ok(Exported { object, digest, finished, next })
     }
@@ -110,21 +121,28 @@ async fn close_timestamp(group: &Group, spans: &SpanSet, at: Timestamp) -> Resul
     group.begin(ReadAt::Timestamp(at)).await?;
     group.group().wait_for_acknowledged_writes().await?;
     let spans = Vec::from_iter(spans.iter().cloned());
-    let is_disabled = SafetyRule::BackupAfterPrepared.is_disabled();
-    Ok(group.group().wait_for_state(|state| is_disabled || below_prepared(state, &spans, at) == at).await?)
+    let skips_prepared = SafetyRule::BackupAfterPrepared.is_disabled();
+    Ok(group
+        .group()
+        .wait_for_state(|state| skips_prepared || below_prepared(state, &spans, at) == at)
+        .await?)
 }
 
 /// Pauses for a third of the time, which leaves capacity for clients.
 async fn read_rows(group: &Group, request: &ExportRequest) -> Result<(Vec<BackupRow>, Option<Bytes>)> {
     let ExportRequest { selection, spans, object_bytes, .. } = request;
-    let (mut rows, mut bytes, mut from, began) = (Vec::new(), 0, request.from.clone(), Instant::now());
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    let mut from = request.from.clone();
+    let began = Instant::now();
     loop {
         let page_began = Instant::now();
         let page = read(group, |stored| {
             // The keys must not have moved since the timestamp was closed.
             let is_served =
                 spans.iter().all(|span| stored.state().ownership.serves(KeySet::Span(span.keys())));
-            let (recent, limits) = (group.group().recent_changes(), page_limits(object_bytes - bytes));
+            let recent = group.group().recent_changes();
+            let limits = page_limits(object_bytes - bytes);
             Ok(is_served
                 .then(|| stored.rows().select_recent(recent, spans, *selection, &from, limits))
                 .transpose()?)
@@ -171,7 +189,8 @@ pub(crate) fn read<T>(
 
 /// The first sample is at a random position, so that small objects count too.
 fn samples(rows: &[BackupRow]) -> Vec<Bytes> {
-    let (mut bytes, mut samples) = (random::fast_u64() % DataObject::SAMPLE_BYTES, Vec::new());
+    let mut bytes = random::fast_u64() % DataObject::SAMPLE_BYTES;
+    let mut samples = Vec::new();
     for row in rows {
         bytes += row.bytes() as u64;
         samples.resize((bytes / DataObject::SAMPLE_BYTES) as usize, row.key.clone());
@@ -179,6 +198,7 @@ fn samples(rows: &[BackupRow]) -> Vec<Bytes> {
     samples
 }
 
+/// Asks a member when its clock has jumped ahead. A restore needs this to convert a wall time to a timestamp.
 pub(crate) struct ReadClockLeads;
 
 pub(crate) fn clock_leads(group: &Group) -> Vec<ClockLead> {

@@ -26,7 +26,9 @@ impl Backups {
         F: Future<Output = Result<Option<JobOutcome>>> + Send + 'static,
     {
         let Some(job) = self.jobs.insert(id, creates.map(BackupTarget::to_string))? else { return Ok(()) };
-        let (backups, work, term) = (self.clone(), work(job.clone()), self.store().leading_term());
+        let backups = self.clone();
+        let work = work(job.clone());
+        let term = self.store().leading_term();
         task::spawn(async move {
             let is_wanted =
                 || backups.store().leading_term() == term && !job.is_finished() && !job.is_abandoned();

@@ -39,6 +39,7 @@ pub struct JobStatus {
     pub total_bytes: u64,
     /// Why a restore cannot end.
     pub obstacle: Option<String>,
+    /// The requests that the client must execute in its directory, with their numbers.
     pub requests: Vec<(u64, StorageRequest)>,
     pub outcome: Option<Result<JobOutcome>>,
 }
@@ -49,6 +50,7 @@ pub(crate) struct FollowedJobs(Mutex<HashMap<JobId, Arc<FollowedJob>>>);
 pub(crate) struct FollowedJob {
     pub progress: CopyProgress,
     state: Mutex<JobState>,
+    /// Ends a waiting poll of the client.
     wake: Notify,
     /// The target of a backup. `None` for a restore.
     creates: Option<String>,
@@ -59,6 +61,7 @@ struct JobState {
     outcome: Option<Result<JobOutcome>>,
     obstacle: Option<String>,
     last_request: u64,
+    /// The requests that wait for a reply of the client, by their number.
     requests: BTreeMap<u64, (StorageRequest, oneshot::Sender<StorageReply>)>,
 }
 
@@ -181,6 +184,7 @@ impl FollowedJobs {
     }
 }
 
+/// Passes a request to the client of a job, and waits for its reply.
 impl Procedure for FollowedJobs {
     const NAME: &'static str = "backup.ask-client";
     type Request = (JobId, StorageRequest);

@@ -2,6 +2,12 @@
 //!
 //! The leader of the control group directs all work, and records it in the replicated [`BackupState`]. The leader of
 //! each group reads and writes the objects of its own keys. The crate `repository` defines these objects.
+//!
+//! A backup is consistent because all groups read at one timestamp, which MVCC keeps readable while clients write. A
+//! *full copy* has the values at that timestamp. Each *increment* has all versions since the previous one, so a restore
+//! can choose any point in time.
+//!
+//! Any leader can change at any time. Each step is therefore idempotent, and the next leader repeats it.
 
 mod access;
 mod copy;
@@ -27,12 +33,14 @@ impl Backups {
     /// Registers the procedures of this crate, and starts its tasks. Every node must call this.
     pub fn start(parts: BackupParts) -> Arc<Self> {
         let backups = Arc::new(Self::new(parts));
-        let (store, control) = (backups.store(), backups.store().groups().control().group());
+        let store = backups.store();
+        let control = backups.store().groups().control().group();
         store.register(backups.jobs.clone());
         store.register(Arc::new(access::ProbeBackup(backups.clone())));
         export::register(&backups);
         restore::register(&backups);
-        let (scheduler, restorer) = (backups.clone(), backups.clone());
+        let scheduler = backups.clone();
+        let restorer = backups.clone();
         control.while_leading("scheduled backups", move || scheduler.clone().follow_schedule());
         control.while_leading("restore", move || restorer.clone().run_restores());
         backups

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) const MAX_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
+/// A transient error of the cluster.
 pub(crate) fn unavailable(cause: impl ToString) -> BackupError {
     ErrorKind::GroupUnavailable.with(cause)
 }
@@ -32,9 +33,8 @@ impl Retries {
 
     /// Returns the error if it is final. Otherwise, waits for the next attempt.
     pub async fn after(&mut self, error: BackupError) -> Result<()> {
-        if !error.is_transient()
-            || self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience
-        {
+        let failing_since = *self.failing_since.get_or_insert_with(Instant::now);
+        if !error.is_transient() || failing_since.elapsed() >= self.patience {
             return Err(error);
         }
         tracing::debug!(%error, "repeating a step of a backup or a restore");
@@ -44,6 +44,7 @@ impl Retries {
     }
 }
 
+/// Repeats `attempt` after transient errors, for at most `patience`.
 pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(
     patience: Duration,
     attempt: impl Fn() -> F,

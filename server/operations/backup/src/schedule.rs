@@ -1,11 +1,21 @@
-//! Scheduled backups. The increments of the current backup continue while the full copy of the next one is written.
+//! Scheduled backups.
+//!
+//! Two workers follow a schedule. One adds increments to the *current* backup. The other writes the full copy of the
+//! *next* backup, makes it the current one, and deletes expired backups. The increments continue during a full copy, so
+//! the restorable period has no gap.
+//!
+//! Both need old versions. A *hold* keeps garbage collection from removing them. If the backups fail for longer than
+//! [`Schedule::max_hold`], the hold ends, because the stores would otherwise fill the disks.
+//!
+//! A round works on a copy of the state, and the schedule can change meanwhile. Each change of the state therefore
+//! first checks that its backup is still wanted.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use elastickv_repository::{BackupError, ErrorKind, Result};
+use elastickv_repository::{BackupError, ErrorKind, Result, Summary};
 use elastickv_store::HoldId;
 use elastickv_types::{Timestamp, millis};
 use parking_lot::Mutex;
@@ -30,6 +40,10 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(15);
 const UNDECODABLE_STATE_PAUSE: Duration = Duration::from_secs(1);
 const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
+
+// A round returns when the next round is due. A change of the state starts it earlier.
+const AT_ONCE: Timestamp = Timestamp::ZERO;
+const AFTER_NEXT_CHANGE: Timestamp = Timestamp::MAX;
 
 #[derive(Clone, Copy, Debug)]
 enum ScheduledWork {
@@ -69,10 +83,6 @@ fn ends_backup(error: &BackupError) -> bool {
     matches!(error.kind, VersionsCollected | BackupIncomplete | BackupAltered | KekMismatch)
 }
 
-fn is(slot: &Option<GrowingBackup>, growing: &GrowingBackup) -> bool {
-    slot.as_ref().is_some_and(|other| other.reference == growing.reference)
-}
-
 impl Backups {
     /// Sets or removes the schedule. Returns whether it has changed. All members that answer can use a new target.
     ///
@@ -100,14 +110,20 @@ impl Backups {
                 state.full_copy_problem = None;
                 state.scheduled_at = now;
             }
-            Ok(std::mem::replace(&mut state.schedule, schedule.clone()) != schedule)
+            let has_changed = state.schedule != schedule;
+            state.schedule = schedule;
+            Ok(has_changed)
         })
         .await
     }
 
     /// Makes the schedule begin a new backup. After a recovery, the current one may have writes that the cluster lacks.
     pub async fn start_over(&self) -> Result<()> {
-        self.save(|state| (state.current, state.next) = (None, None)).await
+        self.save(|state| {
+            state.current = None;
+            state.next = None;
+        })
+        .await
     }
 
     async fn begin_scheduled(self: &Arc<Self>, schedule: &Schedule) -> Result<GrowingBackup> {
@@ -129,21 +145,28 @@ impl Backups {
                 drop(changes.changed().await);
                 continue;
             };
-            let (progress, last_upload) = (CopyProgress::default(), Mutex::new((0, self.now())));
-            let needed = || {
-                let (bytes, at) = &mut *last_upload.lock();
-                if std::mem::replace(bytes, progress.done.load(Ordering::Relaxed)) != *bytes {
-                    *at = self.now();
-                }
-                self.needed_timestamp(&schedule, *at)
-            };
+            let progress = CopyProgress::default();
             tokio::select! {
                 () = self.wait_for_state(|state| state.schedule.as_ref() != Some(&schedule)) => {}
                 never = self.repeat(ScheduledWork::Increments, &schedule, &progress) => match never {},
                 never = self.repeat(ScheduledWork::FullCopies, &schedule, &progress) => match never {},
-                never = self.store().kv().keep_readable(HoldId::from_bytes(HOLD), needed) => match never {},
+                never = self.hold_versions(&schedule, &progress) => match never {},
             }
         }
+    }
+
+    async fn hold_versions(&self, schedule: &Schedule, progress: &CopyProgress) -> Infallible {
+        let last_upload = Mutex::new((0, self.now()));
+        let needed = || {
+            let (known_bytes, uploaded_at) = &mut *last_upload.lock();
+            let bytes = progress.done.load(Ordering::Relaxed);
+            if bytes != *known_bytes {
+                *known_bytes = bytes;
+                *uploaded_at = self.now();
+            }
+            self.needed_timestamp(schedule, *uploaded_at)
+        };
+        self.store().kv().keep_readable(HoldId::from_bytes(HOLD), needed).await
     }
 
     /// The timestamp for which garbage collection must wait. A backup that still uploads is not subject to the limit.
@@ -163,7 +186,8 @@ impl Backups {
         schedule: &Schedule,
         progress: &CopyProgress,
     ) -> Infallible {
-        let (mut changes, mut has_warned) = (self.changes.subscribe(), false);
+        let mut changes = self.changes.subscribe();
+        let mut has_warned = false;
         let worker = self.worker(match work {
             ScheduledWork::Increments => "backup increments",
             ScheduledWork::FullCopies => "full backups",
@@ -177,11 +201,12 @@ impl Backups {
             };
             self.record_problem(work, result.as_ref().err()).await;
             let has_expired = self.state().is_ok_and(|state| state.has_hold_expired(self.now()));
-            if !std::mem::replace(&mut has_warned, has_expired) && has_expired {
+            if has_expired && !has_warned {
                 tracing::error!(
                     "garbage collection no longer waits for the scheduled backups; they will have a gap"
                 );
             }
+            has_warned = has_expired;
             match worker.record_round(result) {
                 Some(due) => {
                     let pause = Duration::from_millis(due.unix_ms().saturating_sub(self.now().unix_ms()));
@@ -205,7 +230,7 @@ impl Backups {
     /// Writes an increment if one is due. Returns when the next one is due.
     async fn increment(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
         let Some(growing) = self.state()?.current.filter(|growing| self.may_continue(growing)) else {
-            return Ok(Timestamp::MAX);
+            return Ok(AFTER_NEXT_CHANGE);
         };
         let due = growing.known.summary.until.saturating_add_ms(millis(schedule.every));
         if due > self.now() && !self.state()?.has_gap_before_next() {
@@ -215,29 +240,32 @@ impl Backups {
             Some(up_to) => up_to,
             None => retry(PATIENCE, || self.cluster_timestamp()).await?,
         };
-        let update = |change: fn(&mut BackupState, GrowingBackup), growing: GrowingBackup| {
-            self.save(move |state| {
-                if is(&state.current, &growing) {
-                    change(state, growing);
-                }
-            })
-        };
-        update(
-            |state, growing| state.current = Some(growing),
-            GrowingBackup { next: Some(up_to), ..growing.clone() },
-        )
-        .await?;
+        let announced = GrowingBackup { next: Some(up_to), ..growing.clone() };
+        self.save_if_current(&growing, |state| state.current = Some(announced)).await?;
         match self.extend(&growing, up_to, options).await {
             Ok(summary) => {
-                let extended =
-                    GrowingBackup { known: KnownBackup { summary, ..growing.known }, next: None, ..growing };
-                update(make_current, extended).await.map(|()| Timestamp::ZERO)
+                self.save_if_current(&growing, |state| make_current(state, &growing, summary)).await?;
+                Ok(AT_ONCE)
             }
             Err(error) if ends_backup(&error) => {
-                update(|state, _| state.current = None, growing).await.and(Err(error))
+                self.save_if_current(&growing, |state| state.current = None).await?;
+                Err(error)
             }
             Err(error) => Err(error),
         }
+    }
+
+    async fn save_if_current(
+        &self,
+        backup: &GrowingBackup,
+        change: impl FnOnce(&mut BackupState),
+    ) -> Result<()> {
+        self.save(|state| {
+            if state.current.as_ref().is_some_and(|current| current.reference == backup.reference) {
+                change(state);
+            }
+        })
+        .await
     }
 
     /// Once the cluster has DEKs, no more data may go into a backup that is not encrypted.
@@ -249,50 +277,65 @@ impl Backups {
     async fn full_copy(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
         let state = self.state()?;
         let Some(growing) = state.next.clone().filter(|growing| self.may_continue(growing)) else {
-            // A backup needs the KEK of its start. After a change of the KEK, the old one must become dispensable.
-            let current = state.current.as_ref().filter(|growing| growing.cluster_kek == self.cluster_kek());
-            let due =
-                current.map(|growing| growing.known.from.saturating_add_ms(millis(schedule.full_every)));
-            if let Some((current, due)) = current.zip(due).filter(|(_, due)| *due > self.now()) {
-                return Ok(due.min(self.delete_expired(&state, current).await?));
-            }
-            let growing = self.begin_scheduled(schedule).await?;
-            let is_wanted = |state: &BackupState| state.schedule.as_ref() == Some(schedule);
-            self.save(|state| state.next = if is_wanted(state) { Some(growing) } else { state.next.take() })
-                .await?;
-            return Ok(Timestamp::ZERO);
+            return self.begin_next_if_due(schedule, &state).await;
         };
         // The increments close the gap first, unless they cannot.
         let can_continue = state.current.as_ref().is_some_and(|current| self.may_continue(current));
         if state.has_gap_before_next() && can_continue && state.increment_problem.is_none() {
-            return Ok(Timestamp::MAX);
+            return Ok(AFTER_NEXT_CHANGE);
         }
         let copied = self.extend(&growing, growing.known.from, options).await;
-        if copied.as_ref().err().is_none_or(ends_backup) {
+        // Unless the copy has ended, the next round continues it from its checkpoint.
+        let has_ended = copied.as_ref().err().is_none_or(ends_backup);
+        if has_ended {
             self.save(|state| {
-                if state.next.take_if(|next| next.reference == growing.reference).is_some()
-                    && let Ok(summary) = copied
-                {
-                    make_current(
-                        state,
-                        GrowingBackup { known: KnownBackup { summary, ..growing.known }, ..growing },
-                    );
+                let was_next = state.next.take_if(|next| next.reference == growing.reference).is_some();
+                if was_next && let Ok(summary) = copied {
+                    make_current(state, &growing, summary);
                 }
             })
             .await?;
         }
-        copied.map(|_| Timestamp::ZERO)
+        copied.map(|_| AT_ONCE)
+    }
+
+    async fn begin_next_if_due(
+        self: &Arc<Self>,
+        schedule: &Schedule,
+        state: &BackupState,
+    ) -> Result<Timestamp> {
+        // A backup needs the KEK of its start. After a change of the KEK, the old one must become dispensable.
+        if let Some(current) = &state.current
+            && current.cluster_kek == self.cluster_kek()
+        {
+            let due = current.known.from.saturating_add_ms(millis(schedule.full_every));
+            if due > self.now() {
+                let next_expiry = self.delete_expired(state, current).await?;
+                return Ok(due.min(next_expiry));
+            }
+        }
+        let next = self.begin_scheduled(schedule).await?;
+        self.save(|state| {
+            if state.schedule.as_ref() == Some(schedule) {
+                state.next = Some(next);
+            }
+        })
+        .await?;
+        Ok(AT_ONCE)
     }
 
     /// Deletes nothing unless the current backup is intact. Returns when the next backup expires.
     async fn delete_expired(&self, state: &BackupState, current: &GrowingBackup) -> Result<Timestamp> {
         let expiring = state.backups.iter().filter_map(|backup| Some((state.expiry(backup)?, backup)));
         let Some((expiry, backup)) = expiring.min_by_key(|(expiry, _)| *expiry) else {
-            return Ok(Timestamp::MAX);
+            return Ok(AFTER_NEXT_CHANGE);
         };
         // A running restore may read the backup.
-        if expiry > self.now() || state.is_restoring() {
-            return Ok(if state.is_restoring() { Timestamp::MAX } else { expiry });
+        if state.is_restoring() {
+            return Ok(AFTER_NEXT_CHANGE);
+        }
+        if expiry > self.now() {
+            return Ok(expiry);
         }
         let checked = async {
             let intact = self.open_complete(&current.reference).await?;
@@ -300,21 +343,22 @@ impl Backups {
         };
         let intact = match checked.await {
             Err(error) if !error.is_transient() && error.kind != ErrorKind::TargetDenied => {
-                self.save(|state| {
-                    drop(state.current.take_if(|growing| growing.reference == current.reference))
-                })
-                .await?;
+                // The current backup is damaged. Without it, the next round begins a new one.
+                self.save_if_current(current, |state| state.current = None).await?;
                 return Err(error);
             }
             intact => intact?,
         };
         intact.repository().delete(&backup.id).await?;
         tracing::info!(id = backup.id, "deleted an expired backup");
-        self.save(|state| state.backups.retain(|other| other.id != backup.id)).await.map(|()| Timestamp::ZERO)
+        self.save(|state| state.backups.retain(|other| other.id != backup.id)).await?;
+        Ok(AT_ONCE)
     }
 }
 
-fn make_current(state: &mut BackupState, growing: GrowingBackup) {
-    state.remember(growing.known.clone());
-    state.current = Some(growing);
+/// Records that a backup has gained a manifest, and that it gets the next increment.
+fn make_current(state: &mut BackupState, backup: &GrowingBackup, summary: Summary) {
+    let known = KnownBackup { summary, ..backup.known.clone() };
+    state.remember(known.clone());
+    state.current = Some(GrowingBackup { known, next: None, ..backup.clone() });
 }

@@ -3,6 +3,7 @@
 use elastickv_repository::{Description, ErrorKind, Location, Result};
 use serde::{Deserialize, Serialize};
 
+/// Identifies a backup by hand or a restore. The client chooses it, which makes the start of a job idempotent.
 pub type JobId = [u8; 16];
 
 #[derive(Clone, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
@@ -15,7 +16,7 @@ pub enum BackupTarget {
     Client { job: JobId, directory: String },
 }
 
-/// Names a backup. The checksum covers its key, so nobody can make the nodes write with another key, or with none.
+/// Names a backup. The checksum covers its key, so a forged header cannot make the nodes use another key, or none.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct BackupRef {
     pub target: BackupTarget,

@@ -1,4 +1,7 @@
 //! The part of a restore that runs on the leader of each group.
+//!
+//! The leader reads an object from the target, and proposes its rows in small log entries. The rows are new versions of
+//! their keys. The older versions stay in the store, so an undo needs no copy of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,9 +74,10 @@ impl Procedure for BlockKeys {
                     return Ok(None);
                 }
             }
-            let (ownership, now) = (&stored.state().ownership, stored.state().last_commit_ts);
-            let secret = Some(NAME_SECRET).filter(|key| spans.contains(key) && ownership.owned.contains(key));
-            let secret = secret.map(|key| all_rows(stored).get(key, Timestamp::MAX)).transpose()?.flatten();
+            let ownership = &stored.state().ownership;
+            let now = stored.state().last_commit_ts;
+            let has_secret = spans.contains(NAME_SECRET) && ownership.owned.contains(NAME_SECRET);
+            let secret = if has_secret { all_rows(stored).get(NAME_SECRET, Timestamp::MAX)? } else { None };
             Ok(Some(BlockedKeys {
                 spans: ownership.owned.intersection(spans),
                 step: ownership.restore.as_ref().map_or(0, |restore| restore.step),
@@ -82,8 +86,11 @@ impl Procedure for BlockKeys {
             }))
         });
         let now = group.leader_time().await.map_err(ReadFailure::from)?;
-        let locked = || group_unavailable(group.id(), "an unfinished transaction uses the keys");
-        Ok(blocked.and_then(|it| it.ok_or_else(locked)).map(|it| BlockedKeys { now: now.max(it.now), ..it }))
+        Ok(match blocked {
+            Ok(Some(blocked)) => Ok(BlockedKeys { now: now.max(blocked.now), ..blocked }),
+            Ok(None) => Err(group_unavailable(group.id(), "an unfinished transaction uses the keys")),
+            Err(error) => Err(error),
+        })
     }
 }
 
@@ -144,7 +151,17 @@ impl StepWriter<'_> {
         // The newest version of a key comes last here, and replaces the others.
         let mut wanted = BTreeMap::from_iter(rows.rev().map(|row| (row.key.clone(), row)));
         wanted.values().try_for_each(|row| self.check_reference(source, row))?;
-        let (commit_ts, mut next) = (self.step.commit_ts, source.is_full.then(Bytes::new));
+        if source.is_full {
+            self.reconcile(source, &mut wanted).await?;
+        }
+        self.group.check_admission(DiskUse::Grows).map_err(|error| self.failed(WriteError::from(error)))?;
+        self.write(wanted.into_values().collect()).await
+    }
+
+    /// Deletes the stored keys that `wanted` lacks, and removes from `wanted` the rows that are already stored.
+    async fn reconcile(&self, source: &StepSource, wanted: &mut BTreeMap<Bytes, BackupRow>) -> Result<()> {
+        let commit_ts = self.step.commit_ts;
+        let mut next = Some(Bytes::new());
         while let Some(from) = next {
             let current;
             (current, next) =
@@ -155,17 +172,17 @@ impl StepWriter<'_> {
                 match wanted.get(&row.key) {
                     None => deletions.push(BackupRow { value: None, ..row }),
                     Some(same) if (&same.value, same.expire_at) == (&row.value, row.expire_at) => {
-                        drop(wanted.remove(&row.key))
+                        wanted.remove(&row.key);
                     }
                     Some(_) => {}
                 }
             }
             self.write(deletions).await?;
         }
-        self.group.check_admission(DiskUse::Grows).map_err(|error| self.failed(WriteError::from(error)))?;
-        self.write(wanted.into_values().collect()).await
+        Ok(())
     }
 
+    /// Fails if a Redis row depends on a row that the restore does not include.
     fn check_reference(&self, source: &StepSource, row: &BackupRow) -> Result<()> {
         let (Some(allowed), Some(value)) = (&source.allowed_references, &row.value) else { return Ok(()) };
         if (self.backups.parts.formats.referenced_row)(&row.key, value)
@@ -180,7 +197,8 @@ impl StepWriter<'_> {
 
     /// Gives each row of the restore the value that its key had before.
     async fn undo(&self) -> Result<()> {
-        let (commit_ts, before) = (self.step.commit_ts, self.step.commit_ts.previous());
+        let commit_ts = self.step.commit_ts;
+        let before = self.step.commit_ts.previous();
         // After this entry, no delayed step can write.
         self.propose(Mutations::default()).await?;
         let mut next = Some(Bytes::new());
@@ -189,7 +207,8 @@ impl StepWriter<'_> {
             (written, next) = self.select(Selection::Changes { after: before, up_to: commit_ts }, &from)?;
             while !written.is_empty() {
                 let earlier = read(self.group, |stored| {
-                    let (mut rows, mut bytes) = (Vec::new(), 0);
+                    let mut rows = Vec::new();
+                    let mut bytes = 0;
                     while bytes < PAGE_BYTES
                         && let Some(BackupRow { key, .. }) = written.pop()
                     {
@@ -225,7 +244,9 @@ impl StepWriter<'_> {
                 bytes += row.bytes();
                 bytes <= PAGE_BYTES
             };
-            let (entry, later) = rest.split_at(rest.iter().take(ENTRY_ROWS).take_while(fits).count().max(1));
+            // A row above the size limit gets an entry of its own.
+            let count = rest.iter().take(ENTRY_ROWS).take_while(fits).count().max(1);
+            let (entry, later) = rest.split_at(count);
             let mutations = entry.iter().map(|BackupRow { key, value, expire_at, .. }| match value {
                 Some(value) => Mutation::Put { key, value, expire_at: *expire_at },
                 None => Mutation::Delete { key },

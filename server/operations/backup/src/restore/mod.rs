@@ -35,6 +35,8 @@ pub use plan::{RestoreRequest, RestoreScope};
 /// The keys are unavailable while a restore fails. After these times, it is undone.
 const BLOCK_PATIENCE: Duration = Duration::from_secs(30);
 const WRITE_PATIENCE: Duration = Duration::from_secs(120);
+/// The highest step number, so that a group rejects all delayed steps after an undo.
+const UNDO_STEP: u64 = u64::MAX;
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) fn register(backups: &Arc<Backups>) {
@@ -55,7 +57,13 @@ impl Backups {
             if request.is_dry_run {
                 return Ok(Some(JobOutcome::Restored(planned.outcome)));
             }
-            backups.update(|state| plan::check_idle(state).map(|()| state.restore = Some(planned))).await?;
+            backups
+                .update(|state| {
+                    plan::check_idle(state)?;
+                    state.restore = Some(planned);
+                    Ok(())
+                })
+                .await?;
             Ok(None)
         })
     }
@@ -63,7 +71,8 @@ impl Backups {
     /// Returns the job of the restore that is now undone. `None` if no restore is running, or if it is too late.
     pub async fn cancel_restore(&self) -> Result<Option<JobId>> {
         self.update(|state| {
-            let Some(restore) = state.restore.as_mut().filter(|it| it.phase != RestorePhase::Ending(None))
+            let Some(restore) =
+                state.restore.as_mut().filter(|running| running.phase != RestorePhase::Ending(None))
             else {
                 return Ok(None);
             };
@@ -81,14 +90,17 @@ impl Backups {
         let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
         let groups = leader.ownership_of_groups().await.map_err(unavailable)?;
         let running = self.state()?.restore.map(|restore| restore.id);
-        for (group, restore) in groups.into_iter().filter_map(|(group, it)| Some((group, it.restore?))) {
-            if Some(restore.id) != running {
+        for (group, ownership) in groups {
+            if let Some(restore) = ownership.restore
+                && Some(restore.id) != running
+            {
                 self.unblock(group, restore.id, self.now()).await?;
             }
         }
         Ok(())
     }
 
+    /// Drives the recorded restore through its phases. Runs while this node leads the control group.
     pub(crate) async fn run_restores(self: Arc<Self>) {
         self.wait_until_ready().await;
         let worker = self.worker("restore");
@@ -122,12 +134,13 @@ impl Backups {
     /// Completes the current phase.
     async fn advance(self: &Arc<Self>, mut restore: RunningRestore, progress: &CopyProgress) -> Result<()> {
         let next = match restore.phase.clone() {
-            RestorePhase::Writing => self
-                .write(&mut restore, progress)
-                .await
-                .map_or_else(RestorePhase::Undoing, |()| RestorePhase::Ending(None)),
+            RestorePhase::Writing => match self.write(&mut restore, progress).await {
+                Ok(()) => RestorePhase::Ending(None),
+                Err(error) => RestorePhase::Undoing(error),
+            },
             RestorePhase::Undoing(error) => {
-                self.undo(&restore).await.map(|()| RestorePhase::Ending(Some(error)))?
+                self.undo(&restore).await?;
+                RestorePhase::Ending(Some(error))
             }
             RestorePhase::Ending(error) => {
                 self.end(&restore, error.is_none()).await?;
@@ -150,7 +163,8 @@ impl Backups {
         change: impl FnOnce(&mut RunningRestore),
     ) -> Result<RunningRestore> {
         self.update(|state| {
-            let saved = state.restore.as_mut().filter(|it| it.id == restore.id && it.phase == restore.phase);
+            let saved =
+                state.restore.as_mut().filter(|saved| saved.id == restore.id && saved.phase == restore.phase);
             let saved = saved.ok_or_else(|| unavailable("the restore has been cancelled"))?;
             change(saved);
             Ok(saved.clone())
@@ -182,12 +196,14 @@ impl Backups {
             Some(group) => vec![group],
             None => self.store().groups().catalog().keys_by_group(&restore.spans).into_keys().collect(),
         };
+        // The groups are recorded first, so that the next leader knows which ones it must unblock.
         let restore = self.change_restore(restore, |saved| saved.groups.extend(owners)).await?;
         let mut blocked = self.call_block(&restore).await?;
         if restore.new_group.is_some() {
             blocked.values_mut().for_each(|part| part.spans = restore.spans.clone());
         }
-        if !blocked.values().fold(restore.spans.clone(), |rest, part| rest.without(&part.spans)).is_empty() {
+        let unblocked = blocked.values().fold(restore.spans.clone(), |rest, part| rest.without(&part.spans));
+        if !unblocked.is_empty() {
             return Err(unavailable("a range is moving, or has no group"));
         }
         // No client has read the keys at this timestamp, and none will before the restore has ended.
@@ -211,12 +227,14 @@ impl Backups {
     }
 
     async fn call_block(&self, restore: &RunningRestore) -> Result<BTreeMap<GroupId, BlockedKeys>> {
-        let (groups, request) = (self.hosted_groups(restore), (restore.id, restore.spans.clone()));
+        let groups = self.hosted_groups(restore);
+        let request = (restore.id, restore.spans.clone());
         let calls = groups.iter().map(|group| self.call(&BlockKeys, *group, &request, BLOCK_PATIENCE));
         let answers = try_join_all(calls).await?;
         Ok(groups.into_iter().zip(answers).collect())
     }
 
+    /// Applies the objects in order, one step for each. Skips the steps that the group has already completed.
     async fn write_group(
         self: &Arc<Self>,
         restore: &RunningRestore,
@@ -250,11 +268,12 @@ impl Backups {
     }
 
     async fn undo(self: &Arc<Self>, restore: &RunningRestore) -> Result<()> {
+        // No row is written before the commit timestamp is recorded.
         if restore.outcome.commit_ts.is_none() {
             return Ok(());
         }
-        let (apply, step) = (ApplyStep(self.clone()), restore.step(u64::MAX, restore.spans.clone(), None));
-        let (apply, step) = (&apply, &step);
+        let apply = &ApplyStep(self.clone());
+        let step = &restore.step(UNDO_STEP, restore.spans.clone(), None);
         // A group that is down must not keep the keys of the others unavailable.
         let calls = self.hosted_groups(restore).into_iter().map(|group| async move {
             self.call(apply, group, step, STEP_TIMEOUT).await?;
@@ -277,6 +296,7 @@ impl Backups {
         join_all(calls).await.into_iter().collect()
     }
 
+    /// Makes all members use the restored secret for the hashes of names, before any group serves the keys.
     async fn share_secret(&self, restore: &RunningRestore) -> Result<()> {
         let secret = match self.call_block(restore).await {
             // An earlier attempt has shared the secret, and has begun to serve the keys again.

@@ -1,4 +1,7 @@
 //! Finds the backup and the keys of a restore. Nothing here changes a value.
+//!
+//! The rows of Redis, DynamoDB, SQS and S3 contain hashes of names, which depend on a secret of the cluster. These rows
+//! are usable only with the secret of their backup. Only a restore of all data may replace the cluster's own secret.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -68,14 +71,40 @@ fn refused<T>(text: impl ToString) -> Result<T> {
     Err(ErrorKind::RestoreRefused.with(text))
 }
 
-fn not_in_backup<T>(what: &str, contents: &Contents) -> Result<T> {
-    let at = elastickv_repository::time_text(contents.at.unix_ms());
-    refused(format!("the backup has no such {what} at {at}; choose an earlier time"))
+fn keys_with_prefix(prefix: &[u8]) -> Result<SpanSet> {
+    let client_keys =
+        SpanSet::from_iter([Span { start: Bytes::new(), end: Bytes::from_static(RESERVED_PREFIX) }]);
+    let spans = client_keys.intersection(&SpanSet::from_iter([Span::with_prefix(prefix)]));
+    if spans.is_empty() {
+        return refused("the prefix is reserved for the data of other protocols");
+    }
+    Ok(spans)
 }
 
+/// A backup at the time that is restored.
 struct RestoreSource {
     backup: Backup,
     contents: Contents,
+}
+
+impl RestoreSource {
+    async fn value(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.backup.value(&self.contents, key).await
+    }
+
+    /// Fails unless the backup has the queue or bucket with these spans. The first span has its definition.
+    async fn require_definition(&self, what: &str, spans: Vec<Span>) -> Result<SpanSet> {
+        let definition = spans.first().expect("a queue or a bucket has a definition");
+        if self.value(&definition.start).await?.is_none() {
+            return self.lacks(what);
+        }
+        Ok(SpanSet::from_iter(spans))
+    }
+
+    fn lacks<T>(&self, what: &str) -> Result<T> {
+        let at = elastickv_repository::time_text(self.contents.at.unix_ms());
+        refused(format!("the backup has no such {what} at {at}; choose an earlier time"))
+    }
 }
 
 impl Backups {
@@ -92,9 +121,10 @@ impl Backups {
             self.probe_members(&reference).await?;
         }
         let is_lost = matches!(request.scope, RestoreScope::LostRanges);
-        let (spans, replaces_secret) = match is_lost {
-            true => (self.lost_keys(&leader, &source).await?, false),
-            false => self.keys_of(&request.scope, &source).await?,
+        let (spans, replaces_secret) = if is_lost {
+            (self.lost_keys(&leader, &source).await?, false)
+        } else {
+            self.keys_of(&request.scope, &source).await?
         };
         if replaces_secret && let Some(silent) = self.silent_member().await {
             return refused(format!(
@@ -109,8 +139,7 @@ impl Backups {
             commit_ts: None,
             bytes: objects.map(|(_, object)| object.bytes).sum(),
             groups: 0,
-            restores_users: spans.contains(USERS)
-                && source.backup.value(&source.contents, USERS).await?.is_some(),
+            restores_users: spans.contains(USERS) && source.value(USERS).await?.is_some(),
         };
         let mut new_group = None;
         if is_lost && !request.is_dry_run {
@@ -133,10 +162,12 @@ impl Backups {
         })
     }
 
+    /// Any cheap call shows whether a member answers.
     async fn silent_member(&self) -> Option<NodeName> {
         let members = self.store().members();
-        let calls =
-            members.iter().map(|it| self.store().call_member(&ReadClockLeads, it.id, &(), MEMBER_TIMEOUT));
+        let calls = members
+            .iter()
+            .map(|member| self.store().call_member(&ReadClockLeads, member.id, &(), MEMBER_TIMEOUT));
         let answers = join_all(calls).await;
         members.into_iter().zip(answers).find(|(_, answer)| answer.is_err()).map(|(member, _)| member.name)
     }
@@ -156,7 +187,8 @@ impl Backups {
     }
 
     async fn lost_keys(&self, leader: &ControlLeader, source: &RestoreSource) -> Result<SpanSet> {
-        let (theirs, ours) = (source.backup.description().header.cluster_id, self.cluster_id()?);
+        let theirs = source.backup.description().header.cluster_id;
+        let ours = self.cluster_id()?;
         if theirs != ours {
             let text = format!(
                 "{} has backups of cluster {theirs}, not of cluster {ours}",
@@ -181,25 +213,17 @@ impl Backups {
     }
 
     /// Also returns whether the restore replaces the cluster's secret for the hashes of names.
-    async fn keys_of(
-        &self,
-        scope: &RestoreScope,
-        RestoreSource { backup, contents }: &RestoreSource,
-    ) -> Result<(SpanSet, bool)> {
+    async fn keys_of(&self, scope: &RestoreScope, source: &RestoreSource) -> Result<(SpanSet, bool)> {
         if let RestoreScope::Prefix(prefix) = scope {
-            let client_keys =
-                SpanSet::from_iter([Span { start: Bytes::new(), end: Bytes::from_static(RESERVED_PREFIX) }]);
-            let spans = client_keys.intersection(&SpanSet::from_iter([Span::with_prefix(prefix)]));
-            return if spans.is_empty() {
-                refused("the prefix is reserved for the data of other protocols")
-            } else {
-                Ok((spans, false))
-            };
+            return Ok((keys_with_prefix(prefix)?, false));
         }
-        let (theirs, ours) =
-            (backup.value(contents, NAME_SECRET).await?, self.current_value(NAME_SECRET).await?);
+        let formats = self.parts.formats;
+        let theirs = source.value(NAME_SECRET).await?;
+        let ours = self.current_value(NAME_SECRET).await?;
         let needs_secret = theirs.is_some() && theirs != ours;
         let replaces_secret = needs_secret && ours.is_some();
+        // A backup without a secret has no hashed names, so any hasher finds nothing in it.
+        let hasher = NameHasher::new(&theirs.unwrap_or_default());
         let mut spans = match scope {
             RestoreScope::RedisDatabases(_)
             | RestoreScope::Table(_)
@@ -211,21 +235,16 @@ impl Backups {
                 return Err(ErrorKind::BackupOfAnother.with(text));
             }
             RestoreScope::RedisDatabases(all) => {
-                all.iter().map(|it| Span::with_prefix(&[REDIS_KEYS, &[*it]].concat())).collect()
+                all.iter().map(|database| Span::with_prefix(&[REDIS_KEYS, &[*database]].concat())).collect()
             }
-            RestoreScope::Table(name) => self.keys_of_table(name, theirs, backup, contents).await?,
-            RestoreScope::Queue(name) | RestoreScope::Bucket(name) => {
-                let (what, spans_of) = match scope {
-                    RestoreScope::Queue(_) => ("queue", self.parts.formats.queue_spans),
-                    _ => ("bucket", self.parts.formats.bucket_spans),
-                };
-                let hasher = NameHasher::new(&theirs.unwrap_or_default());
-                let spans = spans_of(&|name| hasher.hash(name), name);
-                let definition = spans.first().map(|span| span.start.clone()).unwrap_or_default();
-                if backup.value(contents, &definition).await?.is_none() {
-                    return not_in_backup(what, contents);
-                }
-                spans.into_iter().collect()
+            RestoreScope::Table(name) => self.keys_of_table(name, &hasher, source).await?,
+            RestoreScope::Queue(name) => {
+                let spans = (formats.queue_spans)(&|name| hasher.hash(name), name);
+                source.require_definition("queue", spans).await?
+            }
+            RestoreScope::Bucket(name) => {
+                let spans = (formats.bucket_spans)(&|name| hasher.hash(name), name);
+                source.require_definition("bucket", spans).await?
             }
             // A restore must neither lock the operator out, nor bring back a user that was removed.
             _ if self.current_value(USERS).await?.is_some() => {
@@ -244,14 +263,13 @@ impl Backups {
     async fn keys_of_table(
         &self,
         name: &str,
-        secret: Option<Bytes>,
-        backup: &Backup,
-        contents: &Contents,
+        hasher: &NameHasher,
+        source: &RestoreSource,
     ) -> Result<SpanSet> {
-        let (formats, hasher) = (self.parts.formats, NameHasher::new(&secret.unwrap_or_default()));
+        let formats = self.parts.formats;
         let key = (formats.table_key)(&|name| hasher.hash(name), name);
-        let Some(definition) = backup.value(contents, &key).await? else {
-            return not_in_backup("table", contents);
+        let Some(definition) = source.value(&key).await? else {
+            return source.lacks("table");
         };
         let mut spans = vec![Span::of_key(&key)];
         for definition in self.current_value(&key).await?.into_iter().chain([definition]) {

@@ -26,6 +26,7 @@ const MAX_UNMANAGED_BACKUPS: usize = 32;
 pub struct Schedule {
     /// A URL.
     pub target: String,
+    /// The time between two increments.
     pub every: Duration,
     pub full_every: Duration,
     /// Every time within this period stays restorable.
@@ -38,6 +39,7 @@ pub struct Schedule {
 pub struct KnownBackup {
     pub target: String,
     pub id: String,
+    /// The timestamp of the full copy.
     pub from: Timestamp,
     pub summary: Summary,
     pub kek: Option<KekLabel>,
@@ -58,6 +60,7 @@ pub(crate) struct GrowingBackup {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct BackupState {
     pub schedule: Option<Schedule>,
+    /// When the schedule got its target.
     pub(crate) scheduled_at: Timestamp,
     /// The scheduled backup that gets the increments.
     pub(crate) current: Option<GrowingBackup>,
@@ -165,6 +168,7 @@ impl BackupState {
         self.begun_by_hand.insert(0, checksum);
     }
 
+    /// Adds or updates a backup. Beyond [`MAX_UNMANAGED_BACKUPS`], forgets the oldest one whose KEK has a newer backup.
     pub(crate) fn remember(&mut self, backup: KnownBackup) {
         self.backups.retain(|other| other.id != backup.id);
         self.backups.push(backup);

@@ -25,6 +25,7 @@ pub struct RestoreOutcome {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct RunningRestore {
     pub job: JobId,
+    /// Identifies the restore in the logs of the groups.
     pub id: Timestamp,
     pub source: BackupRef,
     pub spans: SpanSet,
@@ -43,8 +44,11 @@ pub(crate) struct RunningRestore {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum RestorePhase {
+    /// The groups stop serving the keys, and write the rows of the backup.
     Writing,
+    /// After an error or a cancellation, the groups write the previous values back.
     Undoing(BackupError),
+    /// The groups serve the keys again. The restore has succeeded if there is no error.
     Ending(Option<BackupError>),
 }
 
