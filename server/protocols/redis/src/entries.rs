@@ -7,9 +7,9 @@ use elastickv_store::{
 };
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
+use crate::connection::service::RedisService;
 use crate::executor::{Invocation, Request};
 use crate::grants;
-use crate::service::RedisService;
 use crate::storage::{DATABASES, database_of_root, split_name};
 
 /// If a pattern matches few keys, a page ends after this many steps of `SCAN`.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_store::StoreError;
 
+use crate::key_type::KeyType;
 use crate::reply::Reply;
-use crate::storage::KeyType;
 
 pub type Result<T, E = CommandError> = std::result::Result<T, E>;
 
@@ -93,4 +93,9 @@ impl From<StoreError> for CommandError {
     fn from(error: StoreError) -> Self {
         Self::Store(Box::new(error))
     }
+}
+
+/// The beginning of an argument, for an error message.
+pub fn quote(word: &[u8]) -> String {
+    String::from_utf8_lossy(word.get(..128).unwrap_or(word)).into_owned()
 }

@@ -18,18 +18,17 @@ mod error;
 mod executor;
 mod glob;
 mod grants;
+mod key_type;
 mod notifications;
 mod number;
 mod pubsub;
 mod reply;
 mod scripting;
-mod service;
 mod slots;
-mod statistics;
 mod storage;
 
 #[cfg(feature = "testing")]
 pub use connection::fuzz_requests;
-pub use service::{ClientOrigin, RedisService, RedisSettings};
-pub use statistics::{CommandTotals, Statistics};
+pub use connection::service::{ClientOrigin, RedisService, RedisSettings};
+pub use connection::statistics::{CommandTotals, Statistics};
 pub use storage::referenced_row;

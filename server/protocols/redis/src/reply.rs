@@ -8,6 +8,9 @@ use elastickv_store::{ErrorKind, StoreError};
 
 use crate::number::format_float;
 
+/// The version of Redis whose commands and replies this server implements.
+pub const REDIS_VERSION: &str = "7.4.0";
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Protocol {
     #[default]

@@ -8,13 +8,12 @@ mod hyperloglog;
 mod keys;
 mod lists;
 mod sampling;
-pub mod scan;
+mod scan;
 mod sets;
 mod sort;
 mod sorted_sets;
 mod streams;
 mod strings;
-pub mod utility;
 
 use std::sync::LazyLock;
 
@@ -24,7 +23,7 @@ use rustc_hash::FxHashMap;
 use crate::args::Args;
 use crate::connection::{SessionHandler, commands as session_commands};
 use crate::context::Context;
-use crate::error::{CommandError, Result};
+use crate::error::{CommandError, Result, quote};
 use crate::number::parse_integer;
 use crate::reply::Reply;
 use crate::scripting;
@@ -47,7 +46,7 @@ pub const FAMILIES: &[(&str, &[Command])] = &[
     ("geo", geo::COMMANDS),
     ("stream", streams::COMMANDS),
     ("scripting", scripting::COMMANDS),
-    ("connection", utility::COMMANDS),
+    ("connection", session_commands::utility::COMMANDS),
     ("connection", session_commands::auth::COMMANDS),
     ("connection", session_commands::client::COMMANDS),
     ("transactions", session_commands::transaction::COMMANDS),
@@ -287,11 +286,6 @@ pub fn help_reply(name: &str) -> Reply {
         }
     }
     Reply::array(lines.into_iter().map(Reply::status))
-}
-
-/// The beginning of an argument, for an error message.
-pub fn quote(word: &[u8]) -> String {
-    String::from_utf8_lossy(word.get(..128).unwrap_or(word)).into_owned()
 }
 
 fn unknown_command(name: &[u8], rest: &[Bytes]) -> CommandError {

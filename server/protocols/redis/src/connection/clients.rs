@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::service::ClientOrigin;
+use super::statistics::Statistics;
 use crate::pubsub::Mailbox;
 use crate::reply::Protocol;
-use crate::service::ClientOrigin;
-use crate::statistics::Statistics;
 
 /// The part of a connection that other connections can see.
 #[derive(derive_more::Debug)]

@@ -12,9 +12,11 @@ mod dispatch;
 mod handler;
 pub mod key_counts;
 mod requests;
+pub mod service;
 mod session;
 pub mod slot_map;
 mod socket;
+pub mod statistics;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -33,9 +35,9 @@ pub use session::Session;
 
 use crate::error::CommandError;
 use crate::reply::{Protocol, Reply};
-use crate::service::{ClientOrigin, RedisService};
 use codec::Decoder;
 use dispatch::Pipeline;
+use service::{ClientOrigin, RedisService};
 use session::UnknownOutcome;
 use socket::{STALL_TIMEOUT, Socket, Transport};
 

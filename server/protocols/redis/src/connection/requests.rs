@@ -6,9 +6,9 @@ use bytes::Bytes;
 use elastickv_store::{CallKind, StoreError};
 use tokio::time::Instant;
 
+use super::service::RedisService;
 use crate::error::CommandError;
 use crate::executor::{BlockedRead, Outcome, Request, Response, Unblock};
-use crate::service::RedisService;
 use crate::storage::partition;
 
 impl RedisService {

@@ -11,13 +11,13 @@ use super::access::Access;
 use super::clients::Client;
 use super::commands::transaction::{QueuedCommands, Watches};
 use super::handler::SessionHandler;
+use super::service::RedisService;
 use crate::args::Args;
 use crate::commands::Command;
 use crate::error::{CommandError, Result};
 use crate::executor::{Request, RequestKind};
 use crate::pubsub::{SubscriptionKind, Subscriptions};
 use crate::reply::{Protocol, Reply};
-use crate::service::RedisService;
 
 /// Which replies the client has turned off with `CLIENT REPLY`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

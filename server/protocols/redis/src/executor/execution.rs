@@ -7,13 +7,15 @@ use elastickv_store::{MAX_AWAITED_KEYS, StoreError, Transaction};
 use elastickv_types::Timestamp;
 
 use super::SharedState;
-use super::request::{BlockedRead, Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
+use super::request::{
+    BlockedRead, Invocation, Outcome, Request, RequestKind, Response, WatchedKey, database_index,
+};
 use crate::context::Context;
 use crate::error::{BlockedCommand, CommandError, Result};
 use crate::pubsub::PublishedMessage;
 use crate::reply::Reply;
 use crate::scripting::ScriptRunner;
-use crate::storage::{DATABASES, Storage, root_key};
+use crate::storage::{Storage, root_key};
 
 /// The size limit for the replies of one command or transaction. They must fit into a message between nodes.
 const MAX_REPLY_BYTES: usize = 64 << 20;
@@ -184,9 +186,4 @@ impl<'t> Execution<'t> {
         }
         Ok(false)
     }
-}
-
-/// The connection has already checked the number. It is clamped, so that a faulty member cannot access other rows.
-pub fn database_index(number: u32) -> u8 {
-    number.min(u32::from(DATABASES - 1)) as u8
 }

@@ -18,11 +18,10 @@ use elastickv_store::{Call, CallOrigin, Executor, Freshness, Home, Procedure, Re
 pub use request::{BlockedRead, Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
 pub use waits::{Unblock, Waits};
 
-use crate::commands::scan::Cursors;
 use crate::commands::{Command, Scheduling};
+use crate::context::{Cursors, ScriptCache};
 use crate::notifications::{Notifications, report_expiries};
 use crate::pubsub::PubSub;
-use crate::scripting::ScriptCache;
 use crate::storage::collect_orphans;
 use execution::Execution;
 use job::{RequestJob, Trial};

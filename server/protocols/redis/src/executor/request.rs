@@ -9,11 +9,10 @@ use elastickv_types::key_spaces::REDIS_CODE;
 use elastickv_types::{FullNodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::execution::database_index;
 use crate::commands::{Command, Scheduling};
 use crate::reply::{Protocol, Reply};
 use crate::slots::{SLOTS, slot_of};
-use crate::storage::{Cursor, partition, partition_at, root_key};
+use crate::storage::{Cursor, DATABASES, partition, partition_at, root_key};
 
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Request {
@@ -191,6 +190,11 @@ impl Response {
     pub fn new(outcome: Outcome, replies: Vec<Bytes>) -> Self {
         Self { outcome, replies, ..Self::default() }
     }
+}
+
+/// The connection has already checked the number. It is clamped, so that a faulty member cannot access other rows.
+pub fn database_index(number: u32) -> u8 {
+    number.min(u32::from(DATABASES - 1)) as u8
 }
 
 // The debug output omits keys and values, because they are user data.

@@ -5,12 +5,11 @@
 use bytes::Bytes;
 use elastickv_store::Row;
 
-use super::cache::Sha1;
 use super::engine::ScriptRunner;
 use super::interpreter::{CodeKind, ScriptCall};
 use super::{is_flush_mode, scan_rows, shebang};
 use crate::args::Args;
-use crate::context::Context;
+use crate::context::{Context, Sha1};
 use crate::error::{CommandError, Result};
 use crate::reply::Reply;
 use crate::storage::CodeTable;

@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::cache::Sha1;
 use super::engine::ScriptRunner;
 use super::interpreter::{CodeKind, Interpreter, ScriptCall};
 use super::is_flush_mode;
 use super::libraries::{self, DAMAGED_LIBRARY, FunctionInfo, Library};
 use super::shebang::{self, DeclaredAccess};
 use crate::args::Args;
-use crate::commands::{dump, quote};
-use crate::context::Context;
-use crate::error::{CommandError, Result};
+use crate::commands::dump;
+use crate::context::{Context, Sha1};
+use crate::error::{CommandError, Result, quote};
 use crate::glob;
 use crate::reply::Reply;
 

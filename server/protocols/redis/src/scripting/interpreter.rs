@@ -8,7 +8,6 @@ use mlua::{
     BorrowedBytes, Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState,
 };
 
-use super::cache::Sha1;
 use super::errors::{self, SANDBOX_CHUNK};
 use super::libraries::FunctionInfo;
 use super::shebang::{DeclaredAccess, FLAGS};
@@ -16,10 +15,9 @@ use super::stdlib::{self, LibraryState, define};
 use super::watchdog::{self, Meter};
 use super::{calls, convert};
 use crate::args::Args;
-use crate::connection::commands::REDIS_VERSION;
-use crate::context::Context;
+use crate::context::{Context, Sha1};
 use crate::error::{CommandError, Result};
-use crate::reply::Reply;
+use crate::reply::{REDIS_VERSION, Reply};
 
 const MAX_MEMORY_BYTES: usize = 256 << 20;
 /// This number is small, because a single instruction can be slow. For example, it may copy a large string.

@@ -7,12 +7,10 @@ use bytes::Bytes;
 use elastickv_store::Row;
 use prost::Message;
 
-use super::cache::Sha1;
 use super::scan_rows;
 use super::shebang::NO_WRITES;
-use crate::commands::quote;
-use crate::context::Context;
-use crate::error::{CommandError, Result};
+use crate::context::{Context, Sha1};
+use crate::error::{CommandError, Result, quote};
 use crate::storage::CodeTable;
 
 const FUNCTION_PREFIX: u8 = b'f';

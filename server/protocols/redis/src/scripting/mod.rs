@@ -1,12 +1,11 @@
 //! Lua scripts and functions.
 //!
 //! A script runs on the leader, inside of a transaction. Only its effects are replicated. A request may be executed
-//! several times before it commits, and by different threads. So the interpreters and [`ScriptCache`] are only caches.
+//! several times before it commits, and by different threads. So the interpreters and `ScriptCache` are only caches.
 //!
 //! All scripts of a thread share one interpreter. `sandbox.lua` isolates them from each other, and [`watchdog`] limits
 //! their time and memory.
 
-mod cache;
 mod calls;
 mod convert;
 mod engine;
@@ -25,7 +24,6 @@ use std::ops::Range;
 use bytes::Bytes;
 use elastickv_store::Row;
 
-pub use cache::ScriptCache;
 pub use engine::ScriptRunner;
 
 use crate::args::Args;

@@ -1,7 +1,6 @@
 //! Parses the first line of a script or a function library, such as `#!lua name=jobs`.
 
-use crate::commands::quote;
-use crate::error::{CommandError, Result};
+use crate::error::{CommandError, Result, quote};
 
 pub const NO_WRITES: &str = "no-writes";
 /// The flags of scripts and functions. Only [`NO_WRITES`] has an effect.

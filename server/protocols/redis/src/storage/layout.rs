@@ -14,6 +14,7 @@ use elastickv_types::key_spaces::{REDIS_CODE, REDIS_KEYS, partition_of, tag_of};
 
 use super::page::Page;
 use crate::error::{DAMAGED, Result};
+use crate::key_type::KeyType;
 use crate::slots::{SLOTS, slot_of};
 
 pub const DATABASES: u8 = 16;
@@ -33,34 +34,6 @@ pub const UNBLOCK_TAG: u8 = b'u';
 const PARTITION_BYTES: usize = 3;
 /// With the 14 bits of the slot, a cursor has 53 bits. JavaScript represents such integers exactly.
 const CURSOR_HASH_BITS: u32 = 39;
-
-/// The type of a Redis key. The numbers are stored on disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum KeyType {
-    String = 0,
-    List = 1,
-    Set = 2,
-    SortedSet = 3,
-    Hash = 4,
-    Stream = 5,
-}
-
-impl KeyType {
-    const ALL: [Self; 6] = [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash, Self::Stream];
-
-    /// The answer of the command `TYPE`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "zset",
-            Self::Hash => "hash",
-            Self::Stream => "stream",
-        }
-    }
-}
 
 /// The kinds of rows in the partition for code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -26,13 +26,14 @@ pub use btree::Entry;
 pub use collection::{Collection, Tree};
 pub use database::{Database, KeyPage, ScanMode};
 pub use layout::{
-    CodeTable, Cursor, DATABASES, EVENTS_KEY, KeyType, TREES, UNBLOCK_TAG, database_of_root, database_span,
-    partition, partition_at, referenced_row, root_key, split_name,
+    CodeTable, Cursor, DATABASES, EVENTS_KEY, TREES, UNBLOCK_TAG, database_of_root, database_span, partition,
+    partition_at, referenced_row, root_key, split_name,
 };
 pub use orphans::collect_orphans;
 
 use crate::error::{CommandError, Result};
 use crate::grants;
+pub use crate::key_type::KeyType;
 
 /// The largest argument. A string or an element must be slightly smaller, because its row has further data.
 pub const MAX_VALUE_BYTES: usize = 16 << 20;

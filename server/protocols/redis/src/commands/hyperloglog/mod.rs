@@ -4,11 +4,11 @@ mod sketch;
 
 use bytes::Bytes;
 
+use super::Command;
 use super::strings::StringUpdate;
-use super::{Command, quote};
 use crate::args::Args;
 use crate::context::Context;
-use crate::error::{CommandError, Result};
+use crate::error::{CommandError, Result, quote};
 use crate::reply::Reply;
 use sketch::Sketch;
 

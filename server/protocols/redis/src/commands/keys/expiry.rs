@@ -1,9 +1,8 @@
 //! The expiry times of keys.
 
 use crate::args::Args;
-use crate::commands::quote;
 use crate::context::Context;
-use crate::error::{CommandError, Result};
+use crate::error::{CommandError, Result, quote};
 use crate::reply::Reply;
 
 /// How an argument or a reply expresses an expiry time.

@@ -6,8 +6,7 @@ use bytes::{Buf, Bytes};
 
 use super::id::{ALL_IDS, StreamId};
 use super::stream::{IdIndex, Stream, decode, put_sized};
-use crate::commands::quote;
-use crate::error::{CommandError, DAMAGED, Result};
+use crate::error::{CommandError, DAMAGED, Result, quote};
 use crate::storage::{Entry, Tree};
 
 const GROUPS_TREE: usize = 1;

@@ -6,9 +6,8 @@ use super::group::{ConsumerGroup, PendingEntry};
 use super::id::StreamId;
 use super::stream::{Stream, StreamEntry};
 use crate::args::Args;
-use crate::commands::quote;
 use crate::context::Context;
-use crate::error::{CommandError, Result, SYNTAX};
+use crate::error::{CommandError, Result, SYNTAX, quote};
 use crate::number::parse_integer;
 use crate::reply::Reply;
 

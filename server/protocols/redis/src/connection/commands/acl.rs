@@ -7,9 +7,9 @@ use elastickv_store::Role;
 use super::help_command;
 use super::introspection::{all_commands, categories};
 use crate::args::Args;
-use crate::commands::{Command, quote};
+use crate::commands::Command;
 use crate::connection::{Session, SessionHandler};
-use crate::error::{CommandError, Result};
+use crate::error::{CommandError, Result, quote};
 use crate::reply::Reply;
 
 pub const COMMANDS: &[Command] = &[

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{REDIS_VERSION, client};
+use super::client;
 use crate::args::Args;
-use crate::commands::{Command, quote};
+use crate::commands::Command;
 use crate::connection::access::NO_AUTH;
 use crate::connection::session::ReplyMode;
 use crate::connection::{Session, SessionHandler};
-use crate::error::{CommandError, Result, SYNTAX};
+use crate::error::{CommandError, Result, SYNTAX, quote};
 use crate::number::parse_integer;
-use crate::reply::{Protocol, Reply};
+use crate::reply::{Protocol, REDIS_VERSION, Reply};
 
 /// Slows down a client that guesses tokens.
 const FAILURE_DELAY: Duration = Duration::from_millis(250);

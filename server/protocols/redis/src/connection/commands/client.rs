@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::{help_command, plain_text};
 use crate::args::Args;
-use crate::commands::{Command, quote};
+use crate::commands::Command;
 use crate::connection::clients::{Client, ClientActivity, ClientLabels};
 use crate::connection::session::ReplyMode;
 use crate::connection::{Session, SessionHandler};
-use crate::error::{CommandError, Result, SYNTAX};
+use crate::error::{CommandError, Result, SYNTAX, quote};
 use crate::executor::Unblock;
 use crate::reply::Reply;
 

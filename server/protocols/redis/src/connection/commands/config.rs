@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 
 use super::help_command;
 use crate::args::Args;
-use crate::commands::{Command, quote};
+use crate::commands::Command;
+use crate::connection::service::RedisService;
 use crate::connection::{Session, SessionHandler};
-use crate::error::{CommandError, Result};
+use crate::error::{CommandError, Result, quote};
 use crate::glob;
 use crate::notifications::EventFlags;
 use crate::number::parse_integer;
 use crate::reply::Reply;
-use crate::service::RedisService;
 
 pub const COMMANDS: &[Command] = &[
     Command::session("config|get", -3, SessionHandler::new(get), "Return the parameters that match patterns"),

@@ -6,16 +6,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use elastickv_store::{Action, Permissions, Resource, ResourceKind, Role};
 
-use super::{ACCEPT, REDIS_VERSION, plain_text};
+use super::{ACCEPT, plain_text};
 use crate::args::Args;
 use crate::commands::Command;
 use crate::connection::key_counts::{Counts, KeyCount};
+use crate::connection::service::RedisService;
+use crate::connection::statistics::CommandTotals;
 use crate::connection::{Session, SessionHandler};
 use crate::error::Result;
 use crate::pubsub::SubscriptionKind;
-use crate::reply::Reply;
-use crate::service::RedisService;
-use crate::statistics::CommandTotals;
+use crate::reply::{REDIS_VERSION, Reply};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -8,10 +8,10 @@ use elastickv_store::Role;
 
 use super::help_command;
 use crate::args::Args;
-use crate::commands::{Command, DataAccess, FAMILIES, KeyPositions, Scheduling, quote};
+use crate::commands::{Command, DataAccess, FAMILIES, KeyPositions, Scheduling};
 use crate::connection::access::required_roles;
 use crate::connection::{Session, SessionHandler};
-use crate::error::{CommandError, Result, SYNTAX};
+use crate::error::{CommandError, Result, SYNTAX, quote};
 use crate::glob;
 use crate::reply::Reply;
 

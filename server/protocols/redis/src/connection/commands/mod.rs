@@ -11,13 +11,11 @@ pub mod pubsub;
 pub mod sentinel;
 pub mod slow_log;
 pub mod transaction;
+pub mod utility;
 
 use super::SessionHandler;
 use crate::commands::{Command, help_reply};
 use crate::reply::Reply;
-
-/// The version of Redis whose commands and replies this server implements.
-pub const REDIS_VERSION: &str = "7.4.0";
 
 /// The handler of a command that has no effect on this server.
 const ACCEPT: SessionHandler = SessionHandler::new(|_, _| Ok(Reply::OK));

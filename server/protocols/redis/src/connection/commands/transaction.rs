@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 use elastickv_store::{Action, CallKind, Role, StoreError};
 use tokio::time::Instant;
 
+use super::utility::parse_database;
 use crate::args::Args;
-use crate::commands::utility::parse_database;
 use crate::commands::{Command, DataAccess};
 use crate::connection::codec::{MAX_REQUEST_BYTES, memory_of};
 use crate::connection::dispatch::call_kind;

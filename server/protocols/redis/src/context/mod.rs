@@ -1,5 +1,8 @@
 //! The environment of a running command.
 
+mod cursors;
+mod script_cache;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -7,6 +10,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use elastickv_sys::pause_point;
+
+pub use cursors::Cursors;
+pub use script_cache::{ScriptCache, Sha1};
 
 use crate::commands::Command;
 use crate::error::{CommandError, Result};

@@ -108,7 +108,7 @@ impl ScriptCache {
         scripts.young.len() + scripts.old.len()
     }
 
-    pub(super) fn get(&self, hash: Sha1) -> Option<Bytes> {
+    pub fn get(&self, hash: Sha1) -> Option<Bytes> {
         let mut scripts = self.scripts.lock();
         if let Some(script) = scripts.young.get(&hash) {
             return Some(script.clone());
@@ -118,7 +118,7 @@ impl ScriptCache {
         Some(script)
     }
 
-    pub(super) fn insert(&self, hash: Sha1, script: &[u8]) {
+    pub fn insert(&self, hash: Sha1, script: &[u8]) {
         if self.get(hash).is_none() {
             // A slice would keep the whole buffer of the request alive.
             let script = Bytes::copy_from_slice(script);
@@ -130,7 +130,7 @@ impl ScriptCache {
         }
     }
 
-    pub(super) fn clear(&self) {
+    pub fn clear(&self) {
         *self.scripts.lock() = Generations::default();
         *self.unshared.lock() = Some(CacheChanges { is_cleared: true, ..CacheChanges::default() });
     }

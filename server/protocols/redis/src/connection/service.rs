@@ -11,13 +11,13 @@ use elastickv_tls::PresentedCertificate;
 use elastickv_types::PeerAddress;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::connection::commands::config::Parameters;
-use crate::connection::commands::slow_log::SlowLog;
-use crate::connection::key_counts::KeyCounter;
-use crate::connection::slot_map::SlotDirectory;
-use crate::connection::{self, Clients, Directory};
+use super::commands::config::Parameters;
+use super::commands::slow_log::SlowLog;
+use super::key_counts::KeyCounter;
+use super::slot_map::SlotDirectory;
+use super::statistics::Statistics;
+use super::{Clients, Directory};
 use crate::executor::RunRequest;
-use crate::statistics::Statistics;
 
 #[derive(derive_more::Debug)]
 pub struct RedisSettings {
@@ -89,7 +89,7 @@ impl RedisService {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send,
         origin: ClientOrigin,
     ) {
-        connection::serve(self, stream, origin).await;
+        super::serve(self, stream, origin).await;
     }
 
     /// Closes each connection after its current request, and waits for that. New connections are refused.

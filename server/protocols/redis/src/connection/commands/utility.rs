@@ -2,8 +2,8 @@
 
 use elastickv_store::Store;
 
-use super::Command;
 use crate::args::Args;
+use crate::commands::Command;
 use crate::connection::{Session, SessionHandler};
 use crate::context::Context;
 use crate::error::{CommandError, Result};
