@@ -2,28 +2,12 @@
 
 use elastickv_store::{Action, Permissions, Resource, ResourceKind, StoreError};
 
-use crate::commands::{Command, Scheduling};
-
 pub fn key(database: u8, name: &[u8]) -> Resource<'_> {
     Resource::named(ResourceKind::Redis(Some(database)), name)
 }
 
 pub fn channel(name: &[u8]) -> Resource<'_> {
     Resource::named(ResourceKind::Channel, name)
-}
-
-/// Checks the commands that affect all clients of a database, or of the cluster.
-pub fn check_command(permissions: &Permissions, command: &Command, database: u8) -> Result<(), StoreError> {
-    let functions = Resource::all(ResourceKind::Functions);
-    match command.name {
-        "flushall" => check_flush(permissions, None),
-        "flushdb" => check_flush(permissions, Some(database)),
-        _ if command.scheduling != Scheduling::Scripting || command.runs_code() => Ok(()),
-        // The hash of a script identifies its code, so loading a script cannot affect other clients.
-        "script|load" | "script|exists" | "script|help" | "function|help" => Ok(()),
-        _ if command.may_write() => permissions.check(Action::Manage, functions),
-        _ => permissions.check(Action::Read, functions),
-    }
 }
 
 /// `None` means all databases.

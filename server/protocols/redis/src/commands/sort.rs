@@ -6,9 +6,9 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::sorted_sets::{self, SortedSet};
-use super::{Command, KeyPositions, hashes, lists, sets};
+use super::{hashes, lists, sets};
 use crate::args::Args;
-use crate::context::Context;
+use crate::context::{Command, Context, KeyPositions};
 use crate::error::{CommandError, Result, SYNTAX, WRONG_TYPE};
 use crate::number::parse_float;
 use crate::reply::Reply;
@@ -16,7 +16,7 @@ use crate::storage::KeyType;
 
 pub const COMMANDS: &[Command] = &[
     Command::write("sort", -2, sort, "Sort the elements of a collection, and return or store them")
-        .key_positions(KeyPositions::Sort),
+        .key_positions(KeyPositions::Sort(keys)),
     Command::read("sort_ro", -2, sort_ro, "Sort the elements of a collection, and return them"),
 ];
 
@@ -185,7 +185,7 @@ impl<'a> SortOptions<'a> {
 }
 
 /// The keys among the arguments of `SORT`. The keys that its patterns name are not known in advance.
-pub(super) fn keys(arguments: &[Bytes]) -> Option<Vec<&Bytes>> {
+fn keys(arguments: &[Bytes]) -> Option<Vec<&Bytes>> {
     let (key, options) = arguments.split_first()?;
     let options = SortOptions::parse(&mut Args::new("sort", options)).ok()?;
     Some([key].into_iter().chain(options.destination).collect())

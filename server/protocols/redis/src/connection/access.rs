@@ -8,7 +8,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::clients::{Client, user_name};
-use crate::commands::{Command, DataAccess};
+use super::commands::session_handler;
+use crate::context::{Command, DataAccess};
 use crate::error::{CommandError, Result};
 
 /// How long a connection may stay open without authentication.
@@ -38,7 +39,7 @@ pub struct Access {
 
 /// Returns `None` if the command needs no authentication.
 pub fn required_roles(command: &Command) -> Option<&'static [Role]> {
-    match (command.session, command.access) {
+    match (session_handler(command), command.access) {
         (_, DataAccess::Write) => Some(&[Role::Read, Role::Write]),
         (Some(handler), _) => handler.roles,
         (None, _) => Some(&[Role::Read]),

@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep_until};
 
 use super::clients::Client;
 use super::codec::memory_of;
+use super::commands::{COMMAND_TABLE, session_handler};
 use super::handler::InTransaction;
 use super::session::UnknownOutcome;
 use super::socket::{Socket, Transport};
 use super::{Connection, Disconnect};
-use crate::commands::{Command, Scheduling};
+use crate::context::{Command, Scheduling};
 use crate::error::{CommandError, Result};
 use crate::executor::{Invocation, Outcome, Request, RequestKind, Response};
-use crate::grants;
 use crate::slots::slot_of;
 
 /// A pipeline is sent to the leader when it reaches one of these sizes.
@@ -142,7 +142,7 @@ impl<S: Transport> Connection<S> {
         if self.session.access.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             return Err(Disconnect::Graceful);
         }
-        let (command, args) = match Command::find(&words) {
+        let (command, args) = match COMMAND_TABLE.find(&words) {
             Ok(found) => found,
             Err(_) if is_http(&words) => return Err(Disconnect::Immediate),
             Err(error) => return self.reject(None, error).await,
@@ -159,14 +159,15 @@ impl<S: Transport> Connection<S> {
         if let Err(error) = self.admit(command) {
             return self.reject(Some(command), error).await;
         }
-        let is_queued = command.session.is_none_or(|handler| handler.in_transaction == InTransaction::Queue);
+        let is_queued =
+            session_handler(command).is_none_or(|handler| handler.in_transaction == InTransaction::Queue);
         if is_queued && let Some(transaction) = &mut self.session.transaction {
             return match transaction.push(command, words) {
                 Ok(()) => self.finish_command(b"+QUEUED\r\n").await,
                 Err(error) => self.reject(Some(command), error).await,
             };
         }
-        let Some(handler) = command.session else {
+        let Some(handler) = session_handler(command) else {
             return match self.redirection(command, &words) {
                 Some(moved) => self.reject(Some(command), CommandError::new(moved)).await,
                 None => self.add_to_pipeline(command, words).await,
@@ -201,11 +202,12 @@ impl<S: Transport> Connection<S> {
         session.access.authorize(command)?;
         // In a transaction, the database may still change. The leader checks the command in any case.
         if session.transaction.is_none() || command.kills_script() {
-            grants::check_command(session.access.permissions(), command, session.database)
+            command
+                .check_grants(session.access.permissions(), session.database)
                 .inspect_err(|_| session.access.audit_refusal(command.name))?;
         }
         if session.is_in_subscribed_mode()
-            && !command.session.is_some_and(|handler| handler.runs_while_subscribed)
+            && !session_handler(command).is_some_and(|handler| handler.runs_while_subscribed)
         {
             return Err(CommandError::new(format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in \
@@ -213,7 +215,7 @@ impl<S: Transport> Connection<S> {
                 command.name
             )));
         }
-        match command.session.map(|handler| handler.in_transaction) {
+        match session_handler(command).map(|handler| handler.in_transaction) {
             Some(InTransaction::Reject) if session.transaction.is_some() => {
                 Err(CommandError::fixed("ERR Command not allowed inside a transaction"))
             }

@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 
 use super::Session;
 use crate::args::Args;
+use crate::context::{Command, DataAccess, DataHandler};
 use crate::error::Result;
 use crate::reply::Reply;
 
@@ -93,5 +94,34 @@ impl SessionHandler {
             HandlerFunction::Async(handler) => handler(session, args).await,
             HandlerFunction::Push(handler) => handler(session, &mut args).map(|()| Bytes::new()),
         }
+    }
+}
+
+/// A command that the connection executes itself. The leader knows only its description.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionCommand {
+    pub command: Command,
+    pub handler: SessionHandler,
+}
+
+impl SessionCommand {
+    pub const fn new(name: &'static str, arity: i8, handler: SessionHandler, summary: &'static str) -> Self {
+        Self { command: Command::local(name, arity, summary), handler }
+    }
+
+    /// Adds a handler for transactions and scripts.
+    pub const fn with_data_handler(mut self, handler: DataHandler) -> Self {
+        self.command.data = Some(handler);
+        self
+    }
+
+    pub const fn writing(mut self) -> Self {
+        self.command.access = DataAccess::Write;
+        self
+    }
+
+    pub const fn keys(mut self, first: i8, last: i8, step: i8) -> Self {
+        self.command = self.command.keys(first, last, step);
+        self
     }
 }

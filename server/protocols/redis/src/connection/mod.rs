@@ -30,7 +30,7 @@ pub use clients::Clients;
 #[cfg(feature = "testing")]
 pub use codec::fuzz_requests;
 pub use directory::Directory;
-pub use handler::SessionHandler;
+pub use handler::{SessionCommand, SessionHandler};
 pub use session::Session;
 
 use crate::error::CommandError;

@@ -18,22 +18,25 @@ impl RedisService {
         kind: CallKind,
     ) -> Result<Response, StoreError> {
         let (store, shared) = (&self.store, &self.executor.shared);
-        if let Some((command, _)) = request.only_command().filter(|(command, _)| command.kills_script()) {
+        if let Some((command, _)) =
+            request.only_command(shared.commands).filter(|(command, _)| command.kills_script())
+        {
             let reply = Box::pin(shared.scripts.kill_everywhere(store, command.name)).await;
             return Ok(request.single_reply(&reply.unwrap_or_else(CommandError::into_reply)));
         }
         // With one group, any home will do. If it is always the same, a connection has only one stored response.
-        request.home = if store.is_distributed() { request.first_partition() } else { partition(0, 0) };
+        request.home =
+            if store.is_distributed() { request.first_partition(shared.commands) } else { partition(0, 0) };
         if kind != CallKind::BlockingWrite {
             return self.send(&Arc::new(request), kind).await;
         }
         (request.gateway, request.sent_ms) =
             (Some(store.me()), store.groups().control().clock().wall_time().unix_ms());
         let request = Arc::new(request);
-        if !request.may_write() {
+        if !request.may_write(shared.commands) {
             return Box::pin(self.read_or_wait(request)).await;
         }
-        let _registration = shared.waits.register(request.clone());
+        let _registration = self.executor.waits.register(request.clone());
         self.send(&request, kind).await
     }
 
@@ -48,7 +51,7 @@ impl RedisService {
 
     /// `XREAD` with the option `BLOCK` only reads. So it runs like any read, and runs again after each change.
     async fn read_or_wait(&self, mut request: Arc<Request>) -> Result<Response, StoreError> {
-        let (waits, began) = (&self.executor.shared.waits, Instant::now());
+        let (waits, began) = (&self.executor.waits, Instant::now());
         let (mut registration, mut deadline) = (waits.register(request.clone()), None);
         loop {
             let unblocked = *registration.unblocked.borrow_and_update();

@@ -11,6 +11,7 @@ use elastickv_tls::PresentedCertificate;
 use elastickv_types::PeerAddress;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::commands::COMMAND_TABLE;
 use super::commands::config::Parameters;
 use super::commands::slow_log::SlowLog;
 use super::key_counts::KeyCounter;
@@ -66,7 +67,7 @@ impl RedisService {
     /// Every node must start this service, even without a Redis listener, because a leader executes the commands of
     /// all nodes.
     pub fn start(store: Store, settings: RedisSettings) -> Arc<Self> {
-        let executor = RunRequest::start(&store, settings.allows_scripts);
+        let executor = RunRequest::start(&store, &COMMAND_TABLE, settings.allows_scripts);
         let directory = Arc::new(Directory::new(settings.advertise.clone()));
         store.register(directory.clone());
         Arc::new(Self {

@@ -13,7 +13,7 @@ use super::commands::transaction::{QueuedCommands, Watches};
 use super::handler::SessionHandler;
 use super::service::RedisService;
 use crate::args::Args;
-use crate::commands::Command;
+use crate::context::Command;
 use crate::error::{CommandError, Result};
 use crate::executor::{Request, RequestKind};
 use crate::pubsub::{SubscriptionKind, Subscriptions};

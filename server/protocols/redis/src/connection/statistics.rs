@@ -8,7 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use crate::commands::{Command, FAMILIES};
+use super::commands::all_commands;
+use crate::context::Command;
 
 /// Scripts can invent error codes, so their number and length are limited.
 const MAX_ERROR_CODES: usize = 128;
@@ -49,9 +50,8 @@ pub struct CommandTotals {
 
 impl Default for Statistics {
     fn default() -> Self {
-        let commands = FAMILIES.iter().flat_map(|(_, commands)| *commands);
         Self {
-            commands: commands.map(|command| (command.name, CommandCounters::default())).collect(),
+            commands: all_commands().map(|(_, command)| (command.name, CommandCounters::default())).collect(),
             error_codes: Mutex::default(),
             error_replies: AtomicU64::default(),
             connected_clients: AtomicU64::default(),

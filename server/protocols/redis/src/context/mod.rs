@@ -1,7 +1,14 @@
 //! The environment of a running command.
+//!
+//! A command gets a [`Context`], and a script uses that context to run further commands. The context finds them in a
+//! [`CommandTable`] that it receives at the start of the node, so this module depends on no command.
 
+mod command;
 mod cursors;
 mod script_cache;
+mod script_permit;
+mod shared;
+mod table;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -11,18 +18,20 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use elastickv_sys::pause_point;
 
-pub use cursors::Cursors;
-pub use script_cache::{ScriptCache, Sha1};
+pub use command::{Command, DataAccess, KeyPositions, Scheduling};
+pub use script_cache::Sha1;
+pub use script_permit::ScriptPermit;
+pub use shared::SharedState;
+pub use table::CommandTable;
 
-use crate::commands::Command;
+use crate::args::Args;
 use crate::error::{CommandError, Result};
-use crate::executor::SharedState;
-use crate::grants;
 use crate::notifications::events_of;
 use crate::pubsub::PublishedMessage;
 use crate::reply::{Protocol, Reply};
-use crate::scripting::ScriptRunner;
 use crate::storage::{Database, Storage};
+
+pub type DataHandler = fn(&Context<'_>, &mut Args<'_>) -> Result<Reply>;
 
 /// One context serves one command, one transaction or one script.
 #[derive(derive_more::Debug)]
@@ -31,7 +40,7 @@ pub struct Context<'t> {
     pub storage: &'t Storage<'t>,
     pub shared: &'t SharedState,
     /// `None` on the threads of plain reads.
-    pub scripts: Option<ScriptRunner<'t>>,
+    pub scripts: Option<ScriptPermit<'t>>,
     pub database: Cell<u8>,
     /// A few replies have a different structure in RESP3.
     pub protocol: Cell<Protocol>,
@@ -64,10 +73,10 @@ impl<'t> Context<'t> {
 
     /// Runs a command. If it returns an error, its writes are undone.
     pub fn run(&self, words: &[Bytes]) -> Result<Reply> {
-        let (command, mut args) = Command::find(words)?;
+        let (command, mut args) = self.shared.commands.find(words)?;
         let handler =
             command.data.ok_or(CommandError::fixed("ERR This Redis command is not allowed from script"))?;
-        grants::check_command(self.storage.permissions, command, self.database.get())?;
+        command.check_grants(self.storage.permissions, self.database.get())?;
         self.storage.rows.meter().release();
         // The store limits the time of plain reads.
         if self.scripts.is_some() {
@@ -88,7 +97,7 @@ impl<'t> Context<'t> {
                 self.storage.rows.meter().charge_result(events.iter().map(PublishedMessage::memory).sum())?;
                 self.messages.borrow_mut().extend(events);
             }
-            pause_point!(RedisCommandExecuted, if self.scripts.is_some_and(ScriptRunner::is_on_writer));
+            pause_point!(RedisCommandExecuted, if self.scripts.is_some_and(ScriptPermit::is_on_writer));
             Ok(reply)
         })
     }
@@ -104,4 +113,9 @@ impl<'t> Context<'t> {
             other => other,
         }
     }
+}
+
+/// The handler of a `HELP` subcommand. It lists the subcommands of the same container.
+pub fn list_subcommands(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
+    Ok(context.shared.commands.help_reply(args.name))
 }

@@ -6,15 +6,13 @@ use bytes::Bytes;
 use elastickv_store::{MAX_AWAITED_KEYS, StoreError, Transaction};
 use elastickv_types::Timestamp;
 
-use super::SharedState;
 use super::request::{
     BlockedRead, Invocation, Outcome, Request, RequestKind, Response, WatchedKey, database_index,
 };
-use crate::context::Context;
+use crate::context::{Context, ScriptPermit, SharedState};
 use crate::error::{BlockedCommand, CommandError, Result};
 use crate::pubsub::PublishedMessage;
 use crate::reply::Reply;
-use crate::scripting::ScriptRunner;
 use crate::storage::{Storage, root_key};
 
 /// The size limit for the replies of one command or transaction. They must fit into a message between nodes.
@@ -27,7 +25,7 @@ const PIPELINE_REPLY_BYTES: usize = 512 << 10;
 pub struct Execution<'t> {
     pub rows: &'t Transaction,
     pub shared: &'t SharedState,
-    pub scripts: Option<ScriptRunner<'t>>,
+    pub scripts: Option<ScriptPermit<'t>>,
     pub request: &'t Request,
     pub response: Response,
 }
@@ -52,7 +50,7 @@ impl<'t> Execution<'t> {
     pub fn new(
         rows: &'t Transaction,
         shared: &'t SharedState,
-        scripts: Option<ScriptRunner<'t>>,
+        scripts: Option<ScriptPermit<'t>>,
         request: &'t Request,
     ) -> Self {
         Self { rows, shared, scripts, request, response: Response::default() }

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use elastickv_store::{Batch, Job, RunOutcome, StoreError, Transaction, Wait};
 use tokio::time::Instant;
 
+use super::QUICK_SCRIPT_TIME;
 use super::execution::{Execution, Interruption};
 use super::request::{Outcome, Request, Response};
-use super::waits::Unblock;
-use super::{QUICK_SCRIPT_TIME, SharedState};
+use super::waits::{Unblock, Waits};
+use crate::context::{ScriptPermit, SharedState};
 use crate::error::{BlockedCommand, CommandError};
 use crate::pubsub::PublishedMessage;
 use crate::reply::Reply;
-use crate::scripting::ScriptRunner;
 use crate::storage::{KeyType, root_type};
 
 /// The clocks of two nodes differ by less than this.
@@ -33,6 +33,7 @@ pub enum Trial {
 #[debug("RequestJob")]
 pub struct RequestJob {
     shared: Arc<SharedState>,
+    waits: Arc<Waits>,
     request: Arc<Request>,
     trial: Trial,
     /// Set after the command has waited for a key.
@@ -48,8 +49,8 @@ struct Blocked {
 }
 
 impl RequestJob {
-    pub fn new(shared: Arc<SharedState>, request: Arc<Request>, trial: Trial) -> Self {
-        Self { shared, request, trial, blocked: None, messages: Vec::new() }
+    pub fn new(shared: Arc<SharedState>, waits: Arc<Waits>, request: Arc<Request>, trial: Trial) -> Self {
+        Self { shared, waits, request, trial, blocked: None, messages: Vec::new() }
     }
 
     /// Returns an interruption only if it concerns the first step. A later step is left for the next request.
@@ -59,7 +60,7 @@ impl RequestJob {
             let is_first = execution.response.replies.is_empty();
             let has_passed = is_first && matches!(self.trial, Trial::Passed);
             let time_limit = if has_passed { self.shared.script_time() } else { QUICK_SCRIPT_TIME };
-            execution.scripts = Some(ScriptRunner::new(time_limit));
+            execution.scripts = Some(ScriptPermit::new(time_limit));
             let effects = match execution.step() {
                 Ok(effects) => effects,
                 Err(interruption) if is_first => return Err(interruption),
@@ -107,7 +108,7 @@ impl RequestJob {
             if let Some(response) = self.unblocked(rows)? {
                 return Ok(RunOutcome::Done(response));
             }
-            self.shared.waits.report_blocked(&self.shared.store, &self.request);
+            self.waits.report_blocked(&self.shared.store, &self.request);
         }
         let keys = self.request.root_keys(rows, &keys).chain([Unblock::key(&self.request)]).collect();
         Ok(RunOutcome::Waiting(Wait { keys, until }))

@@ -4,13 +4,13 @@
 //! on the [`script_threads`].
 
 mod execution;
+mod expiries;
 mod job;
 mod request;
 mod script_threads;
 mod waits;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use elastickv_store::{Call, CallOrigin, Executor, Freshness, Home, Procedure, ReadPace, Store, StoreError};
@@ -18,69 +18,32 @@ use elastickv_store::{Call, CallOrigin, Executor, Freshness, Home, Procedure, Re
 pub use request::{BlockedRead, Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
 pub use waits::{Unblock, Waits};
 
-use crate::commands::{Command, Scheduling};
-use crate::context::{Cursors, ScriptCache};
-use crate::notifications::{Notifications, report_expiries};
-use crate::pubsub::PubSub;
+use crate::context::{Command, CommandTable, Scheduling, SharedState};
 use crate::storage::collect_orphans;
 use execution::Execution;
+use expiries::report_expiries;
 use job::{RequestJob, Trial};
 use script_threads::ScriptThreads;
 
-const DEFAULT_SCRIPT_TIME_MS: u64 = 5_000;
 /// The time limit for a read that visits a whole database, such as `KEYS`.
 const DATABASE_READ_TIME: Duration = Duration::from_secs(60);
-const DEFAULT_STREAM_TRIM_STEP: u64 = 100;
 /// After this time, a script is interrupted and moves to a thread for slow scripts.
 const QUICK_SCRIPT_TIME: Duration = Duration::from_millis(100);
-
-/// The state that commands keep in the memory of a node.
-#[derive(Debug)]
-pub struct SharedState {
-    pub store: Store,
-    pub cursors: Cursors,
-    pub scripts: Arc<ScriptCache>,
-    pub pubsub: PubSub,
-    pub notifications: Arc<Notifications>,
-    pub waits: Arc<Waits>,
-    pub allows_scripts: bool,
-    /// The time limit for a script, a command or a transaction.
-    pub script_time_ms: AtomicU64,
-    /// Approximate trimming removes stream entries in steps of this size.
-    pub stream_trim_step: AtomicU64,
-}
-
-impl SharedState {
-    /// In Redis, `busy-reply-threshold` never aborts a script. So here it can raise the time limit, but cannot lower
-    /// it.
-    pub fn script_time(&self) -> Duration {
-        Duration::from_millis(self.script_time_ms.load(Ordering::Relaxed).max(DEFAULT_SCRIPT_TIME_MS))
-    }
-}
 
 /// Every node has this procedure, because every node can become a leader.
 #[derive(Debug)]
 pub struct RunRequest {
     pub executor: Executor,
     pub shared: Arc<SharedState>,
+    pub waits: Arc<Waits>,
     script_threads: ScriptThreads,
 }
 
 impl RunRequest {
-    pub fn start(store: &Store, allows_scripts: bool) -> Arc<Self> {
-        let shared = Arc::new(SharedState {
-            store: store.clone(),
-            cursors: Cursors::default(),
-            scripts: Arc::default(),
-            pubsub: PubSub::start(store.clone()),
-            notifications: Notifications::start(store),
-            waits: Arc::default(),
-            allows_scripts,
-            script_time_ms: AtomicU64::new(DEFAULT_SCRIPT_TIME_MS),
-            stream_trim_step: AtomicU64::new(DEFAULT_STREAM_TRIM_STEP),
-        });
-        store.register(shared.scripts.clone());
-        store.register(shared.waits.clone());
+    pub fn start(store: &Store, commands: &'static CommandTable, allows_scripts: bool) -> Arc<Self> {
+        let shared = SharedState::start(store, commands, allows_scripts);
+        let waits = Arc::<Waits>::default();
+        store.register(waits.clone());
         let executor = Executor::new(store.executors(), "redis-writer");
         let its_executor = executor.clone();
         store.while_leading("Redis orphans", move |group| collect_orphans(its_executor.clone(), group));
@@ -89,7 +52,7 @@ impl RunRequest {
             report_expiries(its_executor.clone(), its_state.clone(), group)
         });
         let script_threads = ScriptThreads::new(executor.clone(), shared.clone());
-        let procedure = Arc::new(Self { executor, shared, script_threads });
+        let procedure = Arc::new(Self { executor, shared, waits, script_threads });
         store.register(procedure.clone());
         procedure
     }
@@ -102,13 +65,16 @@ impl RunRequest {
     ) -> Result<Response, StoreError> {
         let mut trial = Trial::NotMade;
         loop {
-            let job = RequestJob::new(self.shared.clone(), request.clone(), trial);
+            let job = RequestJob::new(self.shared.clone(), self.waits.clone(), request.clone(), trial);
             let response = self.executor.write_once(home, origin, request.number, job).await?;
             let response = response.unwrap_or_else(|| Response::new(Outcome::RepliesLost, Vec::new()));
             trial = match response.outcome {
                 Outcome::ReadOnlyScript => {
-                    return Box::pin(self.script_threads.read(home, request.as_read_only_script().into()))
-                        .await;
+                    return Box::pin(
+                        self.script_threads
+                            .read(home, request.as_read_only_script(self.shared.commands).into()),
+                    )
+                    .await;
                 }
                 Outcome::NeedsTrial => Box::pin(self.script_threads.trial(home, request)).await?,
                 _ => return Ok(response),
@@ -117,11 +83,12 @@ impl RunRequest {
     }
 
     async fn read(&self, home: Home<'_>, request: Arc<Request>) -> Result<Response, StoreError> {
-        let (freshness, time_limit) =
-            match request.has_command(|command| command.scheduling == Scheduling::Slow) {
-                true => (Freshness::Settled, self.shared.script_time().max(DATABASE_READ_TIME)),
-                false => (Freshness::Acknowledged, self.shared.script_time()),
-            };
+        let (freshness, time_limit) = match request
+            .has_command(self.shared.commands, |command| command.scheduling == Scheduling::Slow)
+        {
+            true => (Freshness::Settled, self.shared.script_time().max(DATABASE_READ_TIME)),
+            false => (Freshness::Acknowledged, self.shared.script_time()),
+        };
         let shared = self.shared.clone();
         let read = move |rows: &_| Execution::new(rows, &shared, None, &request).read();
         self.executor.read(home, freshness, ReadPace::Sliced(time_limit), read).await?
@@ -139,9 +106,9 @@ impl Procedure for RunRequest {
         request: &Arc<Request>,
     ) -> Result<Response, StoreError> {
         let home = Home { group, partition: &request.home };
-        let response = if request.may_write() {
+        let response = if request.may_write(self.shared.commands) {
             self.write(home, origin, request).await
-        } else if request.has_command(Command::runs_code) {
+        } else if request.has_command(self.shared.commands, Command::runs_code) {
             Box::pin(self.script_threads.read(home, request.clone())).await
         } else {
             self.read(home, request.clone()).await

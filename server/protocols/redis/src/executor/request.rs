@@ -9,7 +9,7 @@ use elastickv_types::key_spaces::REDIS_CODE;
 use elastickv_types::{FullNodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::commands::{Command, Scheduling};
+use crate::context::{Command, CommandTable, Scheduling};
 use crate::reply::{Protocol, Reply};
 use crate::slots::{SLOTS, slot_of};
 use crate::storage::{Cursor, DATABASES, partition, partition_at, root_key};
@@ -109,12 +109,12 @@ impl Request {
     }
 
     /// Whether any known command of this request matches.
-    pub fn has_command(&self, matches: impl Fn(&Command) -> bool) -> bool {
-        self.commands.iter().any(|call| Command::find(&call.words).is_ok_and(|(command, _)| matches(command)))
+    pub fn has_command(&self, table: &CommandTable, matches: impl Fn(&Command) -> bool) -> bool {
+        self.commands.iter().any(|call| table.find(&call.words).is_ok_and(|(command, _)| matches(command)))
     }
 
-    pub fn may_write(&self) -> bool {
-        self.has_command(Command::may_write)
+    pub fn may_write(&self, table: &CommandTable) -> bool {
+        self.has_command(table, Command::may_write)
     }
 
     fn database(&self) -> u8 {
@@ -127,9 +127,9 @@ impl Request {
     }
 
     /// The partition of the first key, or the partition at which a command without keys begins its work.
-    pub fn first_partition(&self) -> Bytes {
+    pub fn first_partition(&self, table: &CommandTable) -> Bytes {
         let of_command = |Invocation { database, words }: &Invocation| {
-            let (command, _) = Command::find(words).ok()?;
+            let (command, _) = table.find(words).ok()?;
             let in_slot = |slot| Some(partition(database_index(*database), slot));
             if let Some(key) = command.keys.select(words).unwrap_or_default().first() {
                 return in_slot(slot_of(key));
@@ -153,9 +153,9 @@ impl Request {
     }
 
     /// The command and its words, if this request is a pipeline with one command.
-    pub fn only_command(&self) -> Option<(&'static Command, &[Bytes])> {
+    pub fn only_command(&self, table: &CommandTable) -> Option<(&'static Command, &[Bytes])> {
         let (RequestKind::Pipeline, [call]) = (self.kind, self.commands.as_slice()) else { return None };
-        Some((Command::find(&call.words).ok()?.0, &call.words))
+        Some((table.find(&call.words).ok()?.0, &call.words))
     }
 
     /// A request with the first command of a pipeline, or with a whole transaction.
@@ -168,9 +168,9 @@ impl Request {
     }
 
     /// The first command, as its `_RO` variant. So it cannot write, even if its function is replaced meanwhile.
-    pub fn as_read_only_script(&self) -> Self {
+    pub fn as_read_only_script(&self, table: &CommandTable) -> Self {
         let mut step = self.first_step();
-        if step.may_write()
+        if step.may_write(table)
             && let Some(name) = step.commands.first_mut().and_then(|call| call.words.first_mut())
         {
             *name = [name.as_ref(), b"_ro"].concat().into();

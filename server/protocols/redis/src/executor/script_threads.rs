@@ -15,13 +15,13 @@ use elastickv_store::{Executor, Freshness, Home, ReadPace, StoreError, Transacti
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::QUICK_SCRIPT_TIME;
 use super::execution::Execution;
 use super::job::Trial;
 use super::request::{Outcome, Request, Response};
-use super::{QUICK_SCRIPT_TIME, SharedState};
+use crate::context::{ScriptPermit, SharedState};
 use crate::error::CommandError;
 use crate::reply::Reply;
-use crate::scripting::ScriptRunner;
 
 /// The client gets an error this long after the time limit, even if the thread is still busy.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -87,9 +87,9 @@ impl ScriptThreads {
         let (shared, is_wanted) = (self.shared.clone(), Arc::new(()));
         let caller = Arc::downgrade(&is_wanted);
         let read = move |rows: &Transaction| {
-            let runner = ScriptRunner::new(time_limit).for_caller(&caller);
+            let script_permit = ScriptPermit::new(time_limit).for_caller(&caller);
             let (mut execution, began) =
-                (Execution::new(rows, &shared, Some(runner), &request), Instant::now());
+                (Execution::new(rows, &shared, Some(script_permit), &request), Instant::now());
             // The rest of a long pipeline comes as a new request, after the requests of other clients.
             while execution.step().is_ok() && execution.has_next_step() && began.elapsed() < QUICK_SCRIPT_TIME
             {

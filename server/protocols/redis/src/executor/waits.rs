@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::Request;
+use crate::context::SharedState;
 use crate::reply::Reply;
 use crate::storage::UNBLOCK_TAG;
 
@@ -102,16 +103,25 @@ impl Waits {
     }
 
     /// Returns false if the connection has no command that may wait.
-    pub async fn unblock(&self, store: &Store, session: [u8; 16], how: Unblock) -> Result<bool, StoreError> {
+    pub async fn unblock(
+        &self,
+        shared: &SharedState,
+        session: [u8; 16],
+        how: Unblock,
+    ) -> Result<bool, StoreError> {
         let request = self.0.lock().get(&session).map(|wait| {
             wait.unblock.send_replace(Some(how));
             wait.request.clone()
         });
         let Some(request) = request else { return Ok(false) };
-        if request.may_write() {
+        if request.may_write(shared.commands) {
             let (key, value) = (Unblock::key(&request), vec![how as u8].into());
             let changes = &[KeyUpdate::Put { key, value, expiry: Expiry::After(UNBLOCK_LIFETIME) }];
-            store.kv().write(Requester::INTERNAL, &AtomicWrite { changes, ..AtomicWrite::default() }).await?;
+            shared
+                .store
+                .kv()
+                .write(Requester::INTERNAL, &AtomicWrite { changes, ..AtomicWrite::default() })
+                .await?;
         }
         Ok(true)
     }

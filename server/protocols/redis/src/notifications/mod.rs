@@ -3,7 +3,6 @@
 //! So `notify-keyspace-events` is a setting of the whole cluster. It is a row, and each node keeps a copy in memory.
 
 mod events;
-mod expiries;
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +20,6 @@ use tokio::sync::watch;
 use crate::pubsub::{MAX_CHANNEL_BYTES, PublishedMessage};
 use crate::storage::EVENTS_KEY;
 pub use events::events_of;
-pub use expiries::report_expiries;
 
 /// The letter `A` stands for the first ten letters.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
@@ -48,7 +46,7 @@ impl EventFlags {
         LETTERS.iter().position(|known| *known == letter).map(|position| 1 << position)
     }
 
-    fn has(self, letter: u8) -> bool {
+    pub fn has(self, letter: u8) -> bool {
         Self::bit(letter).is_some_and(|bit| self.0 & bit != 0)
     }
 
@@ -57,7 +55,7 @@ impl EventFlags {
     }
 
     /// The messages for one event. `class` is its letter.
-    fn messages(self, database: u8, key: &Bytes, (class, event): (u8, &str)) -> Vec<PublishedMessage> {
+    pub fn messages(self, database: u8, key: &Bytes, (class, event): (u8, &str)) -> Vec<PublishedMessage> {
         let event = Bytes::from(event.replace('|', "-"));
         let kinds = [(b'K', "keyspace", key, &event), (b'E', "keyevent", &event, key)].into_iter();
         let wanted = kinds.filter(|(letter, ..)| self.has(class) && self.has(*letter));
@@ -89,6 +87,11 @@ impl Notifications {
 
     pub fn flags(&self) -> EventFlags {
         self.0.borrow().0
+    }
+
+    /// Follows the setting, and the timestamp of its last change.
+    pub fn subscribe(&self) -> watch::Receiver<(EventFlags, Timestamp)> {
+        self.0.subscribe()
     }
 
     pub async fn change(&self, store: &Store, flags: EventFlags) -> Result<(), StoreError> {

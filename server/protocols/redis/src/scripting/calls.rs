@@ -5,8 +5,7 @@ use mlua::{Lua, Table, Value};
 
 use super::convert::to_lua;
 use super::watchdog::{self, Meter};
-use crate::commands::{Command, DataAccess, Scheduling};
-use crate::context::Context;
+use crate::context::{Command, CommandTable, Context, DataAccess, Scheduling};
 use crate::error::{CommandError, Result};
 use crate::number::format_float;
 use crate::reply::{Protocol, Reply};
@@ -43,10 +42,11 @@ pub fn execute(
 /// Whether a script may call a command. Returns `None` if the command is invalid.
 pub fn is_allowed(
     lua: &Lua,
+    commands: &CommandTable,
     (arguments, count, is_read_only): (Table, usize, bool),
 ) -> mlua::Result<Option<bool>> {
     let words = words(lua, &arguments, count)?.unwrap_or_default();
-    Ok(Command::find(&words).ok().map(|(command, _)| authorize(command, is_read_only).is_ok()))
+    Ok(commands.find(&words).ok().map(|(command, _)| authorize(command, is_read_only).is_ok()))
 }
 
 /// Returns `None` if an argument is neither a string nor a number.
@@ -64,7 +64,7 @@ fn words(lua: &Lua, arguments: &Table, count: usize) -> mlua::Result<Option<Vec<
 }
 
 fn run(context: &Context<'_>, words: &[Bytes], is_read_only: bool) -> Result<Reply> {
-    let (command, _) = Command::find(words).map_err(|error| {
+    let (command, _) = context.shared.commands.find(words).map_err(|error| {
         CommandError::fixed(match error {
             _ if words.is_empty() => "ERR Please specify at least one argument for this redis lib call",
             CommandError::Reply(text) if text.starts_with("ERR wrong number") => {

@@ -15,7 +15,7 @@ use super::stdlib::{self, LibraryState, define};
 use super::watchdog::{self, Meter};
 use super::{calls, convert};
 use crate::args::Args;
-use crate::context::{Context, Sha1};
+use crate::context::{CommandTable, Context, Sha1};
 use crate::error::{CommandError, Result};
 use crate::reply::{REDIS_VERSION, Reply};
 
@@ -75,9 +75,9 @@ impl<'a> ScriptCall<'a> {
 }
 
 impl Interpreter {
-    pub fn new() -> mlua::Result<Self> {
+    pub fn new(commands: &'static CommandTable) -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
-        let (library_state, native) = (LibraryState::default(), native_functions(&lua)?);
+        let (library_state, native) = (LibraryState::default(), native_functions(&lua, commands)?);
         stdlib::register(&lua, &native, &library_state)?;
         let chunk = |code: &'static str| lua.load(code).set_name(SANDBOX_CHUNK);
         let sandbox: Table = chunk(include_str!("sandbox.lua")).call(&native)?;
@@ -162,7 +162,7 @@ impl Interpreter {
 }
 
 /// The Rust functions and constants for our own Lua code. Scripts cannot reach this table.
-fn native_functions(lua: &Lua) -> mlua::Result<Table> {
+fn native_functions(lua: &Lua, commands: &'static CommandTable) -> mlua::Result<Table> {
     let native = lua.create_table()?;
     let version_parts = REDIS_VERSION.split('.').flat_map(str::parse::<u32>);
     native.raw_set("version", REDIS_VERSION)?;
@@ -171,7 +171,7 @@ fn native_functions(lua: &Lua) -> mlua::Result<Table> {
     define(lua, &native, "check_limits", |lua, ()| watchdog::check(lua))?;
     define(lua, &native, "caught", errors::caught)?;
     define(lua, &native, "script_location", |lua, ()| Ok(errors::script_location(lua)))?;
-    define(lua, &native, "is_allowed", calls::is_allowed)?;
+    define(lua, &native, "is_allowed", move |lua, args| calls::is_allowed(lua, commands, args))?;
     define(lua, &native, "sha1hex", |_, data: BorrowedBytes| Ok(Sha1::of(&data).to_string()))?;
     Ok(native)
 }

@@ -24,11 +24,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use elastickv_store::Row;
 
-pub use engine::ScriptRunner;
-
 use crate::args::Args;
-use crate::commands::{Command, KeyPositions, Scheduling, list_subcommands};
-use crate::context::Context;
+use crate::context::{Command, Context, KeyPositions, Scheduling, list_subcommands};
 use crate::error::Result;
 use crate::reply::Reply;
 

@@ -4,10 +4,9 @@ mod bitfield;
 
 use std::ops::Range;
 
-use super::Command;
 use super::strings::{StringUpdate, clamped_range, is_reversed, value_or_empty};
 use crate::args::Args;
-use crate::context::Context;
+use crate::context::{Command, Context};
 use crate::error::{CommandError, Result, SYNTAX};
 use crate::number::parse_integer;
 use crate::reply::Reply;

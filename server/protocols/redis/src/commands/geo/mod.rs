@@ -5,10 +5,9 @@ mod geohash;
 mod search;
 
 use self::geohash::Point;
-use super::Command;
 use super::sorted_sets::{AddOptions, SortedSet};
 use crate::args::Args;
-use crate::context::Context;
+use crate::context::{Command, Context};
 use crate::error::{CommandError, Result, SYNTAX};
 use crate::reply::Reply;
 

@@ -7,12 +7,11 @@ use bytes::Bytes;
 
 use self::expiry::{expire, show_expiry};
 use self::hash::{Field, Hash};
-use super::Command;
 use super::keys::TimeFormat;
 use super::sampling::SampleSize;
 use super::scan::{ScanOptions, scan_reply, scan_tree};
 use crate::args::Args;
-use crate::context::Context;
+use crate::context::{Command, Context};
 use crate::error::{CommandError, NOT_A_FLOAT, Result};
 use crate::number::{add_floats, parse_float, parse_integer};
 use crate::reply::Reply;

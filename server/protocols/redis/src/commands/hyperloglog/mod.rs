@@ -4,10 +4,9 @@ mod sketch;
 
 use bytes::Bytes;
 
-use super::Command;
 use super::strings::StringUpdate;
 use crate::args::Args;
-use crate::context::Context;
+use crate::context::{Command, Context};
 use crate::error::{CommandError, Result, quote};
 use crate::reply::Reply;
 use sketch::Sketch;

@@ -7,9 +7,8 @@ mod object;
 
 use bytes::Bytes;
 
-use super::{Command, Scheduling, list_subcommands};
 use crate::args::Args;
-use crate::context::Context;
+use crate::context::{Command, Context, Scheduling, list_subcommands};
 use crate::error::{CommandError, NO_SUCH_KEY, Result, SYNTAX};
 use crate::reply::Reply;
 use crate::storage::{DATABASES, Database};

@@ -7,9 +7,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{Command, KeyPositions, Scheduling};
 use crate::args::{Args, index_range};
-use crate::context::Context;
+use crate::context::{Command, Context, KeyPositions, Scheduling};
 use crate::error::{CommandError, NO_SUCH_KEY, Result, SYNTAX};
 use crate::reply::Reply;
 use crate::storage::{Database, Entry, KeyType, Tree};

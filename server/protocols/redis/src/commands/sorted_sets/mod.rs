@@ -13,7 +13,7 @@ use bytes::Bytes;
 pub(super) use self::members::AddOptions;
 use self::sorted_set::Direction;
 pub(super) use self::sorted_set::{Element, SortedSet};
-use super::{Command, KeyPositions, Scheduling};
+use crate::context::{Command, KeyPositions, Scheduling};
 use crate::error::Result;
 use crate::reply::Reply;
 use crate::storage::Database;

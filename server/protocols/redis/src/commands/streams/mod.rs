@@ -31,7 +31,7 @@ pub(super) use group::{Consumer, GroupPosition, PendingEntry};
 pub(super) use id::StreamId;
 pub(super) use stream::{StreamEntry, StreamState};
 
-use super::{Command, KeyPositions, Scheduling, list_subcommands};
+use crate::context::{Command, KeyPositions, Scheduling, list_subcommands};
 
 /// Redis stores a stream in nodes of this many entries. Clients notice the nodes in `XINFO` and in `DUMP`.
 pub(super) const NODE_ENTRIES: u64 = 100;

@@ -7,10 +7,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::Command;
 use super::keys::TimeFormat;
 use crate::args::{Args, index_range};
-use crate::context::Context;
+use crate::context::{Command, Context};
 use crate::error::{CommandError, NOT_A_FLOAT, NOT_AN_INTEGER, Result};
 use crate::number::{add_floats, parse_float, parse_integer};
 use crate::reply::Reply;

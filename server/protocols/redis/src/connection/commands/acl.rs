@@ -4,24 +4,28 @@ use std::collections::BTreeSet;
 
 use elastickv_store::Role;
 
-use super::help_command;
-use super::introspection::{all_commands, categories};
+use super::introspection::categories;
+use super::{all_commands, help_command};
 use crate::args::Args;
-use crate::commands::Command;
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::error::{CommandError, Result, quote};
 use crate::reply::Reply;
 
-pub const COMMANDS: &[Command] = &[
-    Command::session("acl|whoami", 2, SessionHandler::new(who_am_i), "Return the user of this connection"),
-    Command::session("acl|users", 2, SessionHandler::new(users), "List only the user of this connection"),
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new("acl|whoami", 2, SessionHandler::new(who_am_i), "Return the user of this connection"),
+    SessionCommand::new("acl|users", 2, SessionHandler::new(users), "List only the user of this connection"),
+    SessionCommand::new(
         "acl|list",
         2,
         SessionHandler::new(list),
         "Show the roles of this connection as an ACL rule",
     ),
-    Command::session("acl|cat", -2, SessionHandler::new(cat), "List the categories, or the commands of one"),
+    SessionCommand::new(
+        "acl|cat",
+        -2,
+        SessionHandler::new(cat),
+        "List the categories, or the commands of one",
+    ),
     help_command("acl|help"),
 ];
 

@@ -6,10 +6,9 @@ use bytes::Bytes;
 
 use super::client;
 use crate::args::Args;
-use crate::commands::Command;
 use crate::connection::access::NO_AUTH;
 use crate::connection::session::ReplyMode;
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::error::{CommandError, Result, SYNTAX, quote};
 use crate::number::parse_integer;
 use crate::reply::{Protocol, REDIS_VERSION, Reply};
@@ -17,26 +16,26 @@ use crate::reply::{Protocol, REDIS_VERSION, Reply};
 /// Slows down a client that guesses tokens.
 const FAILURE_DELAY: Duration = Duration::from_millis(250);
 
-pub const COMMANDS: &[Command] = &[
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new(
         "auth",
         -2,
         SessionHandler::asynchronous(|session, args| Box::pin(auth(session, args))).before_authentication(),
         "Authenticate with a token",
     ),
-    Command::session(
+    SessionCommand::new(
         "hello",
         -1,
         SessionHandler::asynchronous(|session, args| Box::pin(hello(session, args))).before_authentication(),
         "Choose the protocol version, and describe the server",
     ),
-    Command::session(
+    SessionCommand::new(
         "reset",
         1,
         SessionHandler::new(reset).before_authentication().never_queued().while_subscribed(),
         "Return the connection to its initial state",
     ),
-    Command::session(
+    SessionCommand::new(
         "quit",
         -1,
         SessionHandler::new(quit).before_authentication().never_queued().while_subscribed(),

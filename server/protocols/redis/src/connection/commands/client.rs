@@ -6,48 +6,52 @@ use bytes::Bytes;
 
 use super::{help_command, plain_text};
 use crate::args::Args;
-use crate::commands::Command;
 use crate::connection::clients::{Client, ClientActivity, ClientLabels};
 use crate::connection::session::ReplyMode;
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::error::{CommandError, Result, SYNTAX, quote};
 use crate::executor::Unblock;
 use crate::reply::Reply;
 
 const MAX_LABEL_BYTES: usize = 1024;
 
-pub const COMMANDS: &[Command] = &[
-    Command::session("client|id", 2, SessionHandler::new(id), "Return the id of this connection"),
-    Command::session("client|setname", 3, SessionHandler::new(set_name), "Name this connection"),
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new("client|id", 2, SessionHandler::new(id), "Return the id of this connection"),
+    SessionCommand::new("client|setname", 3, SessionHandler::new(set_name), "Name this connection"),
+    SessionCommand::new(
         "client|getname",
         2,
         SessionHandler::new(get_name),
         "Return the name of this connection",
     ),
-    Command::session("client|setinfo", 4, SessionHandler::new(set_info), "Record the library of this client"),
-    Command::session("client|info", 2, SessionHandler::new(info), "Describe this connection"),
-    Command::session(
+    SessionCommand::new(
+        "client|setinfo",
+        4,
+        SessionHandler::new(set_info),
+        "Record the library of this client",
+    ),
+    SessionCommand::new("client|info", 2, SessionHandler::new(info), "Describe this connection"),
+    SessionCommand::new(
         "client|list",
         -2,
         SessionHandler::new(list).for_operators(),
         "Describe this node's clients",
     ),
-    Command::session(
+    SessionCommand::new(
         "client|kill",
         -3,
         SessionHandler::new(kill).for_operators(),
         "Close connections of this node",
     ),
-    Command::session(
+    SessionCommand::new(
         "client|unblock",
         -3,
         SessionHandler::asynchronous(|session, args| Box::pin(unblock(session, args))).for_operators(),
         "End the wait of a blocked client",
     ),
-    Command::session("client|reply", 3, SessionHandler::new(reply), "Turn replies off or on"),
-    Command::session("client|no-evict", 3, SessionHandler::new(ignore_switch), "Has no effect"),
-    Command::session("client|no-touch", 3, SessionHandler::new(ignore_switch), "Has no effect"),
+    SessionCommand::new("client|reply", 3, SessionHandler::new(reply), "Turn replies off or on"),
+    SessionCommand::new("client|no-evict", 3, SessionHandler::new(ignore_switch), "Has no effect"),
+    SessionCommand::new("client|no-touch", 3, SessionHandler::new(ignore_switch), "Has no effect"),
     help_command("client|help"),
 ];
 
@@ -213,8 +217,8 @@ async fn unblock(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     args.end().map_err(|_| CommandError::fixed("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"))?;
     let client = u64::try_from(id).ok().and_then(|id| session.service.clients.get(id));
     let Some(client) = client else { return Ok(session.encode(false)) };
-    let waits = &session.service.executor.shared.waits;
-    Ok(session.encode(waits.unblock(session.store(), client.session_id, kind).await?))
+    let executor = &session.service.executor;
+    Ok(session.encode(executor.waits.unblock(&executor.shared, client.session_id, kind).await?))
 }
 
 fn reply(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {

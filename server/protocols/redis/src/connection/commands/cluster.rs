@@ -9,50 +9,49 @@ use bytes::Bytes;
 
 use super::{ACCEPT, help_command, plain_text};
 use crate::args::Args;
-use crate::commands::Command;
 use crate::connection::directory::{Endpoint, Topology};
 use crate::connection::slot_map::SlotMap;
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::error::Result;
 use crate::reply::Reply;
 use crate::slots::{SLOTS, slot_of};
 
-pub const COMMANDS: &[Command] = &[
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new(
         "cluster|slots",
         2,
         SessionHandler::asynchronous(|session, _| Box::pin(describe_slots(session, slots))),
         "List the ranges of slots with their nodes",
     ),
-    Command::session(
+    SessionCommand::new(
         "cluster|shards",
         2,
         SessionHandler::asynchronous(|session, _| Box::pin(describe_slots(session, shards))),
         "List the nodes with their slots",
     ),
-    Command::session(
+    SessionCommand::new(
         "cluster|nodes",
         2,
         SessionHandler::asynchronous(|session, _| Box::pin(describe_slots(session, nodes))),
         "List the reachable nodes as text",
     ),
-    Command::session(
+    SessionCommand::new(
         "cluster|info",
         2,
         SessionHandler::asynchronous(|session, _| Box::pin(info(session))),
         "Report whether the cluster has a leader",
     ),
-    Command::session(
+    SessionCommand::new(
         "cluster|myid",
         2,
         SessionHandler::asynchronous(|session, _| Box::pin(describe_slots(session, my_id))),
         "Return the id of this node",
     ),
-    Command::session("cluster|keyslot", 3, SessionHandler::new(key_slot), "Return the hash slot of a key"),
+    SessionCommand::new("cluster|keyslot", 3, SessionHandler::new(key_slot), "Return the hash slot of a key"),
     help_command("cluster|help"),
-    Command::session("readonly", 1, ACCEPT, "Has no effect: reads are always linearizable"),
-    Command::session("readwrite", 1, ACCEPT, "Has no effect"),
-    Command::session("asking", 1, ACCEPT, "Has no effect"),
+    SessionCommand::new("readonly", 1, ACCEPT, "Has no effect: reads are always linearizable"),
+    SessionCommand::new("readwrite", 1, ACCEPT, "Has no effect"),
+    SessionCommand::new("asking", 1, ACCEPT, "Has no effect"),
 ];
 
 /// Returns an encoded reply about the current topology.

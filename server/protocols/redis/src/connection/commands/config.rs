@@ -11,24 +11,28 @@ use parking_lot::Mutex;
 
 use super::help_command;
 use crate::args::Args;
-use crate::commands::Command;
 use crate::connection::service::RedisService;
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::error::{CommandError, Result, quote};
 use crate::glob;
 use crate::notifications::EventFlags;
 use crate::number::parse_integer;
 use crate::reply::Reply;
 
-pub const COMMANDS: &[Command] = &[
-    Command::session("config|get", -3, SessionHandler::new(get), "Return the parameters that match patterns"),
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new(
+        "config|get",
+        -3,
+        SessionHandler::new(get),
+        "Return the parameters that match patterns",
+    ),
+    SessionCommand::new(
         "config|set",
         -4,
         SessionHandler::asynchronous(|session, args| Box::pin(set(session, args))).for_operators(),
         "Change parameters of this node",
     ),
-    Command::session(
+    SessionCommand::new(
         "config|resetstat",
         2,
         SessionHandler::new(reset).for_operators(),

@@ -8,38 +8,37 @@ use elastickv_store::{Action, Permissions, Resource, ResourceKind, Role};
 
 use super::{ACCEPT, plain_text};
 use crate::args::Args;
-use crate::commands::Command;
 use crate::connection::key_counts::{Counts, KeyCount};
 use crate::connection::service::RedisService;
 use crate::connection::statistics::CommandTotals;
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::error::Result;
 use crate::pubsub::SubscriptionKind;
 use crate::reply::{REDIS_VERSION, Reply};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub const COMMANDS: &[Command] = &[
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new(
         "info",
         -1,
         SessionHandler::asynchronous(|session, args| Box::pin(info(session, args))),
         "Describe this node and its clients",
     ),
-    Command::session(
+    SessionCommand::new(
         "role",
         1,
         SessionHandler::new(role),
         "Return `master`, because every node accepts writes",
     ),
-    Command::session("save", 1, ACCEPT.not_in_transaction(), "Has no effect: all writes are saved"),
-    Command::session(
+    SessionCommand::new("save", 1, ACCEPT.not_in_transaction(), "Has no effect: all writes are saved"),
+    SessionCommand::new(
         "lastsave",
         1,
         SessionHandler::new(last_save),
         "Return the current time: all writes are saved",
     ),
-    Command::session("lolwut", -1, SessionHandler::new(version), "Return the version of the server"),
+    SessionCommand::new("lolwut", -1, SessionHandler::new(version), "Return the version of the server"),
 ];
 
 type Section = fn(&RedisService, &mut InfoText);
@@ -122,7 +121,7 @@ fn server(service: &RedisService, report: &mut InfoText) {
 fn clients(service: &RedisService, report: &mut InfoText) {
     report.field("connected_clients", service.settings.statistics.connected_clients.load(Relaxed));
     report.field("maxclients", service.settings.max_clients);
-    report.field("blocked_clients", service.executor.shared.waits.blocked_clients());
+    report.field("blocked_clients", service.executor.waits.blocked_clients());
 }
 
 fn memory(service: &RedisService, report: &mut InfoText) {

@@ -6,11 +6,11 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use elastickv_store::Role;
 
-use super::help_command;
+use super::{COMMAND_TABLE, all_commands, help_command};
 use crate::args::Args;
-use crate::commands::{Command, DataAccess, FAMILIES, KeyPositions, Scheduling};
 use crate::connection::access::required_roles;
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
+use crate::context::{Command, DataAccess, KeyPositions, Scheduling};
 use crate::error::{CommandError, Result, SYNTAX, quote};
 use crate::glob;
 use crate::reply::Reply;
@@ -18,18 +18,18 @@ use crate::reply::Reply;
 /// Limits the size of a reply, because a client can repeat a name.
 const MAX_NAMES: usize = 1000;
 
-pub const COMMANDS: &[Command] = &[
-    Command::session("command", -1, SessionHandler::new(info), "Describe all commands"),
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new("command", -1, SessionHandler::new(info), "Describe all commands"),
+    SessionCommand::new(
         "command|info",
         -2,
         SessionHandler::new(info),
         "Return the arity, flags and keys of commands",
     ),
-    Command::session("command|docs", -2, SessionHandler::new(docs), "Return the summaries of commands"),
-    Command::session("command|count", 2, SessionHandler::new(count), "Count the commands"),
-    Command::session("command|list", -2, SessionHandler::new(list), "List the names of commands"),
-    Command::session("command|getkeys", -3, SessionHandler::new(get_keys), "Return the keys of a command"),
+    SessionCommand::new("command|docs", -2, SessionHandler::new(docs), "Return the summaries of commands"),
+    SessionCommand::new("command|count", 2, SessionHandler::new(count), "Count the commands"),
+    SessionCommand::new("command|list", -2, SessionHandler::new(list), "List the names of commands"),
+    SessionCommand::new("command|getkeys", -3, SessionHandler::new(get_keys), "Return the keys of a command"),
     help_command("command|help"),
 ];
 
@@ -59,10 +59,6 @@ static DESCRIPTIONS: LazyLock<BTreeMap<&str, Description>> = LazyLock::new(|| {
     all
 });
 
-pub fn all_commands() -> impl Iterator<Item = TableRow> {
-    FAMILIES.iter().flat_map(|(family, commands)| commands.iter().map(move |command| (*family, command)))
-}
-
 /// The ACL categories of a command.
 pub fn categories((family, command): TableRow) -> impl Iterator<Item = &'static str> {
     let of_family = match family {
@@ -91,7 +87,10 @@ fn flags(command: &Command) -> impl Iterator<Item = &'static str> + use<> {
         ("no_auth", roles.is_none()),
         (
             "movablekeys",
-            matches!(command.keys, KeyPositions::Counted { .. } | KeyPositions::Streams | KeyPositions::Sort),
+            matches!(
+                command.keys,
+                KeyPositions::Counted { .. } | KeyPositions::Streams | KeyPositions::Sort(_)
+            ),
         ),
     ];
     all.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag))
@@ -118,7 +117,7 @@ fn info_of(name: &str) -> Option<Reply> {
     let (name, Description { family, command, subcommands }) = DESCRIPTIONS.get_key_value(name)?;
     let (first, last, step) = match command.map(|command| command.keys) {
         Some(KeyPositions::Range { first, last, step }) => (first, last, step),
-        Some(KeyPositions::Counted { destination: true, .. } | KeyPositions::Sort) => (1, 1, 1),
+        Some(KeyPositions::Counted { destination: true, .. } | KeyPositions::Sort(_)) => (1, 1, 1),
         _ => (0, 0, 0),
     };
     let categories = command.iter().flat_map(|command| categories((family, command)));
@@ -178,7 +177,8 @@ fn get_keys(_: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
     let words = args.rest();
     let is_known =
         words.first().is_some_and(|name| DESCRIPTIONS.contains_key(quote(name).to_lowercase().as_str()));
-    let error = match Command::find(words).map(|(command, _)| (command.keys, command.keys.select(words))) {
+    let error = match COMMAND_TABLE.find(words).map(|(command, _)| (command.keys, command.keys.select(words)))
+    {
         Ok((KeyPositions::None, _)) => "ERR The command has no key arguments",
         Ok((_, Some(keys))) => return Ok(Reply::array(keys.into_iter().cloned())),
         Ok((_, None)) => "ERR Invalid arguments specified for command",

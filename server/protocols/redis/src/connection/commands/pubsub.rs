@@ -8,8 +8,7 @@ use elastickv_store::{Action, Permissions, Role};
 
 use super::help_command;
 use crate::args::Args;
-use crate::commands::{Command, DataAccess};
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::pubsub::SubscriptionKind::{self, Channel, Pattern, ShardChannel};
@@ -23,72 +22,72 @@ const MAX_WILDCARD_BYTES_PER_CLIENT: usize = 1 << 10;
 const MAX_PATTERNS_PER_CLIENT: usize = 1000;
 const MAX_PATTERN_BYTES_PER_CLIENT: usize = 32 << 10;
 
-pub const COMMANDS: &[Command] = &[
+pub const COMMANDS: &[SessionCommand] = &[
     publisher("publish", "Send a message to the subscribers of a channel, on all nodes"),
     publisher("spublish", "Send a message to the subscribers of a shard channel, on all nodes").keys(1, 1, 1),
-    Command::session(
+    SessionCommand::new(
         "subscribe",
         -2,
         SessionHandler::pushing(|session, args| subscribe(session, args, Channel)).needs(READ),
         "Receive the messages of channels",
     ),
-    Command::session(
+    SessionCommand::new(
         "psubscribe",
         -2,
         SessionHandler::pushing(|session, args| subscribe(session, args, Pattern)).needs(READ),
         "Receive the messages of the channels that match patterns",
     ),
-    Command::session(
+    SessionCommand::new(
         "ssubscribe",
         -2,
         SessionHandler::pushing(|session, args| subscribe(session, args, ShardChannel)).needs(READ),
         "Receive the messages of shard channels",
     )
     .keys(1, -1, 1),
-    Command::session(
+    SessionCommand::new(
         "unsubscribe",
         -1,
         SessionHandler::pushing(|session, args| unsubscribe(session, args, Channel)),
         "End subscriptions to channels",
     ),
-    Command::session(
+    SessionCommand::new(
         "punsubscribe",
         -1,
         SessionHandler::pushing(|session, args| unsubscribe(session, args, Pattern)),
         "End subscriptions to patterns",
     ),
-    Command::session(
+    SessionCommand::new(
         "sunsubscribe",
         -1,
         SessionHandler::pushing(|session, args| unsubscribe(session, args, ShardChannel)),
         "End subscriptions to shard channels",
     )
     .keys(1, -1, 1),
-    Command::session(
+    SessionCommand::new(
         "pubsub|channels",
         -2,
         SessionHandler::new(|session, args| channels(session, args, Channel)).needs(READ),
         "List the channels that have subscribers on this node",
     ),
-    Command::session(
+    SessionCommand::new(
         "pubsub|shardchannels",
         -2,
         SessionHandler::new(|session, args| channels(session, args, ShardChannel)).needs(READ),
         "List the shard channels that have subscribers on this node",
     ),
-    Command::session(
+    SessionCommand::new(
         "pubsub|numsub",
         -2,
         SessionHandler::new(|session, args| count_subscribers(session, args, Channel)).needs(READ),
         "Count the subscribers of channels on this node",
     ),
-    Command::session(
+    SessionCommand::new(
         "pubsub|shardnumsub",
         -2,
         SessionHandler::new(|session, args| count_subscribers(session, args, ShardChannel)).needs(READ),
         "Count the subscribers of shard channels on this node",
     ),
-    Command::session(
+    SessionCommand::new(
         "pubsub|numpat",
         2,
         SessionHandler::new(|session, _| Ok(subscribers(session).count_names(Pattern).into())).needs(READ),
@@ -98,12 +97,9 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 /// Publishing counts as a write. So it needs the role for writing, and a read-only script cannot publish.
-const fn publisher(name: &'static str, summary: &'static str) -> Command {
+const fn publisher(name: &'static str, summary: &'static str) -> SessionCommand {
     let handler = SessionHandler::asynchronous(|session, args| Box::pin(publish(session, args)));
-    Command {
-        access: DataAccess::Write,
-        ..Command::session(name, 3, handler, summary).with_data_handler(publish_nested)
-    }
+    SessionCommand::new(name, 3, handler, summary).with_data_handler(publish_nested).writing()
 }
 
 fn subscribers(session: &Session) -> &Subscribers {

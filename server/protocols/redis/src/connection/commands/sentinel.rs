@@ -5,9 +5,8 @@ use bytes::Bytes;
 use super::cluster::describe;
 use super::help_command;
 use crate::args::Args;
-use crate::commands::Command;
 use crate::connection::directory::{Endpoint, Topology};
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::error::{CommandError, Result};
 use crate::reply::Reply;
 
@@ -17,28 +16,28 @@ const DEFAULT_NAME: &str = "mymaster";
 const REPLICAS: SessionHandler =
     SessionHandler::asynchronous(|session, args| Box::pin(lookup(session, args, replicas)));
 
-pub const COMMANDS: &[Command] = &[
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new(
         "sentinel|get-master-addr-by-name",
         3,
         SessionHandler::asynchronous(|session, args| Box::pin(primary_address(session, args))),
         "Return the address of the leader",
     ),
-    Command::session(
+    SessionCommand::new(
         "sentinel|masters",
         2,
         SessionHandler::asynchronous(|session, _| Box::pin(primaries(session))),
         "Describe the leader, once for each service name",
     ),
-    Command::session(
+    SessionCommand::new(
         "sentinel|master",
         3,
         SessionHandler::asynchronous(|session, args| Box::pin(lookup(session, args, primary))),
         "Describe the leader",
     ),
-    Command::session("sentinel|replicas", 3, REPLICAS, "Describe the followers"),
-    Command::session("sentinel|slaves", 3, REPLICAS, "Describe the followers"),
-    Command::session(
+    SessionCommand::new("sentinel|replicas", 3, REPLICAS, "Describe the followers"),
+    SessionCommand::new("sentinel|slaves", 3, REPLICAS, "Describe the followers"),
+    SessionCommand::new(
         "sentinel|sentinels",
         3,
         SessionHandler::asynchronous(|session, args| Box::pin(lookup(session, args, sentinels))),

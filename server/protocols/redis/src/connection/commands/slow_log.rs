@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 
 use super::help_command;
 use crate::args::Args;
-use crate::commands::{Command, Scheduling};
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
+use crate::context::{Command, Scheduling};
 use crate::error::{CommandError, Result};
 use crate::reply::Reply;
 
@@ -18,15 +18,20 @@ const MAX_ENTRIES: usize = 10_000;
 const MAX_WORD_BYTES: usize = 128;
 const DEFAULT_COUNT: usize = 10;
 
-pub const COMMANDS: &[Command] = &[
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new(
         "slowlog|get",
         -2,
         SessionHandler::new(get).for_operators(),
         "Return the latest slow commands",
     ),
-    Command::session("slowlog|len", 2, SessionHandler::new(len).for_operators(), "Count the logged commands"),
-    Command::session("slowlog|reset", 2, SessionHandler::new(reset).for_operators(), "Clear the slow log"),
+    SessionCommand::new(
+        "slowlog|len",
+        2,
+        SessionHandler::new(len).for_operators(),
+        "Count the logged commands",
+    ),
+    SessionCommand::new("slowlog|reset", 2, SessionHandler::new(reset).for_operators(), "Clear the slow log"),
     help_command("slowlog|help"),
 ];
 

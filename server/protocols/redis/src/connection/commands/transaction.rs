@@ -8,11 +8,12 @@ use elastickv_store::{Action, CallKind, Role, StoreError};
 use tokio::time::Instant;
 
 use super::utility::parse_database;
+use super::{COMMAND_TABLE, session_handler};
 use crate::args::Args;
-use crate::commands::{Command, DataAccess};
 use crate::connection::codec::{MAX_REQUEST_BYTES, memory_of};
 use crate::connection::dispatch::call_kind;
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
+use crate::context::{Command, DataAccess};
 use crate::error::{CommandError, Result};
 use crate::executor::{Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
 use crate::grants;
@@ -20,16 +21,26 @@ use crate::reply::{Reply, put_line};
 
 const MAX_WATCHED_BYTES: usize = 4 << 20;
 
-pub const COMMANDS: &[Command] = &[
-    Command::session("multi", 1, SessionHandler::new(multi).never_queued(), "Begin to queue a transaction"),
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new(
+        "multi",
+        1,
+        SessionHandler::new(multi).never_queued(),
+        "Begin to queue a transaction",
+    ),
+    SessionCommand::new(
         "exec",
         1,
         SessionHandler::asynchronous(|session, _| Box::pin(exec(session))).never_queued(),
         "Execute the queued commands atomically",
     ),
-    Command::session("discard", 1, SessionHandler::new(discard).never_queued(), "Drop the queued commands"),
-    Command::session(
+    SessionCommand::new(
+        "discard",
+        1,
+        SessionHandler::new(discard).never_queued(),
+        "Drop the queued commands",
+    ),
+    SessionCommand::new(
         "watch",
         -2,
         SessionHandler::asynchronous(|session, args| Box::pin(watch(session, args)))
@@ -38,7 +49,7 @@ pub const COMMANDS: &[Command] = &[
         "Make the next transaction fail if one of these keys changes",
     )
     .keys(1, -1, 1),
-    Command::session("unwatch", 1, SessionHandler::new(unwatch), "Forget all watched keys"),
+    SessionCommand::new("unwatch", 1, SessionHandler::new(unwatch), "Forget all watched keys"),
 ];
 
 #[derive(Default)]
@@ -218,13 +229,14 @@ async fn collect_replies(
     let (mut replies, mut out) = (replies.into_iter(), BytesMut::new());
     put_line(&mut out, '*', queued.len());
     for (command, words) in queued.commands {
-        let reply = match command.session.filter(|_| command.data.is_none()) {
+        let reply = match session_handler(command).filter(|_| command.data.is_none()) {
             // A short command can have a long reply. The writes are committed, so only this command can fail.
             Some(_) if out.len() > MAX_REQUEST_BYTES => {
                 session.encode(Reply::error("ERR the reply is too large"))
             }
             Some(handler) => {
-                let reply = session.run_locally((command, handler), &words, Command::find(&words)?.1).await;
+                let reply =
+                    session.run_locally((command, handler), &words, COMMAND_TABLE.find(&words)?.1).await;
                 reply.map_err(|_| StoreError::outcome_unknown())?
             }
             None => {

@@ -3,35 +3,39 @@
 use elastickv_store::Store;
 
 use crate::args::Args;
-use crate::commands::Command;
-use crate::connection::{Session, SessionHandler};
+use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::reply::Reply;
 use crate::storage::DATABASES;
 
-pub const COMMANDS: &[Command] = &[
-    Command::session(
+pub const COMMANDS: &[SessionCommand] = &[
+    SessionCommand::new(
         "ping",
         -1,
         SessionHandler::new(ping).while_subscribed(),
         "Check that the server answers",
     )
     .with_data_handler(|_, args| pong(args)),
-    Command::session("echo", 2, SessionHandler::new(|_, args| echo(args)), "Return the argument")
+    SessionCommand::new("echo", 2, SessionHandler::new(|_, args| echo(args)), "Return the argument")
         .with_data_handler(|_, args| echo(args)),
-    Command::session("time", 1, SessionHandler::new(time), "Return the time of the server")
+    SessionCommand::new("time", 1, SessionHandler::new(time), "Return the time of the server")
         .with_data_handler(|context, _| Ok(time_reply(context.now_ms()))),
-    Command::session("select", 2, SessionHandler::new(select), "Choose the database for the next commands")
-        .with_data_handler(select_nested),
-    Command::session(
+    SessionCommand::new(
+        "select",
+        2,
+        SessionHandler::new(select),
+        "Choose the database for the next commands",
+    )
+    .with_data_handler(select_nested),
+    SessionCommand::new(
         "wait",
         3,
         SessionHandler::new(wait),
         "Return how many replicas have all acknowledged writes",
     )
     .with_data_handler(|context, args| count_replicas(&context.shared.store, args)),
-    Command::session(
+    SessionCommand::new(
         "waitaof",
         4,
         SessionHandler::new(|session, args| count_disks(session.store(), args)),

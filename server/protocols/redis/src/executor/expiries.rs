@@ -20,8 +20,8 @@ use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, timeout};
 
-use super::EventFlags;
-use crate::executor::SharedState;
+use crate::context::SharedState;
+use crate::notifications::EventFlags;
 use crate::storage::{DATABASES, database_of_root, database_span, split_name};
 
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ pub async fn report_expiries(executor: Executor, shared: Arc<SharedState>, group
     let is_wanted = |flags: EventFlags| flags.is_on() && flags.has(b'x');
     // Unlike `ReadAt::Newest`, this needs no other group.
     let now = || ReadAt::Timestamp(group.clock().now());
-    let (mut setting, mut after) = (shared.notifications.0.subscribe(), now());
+    let (mut setting, mut after) = (shared.notifications.subscribe(), now());
     let worker = group.group().worker("Redis expiries");
     loop {
         while !is_wanted(setting.borrow_and_update().0) {
