@@ -27,8 +27,9 @@ mod scripting;
 mod slots;
 mod storage;
 
+pub use connection::ClientOrigin;
 #[cfg(feature = "testing")]
 pub use connection::fuzz_requests;
-pub use connection::service::{ClientOrigin, RedisService, RedisSettings};
+pub use connection::service::{RedisService, RedisSettings};
 pub use connection::statistics::{CommandTotals, Statistics};
 pub use storage::referenced_row;

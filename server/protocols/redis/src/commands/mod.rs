@@ -14,6 +14,7 @@ mod sort;
 mod sorted_sets;
 mod streams;
 mod strings;
+mod time_format;
 
 use crate::context::Command;
 

@@ -8,8 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::clients::{Client, user_name};
-use super::commands::session_handler;
-use crate::context::{Command, DataAccess};
+use crate::context::Command;
 use crate::error::{CommandError, Result};
 
 /// How long a connection may stay open without authentication.
@@ -35,15 +34,6 @@ pub struct Access {
     pub deadline: Option<Instant>,
     failed_logins: u32,
     changes: Option<watch::Receiver<()>>,
-}
-
-/// Returns `None` if the command needs no authentication.
-pub fn required_roles(command: &Command) -> Option<&'static [Role]> {
-    match (session_handler(command), command.access) {
-        (_, DataAccess::Write) => Some(&[Role::Read, Role::Write]),
-        (Some(handler), _) => handler.roles,
-        (None, _) => Some(&[Role::Read]),
-    }
 }
 
 impl Access {
@@ -124,7 +114,7 @@ impl Access {
     }
 
     pub fn authorize(&mut self, command: &Command) -> Result<()> {
-        required_roles(command).map_or(Ok(()), |roles| self.check(roles, command.name))
+        command.required_roles().map_or(Ok(()), |roles| self.check(roles, command.name))
     }
 
     pub fn check(&mut self, roles: &[Role], call: &str) -> Result<()> {

@@ -1,19 +1,30 @@
 //! The connected clients of a node.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use elastickv_store::{Identity, MemoryAccount, MemoryCharge};
+use elastickv_tls::PresentedCertificate;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::service::ClientOrigin;
 use super::statistics::Statistics;
 use crate::pubsub::Mailbox;
 use crate::reply::Protocol;
+
+/// What the listener knows about a client.
+#[derive(Clone, Debug)]
+pub struct ClientOrigin {
+    pub address: SocketAddr,
+    pub local_address: SocketAddr,
+    /// On this port, a node redirects the keys that it does not lead.
+    pub is_cluster_port: bool,
+    pub certificate: Option<Arc<PresentedCertificate>>,
+}
 
 /// The part of a connection that other connections can see.
 #[derive(derive_more::Debug)]

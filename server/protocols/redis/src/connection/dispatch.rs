@@ -12,6 +12,7 @@ use super::clients::Client;
 use super::codec::memory_of;
 use super::commands::{COMMAND_TABLE, session_handler};
 use super::handler::InTransaction;
+use super::requests::call_kind;
 use super::session::UnknownOutcome;
 use super::socket::{Socket, Transport};
 use super::{Connection, Disconnect};
@@ -64,10 +65,6 @@ impl Pipeline {
             _ => call_kind(self.commands.iter().take(count).map(|(command, _)| *command)),
         }
     }
-}
-
-pub fn call_kind<'a>(mut commands: impl Iterator<Item = &'a Command>) -> CallKind {
-    if commands.any(Command::may_write) { CallKind::RepeatableWrite } else { CallKind::LongRead }
 }
 
 fn runs_alone(command: &Command) -> bool {

@@ -35,7 +35,7 @@ pub enum InTransaction {
 pub struct SessionHandler {
     function: HandlerFunction,
     /// `None` if the command needs no authentication.
-    pub(super) roles: Option<&'static [Role]>,
+    roles: Option<&'static [Role]>,
     pub(super) in_transaction: InTransaction,
     pub(super) runs_while_subscribed: bool,
 }
@@ -106,7 +106,7 @@ pub struct SessionCommand {
 
 impl SessionCommand {
     pub const fn new(name: &'static str, arity: i8, handler: SessionHandler, summary: &'static str) -> Self {
-        Self { command: Command::local(name, arity, summary), handler }
+        Self { command: Command::local(name, arity, handler.roles, summary), handler }
     }
 
     /// Adds a handler for transactions and scripts.

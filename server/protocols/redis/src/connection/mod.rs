@@ -6,17 +6,21 @@
 mod access;
 mod clients;
 mod codec;
-pub mod commands;
+mod commands;
 mod directory;
 mod dispatch;
 mod handler;
-pub mod key_counts;
+mod key_counts;
+mod parameters;
 mod requests;
 pub mod service;
 mod session;
-pub mod slot_map;
+mod slot_map;
+mod slow_log;
 mod socket;
+mod start;
 pub mod statistics;
+mod transaction;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,10 +30,9 @@ use elastickv_store::{MEMORY_UNIT_BYTES, Role};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until, timeout};
 
-pub use clients::Clients;
+pub use clients::ClientOrigin;
 #[cfg(feature = "testing")]
 pub use codec::fuzz_requests;
-pub use directory::Directory;
 pub use handler::{SessionCommand, SessionHandler};
 pub use session::Session;
 
@@ -37,7 +40,7 @@ use crate::error::CommandError;
 use crate::reply::{Protocol, Reply};
 use codec::Decoder;
 use dispatch::Pipeline;
-use service::{ClientOrigin, RedisService};
+use service::RedisService;
 use session::UnknownOutcome;
 use socket::{STALL_TIMEOUT, Socket, Transport};
 

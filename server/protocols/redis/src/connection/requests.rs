@@ -7,9 +7,14 @@ use elastickv_store::{CallKind, StoreError};
 use tokio::time::Instant;
 
 use super::service::RedisService;
+use crate::context::Command;
 use crate::error::CommandError;
 use crate::executor::{BlockedRead, Outcome, Request, Response, Unblock};
 use crate::storage::partition;
+
+pub fn call_kind<'a>(mut commands: impl Iterator<Item = &'a Command>) -> CallKind {
+    if commands.any(Command::may_write) { CallKind::RepeatableWrite } else { CallKind::LongRead }
+}
 
 impl RedisService {
     pub(crate) async fn call_leader(

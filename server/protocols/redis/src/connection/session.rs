@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 use super::access::Access;
 use super::clients::Client;
-use super::commands::transaction::{QueuedCommands, Watches};
 use super::handler::SessionHandler;
 use super::service::RedisService;
+use super::transaction::{QueuedCommands, Watches};
 use crate::args::Args;
 use crate::context::Command;
 use crate::error::{CommandError, Result};
@@ -144,7 +144,8 @@ impl Session {
     ) {
         self.service.settings.statistics.record_call(command, took, encoded_reply);
         if self.service.parameters.slow_log_threshold().is_some_and(|threshold| took >= threshold) {
-            self.service.slow_log.add(self, command, words, took);
+            let max_entries = self.service.parameters.slow_log_entries();
+            self.service.slow_log.add(&self.client, command, words, took, self.now_ms(), max_entries);
         }
     }
 

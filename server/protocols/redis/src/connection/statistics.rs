@@ -8,7 +8,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use super::commands::all_commands;
 use crate::context::Command;
 
 /// Scripts can invent error codes, so their number and length are limited.
@@ -48,10 +47,10 @@ pub struct CommandTotals {
     pub failed: u64,
 }
 
-impl Default for Statistics {
-    fn default() -> Self {
+impl Statistics {
+    pub(crate) fn new(names: impl Iterator<Item = &'static str>) -> Self {
         Self {
-            commands: all_commands().map(|(_, command)| (command.name, CommandCounters::default())).collect(),
+            commands: names.map(|name| (name, CommandCounters::default())).collect(),
             error_codes: Mutex::default(),
             error_replies: AtomicU64::default(),
             connected_clients: AtomicU64::default(),
@@ -60,9 +59,7 @@ impl Default for Statistics {
             evicted_clients: AtomicU64::default(),
         }
     }
-}
 
-impl Statistics {
     /// The commands that clients have used, sorted by name.
     pub fn commands(&self) -> Vec<CommandTotals> {
         let all = self.commands.iter().map(|(name, counters)| CommandTotals {

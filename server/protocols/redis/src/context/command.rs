@@ -1,7 +1,7 @@
 //! The description of a command: its name, its keys, how it is scheduled, and its handler on the leader.
 
 use bytes::Bytes;
-use elastickv_store::{Action, Permissions, Resource, ResourceKind, StoreError};
+use elastickv_store::{Action, Permissions, Resource, ResourceKind, Role, StoreError};
 
 use super::DataHandler;
 use crate::grants::check_flush;
@@ -16,6 +16,8 @@ pub struct Command {
     pub arity: i8,
     pub summary: &'static str,
     pub access: DataAccess,
+    /// See [`Self::required_roles`].
+    roles: Option<&'static [Role]>,
     pub scheduling: Scheduling,
     pub keys: KeyPositions,
     /// Runs on the leader, in a transaction.
@@ -95,7 +97,17 @@ impl Command {
     pub const fn read(name: &'static str, arity: i8, handler: DataHandler, summary: &'static str) -> Self {
         let (access, scheduling) = (DataAccess::Read, Scheduling::Normal);
         let keys = KeyPositions::Range { first: 1, last: 1, step: 1 };
-        Self { name, arity, summary, access, scheduling, keys, data: Some(handler), is_local: false }
+        Self {
+            name,
+            arity,
+            summary,
+            access,
+            roles: Some(&[Role::Read]),
+            scheduling,
+            keys,
+            data: Some(handler),
+            is_local: false,
+        }
     }
 
     /// A command that may write. By default, its first argument is its only key.
@@ -104,9 +116,14 @@ impl Command {
     }
 
     /// A command that the connection executes itself.
-    pub const fn local(name: &'static str, arity: i8, summary: &'static str) -> Self {
+    pub const fn local(
+        name: &'static str,
+        arity: i8,
+        roles: Option<&'static [Role]>,
+        summary: &'static str,
+    ) -> Self {
         let (access, scheduling, keys) = (DataAccess::None, Scheduling::Normal, KeyPositions::None);
-        Self { name, arity, summary, access, scheduling, keys, data: None, is_local: true }
+        Self { name, arity, summary, access, roles, scheduling, keys, data: None, is_local: true }
     }
 
     pub const fn keys(self, first: i8, last: i8, step: i8) -> Self {
@@ -127,6 +144,11 @@ impl Command {
 
     pub fn may_write(&self) -> bool {
         self.access == DataAccess::Write
+    }
+
+    /// Returns `None` if the command needs no authentication.
+    pub fn required_roles(&self) -> Option<&'static [Role]> {
+        if self.may_write() { Some(&[Role::Read, Role::Write]) } else { self.roles }
     }
 
     pub fn may_wait(&self, words: &[Bytes]) -> bool {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::hash::{Hash, HashWriter};
 use crate::args::Args;
-use crate::commands::keys::{TimeFormat, invalid_expire_time};
+use crate::commands::time_format::{TimeFormat, invalid_expire_time};
 use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::reply::Reply;

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use self::expiry::{expire, show_expiry};
 use self::hash::{Field, Hash};
-use super::keys::TimeFormat;
 use super::sampling::SampleSize;
 use super::scan::{ScanOptions, scan_reply, scan_tree};
+use super::time_format::TimeFormat;
 use crate::args::Args;
 use crate::context::{Command, Context};
 use crate::error::{CommandError, NOT_A_FLOAT, Result};

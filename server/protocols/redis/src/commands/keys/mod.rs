@@ -7,13 +7,12 @@ mod object;
 
 use bytes::Bytes;
 
+use super::time_format::TimeFormat::{Milliseconds, Seconds, UnixMilliseconds, UnixSeconds};
 use crate::args::Args;
 use crate::context::{Command, Context, Scheduling, list_subcommands};
 use crate::error::{CommandError, NO_SUCH_KEY, Result, SYNTAX};
 use crate::reply::Reply;
 use crate::storage::{DATABASES, Database};
-use TimeFormat::{Milliseconds, Seconds, UnixMilliseconds, UnixSeconds};
-pub(super) use expiry::{TimeFormat, invalid_expire_time};
 use expiry::{expire, persist, ttl};
 
 pub const COMMANDS: &[Command] = &[

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::keys::TimeFormat;
+use super::time_format::TimeFormat;
 use crate::args::{Args, index_range};
 use crate::context::{Command, Context};
 use crate::error::{CommandError, NOT_A_FLOAT, NOT_AN_INTEGER, Result};

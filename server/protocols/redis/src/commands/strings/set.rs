@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::checked_length;
 use crate::args::Args;
-use crate::commands::keys::{TimeFormat, invalid_expire_time};
+use crate::commands::time_format::{TimeFormat, invalid_expire_time};
 use crate::context::Context;
 use crate::error::{NOT_AN_INTEGER, Result, SYNTAX};
 use crate::number::parse_integer;

@@ -1,13 +1,10 @@
 //! `CONFIG`. A change concerns only this node, and lasts until the node restarts. The exception is
 //! `notify-keyspace-events`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicI64;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 
 use super::help_command;
 use crate::args::Args;
@@ -131,39 +128,6 @@ const PARAMETERS: &[(&[&str], Kind)] = &[
         },
     ),
 ];
-
-pub struct Parameters {
-    slow_log_micros: AtomicI64,
-    slow_log_entries: AtomicI64,
-    idle_seconds: AtomicI64,
-    ignored: Mutex<BTreeMap<&'static [&'static str], i64>>,
-}
-
-impl Default for Parameters {
-    fn default() -> Self {
-        Self {
-            slow_log_micros: AtomicI64::new(10_000),
-            slow_log_entries: AtomicI64::new(128),
-            idle_seconds: AtomicI64::new(0),
-            ignored: Mutex::default(),
-        }
-    }
-}
-
-impl Parameters {
-    pub fn slow_log_threshold(&self) -> Option<Duration> {
-        self.slow_log_micros.load(Relaxed).try_into().ok().map(Duration::from_micros)
-    }
-
-    pub fn slow_log_entries(&self) -> usize {
-        self.slow_log_entries.load(Relaxed).try_into().unwrap_or(usize::MAX)
-    }
-
-    pub fn idle_timeout(&self) -> Option<Duration> {
-        Some(Duration::from_secs(self.idle_seconds.load(Relaxed).unsigned_abs()))
-            .filter(|idle| !idle.is_zero())
-    }
-}
 
 fn get(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
     let patterns = args.rest();

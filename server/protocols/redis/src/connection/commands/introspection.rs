@@ -8,7 +8,6 @@ use elastickv_store::Role;
 
 use super::{COMMAND_TABLE, all_commands, help_command};
 use crate::args::Args;
-use crate::connection::access::required_roles;
 use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::context::{Command, DataAccess, KeyPositions, Scheduling};
 use crate::error::{CommandError, Result, SYNTAX, quote};
@@ -77,7 +76,7 @@ pub fn categories((family, command): TableRow) -> impl Iterator<Item = &'static 
 }
 
 fn flags(command: &Command) -> impl Iterator<Item = &'static str> + use<> {
-    let roles = required_roles(command);
+    let roles = command.required_roles();
     let all = [
         ("write", command.access == DataAccess::Write),
         ("readonly", command.access == DataAccess::Read),

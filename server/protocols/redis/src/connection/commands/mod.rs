@@ -2,18 +2,18 @@
 //!
 //! This module also joins them with the commands of the leader in one table.
 
-pub mod acl;
-pub mod auth;
-pub mod client;
-pub mod cluster;
-pub mod config;
-pub mod info;
-pub mod introspection;
-pub mod pubsub;
-pub mod sentinel;
-pub mod slow_log;
-pub mod transaction;
-pub mod utility;
+mod acl;
+mod auth;
+mod client;
+mod cluster;
+mod config;
+mod info;
+mod introspection;
+mod pubsub;
+mod sentinel;
+mod slow_log;
+mod transaction;
+mod utility;
 
 use crate::context::{Command, CommandTable};
 use crate::{commands, scripting};

@@ -1,6 +1,5 @@
 //! `MULTI`, `EXEC` and `WATCH`. The connection queues the commands, and sends them to the leader as one request.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -11,9 +10,10 @@ use super::utility::parse_database;
 use super::{COMMAND_TABLE, session_handler};
 use crate::args::Args;
 use crate::connection::codec::{MAX_REQUEST_BYTES, memory_of};
-use crate::connection::dispatch::call_kind;
+use crate::connection::requests::call_kind;
+use crate::connection::transaction::{QueuedCommands, Watches};
 use crate::connection::{Session, SessionCommand, SessionHandler};
-use crate::context::{Command, DataAccess};
+use crate::context::Command;
 use crate::error::{CommandError, Result};
 use crate::executor::{Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
 use crate::grants;
@@ -52,71 +52,6 @@ pub const COMMANDS: &[SessionCommand] = &[
     SessionCommand::new("unwatch", 1, SessionHandler::new(unwatch), "Forget all watched keys"),
 ];
 
-#[derive(Default)]
-pub struct QueuedCommands {
-    commands: Vec<(&'static Command, Vec<Bytes>)>,
-    bytes: usize,
-    has_failed: bool,
-}
-
-impl QueuedCommands {
-    pub fn len(&self) -> usize {
-        self.commands.len()
-    }
-
-    pub fn memory(&self) -> usize {
-        self.bytes
-    }
-
-    pub fn push(&mut self, command: &'static Command, words: Vec<Bytes>) -> Result<()> {
-        if self.has_failed {
-            return Ok(());
-        }
-        self.bytes += memory_of(&words);
-        if self.bytes > MAX_REQUEST_BYTES {
-            return Err(CommandError::fixed("ERR the transaction is larger than 32 MiB"));
-        }
-        self.commands.push((command, words));
-        Ok(())
-    }
-
-    /// Makes `EXEC` fail.
-    pub fn fail(&mut self) {
-        *self = Self { has_failed: true, ..Self::default() };
-    }
-
-    pub fn only_reads(&self) -> bool {
-        self.commands.iter().all(|(command, _)| command.access == DataAccess::Read)
-    }
-
-    /// The commands that run on the leader.
-    fn data_commands(&self) -> impl Iterator<Item = &(&'static Command, Vec<Bytes>)> {
-        self.commands.iter().filter(|(command, _)| command.data.is_some())
-    }
-}
-
-#[derive(Default)]
-pub struct Watches {
-    /// By database and key.
-    keys: BTreeMap<(u32, Bytes), WatchedKey>,
-    bytes: usize,
-    /// A `WATCH` has failed. The client may have sent its transaction already, so `EXEC` must not run that transaction.
-    is_incomplete: bool,
-}
-
-impl Watches {
-    pub fn memory(&self) -> usize {
-        self.bytes
-    }
-
-    fn add(&mut self, watched: WatchedKey) {
-        self.keys.entry((watched.database, watched.key.clone())).or_insert_with(|| {
-            self.bytes += watched.key.len() + size_of::<WatchedKey>();
-            watched
-        });
-    }
-}
-
 fn multi(session: &mut Session, _: &mut Args<'_>) -> Result<Reply> {
     if session.transaction.is_some() {
         return Err(CommandError::fixed("ERR MULTI calls can not be nested"));
@@ -145,7 +80,7 @@ async fn watch(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
 }
 
 async fn add_watches(session: &mut Session, keys: &[Bytes]) -> Result<()> {
-    if session.watches.bytes + memory_of(keys) > MAX_WATCHED_BYTES {
+    if session.watches.memory() + memory_of(keys) > MAX_WATCHED_BYTES {
         return Err(CommandError::fixed("ERR the watched keys are larger than 4 MiB"));
     }
     let permissions = session.access.permissions();
