@@ -14,7 +14,7 @@ const { chromium } = require("playwright-core");
 
 const [link, scale, screenshots] = process.argv.slice(2);
 const FAILURE_SHOWN_MS = 5000;
-const LOOKS = [["light", 1360], ["dark", 390], ...(scale === "full" ? [["dark", 1360], ["light", 390]] : [])];
+const LOOKS = [["light", 1360], ...(scale === "full" ? [["dark", 390], ["dark", 1360], ["light", 390]] : [])];
 const PAGES = {
   overview: "",
   encryption: "encryption",
@@ -190,7 +190,7 @@ async function journey(context) {
   page.on("console", (message) => /Content.Security.Policy/i.test(message.text()) && problems.push(message.text()));
   await page.goto(link);
   base = page.url();
-  await inspectAllPages("empty");
+  if (scale === "full") await inspectAllPages("empty");
 
   await ask("start the load");
   await encryptAndReplaceKeys();

@@ -96,85 +96,85 @@ fn control_with_a_long_ceiling_values_expire_early() -> Result<()> {
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_a_node_that_trusts_its_fast_clock_expires_values_early() -> Result<()> {
     control("majority-clock", "wrong-clock,leadership-transfer", &["early expiry"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_a_node_that_ignores_its_possible_lag_writes_values_that_expire_early() -> Result<()> {
     control("possible-lag", "wrong-clock,crash,crash-of-all", &["early expiry"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_a_deposed_leader_with_a_lease_aborts_half_of_a_transaction() -> Result<()> {
     control("status-without-lease", "slow-clock,slow-link", &["half of a transaction", "wrong total"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_the_ownership_check_a_move_loses_writes() -> Result<()> {
     control("range-ownership", "leadership-transfer", &["lost append", "lost transaction"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_the_transaction_record_half_of_a_transaction_is_lost() -> Result<()> {
     control("transaction-record", "crash", &["half of a transaction"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_the_recovery_of_staged_transactions_a_commit_is_lost() -> Result<()> {
     control("staged-recovery", "crash", &["lost transaction"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_read_validation_updates_are_lost() -> Result<()> {
     control("read-validation", "slow-link", &["lost append", "wrong total"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_request_ids_repeated_writes_are_applied_twice() -> Result<()> {
     control("sessions", "slow-link", &["duplicate append"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_leader_confirmation_reads_are_stale() -> Result<()> {
     control("fresh-reads", "isolation", &["not linearizable", "real-time cycle", "lost append"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_locks_the_total_changes() -> Result<()> {
     control("locks", "slow-link", &["wrong total"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_the_fence_a_delayed_pop_loses_a_push() -> Result<()> {
     control_with("--clients=adapters", "repeat-fence", "cut-link", &["lost RPUSH"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_stored_responses_adapters_repeat_writes() -> Result<()> {
     control_with("--clients=adapters", "stored-responses", "crash,cut-link", &["duplicate"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_an_executor_that_ignores_prepared_keys_reads_stale_data() -> Result<()> {
     control_with("--clients=adapters", "prepared-keys", "slow-link", &["cycle", "lost append"])
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn controls_without_the_rules_of_queues_messages_are_lost_repeated_or_reordered() -> Result<()> {
     [
         ("queue-dead-letters", "lost message"),
@@ -188,7 +188,7 @@ fn controls_without_the_rules_of_queues_messages_are_lost_repeated_or_reordered(
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 fn control_without_the_conditions_of_objects_writes_are_lost() -> Result<()> {
     control_with("--clients=s3", "object-conditions", "slow-link", &["lost append"])
 }

@@ -35,6 +35,7 @@ fn demo(temporary: &Path, arguments: &[&str]) -> Result<Command> {
 
 /// After Ctrl-C, the demo removes everything. After a kill, its directory remains, but no process may remain.
 #[tokio::test]
+#[ignore = "gate: real processes"]
 async fn an_interrupted_or_killed_demo_leaves_no_processes() -> Result<()> {
     let server = workspace::testing_server()?;
     let server = server.to_string_lossy();
@@ -69,6 +70,7 @@ async fn an_interrupted_or_killed_demo_leaves_no_processes() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "gate: real processes"]
 async fn the_quick_demo_matches_its_transcript() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let scratch = Scratch::new("demo-reported")?;
@@ -83,6 +85,7 @@ async fn the_quick_demo_matches_its_transcript() -> Result<()> {
 
 /// With `--pause`, the demo waits for the Enter key before each stage.
 #[tokio::test]
+#[ignore = "gate: real processes"]
 async fn a_demo_with_pauses_waits_for_the_enter_key() -> Result<()> {
     let (scratch, home) = (Scratch::new("demo-paused")?, Scratch::new("demo-presenter")?);
     let mut operator = Operator::at(home.path())?;

@@ -14,7 +14,7 @@ use elastickv_tests::workspace;
 const TESTING_FLAGS: [&str; 3] = ["losing-ignoring-sync", "testing-file-layer", "testing-points-dir"];
 
 #[test]
-#[ignore = "release: calls cargo"]
+#[ignore = "gate: calls cargo"]
 fn the_released_server_contains_no_test_code() -> Result<()> {
     let points = Failpoint::ALL.iter().map(|point| point.name());
     let hooks = [
@@ -38,7 +38,7 @@ fn the_released_server_contains_no_test_code() -> Result<()> {
 }
 
 #[test]
-#[ignore = "release: calls cargo"]
+#[ignore = "gate: calls cargo"]
 fn the_released_server_has_no_test_flags() -> Result<()> {
     let output =
         Command::new(workspace::plain_server()?).args(["--testing-file-layer", "losing"]).output()?;

@@ -40,6 +40,7 @@ fn config(label: &str) -> ClusterConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_backup_has_all_keys_of_a_transaction() -> Result<()> {
     let cluster = start_with_data_group(config("whole-transactions")).await?;
     for round in 0..3 {
@@ -50,6 +51,7 @@ async fn a_backup_has_all_keys_of_a_transaction() -> Result<()> {
 
 /// A group asks for a missing outcome after a short time. The backup must come first, so the test may need some rounds.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_a_backup_that_ignores_prepared_transactions_has_half_of_one() -> Result<()> {
     let config = config("half-transactions").setting("testing-without", "backup-after-prepared");
     let cluster = start_with_data_group(config).await?;

@@ -64,6 +64,7 @@ async fn write_secrets(cluster: &Cluster) -> Result<Canary> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn every_damaged_object_is_refused_by_name_and_no_object_reveals_data() -> Result<()> {
     let config = ClusterConfig::on_tmpfs("damaged-backups").nodes(1).with_redis().with_dynamodb();
     let cluster = start_with_data_group(config).await?;
@@ -112,6 +113,7 @@ async fn every_damaged_object_is_refused_by_name_and_no_object_reveals_data() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_a_backup_without_encryption_reveals_data_and_is_not_trusted() -> Result<()> {
     let config = ClusterConfig::on_tmpfs("plain-backups").nodes(1).with_redis().with_dynamodb().encrypted();
     let cluster = config.start().await?;
@@ -136,6 +138,7 @@ async fn control_a_backup_without_encryption_reveals_data_and_is_not_trusted() -
 
 /// Its timestamp would move the clocks of the cluster, and its key might be known to an attacker.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_planted_unfinished_backup_is_not_continued() -> Result<()> {
     let cluster = start_with_data_group(ClusterConfig::on_tmpfs("planted-backup").nodes(1)).await?;
     let location = Location::Directory(cluster.scratch().join("backups"));

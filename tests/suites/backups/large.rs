@@ -12,7 +12,7 @@ use super::{YES, content, number, run_on};
 const DISK_MIB: u64 = 64;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs root"]
+#[ignore = "release: needs root"]
 async fn three_times_the_size_of_a_disk_is_restored_onto_new_nodes() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     let (replicas, nodes) = scale::pick((1, 12), (3, 36));

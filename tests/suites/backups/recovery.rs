@@ -139,7 +139,7 @@ async fn two_of_three_voters_are_lost() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_removed_members_that_keep_replicating_accept_writes() -> Result<()> {
     let config = ClusterConfig::for_ranges("old-voters").setting("testing-without", "removed-node-stops");
     let (cluster, has_accepted) = lose_two_voters(config).await?;

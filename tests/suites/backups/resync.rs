@@ -186,6 +186,7 @@ impl SidecarLoss {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_lost_or_damaged_sidecar_can_be_recreated() -> Result<()> {
     let (cluster, index) = encrypted_cluster("resync").await?;
     let node = cluster.node(index);
@@ -231,6 +232,7 @@ async fn a_lost_or_damaged_sidecar_can_be_recreated() -> Result<()> {
 /// keys back when it replays the log. It must also find out which epochs it has used with these keys. The node must get
 /// these epochs from the registry of writers or from the other members.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Result<()> {
     let (cluster, index) = encrypted_cluster("resync-older-table").await?;
     let node = cluster.node(index);
@@ -265,6 +267,7 @@ async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Res
 /// Control run: the node loses its sidecar, and the new sidecar gets the epochs of the leader. The leader's epochs are
 /// lower, so the node has already used them. The test must therefore find repeated nonces.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_copying_the_epochs_of_the_leader_repeats_nonces() -> Result<()> {
     let (cluster, index) = encrypted_cluster("copied-epochs").await?;
     let node = cluster.node(index);

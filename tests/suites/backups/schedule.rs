@@ -38,6 +38,7 @@ async fn write_values(cluster: &Cluster, numbers: impl Iterator<Item = usize>) -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn an_increment_has_only_the_changes() -> Result<()> {
     let cluster = start_with_data_group(one_node("increments")).await?;
     let dir = cluster.scratch().join("backups");
@@ -62,6 +63,7 @@ fn ids(list: &Value) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn retention_deletes_old_backups_but_never_the_last_good_one() -> Result<()> {
     let cluster = start_with_data_group(one_node("retention")).await?;
     let dir = cluster.scratch().join("backups");
@@ -102,6 +104,7 @@ async fn is_collected(cluster: &Cluster, at: u64) -> Result<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn garbage_collection_waits_for_a_target_that_is_down_only_up_to_a_limit() -> Result<()> {
     let cluster = start_with_data_group(one_node("target-down").setting("gc-retention", "1s")).await?;
     let (mount, aside) = (cluster.scratch().join("mount"), cluster.scratch().join("aside"));
@@ -157,6 +160,7 @@ async fn garbage_collection_waits_for_a_target_that_is_down_only_up_to_a_limit()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn the_old_kek_is_needed_until_its_last_backup_is_deleted() -> Result<()> {
     let cluster = start_with_data_group(one_node("backup-keks")).await?;
     put(&cluster, "z", "old").await?;

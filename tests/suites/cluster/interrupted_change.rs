@@ -10,6 +10,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use crate::cluster::common::rejected;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_membership_change_is_completed_without_its_client() -> Result<()> {
     let (cluster, leader, removed, remaining) = start_removal("given-up").await?;
     check_changes_rejected(&cluster, leader, remaining).await?;
@@ -19,6 +20,7 @@ async fn a_membership_change_is_completed_without_its_client() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_membership_change_is_completed_by_the_next_leader() -> Result<()> {
     let (cluster, leader, removed, remaining) = start_removal("leader-gone").await?;
     cluster.kill(&[leader])?;

@@ -23,16 +23,19 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_partitioned_leader_rejects_requests_and_rejoins_as_a_follower() -> Result<()> {
     partition_and_heal("cut-off", LinkState::Silent).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_leader_whose_connections_are_reset_rejects_requests() -> Result<()> {
     partition_and_heal("reset", LinkState::Reset).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_leader_that_receives_no_messages_rejects_requests() -> Result<()> {
     let config = ClusterConfig::new("deaf").encrypted().with_links();
     let cluster = config.election_timeout(ELECTION_TIMEOUT).start().await?;
@@ -150,6 +153,7 @@ async fn check_leader_unchanged(cluster: &Cluster, leader: NodeIndex, term: u64)
 
 /// A disconnected leader must not report its keys, because the new leader may have replaced them.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_disconnected_former_leader_does_not_report_its_keys() -> Result<()> {
     let config = ClusterConfig::new("old-keys").encrypted().with_links();
     let cluster = config.election_timeout(ELECTION_TIMEOUT).start().await?;

@@ -30,6 +30,7 @@ async fn acknowledged_writes_survive_kills() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn acknowledged_writes_survive_the_loss_of_unsynced_data() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::new("loss").file_layer(FileLayer::Losing);
@@ -39,6 +40,7 @@ async fn acknowledged_writes_survive_the_loss_of_unsynced_data() -> Result<()> {
 /// Shows that the previous test can detect lost data. Without syncs, data must be lost. The test kills all nodes,
 /// because a single killed node could lose its identity file. The other nodes would then reject that node.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_syncs_acknowledged_writes_are_lost() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::new("control").file_layer(FileLayer::LosingIgnoringSync).start().await?;

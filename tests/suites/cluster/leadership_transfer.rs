@@ -9,6 +9,7 @@ use crate::cluster::common::put;
 const TRANSFERS: u64 = 9;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn each_leadership_transfer_needs_one_election() -> Result<()> {
     let cluster = ClusterConfig::new("transfer").start().await?;
     let mut leader = cluster.leader(TIMEOUT).await?;

@@ -60,7 +60,7 @@ async fn fifty_clients_lose_no_update_although_lock_holders_are_paused_and_kille
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_without_the_fencing_token_a_paused_holder_overwrites_an_update() -> Result<()> {
     let cluster = ClusterConfig::new("lock-control").nodes(1).start().await?;
     let counter = compete(&cluster, &[Some("STOP")], "off").await?;
@@ -102,6 +102,7 @@ fn results(cluster: &Cluster) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn the_command_keeps_its_output_and_exit_status_and_the_lock_is_always_released() -> Result<()> {
     let cluster = ClusterConfig::new("lock-command").nodes(1).start().await?;
     let run = async |command: &[&str]| {
@@ -118,6 +119,7 @@ async fn the_command_keeps_its_output_and_exit_status_and_the_lock_is_always_rel
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn the_lease_is_renewed_and_a_failed_renewal_stops_the_command() -> Result<()> {
     let cluster = ClusterConfig::new("lock-renewal").nodes(1).start().await?;
     let node = &cluster.nodes()[0];

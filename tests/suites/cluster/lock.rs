@@ -19,6 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_micros(100);
 /// of other users. The node must also hold the directory lock until its process has ended. Otherwise, the next process
 /// could start while threads of the old process are still writing.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_data_directory_is_private_and_locked_until_the_process_has_ended() -> Result<()> {
     let config = ClusterConfig::new("lock").nodes(1).encrypted().setting("snapshot-entries", WRITES / 2);
     let cluster = config.prepare().await?;

@@ -37,6 +37,7 @@ fn reasons(errors: &[pb::KeyError]) -> Vec<(&str, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn locks_block_other_writes_until_commit_or_rollback() -> Result<()> {
     let cluster = ClusterConfig::new("locking").start().await?;
     let client = follower(&cluster).await?.client();
@@ -147,6 +148,7 @@ async fn check_expired_locks(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn locks_survive_restarts_and_are_part_of_snapshots() -> Result<()> {
     let cluster = ClusterConfig::new("locks-kept").setting("keep-log-entries", 0).start().await?;
     let client = follower(&cluster).await?.client();
@@ -175,6 +177,7 @@ async fn locks_survive_restarts_and_are_part_of_snapshots() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn invalid_lock_requests_are_rejected() -> Result<()> {
     let cluster = ClusterConfig::new("locking-limits").nodes(1).start().await?;
     let client = cluster.nodes()[0].client();
@@ -209,6 +212,7 @@ fn many_pairs(count: usize) -> Vec<pb::Kv> {
 
 /// Clients of the published RPCs expect the complete result in one response.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_scan_without_paging_is_complete_or_rejected() -> Result<()> {
     let cluster = ClusterConfig::new("plain-scans").start().await?;
     let client = follower(&cluster).await?.client();

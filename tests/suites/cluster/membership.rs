@@ -40,6 +40,7 @@ async fn is_member(cluster: &Cluster, via: NodeIndex, node: NodeIndex) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_rejected_membership_change_has_no_effect_on_the_new_node() -> Result<()> {
     let mut cluster = ClusterConfig::new("refused-change").nodes(1).start().await?;
     let leader = cluster.leader(TIMEOUT).await?;
@@ -84,6 +85,7 @@ async fn check_no_second_cluster(cluster: &Cluster, founder: NodeIndex) -> Resul
 /// A member leaves the list of members as soon as its removal is in the log. But its name is recorded as removed only
 /// when the entry is applied. Between these two moments, a new leader could mistake the removed member for a new node.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     let mut cluster = ClusterConfig::new("lagging-leader").start().await?;
     let founders = cluster.node_indexes();

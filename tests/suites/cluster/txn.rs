@@ -169,6 +169,7 @@ async fn an_expired_value_is_readable_only_at_earlier_timestamps(client: &Client
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn reads_at_a_timestamp_are_repeatable_on_every_node() -> Result<()> {
     let cluster = ClusterConfig::new("txn-moments").start().await?;
     let follower = follower(&cluster).await?;
@@ -221,6 +222,7 @@ async fn reads_at_a_timestamp_are_repeatable_on_every_node() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn reads_below_the_oldest_readable_timestamp_are_rejected() -> Result<()> {
     let cluster = ClusterConfig::new("txn-compacted").setting("gc-retention", "1s").start().await?;
     let client = follower(&cluster).await?.client();
@@ -290,6 +292,7 @@ async fn all_pages_of_a_scan_have_the_same_timestamp(client: &Client) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn requests_with_the_same_id_are_idempotent() -> Result<()> {
     let cluster = ClusterConfig::new("txn-repeated").start().await?;
     let leader = cluster.leader(TIMEOUT).await?;
@@ -375,6 +378,7 @@ async fn a_large_range_is_deleted_in_pages(client: &Client) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn timestamps_are_unique_and_monotonic_across_leaders() -> Result<()> {
     let cluster = ClusterConfig::new("txn-timestamps").start().await?;
     let mut last = 0;
@@ -398,6 +402,7 @@ async fn timestamps_are_unique_and_monotonic_across_leaders() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn the_error_for_an_exceeded_limit_contains_the_limit_and_the_actual_value() -> Result<()> {
     let cluster = ClusterConfig::new("txn-limits").nodes(1).start().await?;
     let client = cluster.nodes()[0].client();

@@ -194,6 +194,7 @@ async fn stalled_readers_need_little_memory_and_miss_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_watch_that_starts_too_far_back_fails_and_names_the_oldest_readable_timestamp() -> Result<()> {
     let cluster = ClusterConfig::new("watch-old").nodes(1).setting("gc-retention", "1s").start().await?;
     let client = cluster.nodes()[0].client();
@@ -206,6 +207,7 @@ async fn a_watch_that_starts_too_far_back_fails_and_names_the_oldest_readable_ti
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_watch_on_a_follower_ends_during_a_partition_and_resumes_across_a_snapshot() -> Result<()> {
     let cluster =
         ClusterConfig::new("watch-follower").with_links().setting("keep-log-entries", 0).start().await?;

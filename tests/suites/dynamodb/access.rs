@@ -34,6 +34,7 @@ print(db.get_item(TableName='things', Key={'pk': {'S': 'a'}})['Item']['colour'][
 const TABLES: usize = 30;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn clients_need_tls_a_signature_and_a_role() -> Result<()> {
     let cluster = start(patient_config("dynamodb-access")).await?;
     let stalled = tokio::spawn(stall(&cluster).await?);
@@ -48,6 +49,7 @@ async fn clients_need_tls_a_signature_and_a_role() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_a_missing_signature_check_is_detected() -> Result<()> {
     let cluster = start(patient_config("dynamodb-unsigned").setting("testing-without", "signatures")).await?;
     let error = check_signatures(&cluster).await.err().context("the missing check was not detected")?;

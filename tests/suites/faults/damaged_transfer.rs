@@ -21,6 +21,7 @@ use super::snapshot_transfer::{
 const DATA_MIB: u64 = 12;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn damaged_snapshots_are_neither_sent_nor_installed() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let large_data = LargeData::of_mib(DATA_MIB);

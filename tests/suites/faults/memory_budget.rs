@@ -100,7 +100,7 @@ async fn readers_cannot_exhaust_memory_or_block_other_clients() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_without_the_budget_readers_exhaust_memory() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = config("no-memory-budget").nodes(1).election_timeout(Duration::from_secs(1));

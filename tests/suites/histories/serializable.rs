@@ -13,6 +13,7 @@ use elastickv_tests::{scale, test_slots};
 use crate::histories::run::{HistoryRun, SEED};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let run =
@@ -25,7 +26,7 @@ async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_without_the_ceiling_a_clock_jump_hides_writes() -> Result<()> {
     let any_of = [DecreasingTimestamp, LostAppend, NotLinearizable, RealTimeCycle, WrongTotal];
     let _slot = test_slots::acquire().await?;

@@ -68,6 +68,7 @@ fn batch(client: u32, begun: Duration, ended: Duration, first: u64, count: u32) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn timestamps_are_monotonic_across_leader_changes_and_clock_jumps() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (cluster, findings) = change_leaders(ClusterConfig::new("rising")).await?;
@@ -77,7 +78,7 @@ async fn timestamps_are_monotonic_across_leader_changes_and_clock_jumps() -> Res
 
 /// Control run: without the ceiling (the replicated upper limit of timestamps), timestamps follow the wall clock.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_without_the_ceiling_timestamps_go_backwards() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::new("falling").setting("testing-without", "ceiling");

@@ -10,6 +10,7 @@ use crate::keys::common::rolling_restart;
 const VALUE_BYTES: usize = 100_000;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn without_compression_old_and_new_values_keep_their_length() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("compression").nodes(1).encrypted().start().await?;
     cluster.encrypt().await?;

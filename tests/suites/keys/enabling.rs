@@ -32,6 +32,7 @@ async fn stages(cluster: &Cluster) -> Result<Vec<Name>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn rows_and_log_entries_are_encrypted_after_their_cutovers() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("encrypt-rows").encrypted().start().await?;
     put(&cluster, "before", PLAINTEXT).await?;
@@ -97,6 +98,7 @@ async fn lock(cluster: &Cluster, ttl_ms: u64, keys: &[&'static str], value: &'st
 
 /// The value of a locked key is written to the store and the Raft log before the transaction commits.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn the_values_in_transaction_locks_are_encrypted() -> Result<()> {
     const LOCK_TTL_MS: u64 = 600_000;
     let cluster =
@@ -143,6 +145,7 @@ async fn the_values_in_transaction_locks_are_encrypted() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_kek_can_be_removed_once_no_member_needs_it() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("rewrap").encrypted().start().await?;
     bootstrap_with_a_member_down(&cluster).await?;
@@ -185,6 +188,7 @@ async fn a_kek_can_be_removed_once_no_member_needs_it() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_the_check_for_the_same_kek_a_rewrap_uses_the_old_one() -> Result<()> {
     let config = ClusterConfig::on_tmpfs("no-same-kek").setting("testing-without", "same-kek");
     let cluster = config.encrypted().start().await?;

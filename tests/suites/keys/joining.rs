@@ -70,6 +70,7 @@ async fn encrypt_after_admission_check(cluster: &mut Cluster, leader: NodeIndex)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_new_node_needs_the_kek_and_encrypts_even_its_first_row() -> Result<()> {
     let mut cluster =
         ClusterConfig::on_tmpfs("join-encrypted").encrypted().with_fault_points().start().await?;

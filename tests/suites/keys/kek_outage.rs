@@ -182,6 +182,7 @@ async fn keys_are_rotated_and_rewrapped_despite_a_kek_outage_at_any_call() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // `hang 1` blocks the second KEK call, in which a follower unwraps its first key. `hang 3` blocks the fourth call:

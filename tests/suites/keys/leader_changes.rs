@@ -100,6 +100,7 @@ async fn all_failures() -> Result<Vec<NodeFailure>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_new_leader_applies_the_cutover_before_it_proposes() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("late-marker").encrypted().with_fault_points().start().await?;
     let found = write_to_lagging_leader(&cluster, TIMEOUT).await?;
@@ -108,6 +109,7 @@ async fn a_new_leader_applies_the_cutover_before_it_proposes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_the_readiness_wait_a_new_leader_writes_plaintext() -> Result<()> {
     let config = ClusterConfig::on_tmpfs("no-readiness").setting("testing-without", "leader-readiness");
     let cluster = config.encrypted().with_fault_points().start().await?;
@@ -118,6 +120,7 @@ async fn control_without_the_readiness_wait_a_new_leader_writes_plaintext() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_the_cutover_never_completes_if_its_own_entry_must_be_encrypted() -> Result<()> {
     let config = ClusterConfig::on_tmpfs("not-strictly").setting("testing-without", "strictly-above");
     let cluster = config.encrypted().with_fault_points().start().await?;
@@ -225,6 +228,7 @@ async fn write_canary(via: &Node, number: usize, canary: &Canary, rejected: &Ato
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_plaintext_entry_after_the_cutover_is_encrypted_and_proposed_again() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let running = ClusterUnderLoad::start_with_transactions("forced-clear", nemesis::seed()).await?;
@@ -257,6 +261,7 @@ async fn a_plaintext_entry_after_the_cutover_is_encrypted_and_proposed_again() -
 /// A client may read while the leader proposes a rejected entry again. The entry must then get a new timestamp. With
 /// its old timestamp, the write could appear before that read and change its result.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_write_that_is_proposed_again_gets_a_timestamp_after_concurrent_reads() -> Result<()> {
     // Use a single node, so that timestamps follow the clock of this machine. A leader change would move them ahead.
     let cluster =

@@ -32,6 +32,7 @@ async fn write_after_restarts(config: ClusterConfig) -> Result<(Cluster, NonceRe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn repeated_nonces_are_detected() -> Result<()> {
     let (cluster, report) = write_after_restarts(ClusterConfig::on_tmpfs("nonces")).await?;
     // Each write needs two nonces: one for its row and one for its log entry.

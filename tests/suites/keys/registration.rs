@@ -28,6 +28,7 @@ async fn encrypted_cluster(label: &str) -> Result<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_node_registers_before_it_serves_and_a_full_restart_does_not_deadlock() -> Result<()> {
     let cluster = encrypted_cluster("register").await?;
     let index = any_follower(&cluster).await?;
@@ -80,6 +81,7 @@ async fn check_registration_by_the_next_leader(cluster: &Cluster) -> Result<()> 
 /// During the rebuild, the node applies entries from before the first keys existed. At that time, its sidecar already
 /// contains the keys.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_lost_encrypted_store_is_rebuilt_from_the_log() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("rebuilt-store").nodes(1).encrypted().start().await?;
     let index = cluster.node_indexes()[0];
@@ -98,6 +100,7 @@ async fn a_lost_encrypted_store_is_rebuilt_from_the_log() -> Result<()> {
 /// A rotation does not need a node that is down. When the node is back, it receives the new key through the log. It
 /// registers as a writer before it encrypts with the key.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_node_registers_for_keys_that_were_created_while_it_was_down() -> Result<()> {
     let cluster = encrypted_cluster("late-key").await?;
     let index = any_follower(&cluster).await?;
@@ -181,6 +184,7 @@ async fn check_exhausted_epochs(cluster: &Cluster, index: NodeIndex) -> Result<(
 /// Restart all nodes with `--rotate-on-startup`, and restart the leader last. Followers serve requests immediately and
 /// remember that a rotation was requested. When one of them becomes the leader, it rotates the keys.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_rolling_restart_can_rotate_the_keys() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("rotate-at-start").encrypted().start().await?;
     leader_client(&cluster).await?.enable_storage().await?;

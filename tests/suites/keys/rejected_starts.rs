@@ -50,6 +50,7 @@ async fn check_refused(cluster: &Cluster, name: &str) -> Result<String> {
 /// Start a node that has all problems, and fix them one at a time. The errors must report the problems in a fixed
 /// order.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn startup_checks_run_in_a_fixed_order() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("refusal-order").await?;
     let good = directory.sidecar()?;
@@ -106,6 +107,7 @@ async fn startup_checks_run_in_a_fixed_order() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn restored_parts_of_a_directory_are_rejected() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("put-back").await?;
     let parts = [directory.sidecar_path(), directory.log_mark_path()];
@@ -129,6 +131,7 @@ async fn restored_parts_of_a_directory_are_rejected() -> Result<()> {
 
 /// A lost store is rebuilt from the log, and the sidecar remains valid.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_lost_store_is_rebuilt_and_the_node_still_requires_the_encryption_flags() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("store-gone").await?;
     cluster.nodes()[0].remove_state()?;
@@ -142,6 +145,7 @@ async fn a_lost_store_is_rebuilt_and_the_node_still_requires_the_encryption_flag
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_node_with_exhausted_epochs_starts_only_with_the_override_flag() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("exhausted").await?;
     let mut sidecar = directory.sidecar()?;
@@ -176,6 +180,7 @@ async fn a_node_with_exhausted_epochs_starts_only_with_the_override_flag() -> Re
 
 /// The node uses the previous KEK as long as any key is still wrapped with that KEK.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn the_previous_kek_unwraps_older_keys() -> Result<()> {
     let (cluster, _directory) = cluster_with_keys("previous-kek").await?;
     let newer = cluster.scratch().join("newer.bin");

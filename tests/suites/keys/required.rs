@@ -37,6 +37,7 @@ async fn start_with_wrong_kek(config: ClusterConfig) -> Result<(Cluster, bool)> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn no_write_is_accepted_before_encryption_is_enabled() -> Result<()> {
     let (cluster, is_accepted) = start_with_wrong_kek(ClusterConfig::on_tmpfs("required")).await?;
     ensure!(!is_accepted, "a write was accepted without encryption");
@@ -53,6 +54,7 @@ async fn no_write_is_accepted_before_encryption_is_enabled() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_an_early_write_is_detected() -> Result<()> {
     let config =
         ClusterConfig::on_tmpfs("required-control").setting("testing-without", "required-encryption");

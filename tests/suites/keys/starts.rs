@@ -11,6 +11,7 @@ use crate::keys::data_directory::DataDirectory;
 const CANARY: &str = "a-canary-that-is-looked-for-in-files";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_node_without_keys_writes_load_marks_but_no_sidecar() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("marks").nodes(1).encrypted().start().await?;
     let node = &cluster.nodes()[0];
@@ -31,6 +32,7 @@ async fn a_node_without_keys_writes_load_marks_but_no_sidecar() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_kek_is_erased_from_the_environment() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("variable").nodes(1).encrypted().traceable().prepare().await?;
     let node = &cluster.nodes()[0];
@@ -47,6 +49,7 @@ async fn a_kek_is_erased_from_the_environment() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_node_with_keys_uses_a_new_epoch_at_each_startup() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("epochs").nodes(1).encrypted().start().await?;
     let (index, node) = (cluster.node_indexes()[0], &cluster.nodes()[0]);

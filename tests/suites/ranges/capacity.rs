@@ -163,7 +163,7 @@ impl SmallDisks {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs root"]
+#[ignore = "release: needs root"]
 async fn data_spreads_over_small_disks_and_follows_nodes_that_join_and_die() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (Scale { nodes, data_mib, disk_mib, ranges }, mut test) = (scale(), SmallDisks::start().await?);

@@ -25,6 +25,7 @@ async fn next_snapshot(events: &mut Streaming<pb::CatalogWatchEvent>) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn older_clients_split_list_and_watch_routes() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("routes").with_tls().start().await?;
     let index = cluster.leader(TIMEOUT).await?;
@@ -85,6 +86,7 @@ async fn check_boundaries_are_hidden_from_writers(cluster: &Cluster, leader: Nod
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn needed_members_cannot_be_removed() -> Result<()> {
     let mut cluster = ClusterConfig::on_tmpfs("members").nodes(1).start().await?;
     let first = NodeIndex(0);

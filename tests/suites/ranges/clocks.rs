@@ -93,6 +93,7 @@ async fn change_leaders(cluster: &Cluster) -> Result<Vec<&'static str>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn leader_changes_expire_nothing_early() -> Result<()> {
     let cluster = config("expiry").start().await?;
     cluster.encrypt().await?;
@@ -114,7 +115,7 @@ async fn leader_changes_expire_nothing_early() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_with_a_long_ceiling_leader_changes_expire_values_early() -> Result<()> {
     let cluster = config("early-expiry").setting("testing-without", "short-ceiling").start().await?;
     let early = change_leaders(&cluster).await?;
@@ -145,6 +146,7 @@ async fn doctor_finds(cluster: &Cluster, code: &str) -> Result<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_fast_clock_expires_nothing_and_its_node_hands_over_the_leadership() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (cluster, early) = lead_with_a_fast_clock(config("fast-clock")).await?;
@@ -161,7 +163,7 @@ async fn a_fast_clock_expires_nothing_and_its_node_hands_over_the_leadership() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_a_node_that_trusts_its_fast_clock_deletes_values_and_doctor_reports_the_damage() -> Result<()>
 {
     let _slot = test_slots::acquire().await?;

@@ -50,7 +50,7 @@ async fn wait_until_noticed(node: &Node, lost: &Node) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_without_relays_a_cut_link_stops_keys() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("no-relays").setting("testing-without", "relays");

@@ -104,6 +104,7 @@ impl CopiedGroup {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn an_old_copy_of_a_replica_is_refused_and_replaced() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::on_tmpfs("old-copies").start().await?;

@@ -18,7 +18,7 @@ const ROUNDS: usize = 50;
 const REQUESTS: usize = CLIENTS * ROUNDS * 6;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn more_nodes_share_the_requests_without_more_messages() -> Result<()> {
     let _slots = test_slots::acquire_all().await?;
     let mut messages = Vec::new();

@@ -18,6 +18,7 @@ const LIBRARY: &str = "#!lua name=colours
 redis.register_function('paint', function() return redis.call('SET', 'colour', 'red') end)";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn clients_need_tls_and_a_role() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("redis-access").nodes(1).with_tls().prepare().await?;

@@ -15,6 +15,7 @@ use crate::redis::frameworks::Framework;
 const KEYS: usize = 200;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn each_node_serves_and_lists_the_slots_that_it_leads() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (cluster, addresses) = start("redis-slots").await?;
@@ -51,7 +52,7 @@ async fn each_node_serves_and_lists_the_slots_that_it_leads() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python and Node.js"]
+#[ignore = "release: needs Python and Node.js"]
 async fn cluster_clients_run_through_a_rebalance_and_a_leader_kill() -> Result<()> {
     let (python, node) = (python::redis_environment()?, NodeJs::install("node")?);
     let _slots = test_slots::acquire_all().await?;

@@ -26,6 +26,7 @@ const CASES: &[(&str, &str, i64)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn an_expiry_is_a_conflict_only_if_the_commit_revives_the_key_or_changes_its_pages() -> Result<()> {
     // Without the ceiling, timestamps follow the wall clock. So the test decides when a key expires.
     let config = patient_config("redis-expiry").nodes(1).setting("testing-without", "ceiling");

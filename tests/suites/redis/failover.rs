@@ -32,6 +32,7 @@ async fn clients_of_a_follower_continue_after_a_failover() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_stored_responses_a_forwarded_write_is_executed_twice() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = steady_config("no-stored-responses").setting("testing-without", "stored-responses");

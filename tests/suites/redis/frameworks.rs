@@ -21,7 +21,7 @@ use crate::redis::common::patient_config;
 const PYTHON_FRAMEWORKS: [&str; 5] = ["django", "dramatiq", "huey", "celery", "rq"];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python and Node.js"]
+#[ignore = "release: needs Python and Node.js"]
 async fn no_job_is_lost_when_the_leader_is_killed() -> Result<()> {
     let python = python::redis_environment()?;
     let node = NodeJs::install("node")?;

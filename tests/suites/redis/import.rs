@@ -152,7 +152,7 @@ async fn compare(source: &mut Connection, target: &mut Connection) -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Redis"]
+#[ignore = "release: needs Redis"]
 async fn an_import_copies_the_streams_of_redis_8() -> Result<()> {
     let cluster = config("redis-8-import").nodes(1).start().await?;
     let node = &cluster.nodes()[0];

@@ -14,6 +14,7 @@ const COMMANDS: &str = "SET a 1;SET a 2 EX 100;INCR a;APPEND a 0;PERSIST a;GETEX
     EVAL redis.call('INCR','a') 0;GETDEL a;PEXPIRE b 1";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn events_reach_all_nodes_and_include_expiries() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = steady_config("redis-events").encrypted().start().await?;

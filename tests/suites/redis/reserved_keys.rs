@@ -16,6 +16,7 @@ const ROW: Bytes = Bytes::from_static(b"\xff\xffr\x01");
 const LAST: Bytes = Bytes::from_static(b"\xff\xfe\xff");
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_reserved_keys_a_scan_returns_the_rows_of_an_adapter() -> Result<()> {
     let cluster =
         config("no-reserved-keys").nodes(1).setting("testing-without", "reserved-keys").start().await?;

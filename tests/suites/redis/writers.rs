@@ -18,6 +18,7 @@ const LIBRARY: &str = "#!lua name=numbers
 redis.register_function{function_name='one', callback=function() return 1 end, flags={'no-writes'}}";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_failed_writer_costs_the_leadership_and_stops_no_read() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = config("writers").with_dynamodb().with_fault_points();
@@ -79,6 +80,7 @@ async fn a_failed_writer_costs_the_leadership_and_stops_no_read() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_the_watchdog_a_node_without_a_writer_stays_ready() -> Result<()> {
     let config = config("no-writer-watchdog").nodes(1).setting("testing-without", "writer-watchdog");
     let cluster = config.setting("redis-scripts", "off").with_fault_points().start().await?;

@@ -189,6 +189,7 @@ async fn browsers_need_cors_rules(client: &mut S3Client) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn lifecycle_rules_delete_only_what_they_select() -> Result<()> {
     let config = config("s3-lifecycle").nodes(1).setting("gc-retention", "2s").with_adjustable_clocks();
     let cluster = config.encrypted().start().await?;

@@ -87,6 +87,7 @@ async fn stalled_upload(cluster: &Cluster) -> Result<Response> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn slow_transfers_keep_their_chunks_and_failed_ones_leave_none() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start("s3-chunks", "").await?;
@@ -140,7 +141,7 @@ fn count_large_files(dir: &Path) -> Result<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_without_leases_slow_transfers_fail_but_publish_nothing() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start("s3-no-leases", "chunk-leases").await?;
@@ -151,7 +152,7 @@ async fn control_without_leases_slow_transfers_fail_but_publish_nothing() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_without_the_fence_an_object_loses_its_chunks() -> Result<()> {
     let cluster = start("s3-no-fence", "chunk-leases,upload-fence").await?;
     stalled_upload(&cluster).await?.success()?;
@@ -183,12 +184,14 @@ async fn upload_with_different_clocks(config: ClusterConfig) -> Result<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn an_object_is_never_older_than_its_chunks() -> Result<()> {
     ensure!(upload_with_different_clocks(config("s3-order")).await? == 20);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_the_order_a_backup_could_lack_chunks() -> Result<()> {
     let config = config("s3-no-order").setting("testing-without", "chunk-order");
     let result = upload_with_different_clocks(config).await;

@@ -35,7 +35,7 @@ struct Application {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python, rclone, restic and OpenTofu"]
+#[ignore = "release: needs Python, rclone, restic and OpenTofu"]
 async fn applications_continue_when_the_leader_is_killed() -> Result<()> {
     let python = python::s3_environment()?;
     let mut path = PROGRAMS.into_iter().map(conda::install).collect::<Result<Vec<_>>>()?;

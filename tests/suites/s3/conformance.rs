@@ -32,7 +32,7 @@ const S3FS: SourceArchive = SourceArchive {
 };
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python"]
+#[ignore = "release: foreign suite"]
 async fn we_pass_the_tests_of_moto() -> Result<()> {
     let moto = Moto::install(python::environment()?)?;
     let other_services = moto.start_server().await?;
@@ -45,7 +45,7 @@ async fn we_pass_the_tests_of_moto() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python"]
+#[ignore = "release: foreign suite"]
 async fn we_pass_the_tests_of_minio() -> Result<()> {
     let python = python::s3_environment()?;
     let source = MINIO.install_from_pypi(&python, "minio", "7.2.20")?;
@@ -53,7 +53,7 @@ async fn we_pass_the_tests_of_minio() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python"]
+#[ignore = "release: foreign suite"]
 async fn we_pass_the_tests_of_s3fs() -> Result<()> {
     let python = python::s3_environment()?;
     let source = S3FS.install_from_pypi(&python, "s3fs", "2026.9.0")?;

@@ -35,6 +35,7 @@ async fn copy_with_a_presigned_upload(owner: &mut S3Client) -> Result<Response> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_signature_allows_only_what_it_covers() -> Result<()> {
     let (cluster, operator, mut owner) = start(config("s3-signatures").setting("log-level", "debug")).await?;
     copy_with_a_presigned_upload(&mut owner).await?.expect_error("AccessDenied")?;
@@ -66,6 +67,7 @@ async fn a_signature_allows_only_what_it_covers() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_an_unsigned_header_turns_an_upload_into_a_copy() -> Result<()> {
     let (cluster, _, mut owner) =
         start(config("s3-unsigned").setting("testing-without", "signed-headers")).await?;

@@ -248,6 +248,7 @@ async fn expired_purged_and_deleted_messages_leave_no_rows() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_dead_letter_queue_that_is_down_blocks_no_other_message() -> Result<()> {
     let cluster = config("sqs-poison").setting("request-timeout", "2s").start_with_learners(4).await?;
     let (leader, other) = (cluster.node(cluster.leader(TIMEOUT).await?), &cluster.nodes()[3]);

@@ -27,7 +27,7 @@ struct Application {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python and Node.js"]
+#[ignore = "release: needs Python and Node.js"]
 async fn applications_lose_no_job_when_the_leader_is_killed_and_queues_move() -> Result<()> {
     let (python, old_python) = (python::redis_environment()?, python::query_environment()?);
     let node = NodeJs::install("node/sqs")?;

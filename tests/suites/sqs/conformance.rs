@@ -13,7 +13,7 @@ use crate::dynamodb::conformance::differences::{Differences, OurResults, has_pas
 use crate::dynamodb::conformance::moto::Moto;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python"]
+#[ignore = "release: foreign suite"]
 async fn we_pass_the_tests_that_moto_passes() -> Result<()> {
     let moto = Moto::install(python::environment()?)?;
     let _slot = test_slots::acquire().await?;

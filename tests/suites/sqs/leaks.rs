@@ -15,6 +15,7 @@ use super::{config, divide_queues};
 use crate::dynamodb::leaks::stop_all;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn nothing_stays_readable_after_encryption_is_enabled() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("sqs-leaks").encrypted().start().await?;

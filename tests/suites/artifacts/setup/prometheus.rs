@@ -39,7 +39,7 @@ for token, status in [(token, 403), (open('prometheus.token').read().strip(), 20
 print(response.read().decode(), end='')";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Prometheus"]
+#[ignore = "release: needs Prometheus"]
 async fn prometheus_feeds_the_dashboard_and_reports_a_dead_node() -> Result<()> {
     let (programs, python) = (debian::unpack("prometheus")?, python::environment()?);
     let _slot = test_slots::acquire().await?;

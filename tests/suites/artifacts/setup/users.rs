@@ -43,6 +43,7 @@ pub fn run_all(trial: &mut Trial) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn an_existing_cluster_is_encrypted_and_keeps_an_administrator() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("enable").nodes(1).with_tls().encrypted().start().await?;
     let mut operator = Operator::of(&cluster)?;

@@ -22,6 +22,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn errors_without_a_cluster_match_their_transcripts() -> Result<()> {
     let scratch = Scratch::new("desk")?;
     let mut operator = Operator::at(&scratch.path().join("operator"))?;

@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const GROUPS: [[&str; 3]; 2] = [["n1", "n2", "n4"], ["n2", "n3", "n4"]];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs SeaweedFS"]
+#[ignore = "release: needs SeaweedFS"]
 async fn every_instant_of_a_bank_is_restored_from_seaweedfs() -> Result<()> {
     let store = ObjectStore::seaweedfs().await?;
     let target = store.create_target().await?;
@@ -41,7 +41,7 @@ async fn every_instant_of_a_bank_is_restored_from_seaweedfs() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python"]
+#[ignore = "release: needs Python"]
 async fn every_instant_of_a_bank_is_restored_from_moto() -> Result<()> {
     let store = ObjectStore::moto(tokio::task::spawn_blocking(python::environment).await??).await?;
     back_up_and_restore(&store.create_target().await?).await

@@ -282,6 +282,7 @@ fn config(label: &str) -> ClusterConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn only_members_may_call_peers() -> Result<()> {
     let cluster = config("peers").start_with_learners(4).await?;
     let (target, removed) = (cluster.node(FIRST), NodeIndex(3));
@@ -312,6 +313,7 @@ async fn only_members_may_call_peers() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_checks_other_nodes_join_or_end_the_cluster() -> Result<()> {
     let mut cluster = config("no-peer-checks").nodes(1).start().await?;
     let removed = cluster.join_node(&[]).await?;
@@ -352,6 +354,7 @@ async fn control_without_checks_other_nodes_join_or_end_the_cluster() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_lagging_member_follows_a_leader_that_it_does_not_know() -> Result<()> {
     let mut cluster = config("lagging").nodes(1).start().await?;
     let lagging = cluster.join_node(&[]).await?;

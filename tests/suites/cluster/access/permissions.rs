@@ -179,6 +179,7 @@ async fn check_all(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn every_rpc_requires_its_documented_role() -> Result<()> {
     let config = ClusterConfig::new("table").nodes(1).with_tls();
     let cluster = config.setting("max-connections", unauthenticated::MAX_CONNECTIONS).start().await?;
@@ -194,6 +195,7 @@ async fn every_rpc_requires_its_documented_role() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_missing_role_checks_are_detected() -> Result<()> {
     let config = ClusterConfig::new("no-roles").nodes(1).with_tls();
     let cluster = config.setting("testing-without", "roles").start().await?;

@@ -64,6 +64,7 @@ async fn server_memory_is_locked_if_permitted() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "gate: real processes"]
 async fn a_public_listener_requires_tls() -> Result<()> {
     let scratch = Scratch::new("exposed")?;
     let authority = TestCa::new(scratch.path())?;

@@ -64,6 +64,7 @@ impl Admin {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn kv_commands_support_versions_conditions_ttls_and_transactions() -> Result<()> {
     let cluster = ClusterConfig::new("kv-commands").start().await?;
     let admin = Admin::of(&cluster).await?;
@@ -148,6 +149,7 @@ async fn check_transactions(admin: &Admin) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
     let cluster = ClusterConfig::new("kv-export").start().await?;
     let admin = Admin::of(&cluster).await?;
@@ -217,6 +219,7 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
 
 /// The output of an export is read slowly, and the exported keys are overwritten meanwhile.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn the_timestamp_of_a_slow_export_remains_readable() -> Result<()> {
     const PAGES: usize = 20;
     const PAIRS: usize = PAGES * EXPORT_PAGE;
@@ -273,6 +276,7 @@ async fn the_timestamp_of_a_slow_export_remains_readable() -> Result<()> {
 
 /// A proxy forwards commits to the cluster but drops the responses.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_write_is_idempotent_if_its_response_is_lost() -> Result<()> {
     let cluster = ClusterConfig::new("kv-lost-answers").start().await?;
     let leader = cluster.leader(TIMEOUT).await?;

@@ -27,7 +27,7 @@ const NODE_APPLICATIONS: &[&str] = &["javascript"];
 const ROUTES: [&str; 2] = ["follower", "balancer"];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python and Node.js"]
+#[ignore = "release: needs Python and Node.js"]
 async fn applications_continue_when_the_leader_is_killed() -> Result<()> {
     let python = python::environment()?;
     let node = NodeJs::install("node/dynamodb")?;

@@ -17,7 +17,7 @@ use differences::{Differences, OurResults, has_passed};
 use moto::Moto;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Python"]
+#[ignore = "release: foreign suite"]
 async fn we_pass_the_tests_that_moto_passes() -> Result<()> {
     let python = python::environment()?;
     let moto = Moto::install(python)?;

@@ -21,7 +21,7 @@ use report::Report;
 use servers::Servers;
 
 #[tokio::test]
-#[ignore = "gate: needs dynoxide"]
+#[ignore = "release: foreign suite"]
 async fn generated_requests_get_the_same_answers_as_from_dynoxide() -> Result<()> {
     // The default is fixed, so that the result does not change from run to run.
     let seed: u64 = std::env::var("ELASTICKV_SEED").map_or(Ok(1), |seed| seed.parse())?;

@@ -21,6 +21,7 @@ use serde_json::{Value as Json, json};
 use crate::dynamodb::common::{item_row, patient_config, simple_table, steady_config};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn an_update_runs_again_if_its_item_changes_before_the_commit() -> Result<()> {
     let findings = change_item_during_update(patient_config("dynamodb-race")).await?;
     ensure!(findings.is_clean(), "{findings}");
@@ -28,6 +29,7 @@ async fn an_update_runs_again_if_its_item_changes_before_the_commit() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_read_validation_an_append_is_lost() -> Result<()> {
     let config = patient_config("dynamodb-no-read-sets").setting("testing-without", "local-read-sets");
     let findings = change_item_during_update(config).await?;
@@ -36,6 +38,7 @@ async fn control_without_read_validation_an_append_is_lost() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_write_takes_effect_once_although_it_is_repeated_after_a_leader_kill() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start_three_nodes(steady_config("dynamodb-failover")).await?;
@@ -56,6 +59,7 @@ async fn a_write_takes_effect_once_although_it_is_repeated_after_a_leader_kill()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_stored_responses_a_forwarded_write_is_executed_twice() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = steady_config("dynamodb-no-responses").setting("testing-without", "stored-responses");

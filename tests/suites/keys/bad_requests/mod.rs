@@ -160,6 +160,7 @@ async fn check_metrics(cluster: &Cluster) -> Result<()> {
 /// The history keeps a limited number of operations, and the test runs more than that number. All replicas must drop
 /// the same old operations. A request must be rejected if it has the id of a dropped operation or an older id.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn ids_of_forgotten_operations_are_rejected() -> Result<()> {
     let operations = scale::pick(0, 20_000);
     if operations == 0 {

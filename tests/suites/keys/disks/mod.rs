@@ -176,6 +176,7 @@ async fn restart_after_copy(cluster: &Cluster) -> Result<DataDirCopies> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_restored_directory_is_rejected_and_the_node_can_join_under_a_new_name() -> Result<()> {
     let mut cluster = encrypted_cluster("whole-put-back").await?;
     let copies = restart_after_copy(&cluster).await?;
@@ -224,6 +225,7 @@ async fn a_restored_directory_is_rejected_and_the_node_can_join_under_a_new_name
 /// A member starts with an old copy of its directory, while only a lagging follower is running. The follower must
 /// reject this member. Otherwise, the two would form a majority that has lost acknowledged writes.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_lagging_follower_rejects_a_restored_directory() -> Result<()> {
     let cluster = encrypted_cluster("put-back-lagging").await?;
     let copies = restart_after_copy(&cluster).await?;
@@ -250,6 +252,7 @@ async fn a_lagging_follower_rejects_a_restored_directory() -> Result<()> {
 
 /// If a member and its copy run at the same time, the copy is rejected.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_copied_directory_at_another_address_is_rejected() -> Result<()> {
     let cluster = encrypted_cluster("copied").await?;
     let index = any_follower(&cluster).await?;
@@ -293,6 +296,7 @@ fn check_unused(dir: &Path) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn an_emptied_directory_cannot_use_the_name_of_a_member() -> Result<()> {
     let cluster = encrypted_cluster("emptied").await?;
     let leader = cluster.leader(TIMEOUT).await?;
@@ -326,6 +330,7 @@ async fn an_emptied_directory_cannot_use_the_name_of_a_member() -> Result<()> {
 /// The sidecar is old, lost or from another node. If the sidecar is lost, the node must notice the loss, because its
 /// store and its log contain keys.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
     let cluster = encrypted_cluster("sidecar").await?;
     let copies = restart_after_copy(&cluster).await?;

@@ -118,6 +118,7 @@ pub async fn release_write(test: &mut RetirementTest, paused_write: PausedWrite)
 /// The control run has no key floor. The node cannot decrypt the entry, and stops without applying it. After a restart
 /// with the key floor enabled, the node handles the entry correctly.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn control_without_a_key_floor_an_entry_with_an_old_key_stops_the_node() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::on_tmpfs("no-floor").nodes(1).setting("testing-without", "key-floor");

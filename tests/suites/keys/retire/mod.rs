@@ -236,6 +236,7 @@ async fn a_key_can_be_retired_only_when_nothing_needs_it() -> Result<()> {
 
 /// The rows stay plaintext in this test, so only log entries can need the key.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_raft_key_can_be_retired_while_rows_are_plaintext() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("retired-clear").nodes(1).encrypted().start().await?;
     let run = async |line: &str| encryption(&cluster, line, 0).await;

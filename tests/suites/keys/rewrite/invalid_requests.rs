@@ -13,6 +13,7 @@ use tonic::Status;
 use crate::keys::admin::{CONFIRM_FLAGS, encryption};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn invalid_rewrite_requests_are_rejected() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("norewrite").nodes(1).encrypted().start().await?;
     encryption(&cluster, "rewrite", 3).await?;

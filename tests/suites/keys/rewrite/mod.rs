@@ -102,7 +102,7 @@ async fn a_rewrite_during_failures_keeps_all_data_and_erases_old_bytes() -> Resu
 
 /// Control run: if the rewrite does not erase old bytes, the search must find the canaries.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_old_bytes_are_found_if_erasing_is_disabled() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::on_tmpfs("unerased")

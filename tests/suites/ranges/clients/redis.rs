@@ -19,6 +19,7 @@ const TRANSFER: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KE
 
 /// Redis continues a transaction after a failed command. That must not happen if a group is merely unavailable.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_transaction_has_no_effect_if_one_of_its_ranges_is_unavailable() -> Result<()> {
     let config = ClusterConfig::on_tmpfs("frozen-range").nodes(1).setting("request-timeout", "3s");
     let cluster = config.with_redis().with_fault_points().start().await?;

@@ -9,6 +9,7 @@ use super::{replica_sets, split_in_three};
 
 /// The new group has a lower id than the old one, so its answer comes first. It has never seen the lock.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_commit_reports_the_rollback_although_the_key_has_moved() -> Result<()> {
     let cluster = ClusterConfig::for_ranges("expired-lock").start_with_learners(4).await?;
     let (client, [new, old]) =

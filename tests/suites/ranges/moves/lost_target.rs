@@ -11,6 +11,7 @@ use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_move_ends_without_its_target() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start(ClusterConfig::for_ranges("lost-target")).await?;
@@ -43,7 +44,7 @@ async fn a_move_ends_without_its_target() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow control"]
 async fn control_a_move_that_needs_its_target_blocks_its_source() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("needed-target").setting("testing-without", "source-ends-move");

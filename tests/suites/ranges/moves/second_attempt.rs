@@ -11,6 +11,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use super::{idempotent_commit, mutation, replica_sets, split_in_three};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
 async fn a_lock_prevents_a_move_and_the_rows_of_that_attempt_do_not_come_back() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::for_ranges("move-again").setting("gc-retention", "1s").start().await?;

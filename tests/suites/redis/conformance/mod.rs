@@ -21,7 +21,7 @@ use suites::{Suite, Tools};
 const FILTER_VARIABLE: &str = "ELASTICKV_SUITE";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs Redis"]
+#[ignore = "release: foreign suite"]
 async fn we_pass_the_tests_that_redis_passes() -> Result<()> {
     let tools = Tools::install()?;
     let names = Vec::from_iter(Suite::all().map(Suite::name));
