@@ -62,7 +62,7 @@ pub fn main(line: Vec<OsString>) -> ExitStatus {
         Ok(prepared) => prepared,
         Err(error) => return usage_error::refuse(&ui, &cli.path, error),
     };
-    let exit = runtime.block_on(commands::run(&cli, &settings, &session, &ui));
+    let exit = runtime.block_on(commands::dispatch::run(&cli, &settings, &session, &ui));
     // After an interrupted prompt, a thread may still be reading from the terminal. Do not wait for that thread.
     runtime.shutdown_background();
     exit

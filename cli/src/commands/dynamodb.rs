@@ -1,13 +1,28 @@
 //! `dynamodb …`
 
-use elastickv_proto::v1;
+use elastickv_proto::v1::{self, Protocol};
 
-use super::CommandResult;
 use super::leader::{find_leader, leader_target};
+use super::{CommandResult, CommandRunner, entries};
+use crate::args::DynamodbCommand;
 use crate::client::{CallPlan, Session, rpc};
+use crate::error::ExitStatus;
 use crate::model::{CommandOutput, DynamodbTablesReport};
 
-pub async fn tables(session: &Session) -> CommandResult<DynamodbTablesReport> {
+pub async fn run(runner: CommandRunner<'_>, command: &DynamodbCommand) -> ExitStatus {
+    let session = runner.session;
+    match command {
+        DynamodbCommand::Tables => runner.show(tables(session)).await,
+        DynamodbCommand::Items { table, page } => {
+            runner.show(entries::list(session, Protocol::Dynamodb, table, &None, page)).await
+        }
+        DynamodbCommand::Show { table, entry } => {
+            runner.show(entries::show(session, Protocol::Dynamodb, table, entry)).await
+        }
+    }
+}
+
+async fn tables(session: &Session) -> CommandResult<DynamodbTablesReport> {
     let survey = find_leader(session, None).await?;
     let (mut request, mut tables) = (v1::ListTablesRequest::default(), Vec::new());
     loop {

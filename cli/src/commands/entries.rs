@@ -1,13 +1,13 @@
-//! The commands that list and show Redis keys, items and objects, and `hot-keys`.
+//! The commands that list and show Redis keys, items and objects.
 
 use elastickv_proto::v1::{self, Protocol};
 
 use super::CommandResult;
 use super::kv::typed_bytes;
-use crate::args::entries::{EntryArgs, HotKeysArgs, PageArgs};
+use crate::args::entries::{EntryArgs, PageArgs};
 use crate::client::{CallPlan, CallTarget, Session, rpc};
-use crate::error::{CliError, Code, Warning};
-use crate::model::{CommandOutput, DisplayBytes, EntriesReport, EntryReport, HotKeysReport};
+use crate::error::{CliError, Code};
+use crate::model::{CommandOutput, DisplayBytes, EntriesReport, EntryReport};
 
 pub async fn list(
     session: &Session,
@@ -57,19 +57,4 @@ fn with_hint(protocol: Protocol) -> impl Fn(CliError) -> CliError {
         Code::KeyNotFound | Code::BadInput => error.state("nothing was changed").hint(hint),
         _ => error,
     }
-}
-
-pub async fn hot_keys(session: &Session, args: &HotKeysArgs) -> CommandResult<HotKeysReport> {
-    session.progress().say("asking all members for their load");
-    let request = v1::GetHotKeysRequest { limit: args.limit };
-    let response = session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::get_hot_keys).await?;
-    if response.message.lacks_keys {
-        session.warn(Warning::new(
-            Code::NotLookedAt,
-            "some hot keys are left out, because their groups answer too slowly",
-        ));
-    }
-    let report = HotKeysReport::of(response.message, args.keys);
-    let problem = report.problem();
-    Ok(CommandOutput::read(report).with_problem(problem))
 }

@@ -7,10 +7,12 @@ mod confirm;
 mod console;
 pub mod context;
 pub mod demo;
+pub mod dispatch;
 pub mod doctor;
 mod dynamodb;
 pub mod encryption;
 mod entries;
+mod hot_keys;
 pub mod kms;
 pub mod kv;
 mod leader;
@@ -33,11 +35,10 @@ use std::fmt::Display;
 use std::io;
 use std::time::Duration;
 
-use elastickv_proto::v1::Protocol;
 use tonic::Streaming;
 
+use crate::args::Cli;
 use crate::args::rewrite::RateLimit;
-use crate::args::{AdminCommand, Cli, DynamodbCommand, RedisCommand, S3Command, ScanCommand};
 use crate::client::Session;
 use crate::contexts::ContextSettings;
 use crate::error::{CliError, Code, ExitStatus, Warning};
@@ -60,7 +61,17 @@ pub struct CommandRunner<'a> {
     strictness: Strictness,
 }
 
-impl CommandRunner<'_> {
+impl<'a> CommandRunner<'a> {
+    pub fn new(cli: &'a Cli, settings: &'a ContextSettings, session: &'a Session, ui: &'a Ui) -> Self {
+        let safety = cli.command.safety();
+        let strictness = Strictness {
+            detailed_exit_code: safety.is_some_and(|safety| safety.expect.detailed_exit_code),
+            fail_on_warnings: cli.global.fail_on.is_some(),
+        };
+        let guard = ProtectionCheck::of(settings, safety);
+        Self { session, ui, settings, guard, path: &cli.path, strictness }
+    }
+
     /// Does the work and prints its result. In a protected context, this method asks for confirmation first.
     pub async fn show<R: Report>(self, work: impl Future<Output = CommandResult<R>>) -> ExitStatus {
         self.ui.finish(self.finished(self.perform(R::KIND, work).await))
@@ -105,66 +116,6 @@ impl CommandRunner<'_> {
 
     fn default_rate(&self) -> RateLimit {
         self.settings.rewrite_rate.value.unwrap_or(RateLimit(None))
-    }
-}
-
-pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &Ui) -> ExitStatus {
-    let safety = cli.command.safety();
-    let strictness = Strictness {
-        detailed_exit_code: safety.is_some_and(|safety| safety.expect.detailed_exit_code),
-        fail_on_warnings: cli.global.fail_on.is_some(),
-    };
-    let guard = ProtectionCheck::of(settings, safety);
-    let runner = CommandRunner { session, ui, settings, guard, path: &cli.path, strictness };
-    match &cli.command {
-        AdminCommand::Cluster(command) => cluster::run(runner, command).await,
-        AdminCommand::User(command) => user::run(runner, command).await,
-        AdminCommand::Range(command) => range::run(runner, command).await,
-        AdminCommand::HotKeys(args) => {
-            watch::watch(runner, &args.watching, || entries::hot_keys(session, args)).await
-        }
-        AdminCommand::Kv(command) => kv::run(runner, command).await,
-        AdminCommand::Redis(RedisCommand::Keys { db, pattern, page }) => {
-            runner.show(entries::list(session, Protocol::Redis, db, pattern, page)).await
-        }
-        AdminCommand::Redis(RedisCommand::Show { db, entry }) => {
-            runner.show(entries::show(session, Protocol::Redis, db, entry)).await
-        }
-        AdminCommand::Redis(RedisCommand::Import(args)) => redis::import(runner, args).await,
-        AdminCommand::Dynamodb(DynamodbCommand::Tables) => runner.show(dynamodb::tables(session)).await,
-        AdminCommand::Dynamodb(DynamodbCommand::Items { table, page }) => {
-            runner.show(entries::list(session, Protocol::Dynamodb, table, &None, page)).await
-        }
-        AdminCommand::Dynamodb(DynamodbCommand::Show { table, entry }) => {
-            runner.show(entries::show(session, Protocol::Dynamodb, table, entry)).await
-        }
-        AdminCommand::Sqs(command) => sqs::run(runner, command).await,
-        AdminCommand::S3(S3Command::Buckets(args)) => runner.show(s3::buckets(session, args)).await,
-        AdminCommand::S3(S3Command::Objects { bucket, prefix, page }) => {
-            runner.show(entries::list(session, Protocol::S3, bucket, prefix, page)).await
-        }
-        AdminCommand::S3(S3Command::Show { bucket, entry }) => {
-            runner.show(entries::show(session, Protocol::S3, bucket, entry)).await
-        }
-        AdminCommand::Encryption(command) => encryption::run(runner, command).await,
-        AdminCommand::Kms(command) => kms::run(runner, command).await,
-        AdminCommand::Certs(command) => certs::run(runner, command).await,
-        AdminCommand::Backup(command) => backup::run(runner, command).await,
-        AdminCommand::Recover(args) => runner.show(recover::run(session, ui, args)).await,
-        AdminCommand::Scan(ScanCommand::Leak(args)) => runner.show(scan_leak::run(session, args)).await,
-        AdminCommand::Context(command) => context::run(runner, &cli.global, command).await,
-        AdminCommand::Doctor(args) => doctor::run(runner, args).await,
-        AdminCommand::Ui(args) => console::run(runner, &cli.global, args).await,
-        AdminCommand::SupportBundle(args) => runner.show(support_bundle::run(session, args, ui.cli())).await,
-        AdminCommand::Demo(command) => demo::run(runner, command).await,
-        AdminCommand::Version => runner.show(async { Ok(tools::version()) }).await,
-        AdminCommand::Explain(args) => runner.show(async { tools::explain(args, ui.cli()) }).await,
-        AdminCommand::Schema(args) => match args.kind.as_deref().filter(|_| !args.list) {
-            Some(kind) => runner.show(async { tools::schema(kind) }).await,
-            None => runner.show(async { Ok(tools::schemas()) }).await,
-        },
-        AdminCommand::Completions(args) => runner.show(async { Ok(tools::completions(args)) }).await,
-        AdminCommand::Man(args) => runner.show(async { tools::man(args) }).await,
     }
 }
 

@@ -1,14 +1,29 @@
-//! `s3 buckets`
+//! `s3 …`
 
-use elastickv_proto::v1;
+use elastickv_proto::v1::{self, Protocol};
 
-use super::CommandResult;
 use super::leader::{find_leader, leader_target};
+use super::{CommandResult, CommandRunner, entries};
+use crate::args::S3Command;
 use crate::args::s3::BucketsArgs;
 use crate::client::{CallPlan, Session, rpc};
+use crate::error::ExitStatus;
 use crate::model::{BucketsReport, CommandOutput, counted};
 
-pub async fn buckets(session: &Session, args: &BucketsArgs) -> CommandResult<BucketsReport> {
+pub async fn run(runner: CommandRunner<'_>, command: &S3Command) -> ExitStatus {
+    let session = runner.session;
+    match command {
+        S3Command::Buckets(args) => runner.show(buckets(session, args)).await,
+        S3Command::Objects { bucket, prefix, page } => {
+            runner.show(entries::list(session, Protocol::S3, bucket, prefix, page)).await
+        }
+        S3Command::Show { bucket, entry } => {
+            runner.show(entries::show(session, Protocol::S3, bucket, entry)).await
+        }
+    }
+}
+
+async fn buckets(session: &Session, args: &BucketsArgs) -> CommandResult<BucketsReport> {
     let survey = find_leader(session, None).await?;
     let mut request =
         v1::ListBucketsRequest { prefix: args.prefix.clone().unwrap_or_default(), after: String::new() };

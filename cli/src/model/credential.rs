@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::Report;
+use super::{Report, counted};
 use crate::output::{Cell, Table, Tone};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -52,6 +52,28 @@ impl Report for CredentialReport {
             .line("Add this entry to the access file of the servers, and choose its roles:")
             .line(format!("{list}:"))
             .lines(entry.lines().map(|line| format!("  {line}")))
+    }
+
+    fn short(&self) -> String {
+        self.files.iter().map(|file| format!("{file}\n")).collect()
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct RenewReport {
+    pub valid_until: String,
+    /// The certificates that were replaced.
+    pub files: Vec<String>,
+}
+
+impl Report for RenewReport {
+    const KIND: &'static str = "RenewedCertificates";
+
+    fn table(&self) -> Table {
+        Table::new()
+            .line(format!("Renewed {} until {}:", counted(self.files.len() as u64, "certificate"), self.valid_until))
+            .lines(self.files.iter().map(|file| format!("  {file}")))
+            .line("Copy each file to the machine that uses it. The keys are unchanged. A node loads its new certificate without a restart.")
     }
 
     fn short(&self) -> String {

@@ -44,7 +44,7 @@ pub use contexts::{
     ContextChangeReport, ContextReport, ContextRow, ContextStep, ContextTestReport, ContextsReport,
     SettingView,
 };
-pub use credential::{Credential, CredentialReport};
+pub use credential::{Credential, CredentialReport, RenewReport};
 pub use demo::{DemoReport, StageView, WritesView};
 pub use digest::{DigestReport, DigestRow};
 pub use dynamodb::DynamodbTablesReport;
@@ -68,7 +68,7 @@ pub use recover::RecoverReport;
 pub use redis::{RedisImportReport, RejectedKey};
 pub use restore::{DigestSource, DrillReport, RestoreCancelReport, RestoreReport};
 pub use s3::BucketsReport;
-pub use setup::{AddNodeReport, BundleView, InitReport, RenewReport};
+pub use setup::{AddNodeReport, BundleView, InitReport};
 pub use snapshot::{SnapshotReport, SnapshotRow};
 pub use sqs::{MessagesReport, PurgeReport, QueuesReport, RedriveReport};
 pub use status::{GroupView, MemberView, StatusReport};

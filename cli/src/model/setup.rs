@@ -1,9 +1,9 @@
-//! Reports of `cluster init`, `cluster add` and `certs renew`.
+//! Reports of `cluster init` and `cluster add`.
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{Report, counted};
+use super::Report;
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::{Cell, Grid, Table, Tone};
 
@@ -41,13 +41,6 @@ pub struct AddNodeReport {
     pub files: Option<BundleView>,
     /// "voter" or "learner". Null if only the files were written.
     pub part: Option<&'static str>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-pub struct RenewReport {
-    pub valid_until: String,
-    /// The certificates that were replaced.
-    pub files: Vec<String>,
 }
 
 impl BundleView {
@@ -125,20 +118,5 @@ impl Report for AddNodeReport {
 
     fn short(&self) -> String {
         format!("{} {}\n", self.node, self.part.unwrap_or("prepared"))
-    }
-}
-
-impl Report for RenewReport {
-    const KIND: &'static str = "RenewedCertificates";
-
-    fn table(&self) -> Table {
-        Table::new()
-            .line(format!("Renewed {} until {}:", counted(self.files.len() as u64, "certificate"), self.valid_until))
-            .lines(self.files.iter().map(|file| format!("  {file}")))
-            .line("Copy each file to the machine that uses it. The keys are unchanged. A node loads its new certificate without a restart.")
-    }
-
-    fn short(&self) -> String {
-        self.files.iter().map(|file| format!("{file}\n")).collect()
     }
 }

@@ -10,11 +10,12 @@ use super::Console;
 use crate::args::credentials::quoted;
 use crate::args::{Cli, GlobalArgs, PROGRAM};
 use crate::client::Session;
+use crate::commands::dispatch;
 use crate::error::{CliError, Code};
+use crate::invocation;
 use crate::model::Report;
 use crate::notation::Notation;
 use crate::ui::{Capture, Ui};
-use crate::{commands, invocation};
 
 /// Without a leader, a panel shows its error after this time.
 const QUERY_DEADLINE: Duration = Duration::from_secs(4);
@@ -136,7 +137,7 @@ impl Console<'_> {
     pub(super) async fn execute(&self, run: &Run) {
         if let Some((cli, session)) = &run.invocation {
             let ui = Ui::capturing(&cli.global, run.capture.clone());
-            Box::pin(commands::run(cli, self.runner.settings, session, &ui)).await;
+            Box::pin(dispatch::run(cli, self.runner.settings, session, &ui)).await;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `redis import`: copies the keys of a running Redis server to the Redis port of the cluster.
+//! `redis …`. The import copies the keys of a running Redis server to the Redis port of the cluster.
 
 pub(super) mod connection;
 mod copier;
@@ -8,13 +8,15 @@ mod tracker;
 use std::cell::RefCell;
 use std::path::Path;
 
+use elastickv_proto::v1::Protocol;
 use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_tls::Dialer;
 
 use self::connection::Server;
 use self::copier::ImportState;
 use self::import::Import;
-use super::{CommandResult, CommandRunner};
+use super::{CommandResult, CommandRunner, entries};
+use crate::args::RedisCommand;
 use crate::args::redis::RedisImportArgs;
 use crate::client::Session;
 use crate::error::{CliError, Code, ExitStatus};
@@ -23,7 +25,20 @@ use crate::run::run_interruptibly;
 
 const MAX_PASSWORD_BYTES: u64 = 4096;
 
-pub async fn import(runner: CommandRunner<'_>, args: &RedisImportArgs) -> ExitStatus {
+pub async fn run(runner: CommandRunner<'_>, command: &RedisCommand) -> ExitStatus {
+    let session = runner.session;
+    match command {
+        RedisCommand::Keys { db, pattern, page } => {
+            runner.show(entries::list(session, Protocol::Redis, db, pattern, page)).await
+        }
+        RedisCommand::Show { db, entry } => {
+            runner.show(entries::show(session, Protocol::Redis, db, entry)).await
+        }
+        RedisCommand::Import(args) => import(runner, args).await,
+    }
+}
+
+async fn import(runner: CommandRunner<'_>, args: &RedisImportArgs) -> ExitStatus {
     let state = RefCell::default();
     let result = run_until_stopped(runner, args, &state).await;
     runner.ui.finish(runner.finished(output(args, state.into_inner(), result)))
