@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use elastickv_types::PeerAddress;
 
-use crate::args::cluster::ClusterCommand;
-use crate::args::kv::KvCommand;
-use crate::args::{AdminCommand, Cli, ContextCommand, GlobalArgs, PROGRAM, RedisCommand};
+use crate::args::{AdminCommand, Cli, GlobalArgs, PROGRAM};
+use crate::client::contexts::{ContextSettings, Environment, MembersFile, SettingSource};
 use crate::client::{ClusterAccess, ClusterPin, Credentials, Deadlines, Session};
-use crate::contexts::{ContextSettings, Environment, MembersFile, SettingSource};
+use crate::cluster::args::ClusterCommand;
+use crate::context::args::ContextCommand;
+use crate::data::kv::args::KvCommand;
+use crate::data::redis::args::RedisCommand;
 use crate::error::{CliError, Code};
 
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);

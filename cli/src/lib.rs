@@ -1,42 +1,49 @@
 //! The command-line tool `elastickv-admin`.
 //!
-//! `args` parses the command line, and `invocation` adds settings from the environment and the context file. A module
-//! in `commands` calls the cluster through `client`, and returns a report type from `model`. `output` formats the
-//! report or the error, and `ui` prints the result.
+//! Each command group, such as `backup`, has one folder. It contains the arguments (`args`), the commands, and their
+//! results (`reports`).
 //!
-//! `args` does no I/O. `client` does not depend on any command. Only `ui` prints. Only `error` defines the numbers of
-//! error codes and exit statuses.
+//! `args` parses the command line, and `invocation` adds settings from the environment and the context file.
+//! `dispatch` passes the command to its group. The command calls the cluster through `client`, and returns a report to
+//! the `runner`. `output` formats the report or the error, and `ui` prints the result.
 //!
-//! Each module may depend only on the modules after it in this list: `commands`, `completion`, `ui`, `model`, `client`,
-//! `contexts`, `args`, `output`, `error`.
+//! Arguments and reports do no I/O. `client`, `output` and `error` know no command group. Only `ui` prints. Only
+//! `error` defines the numbers of error codes and exit statuses.
 
-pub mod amounts;
 pub mod args;
+pub mod backup;
+pub mod certs;
 pub mod client;
-pub mod commands;
-pub mod completion;
-pub mod contexts;
+pub mod cluster;
+pub mod console;
+pub mod context;
+pub mod data;
+pub mod demo;
+mod dispatch;
+pub mod doctor;
+pub mod encryption;
 pub mod error;
-pub mod generated;
 pub mod invocation;
 mod local_files;
-pub mod model;
-pub mod notation;
 pub mod output;
 pub mod progress;
-mod roff;
-mod run;
+pub mod report;
+mod runner;
 pub mod schema;
+pub mod support_bundle;
+pub mod tools;
 pub mod ui;
 pub mod usage_error;
+pub mod users;
 
 use std::ffi::OsString;
 
 use elastickv_sys::process;
 
 use args::Cli;
-use contexts::Environment;
+use client::contexts::Environment;
 use error::{CliError, Code, ExitStatus};
+use tools::completion;
 use ui::Ui;
 
 pub fn main(line: Vec<OsString>) -> ExitStatus {
@@ -62,7 +69,7 @@ pub fn main(line: Vec<OsString>) -> ExitStatus {
         Ok(prepared) => prepared,
         Err(error) => return usage_error::refuse(&ui, &cli.path, error),
     };
-    let exit = runtime.block_on(commands::dispatch::run(&cli, &settings, &session, &ui));
+    let exit = runtime.block_on(dispatch::run(&cli, &settings, &session, &ui));
     // After an interrupted prompt, a thread may still be reading from the terminal. Do not wait for that thread.
     runtime.shutdown_background();
     exit

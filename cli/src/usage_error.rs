@@ -6,9 +6,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory, Parser, ValueEnum};
 
 use crate::args::{Cli, GlobalArgs, OutputFormat, PROGRAM};
+use crate::client::CommandFacts;
 use crate::error::{CliError, Code, ExitStatus};
-use crate::model::{CommandFacts, CommandOutput, FinishedCommand, Report, Strictness};
 use crate::output::Table;
+use crate::report::{CommandOutput, FinishedCommand, Report, Strictness};
 use crate::ui::Ui;
 
 /// Prints help and version as clap formats them. Prints usage errors in this program's own error format.

@@ -1,9 +1,11 @@
 //! Compares the output of the commands for backups and recovery with the files in tests/golden.
 
-use elastickv_admin::model::{
-    BackupReport, BackupView, BackupsReport, Decimal, DigestSource, DrillReport, Millis, RecoverReport,
-    RestoreReport, VerifiedBackup, VerifyReport,
+use elastickv_admin::backup::reports::{
+    BackupReport, BackupView, BackupsReport, DigestSource, DrillReport, RestoreReport, VerifiedBackup,
+    VerifyReport,
 };
+use elastickv_admin::cluster::recover::reports::RecoverReport;
+use elastickv_admin::output::amounts::{Decimal, Millis};
 use elastickv_proto::v1;
 use elastickv_proto::v1::recover_response::{Group, Range, Transaction};
 use elastickv_types::Timestamp;

@@ -1,18 +1,18 @@
 //! Compares the output of the encryption and diagnostic commands with the files in tests/golden.
 
-use elastickv_admin::client::Survey;
-use elastickv_admin::error::Code;
-use elastickv_admin::model::doctor::{DoctorReport, Examination, of_encryption, of_gate, of_survey};
-use elastickv_admin::model::encryption::{
+use elastickv_admin::client::{LogView, Survey};
+use elastickv_admin::cluster::reports::{LogLevelReport, LogLevelRow};
+use elastickv_admin::doctor::reports::{DoctorReport, Examination, of_encryption, of_gate, of_survey};
+use elastickv_admin::encryption::reports::{
     CheckReport, DisableReport, EncryptionStatusReport, EvidenceReport, ForecastReport, Gathered, GivenRates,
     JudgementView, KeyReport, KeyView, KeysReport, LeakEvidence, MemberKek, MemberReply,
     OperationHistoryReport, OperationReport, OperationView, RegisteredReport, RegisteredRow,
     SimulationReport,
 };
-use elastickv_admin::model::{
-    BundledFile, Decimal, FinishedCommand, LeftOut, LogLevelReport, LogLevelRow, LogView, Strictness,
-    SupportReport,
-};
+use elastickv_admin::error::Code;
+use elastickv_admin::output::amounts::Decimal;
+use elastickv_admin::report::{FinishedCommand, Strictness};
+use elastickv_admin::support_bundle::reports::{BundledFile, LeftOut, SupportReport};
 use elastickv_proto::v1;
 
 use crate::backup_layouts::backups;

@@ -3,19 +3,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use elastickv_admin::args::OutputFormat;
-use elastickv_admin::error::{Blocker, CliError, Code, Warning};
-use elastickv_admin::model::encryption::{ResyncKey, ResyncReport};
-use elastickv_admin::model::{
-    CommandFacts, Credential, CredentialReport, Decimal, DeleteRangeReport, DemoReport, DigestReport,
-    DigestRow, DisplayBytes, DrainReport, DynamodbTablesReport, ExplainReport, ExportReport, FinishedCommand,
-    GetReport, ImportReport, KekCheckReport, KekMadeReport, KekPolicyReport, KekSchemesReport,
-    KeyHistoryReport, KeyValuePair, LeaderTransferReport, LeakFinding, LeakReport, MemberRow, MembersReport,
-    MembershipChangeReport, MembershipStep, Millis, NodeIdsReport, PutReport, Report, ScanReport,
-    SnapshotReport, SnapshotRow, StageView, StatusReport, Strictness, TxnReport, TxnRow, TxnVerb, VersionRow,
-    WaitReport, WritesView, envelope, status_warnings, utc,
+use elastickv_admin::certs::reports::{Credential, CredentialReport};
+use elastickv_admin::client::{CommandFacts, MemberRow};
+use elastickv_admin::cluster::reports::{
+    DigestReport, DigestRow, DrainReport, LeaderTransferReport, MembersReport, MembershipChangeReport,
+    MembershipStep, SnapshotReport, SnapshotRow, StatusReport, WaitReport, status_warnings,
 };
-use elastickv_admin::notation::Notation;
+use elastickv_admin::data::dynamodb::reports::DynamodbTablesReport;
+use elastickv_admin::data::kv::reports::{
+    DeleteRangeReport, DisplayBytes, ExportReport, GetReport, ImportReport, KeyHistoryReport, KeyValuePair,
+    PutReport, ScanReport, TxnReport, TxnRow, TxnVerb, VersionRow,
+};
+use elastickv_admin::demo::reports::{DemoReport, StageView, WritesView};
+use elastickv_admin::encryption::kms::reports::{
+    KekCheckReport, KekMadeReport, KekPolicyReport, KekSchemesReport,
+};
+use elastickv_admin::encryption::reports::{NodeIdsReport, ResyncKey, ResyncReport};
+use elastickv_admin::encryption::scan::reports::{LeakFinding, LeakReport};
+use elastickv_admin::error::{Blocker, CliError, Code, Warning};
+use elastickv_admin::output::amounts::{Decimal, Millis, utc};
+use elastickv_admin::output::notation::Notation;
+use elastickv_admin::report::{FinishedCommand, Report, Strictness, envelope};
 use elastickv_admin::schema::KINDS;
+use elastickv_admin::tools::reports::ExplainReport;
 use elastickv_proto::v1;
 use elastickv_types::KekLabel;
 use serde_json::Value;

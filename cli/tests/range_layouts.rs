@@ -1,11 +1,11 @@
 //! Compares the reports about ranges and their placement with the files in tests/golden.
 
-use elastickv_admin::model::doctor::{Examination, of_placement};
-use elastickv_admin::model::placement::{RebalanceReport, placement_warnings};
-use elastickv_admin::model::{
-    Decimal, RangeChangeReport, RangeListReport, RangeReport, RangeView, StatusReport,
-};
-use elastickv_admin::notation::Notation;
+use elastickv_admin::cluster::placement::reports::{RebalanceReport, placement_warnings};
+use elastickv_admin::cluster::range::reports::{RangeChangeReport, RangeListReport, RangeReport, RangeView};
+use elastickv_admin::cluster::reports::StatusReport;
+use elastickv_admin::doctor::reports::{Examination, of_placement};
+use elastickv_admin::output::amounts::Decimal;
+use elastickv_admin::output::notation::Notation;
 use elastickv_proto::v1::{self, ActivityKind, GroupHealth, NodeState};
 
 use crate::golden_files::{CLI, assert_ascii, check, check_report, finished};

@@ -4,7 +4,7 @@ mod files;
 
 use std::path::Path;
 
-use elastickv_admin::generated;
+use elastickv_admin::tools::generated;
 
 #[expect(clippy::disallowed_methods, reason = "a tool of the source tree, not the program")]
 fn main() -> Result<(), String> {

@@ -1,38 +1,13 @@
-//! Defines all commands, options and help texts. Completions and manual pages are generated from this module.
+//! The list of command groups, the global options, and the options that several groups share.
 //!
-//! This module only parses. It does no I/O.
+//! Each group defines its commands and help texts in its own module `args`. Completions and manual pages are generated
+//! from these modules. They only parse, and do no I/O.
 
-pub mod backup;
-pub mod certs;
 pub mod change;
-pub mod cluster;
-pub mod console;
 mod context_name;
-pub mod contexts;
 pub mod credentials;
-pub mod demo;
-pub mod doctor;
-pub mod dynamodb;
-pub mod encryption;
-pub mod entries;
-mod hot_keys;
 mod kek;
-pub mod keys;
-pub mod kms;
-pub mod kv;
 mod point_in_time;
-pub mod range;
-pub mod rebalance;
-pub mod recover;
-pub mod redis;
-pub mod rewrite;
-pub mod s3;
-pub mod scan;
-pub mod setup;
-pub mod sqs;
-pub mod support;
-pub mod tools;
-pub mod user;
 pub mod watch;
 
 use std::ffi::OsString;
@@ -42,34 +17,34 @@ use std::time::Duration;
 use clap::{Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, ValueHint};
 use elastickv_types::PeerAddress;
 
+use crate::backup::args::BackupCommand;
+use crate::certs::args::CertsCommand;
+use crate::cluster::args::ClusterCommand;
+use crate::cluster::range::args::RangeCommand;
+use crate::cluster::recover::args::RecoverArgs;
+use crate::console::args::ConsoleArgs;
+use crate::context::args::ContextCommand;
+use crate::data::dynamodb::args::DynamodbCommand;
+use crate::data::hot_keys::args::HotKeysArgs;
+use crate::data::kv::args::KvCommand;
+use crate::data::redis::args::RedisCommand;
+use crate::data::s3::args::S3Command;
+use crate::data::sqs::args::SqsCommand;
+use crate::demo::args::DemoCommand;
+use crate::doctor::args::DoctorArgs;
+use crate::encryption::args::EncryptionCommand;
+use crate::encryption::kms::args::KmsCommand;
+use crate::encryption::scan::args::ScanCommand;
 use crate::output::Query;
+use crate::support_bundle::args::SupportArgs;
+use crate::tools::args::{CompletionsArgs, ExplainArgs, ManArgs, SchemaArgs};
+use crate::users::args::UserCommand;
 
-pub use backup::BackupCommand;
-pub use certs::CertsCommand;
 pub use change::{ChangeArgs, ExpectArgs, SafetyOptions};
-pub use cluster::ClusterCommand;
-pub use console::ConsoleArgs;
 pub use context_name::{ContextChoice, ContextName, NO_CONTEXT};
-pub use contexts::ContextCommand;
 pub use credentials::CredentialArgs;
-pub use demo::DemoCommand;
-pub use doctor::DoctorArgs;
-pub use dynamodb::DynamodbCommand;
-pub use encryption::EncryptionCommand;
-pub use hot_keys::HotKeysArgs;
 pub use kek::KekArgs;
-pub use kms::KmsCommand;
-pub use kv::KvCommand;
 pub use point_in_time::PointInTime;
-pub use range::RangeCommand;
-pub use recover::RecoverArgs;
-pub use redis::RedisCommand;
-pub use s3::S3Command;
-pub use scan::ScanCommand;
-pub use sqs::SqsCommand;
-pub use support::SupportArgs;
-pub use tools::{CompletionsArgs, ExplainArgs, ManArgs, SchemaArgs};
-pub use user::UserCommand;
 pub use watch::WatchArgs;
 
 pub const PROGRAM: &str = "elastickv-admin";
@@ -374,7 +349,7 @@ pub fn endpoint(text: &str) -> Result<PeerAddress, String> {
         .map_err(|_| format!("{text:?} is not an address of the form HOST:PORT, such as {DEFAULT_ENDPOINT}"))
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text) {
         Ok(time) if !time.is_zero() => Ok(time),
         _ => Err(format!("{text:?} is not a duration, such as 500ms, 30s or 5m")),

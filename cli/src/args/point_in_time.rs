@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use elastickv_types::{Timestamp, millis};
 
-use crate::amounts::unix_ms;
+use crate::output::amounts::unix_ms;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PointInTime {

@@ -13,7 +13,7 @@ use super::route::{CallRoute, MIN_BACKOFF};
 use super::{RpcFailure, Session};
 use crate::args::credentials::quoted;
 use crate::error::{Blocker, CliError, Code, RejectionReason};
-use crate::notation::Notation;
+use crate::output::notation::Notation;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 

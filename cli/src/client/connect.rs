@@ -9,7 +9,7 @@ use elastickv_types::PeerAddress;
 use tonic::transport::{Channel, Endpoint, Error};
 
 use super::RpcFailure;
-use crate::amounts::duration_text;
+use crate::output::amounts::duration_text;
 
 /// Interval and timeout of keep-alive pings. The pings detect a crashed or disconnected machine.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);

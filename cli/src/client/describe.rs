@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{GroupDescription, MembershipEntry, NodeDescription};
-use crate::amounts::{Decimal, utc};
+use crate::output::amounts::{Decimal, utc};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct ReasonView {

@@ -5,8 +5,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{Survey, SurveyedMember};
-use crate::amounts::Millis;
 use crate::error::Warning;
+use crate::output::amounts::Millis;
 
 /// This information is printed even if the command fails.
 #[derive(Debug, Default, Clone)]

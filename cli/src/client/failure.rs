@@ -8,8 +8,8 @@ use elastickv_types::PeerAddress;
 use tonic::{Code as Grpc, ConnectError, Status, TimeoutExpired};
 use tonic_types::StatusExt;
 
-use crate::amounts::duration_text;
 use crate::error::RejectionReason;
+use crate::output::amounts::duration_text;
 
 const ERROR_DOMAIN: &str = "elastickv";
 const CONNECTION_REFUSED: &str = "connection refused";

@@ -2,6 +2,7 @@
 
 pub mod call;
 mod connect;
+pub mod contexts;
 mod credentials;
 mod describe;
 mod discovery;
@@ -33,8 +34,8 @@ pub use retry::CallKind;
 pub use rpc::{backup_rpc, encryption_rpc, jobs_rpc, ranges_rpc};
 pub use survey::{GroupDescription, MembershipEntry, NodeDescription, NodeReply, Survey, SurveyedMember};
 
+use self::contexts::{KnownCluster, MembersFile};
 use crate::args::PointInTime;
-use crate::contexts::{KnownCluster, MembersFile};
 use crate::error::{CliError, Code, Warning};
 use crate::progress::Progress;
 

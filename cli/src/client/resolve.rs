@@ -46,9 +46,9 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use super::super::survey::GroupRole;
-    use super::super::survey::tests::{entry, facts, reply};
     use super::*;
+    use crate::client::survey::GroupRole;
+    use crate::client::survey::tests::{entry, facts, reply};
 
     #[test]
     fn finds_members_only_by_their_complete_name_or_a_unique_address() {

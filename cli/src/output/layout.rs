@@ -173,8 +173,8 @@ pub fn wrap(text: &str, room: usize) -> Vec<String> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::Grid;
     use super::*;
+    use crate::output::Grid;
 
     fn theme(columns: usize) -> Theme {
         Theme { width: Some(columns), ..Theme::PLAIN }

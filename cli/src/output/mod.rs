@@ -1,9 +1,11 @@
 //! Formats tables, errors and selected values as text. Prints nothing.
 
+pub mod amounts;
 pub mod failure;
 pub mod grid;
 pub mod human;
 pub mod layout;
+pub mod notation;
 pub mod query;
 pub mod theme;
 

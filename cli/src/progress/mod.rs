@@ -12,10 +12,10 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle as
 use serde::Serialize;
 use serde_json::json;
 
-use crate::amounts::duration_text;
 use crate::args::ProgressStyle;
+use crate::output::amounts::duration_text;
 
-use pane::Pane;
+use self::pane::Pane;
 
 pub const INITIAL_DELAY: Duration = Duration::from_secs(2);
 pub const TICK_INTERVAL: Duration = Duration::from_millis(100);

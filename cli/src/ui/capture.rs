@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 
 use crate::args::OutputFormat;
 use crate::error::{CliError, ExitStatus, Warning};
-use crate::model::{FinishedCommand, Report};
 use crate::output::Table;
+use crate::report::{FinishedCommand, Report};
 
 /// A question on a page that was closed must not wait forever.
 const ANSWER_TIME: Duration = Duration::from_secs(600);

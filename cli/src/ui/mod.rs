@@ -16,13 +16,13 @@ use elastickv_sys::task;
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
-use crate::amounts::{duration_text, utc};
 use crate::args::{Colour, GlobalArgs, OutputFormat, PROGRAM, ProgressStyle};
 use crate::error::{CliError, Code, ExitStatus};
 use crate::invocation::pasteable;
-use crate::model::{FinishedCommand, Report, envelope};
+use crate::output::amounts::{duration_text, utc};
 use crate::output::layout::ColumnSelection;
 use crate::output::{Query, Theme, Tone, failure, human};
+use crate::report::{FinishedCommand, Report, envelope};
 
 pub use capture::{Capture, Outcome};
 

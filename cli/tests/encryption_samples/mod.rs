@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use elastickv_admin::client::{RpcFailure, Survey};
+use elastickv_admin::encryption::reports::MemberReply;
 use elastickv_admin::error::RejectionReason;
-use elastickv_admin::model::encryption::MemberReply;
 use elastickv_proto::v1;
 use elastickv_proto::v1::Verdict::{self, Blocks, NotAsked, Warns};
 

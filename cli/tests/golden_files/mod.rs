@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use elastickv_admin::args::OutputFormat;
+use elastickv_admin::client::CommandFacts;
 use elastickv_admin::error::{CliError, Warning};
-use elastickv_admin::model::{CommandFacts, CommandOutput, FinishedCommand, Report, Strictness, envelope};
 use elastickv_admin::output::layout::ColumnSelection;
 use elastickv_admin::output::{Theme, failure, human};
+use elastickv_admin::report::{CommandOutput, FinishedCommand, Report, Strictness, envelope};
 use elastickv_admin::schema::DocumentKind;
 use serde_json::Value;
 

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use elastickv_admin::client::survey::GroupRole;
 use elastickv_admin::client::{
-    GroupDescription, MembershipEntry, NodeDescription, NodeReply, RpcFailure, Survey,
+    BuildView, DiskView, GroupDescription, LogView, MembershipEntry, NodeDescription, NodeReply, ReasonView,
+    RpcFailure, Survey,
 };
-use elastickv_admin::model::{BuildView, Decimal, DiskView, LogView, ReasonView};
+use elastickv_admin::output::amounts::Decimal;
 use elastickv_types::PeerAddress;
 
 /// 2026-11-01T08:14:03.007Z.

@@ -1,0 +1,270 @@
+//! `elastickv-admin backup …`
+
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueHint};
+
+use crate::args::change::reason;
+use crate::args::{ChangeArgs, ExpectArgs, KekArgs, PointInTime, SafetyOptions, duration};
+use crate::data::kv::args::RedactedBytes;
+use crate::encryption::scan::args::rate;
+use crate::output::notation::Notation;
+
+const LEGEND: &str = "\
+A target holds the backups of one cluster:
+  s3://BUCKET/PREFIX        for other stores than AWS, add ?endpoint=URL
+  gs://BUCKET/PREFIX        Google Cloud Storage
+  az://CONTAINER/PREFIX     Azure Blob Storage
+  file:///PATH              a directory that all nodes have mounted
+  PATH                      a directory on this machine; not for schedules
+
+The nodes reach a URL themselves, with the credentials of their environment. The
+backups of an encrypted cluster are encrypted, and only its key encryption key
+(KEK) can open them. Do not store the KEK with the backups.
+
+Examples:
+  elastickv-admin backup schedule s3://backups/prod
+  elastickv-admin backup list
+  elastickv-admin backup restore --redis-db 0 --at '10m ago'
+  elastickv-admin backup drill --kek file:/etc/elastickv/kek";
+
+#[derive(Subcommand, Debug, Clone)]
+#[command(after_help = LEGEND)]
+pub enum BackupCommand {
+    /// Make the cluster back itself up continuously, or change the schedule
+    #[command(after_help = "\
+The cluster writes a full copy, and then an increment with all changes at each
+interval. You can restore any time between the oldest full copy and the newest
+increment. The command fails if a node cannot use the target.
+
+Examples:
+  elastickv-admin backup schedule s3://backups/prod
+  elastickv-admin backup schedule 's3://backups/prod?endpoint=https://s3.example.com'
+  elastickv-admin backup schedule --keep 30d
+  elastickv-admin backup schedule --off")]
+    Schedule(ScheduleArgs),
+
+    /// Create one full backup now
+    #[command(after_help = "\
+The backup has all writes that were acknowledged before the command began, and
+is consistent across all ranges. To continue an interrupted backup, run the same
+command again. The cluster never deletes a backup that this command has created.
+
+Examples:
+  elastickv-admin backup create s3://backups/before-upgrade
+  elastickv-admin backup create /backup/prod --rate 50MiB/s")]
+    Create(CreateArgs),
+
+    /// Show the backups, and the times that can be restored
+    #[command(after_help = "\
+Without a target, the command asks the cluster. With a target, it reads the
+target from this machine, and needs no cluster and no KEK.
+
+Examples:
+  elastickv-admin backup list
+  elastickv-admin backup list s3://backups/prod
+  elastickv-admin backup list -o json | jq .data.windows")]
+    List(ListArgs),
+
+    /// Restore all data, a prefix, Redis databases or a table to a point in time
+    #[command(after_help = "\
+The command replaces the selected data with its earlier state. Keys that were
+written later are deleted. Clients cannot use the selected data until the
+restore ends. All other data stays in use. If the restore fails, it is undone.
+
+To restore into a new cluster of any size, create that cluster with the KEK of
+the backup, and run this command on it. Users are restored only if the cluster
+has none.
+
+Examples:
+  elastickv-admin backup restore --redis-db 0 --at '10m ago'
+  elastickv-admin backup restore --table orders --at 2026-11-21T08:15:00Z
+  elastickv-admin backup restore --prefix config/ --at '2h ago' --dry-run
+  elastickv-admin --context new backup restore s3://backups/prod
+  elastickv-admin backup restore --cancel")]
+    Restore(RestoreArgs),
+
+    /// Read and authenticate every object of the backups; exits with 9 if one is damaged or missing
+    #[command(after_help = "\
+The command reads the target from this machine, and needs no cluster.
+
+Examples:
+  elastickv-admin backup verify s3://backups/prod --kek file:/etc/elastickv/kek
+  elastickv-admin backup verify /backup/prod --id 20261121T081500.000Z-5f0c2a91")]
+    Verify(VerifyArgs),
+
+    /// Test a restore with a temporary node on this machine, and measure its time
+    #[command(after_help = "\
+The command starts a node in a temporary directory, and restores the backup into
+it. It then compares a digest of all restored values with the digest that the
+running cluster computes for the same time. It changes nothing in your cluster.
+The node uses TLS and encryption, and its directory is deleted at the end. The
+directory needs room for about twice the data.
+
+Examples:
+  elastickv-admin backup drill --kek file:/etc/elastickv/kek
+  elastickv-admin backup drill s3://backups/prod --kek file:/etc/elastickv/kek --dir /scratch")]
+    Drill(DrillArgs),
+}
+
+impl BackupCommand {
+    pub fn safety(&self) -> Option<SafetyOptions<'_>> {
+        match self {
+            Self::Schedule(args) => Some(SafetyOptions::of_many(&args.expect)),
+            Self::Restore(args) if args.cancel => Some(SafetyOptions::of_change(&args.change)),
+            Self::Restore(args) => (!args.dry_run).then(|| SafetyOptions::of_change(&args.change).asking()),
+            Self::Create(_) | Self::List(_) | Self::Verify(_) | Self::Drill(_) => None,
+        }
+    }
+
+    pub fn reaches_a_cluster(&self) -> bool {
+        !matches!(self, Self::Verify(_) | Self::List(ListArgs { target: Some(_) }))
+    }
+}
+
+// Clap must not parse a target. A URL may contain a secret by mistake, and clap's error would print it.
+
+#[derive(Args, Debug, Clone)]
+pub struct ScheduleArgs {
+    /// Where the nodes write the backups (default: unchanged)
+    #[arg(value_name = "URL", value_hint = ValueHint::Url)]
+    pub target: Option<String>,
+    /// Interval between increments (default: unchanged, at first 15s)
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub every: Option<Duration>,
+    /// Interval between full copies (default: unchanged, at first 24h)
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub full_every: Option<Duration>,
+    /// Keep every time within this period restorable (default: unchanged, at first 7d)
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub keep: Option<Duration>,
+    /// While backups fail, garbage collection waits for them this long (default: unchanged, at first 4h)
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub max_gc_hold: Option<Duration>,
+    /// Stop creating and deleting backups
+    #[arg(long, conflicts_with_all = ["target", "every", "full_every", "keep", "max_gc_hold"])]
+    pub off: bool,
+    #[command(flatten)]
+    pub expect: ExpectArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct CreateArgs {
+    /// A URL, or a directory on this machine
+    #[arg(value_hint = ValueHint::DirPath)]
+    pub target: String,
+    /// Maximum speed, such as 50MiB/s
+    #[arg(long, value_name = "RATE", value_parser = rate)]
+    pub rate: Option<NonZeroU64>,
+    /// Continue only if the cluster has this name
+    #[arg(long, value_name = "NAME", help_heading = "Safety")]
+    pub expect_cluster: Option<String>,
+    /// Reason to record in the audit log of the servers
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, value_parser = reason)]
+    #[arg(help_heading = "Safety")]
+    pub reason: String,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct ListArgs {
+    /// A URL, or a directory on this machine
+    #[arg(value_hint = ValueHint::DirPath)]
+    pub target: Option<String>,
+}
+
+/// Selects a backup, and a time in it.
+#[derive(Args, Debug, Clone)]
+pub struct SourceArgs {
+    /// A URL, or a directory on this machine (default: the target of the schedule)
+    #[arg(value_hint = ValueHint::DirPath)]
+    pub target: Option<String>,
+    /// Time to restore: '10m ago', an RFC 3339 time or a commit timestamp (default: the newest)
+    #[arg(long, value_name = "WHEN")]
+    pub at: Option<PointInTime>,
+    /// Use this backup (default: the newest one that covers the time)
+    #[arg(long)]
+    pub id: Option<String>,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    pub source: SourceArgs,
+    /// Restore only the gRPC keys with this prefix
+    #[arg(long, group = "scope", help_heading = "Selection")]
+    pub prefix: Option<RedactedBytes>,
+    /// Notation of --prefix
+    #[arg(long, value_enum, default_value_t = Notation::Text, help_heading = "Selection")]
+    pub keys: Notation,
+    /// Restore only these Redis databases: numbers separated by commas, or `all`
+    #[arg(long, value_name = "NUMBERS", value_parser = databases, group = "scope", help_heading = "Selection")]
+    pub redis_db: Option<RedisDatabases>,
+    /// Restore only this DynamoDB table, with its indexes
+    #[arg(long, value_name = "NAME", group = "scope", help_heading = "Selection")]
+    pub table: Option<String>,
+    /// Restore only this SQS queue, with the messages that it had at that time
+    #[arg(long, value_name = "NAME", group = "scope", help_heading = "Selection")]
+    pub queue: Option<String>,
+    /// Restore only this S3 bucket, with its settings and all versions of its objects
+    #[arg(long, value_name = "NAME", group = "scope", help_heading = "Selection")]
+    pub bucket: Option<String>,
+    /// Maximum speed, such as 50MiB/s
+    #[arg(long, value_name = "RATE", value_parser = rate)]
+    pub rate: Option<NonZeroU64>,
+    /// Undo the restore that is running
+    #[arg(long, conflicts_with_all = ["target", "at", "id", "scope", "rate", "dry_run", "op_id"])]
+    pub cancel: bool,
+    /// Let an encrypted cluster restore a backup that is not encrypted, although it may be forged
+    #[arg(long, help_heading = "Safety")]
+    pub allow_unencrypted: bool,
+    /// Show what would be restored, and change nothing
+    #[arg(long, help_heading = "Safety")]
+    pub dry_run: bool,
+    /// Do not ask for confirmation; requires --expect-cluster
+    #[arg(long, help_heading = "Safety")]
+    pub yes: bool,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+#[derive(Clone, Debug)]
+pub struct RedisDatabases(pub Vec<u32>);
+
+fn databases(text: &str) -> Result<RedisDatabases, &'static str> {
+    let all = 0..16;
+    let number = |text: &str| text.parse().ok().filter(|number| all.contains(number));
+    let numbers =
+        if text == "all" { Some(all.clone().collect()) } else { text.split(',').map(number).collect() };
+    numbers.map(RedisDatabases).ok_or("expected numbers from 0 to 15, such as 0,3, or the word all")
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct VerifyArgs {
+    /// A URL, or a directory on this machine
+    #[arg(value_hint = ValueHint::DirPath)]
+    pub target: String,
+    /// Verify only this backup (default: all)
+    #[arg(long)]
+    pub id: Option<String>,
+    #[command(flatten)]
+    pub keks: KekArgs,
+    /// Maximum speed, such as 50MiB/s
+    #[arg(long, value_name = "RATE", value_parser = rate)]
+    pub rate: Option<NonZeroU64>,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct DrillArgs {
+    #[command(flatten)]
+    pub source: SourceArgs,
+    #[command(flatten)]
+    pub keks: KekArgs,
+    /// Where to create the temporary directory (default: TMPDIR or /tmp)
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub dir: Option<PathBuf>,
+    /// Path of the server program (default: `elastickv` in the directory of this program)
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::ExecutablePath)]
+    pub server: Option<PathBuf>,
+}

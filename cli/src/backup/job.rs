@@ -1,0 +1,181 @@
+//! Starts a backup or a restore on the leader, and follows it through changes of the leader.
+//!
+//! If the target is a directory of this machine, each answer of the leader brings requests for its objects.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_proto::v1::follow_job_response::Outcome;
+use elastickv_proto::v1::{self, backup_target, object_request};
+use elastickv_repository::{Location, Repository, Verb};
+use elastickv_types::RequestId;
+use futures_util::future::try_join_all;
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, backup_rpc};
+use crate::error::{CliError, Code};
+use crate::progress::Progress;
+use crate::runner::file_error;
+use crate::runner::leader::leader_target;
+use crate::runner::offline::progress_text;
+
+const RESTART_PAUSE: Duration = Duration::from_millis(100);
+
+/// A URL, or the absolute path of a directory.
+#[derive(Clone, Debug)]
+pub struct Target(pub Location);
+
+impl Target {
+    pub fn parse(text: &str) -> Result<Self, CliError> {
+        Ok(Self(match text.parse()? {
+            Location::Directory(dir) => {
+                Location::Directory(std::path::absolute(dir).map_err(file_error(text))?)
+            }
+            shared => shared,
+        }))
+    }
+
+    pub fn is_local(&self) -> bool {
+        matches!(self.0, Location::Directory(_))
+    }
+
+    /// Reaches the target from this machine.
+    pub fn open(&self) -> Result<Repository, CliError> {
+        Ok(Repository::open(&self.0)?)
+    }
+
+    pub fn to_wire(&self) -> v1::BackupTarget {
+        let place =
+            if self.is_local() { backup_target::Place::ClientDirectory } else { backup_target::Place::Url };
+        v1::BackupTarget { place: Some(place(self.to_string())) }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[derive(Debug)]
+pub struct Job<'a> {
+    session: &'a Session,
+    progress: &'a Progress,
+    leader: RefCell<CallTarget>,
+    id: Bytes,
+    directory: Option<Repository>,
+    may_write: bool,
+}
+
+pub fn other_outcome() -> CliError {
+    CliError::new(Code::OperationIdSpent, "this id belongs to another kind of job")
+}
+
+impl<'a> Job<'a> {
+    /// A job that only reads the target, if it has one.
+    pub fn reading(session: &'a Session, survey: &Survey, target: Option<&Target>) -> Result<Self, CliError> {
+        Ok(Self {
+            session,
+            progress: session.progress(),
+            leader: RefCell::new(leader_target(survey)),
+            id: Bytes::copy_from_slice(session.new_request_id().as_bytes()),
+            directory: target.filter(|target| target.is_local()).map(Target::open).transpose()?,
+            may_write: false,
+        })
+    }
+
+    pub fn writing(session: &'a Session, survey: &Survey, target: &Target) -> Result<Self, CliError> {
+        if target.is_local() {
+            target.0.create()?;
+        }
+        Ok(Self { may_write: true, ..Self::reading(session, survey, Some(target))? })
+    }
+
+    pub fn with_id(self, id: RequestId) -> Self {
+        Self { id: Bytes::copy_from_slice(id.as_bytes()), ..self }
+    }
+
+    pub fn showing(self, progress: &'a Progress) -> Self {
+        Self { progress, ..self }
+    }
+
+    pub fn id(&self) -> Bytes {
+        self.id.clone()
+    }
+
+    /// Starts the job on each new leader, until it ends.
+    pub async fn run<M: Clone>(
+        &self,
+        activity: &str,
+        request: &M,
+        start: impl AsyncFn(Channel, Request<M>) -> Result<Response<v1::StartedJob>, Status>,
+    ) -> Result<Outcome, CliError> {
+        loop {
+            self.call(request, &start).await?;
+            if let Some(outcome) = self.follow(activity).await? {
+                return Ok(outcome);
+            }
+            tokio::time::sleep(RESTART_PAUSE).await;
+        }
+    }
+
+    /// Waits for the end of the job. Returns `None` if the leader does not know it.
+    pub async fn follow(&self, activity: &str) -> Result<Option<Outcome>, CliError> {
+        let began = Instant::now();
+        let mut request = v1::FollowJobRequest { job_id: self.id(), replies: Vec::new() };
+        self.progress.say(activity);
+        loop {
+            let status = self.call(&request, backup_rpc::follow_job).await?;
+            if status.unknown || status.outcome.is_some() {
+                return Ok(status.outcome);
+            }
+            let activity = &*if status.obstacle.is_empty() {
+                activity.to_owned()
+            } else {
+                format!("waiting ({})", status.obstacle)
+            };
+            self.progress.say(progress_text(
+                activity,
+                (status.done_bytes, status.total_bytes),
+                began.elapsed(),
+            ));
+            request.replies =
+                try_join_all(status.requests.into_iter().map(|asked| self.serve(asked))).await?;
+        }
+    }
+
+    /// All calls of a job can be repeated. Each has the full time limit of the command.
+    async fn call<M: Clone, T>(
+        &self,
+        request: &M,
+        rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
+    ) -> Result<T, CliError> {
+        self.session.begin_step();
+        let plan = CallPlan { time_limit: TimeLimit::Write, ..CallPlan::read(self.leader.borrow().clone()) };
+        let response = self.session.call_through_outages(plan, request, rpc).await?;
+        self.leader.replace(CallTarget::Leader(response.from));
+        Ok(response.message)
+    }
+
+    async fn serve(&self, asked: v1::ObjectRequest) -> Result<v1::ObjectReply, CliError> {
+        let Some(directory) = &self.directory else {
+            return Err(CliError::new(
+                Code::BackupCancelled,
+                "the job needs a directory that this command was not given",
+            ));
+        };
+        let verb = match asked.verb() {
+            object_request::Verb::Get => Verb::Get,
+            object_request::Verb::Put => Verb::Put,
+            object_request::Verb::List => Verb::List,
+            object_request::Verb::Delete => Verb::Delete,
+        };
+        let request = elastickv_repository::StorageRequest { verb, name: asked.name, data: asked.data };
+        let reply = directory.serve(request, self.may_write).await?;
+        Ok(v1::ObjectReply { number: asked.number, data: reply.data, names: reply.names })
+    }
+}

@@ -1,0 +1,168 @@
+//! Reports of `backup restore` and `backup drill`.
+
+use elastickv_proto::v1;
+use elastickv_types::Timestamp;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::error::{CliError, Code};
+use crate::output::amounts::{Decimal, Millis, bytes_text, counted, utc};
+use crate::output::{Cell, Table, Tone};
+use crate::report::Report;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct RestoreReport {
+    pub target: String,
+    pub backup_id: String,
+    /// The selected data, in words.
+    pub what: String,
+    /// The time of the restored state.
+    pub at: String,
+    pub at_ts: Decimal,
+    /// The commit timestamp of the restored values; null after a dry run.
+    pub commit_ts: Option<Decimal>,
+    /// The size of the objects that contain the selected data.
+    pub bytes: Decimal,
+    /// The number of Raft groups that have written the data.
+    pub groups: u64,
+    /// Whether the restore includes the users.
+    pub users: bool,
+}
+
+impl RestoreReport {
+    pub fn of(target: &str, what: &str, restored: &v1::Restored) -> Self {
+        Self {
+            target: target.to_owned(),
+            backup_id: restored.backup_id.clone(),
+            what: what.to_owned(),
+            at: utc(Timestamp::from_u64(restored.at).unix_ms()),
+            at_ts: Decimal(restored.at),
+            commit_ts: (restored.commit_ts > 0).then_some(Decimal(restored.commit_ts)),
+            bytes: Decimal(restored.bytes),
+            groups: restored.groups,
+            users: restored.users,
+        }
+    }
+
+    /// The text of the confirmation prompt.
+    pub fn consequences(&self) -> Vec<String> {
+        vec![
+            format!("restores {} to the state of {}", self.selection(), self.at),
+            "all later changes of this data are undone".to_owned(),
+            "until the restore ends, clients cannot use this data, and scheduled backups wait".to_owned(),
+        ]
+    }
+
+    fn selection(&self) -> String {
+        format!("{}{}", self.what, if self.users { " and the users" } else { "" })
+    }
+
+    pub fn sentence(&self) -> Cell {
+        let (tone, verb) =
+            if self.commit_ts.is_some() { (Tone::Good, "restored") } else { (Tone::Plain, "would restore") };
+        Cell::new(tone, format!("{verb} {} to the state of {}", self.selection(), self.at))
+    }
+
+    fn source(&self) -> String {
+        format!("from backup {} in {}: {}", self.backup_id, self.target, bytes_text(self.bytes.0))
+    }
+}
+
+impl Report for RestoreReport {
+    const KIND: &'static str = "Restore";
+
+    fn table(&self) -> Table {
+        Table::new().line(self.sentence()).line(self.source())
+    }
+
+    fn short(&self) -> String {
+        format!("{} {}\n", self.backup_id, self.at)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct RestoreCancelReport {
+    /// False if no restore was running.
+    pub undone: bool,
+}
+
+impl Report for RestoreCancelReport {
+    const KIND: &'static str = "RestoreCancel";
+
+    fn table(&self) -> Table {
+        Table::new().line(self.short().trim_end())
+    }
+
+    fn short(&self) -> String {
+        if self.undone { "the restore is undone\n" } else { "no restore is running\n" }.to_owned()
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct DrillReport {
+    /// The restore into the temporary node.
+    pub restore: RestoreReport,
+    pub values: Decimal,
+    /// A hash of all restored keys and values.
+    pub digest: String,
+    /// Null if no other digest of the same time was available.
+    pub compared_with: Option<DigestSource>,
+    pub equal: Option<bool>,
+    pub took_ms: Millis,
+    /// The time of a restore into a cluster with the current number of nodes, if they are as fast as this machine.
+    pub estimated_ms: Millis,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DigestSource {
+    /// The running cluster has computed the digest from its own data.
+    Cluster,
+    /// The cluster has computed the digest when it wrote the full copy.
+    Manifest,
+}
+
+impl DrillReport {
+    pub fn problem(&self) -> Option<CliError> {
+        (self.equal == Some(false)).then(|| {
+            CliError::new(
+                Code::DigestsDiffer,
+                format!("backup {} does not restore the original data", self.restore.backup_id),
+            )
+            .state("nothing was changed; do not rely on this backup")
+            .hint("{cli} backup create TARGET   # then repeat the drill, and report this as a bug")
+        })
+    }
+}
+
+impl Report for DrillReport {
+    const KIND: &'static str = "BackupDrill";
+
+    fn table(&self) -> Table {
+        let source = match self.compared_with {
+            Some(DigestSource::Manifest) => "the digest in the manifest",
+            _ => "the digest of the running cluster",
+        };
+        let comparison = match self.equal {
+            Some(true) => Cell::new(Tone::Good, format!("their digest equals {source}")),
+            Some(false) => Cell::new(Tone::Bad, format!("their digest DIFFERS from {source}")),
+            None => Cell::new(Tone::Warn, "their digest was not compared"),
+        };
+        Table::new()
+            .line(format!(
+                "a temporary node has restored {} of {}",
+                counted(self.values.0, "value"),
+                self.restore.at
+            ))
+            .line(self.restore.source())
+            .line(comparison)
+            .line(format!(
+                "it took {}; a real restore takes about {} on machines like this one",
+                self.took_ms, self.estimated_ms
+            ))
+    }
+
+    fn short(&self) -> String {
+        format!("{} {} {}\n", self.restore.backup_id, self.digest, self.estimated_ms.0)
+    }
+}

@@ -1,0 +1,191 @@
+//! `backup restore`
+
+use std::num::NonZeroU64;
+
+use elastickv_proto::v1;
+use elastickv_proto::v1::follow_job_response::Outcome;
+use elastickv_proto::v1::restore_request::{Moment, RedisDatabases, Scope};
+
+use super::args::{RestoreArgs, SourceArgs};
+use super::job::other_outcome;
+use super::reports::{RestoreCancelReport, RestoreReport};
+use super::{Job, Target, known};
+use crate::args::PointInTime;
+use crate::client::{CallPlan, Session, Survey, backup_rpc};
+use crate::cluster::placement::POLL_INTERVAL;
+use crate::data::kv::typed_bytes;
+use crate::error::{CliError, Code, ExitStatus};
+use crate::output::amounts::counted;
+use crate::output::notation::Notation;
+use crate::report::CommandOutput;
+use crate::runner::CommandResult;
+use crate::runner::confirm::{IrreversibleStep, confirm};
+use crate::runner::leader::{begin_change, find_leader, leader_target};
+use crate::ui::Ui;
+
+pub async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
+    let given = args.source.target.as_deref().map(Target::parse).transpose()?;
+    let scope = scope(args)?;
+    let expected = args.change.expect.expect_cluster.as_deref();
+    let survey = find_leader(session, expected).await?;
+    let target = match given {
+        Some(target) => target,
+        None => scheduled_target(session, &survey).await?,
+    };
+    let what = describe(scope.as_ref());
+    let report = |restored: &v1::Restored| RestoreReport::of(&target.to_string(), &what, restored);
+    let job = Job::reading(session, &survey, Some(&target))?;
+    if let Some(id) = args.change.op_id.filter(|_| !args.dry_run) {
+        let earlier = Job::reading(session, &survey, Some(&target))?.with_id(id);
+        if let Some(outcome) = while_restoring(session, &target, earlier.follow("restoring")).await? {
+            return Ok(CommandOutput::changed(report(&restored(outcome)?), true));
+        }
+    }
+    let request = v1::RestoreRequest {
+        rate: args.rate.map_or(0, NonZeroU64::get),
+        scope,
+        allow_unencrypted: args.allow_unencrypted,
+        ..request(session, &target, &args.source)
+    };
+    let planned = perform(&job, v1::RestoreRequest { dry_run: true, ..request.clone() }).await?;
+    if args.dry_run {
+        return Ok(CommandOutput::read(report(&planned)));
+    }
+    let consequences = report(&planned).consequences();
+    let cluster_name = &survey.cluster_name;
+    confirm(
+        session,
+        ui,
+        &IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None },
+    )
+    .await?;
+    // The operator has confirmed this time, even if a newer increment exists by now.
+    let request = v1::RestoreRequest {
+        backup_id: planned.backup_id,
+        moment: Some(Moment::Timestamp(planned.at)),
+        ..request
+    };
+    let job = job.with_id(session.change_id());
+    let restored = while_restoring(session, &target, perform(&job, request)).await?;
+    Ok(CommandOutput::changed(report(&restored), true))
+}
+
+pub async fn scheduled_target(session: &Session, survey: &Survey) -> Result<Target, CliError> {
+    let Some(schedule) = known(session, survey).await?.schedule else {
+        return Err(CliError::new(Code::Usage, "the cluster has no schedule, so a target is required")
+            .hint("{cli} backup list   # shows the targets that the cluster has used"));
+    };
+    Target::parse(&schedule.url)
+}
+
+fn request(session: &Session, target: &Target, source: &SourceArgs) -> v1::RestoreRequest {
+    v1::RestoreRequest {
+        target: Some(target.to_wire()),
+        backup_id: source.id.clone().unwrap_or_default(),
+        moment: source.at.map(|at| match at {
+            PointInTime::Timestamp(at) => Moment::Timestamp(at.get()),
+            time => Moment::UnixMs(time.unix_ms(session.cluster_unix_ms())),
+        }),
+        ..v1::RestoreRequest::default()
+    }
+}
+
+pub async fn perform(job: &Job<'_>, request: v1::RestoreRequest) -> Result<v1::Restored, CliError> {
+    let activity = if request.dry_run { "reading the manifests" } else { "restoring" };
+    let request = v1::RestoreRequest { job_id: job.id(), ..request };
+    restored(job.run(activity, &request, backup_rpc::restore).await.map_err(with_kek_hint)?)
+}
+
+fn with_kek_hint(error: CliError) -> CliError {
+    match error.code() {
+        Code::KekMismatch => {
+            error.hint("restart the nodes with that KEK as --kek-previous, and run this again")
+        }
+        _ => error,
+    }
+}
+
+fn restored(outcome: Outcome) -> Result<v1::Restored, CliError> {
+    match outcome {
+        Outcome::Restored(restored) => Ok(restored),
+        Outcome::Created(_) => Err(other_outcome()),
+    }
+}
+
+/// An error of this machine or of the connection does not end the restore, so it must not say that nothing has changed.
+async fn while_restoring<T>(
+    session: &Session,
+    target: &Target,
+    work: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
+    let id = session.change_id();
+    let unfinished = |cause: &str| {
+        let error = CliError::new(Code::RestoreGoesOn, cause)
+            .hint(format!("run the same command again with --op-id {id}"));
+        if target.is_local() {
+            return error.state("the cluster undoes the restore, unless you continue it within 30 seconds");
+        }
+        error
+    };
+    session.set_interruption_error(unfinished("interrupted during the restore"));
+    let result = work.await;
+    session.clear_interruption_error();
+    result.map_err(|error| {
+        let is_from_job = matches!(error.code(), Code::TargetUnavailable | Code::RangesUnavailable);
+        if error.exit() == ExitStatus::NotConnected && !is_from_job {
+            unfinished(error.message())
+        } else {
+            error
+        }
+    })
+}
+
+fn scope(args: &RestoreArgs) -> Result<Option<Scope>, CliError> {
+    let prefix = args.prefix.as_ref().map(|prefix| typed_bytes(prefix, args.keys, "prefix")).transpose()?;
+    let databases = args.redis_db.clone().map(|all| Scope::RedisDatabases(RedisDatabases { numbers: all.0 }));
+    Ok(prefix
+        .map(|prefix| Scope::Prefix(prefix.into()))
+        .or(databases)
+        .or(args.table.clone().map(Scope::Table))
+        .or(args.queue.clone().map(Scope::Queue))
+        .or(args.bucket.clone().map(Scope::Bucket)))
+}
+
+pub fn describe(scope: Option<&Scope>) -> String {
+    match scope {
+        None => "all data".to_owned(),
+        Some(Scope::Prefix(prefix)) => {
+            format!("the keys with the prefix \"{}\"", Notation::Escaped.show(prefix))
+        }
+        Some(Scope::RedisDatabases(RedisDatabases { numbers })) => match numbers.as_slice() {
+            [number] => format!("Redis database {number}"),
+            all => counted(all.len() as u64, "Redis database"),
+        },
+        Some(Scope::Table(name)) => format!("table {name}"),
+        Some(Scope::Queue(name)) => format!("queue {name}"),
+        Some(Scope::Bucket(name)) => format!("bucket {name}"),
+        Some(Scope::LostRanges(_)) => "the ranges without a replica".to_owned(),
+    }
+}
+
+pub async fn cancel(session: &Session, args: &RestoreArgs) -> CommandResult<RestoreCancelReport> {
+    let survey = begin_change(session, &args.change).await?;
+    session.set_unknown_outcome_hint("run the same command again");
+    let was_restoring = known(session, &survey).await?.restoring;
+    let plan = CallPlan::idempotent_write(leader_target(&survey));
+    let response =
+        session.call(plan, &v1::CancelRestoreRequest {}, backup_rpc::cancel_restore).await?.message;
+    let undone = !response.job_id.is_empty();
+    if was_restoring && !undone {
+        return Err(CliError::new(Code::RestoreRefused, "it is too late to cancel the restore")
+            .state("the restore has already written all data, or has ended")
+            .hint("to get the previous data back, restore a time just before the restore"));
+    }
+    session.continue_in_background(Code::RestoreGoesOn, "{cli} backup restore --cancel   # waits again");
+    session.progress().say("waiting for the end of the restore");
+    while known(session, &survey).await?.restoring {
+        session.begin_step();
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(CommandOutput::changed(RestoreCancelReport { undone }, undone))
+}

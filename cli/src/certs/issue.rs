@@ -1,0 +1,162 @@
+//! Creates a certificate authority (CA), and certificates that the CA signs.
+
+use std::path::Path;
+use std::time::Duration;
+
+use elastickv_sys::private_files::{self, OthersAccess};
+use elastickv_sys::random::SystemRandom;
+use elastickv_tls::NodeUri;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
+};
+
+use super::args::{CaArgs, ClientCertificateArgs, NodeCertificateArgs};
+use super::reports::{Credential, CredentialReport};
+use super::{check_name, make_files, report};
+use crate::error::{CliError, Code};
+use crate::output::amounts::utc;
+
+const MAX_FILE_BYTES: u64 = 1 << 20;
+const DAY: Duration = Duration::from_secs(86_400);
+/// A certificate becomes valid this long before its creation, because the clocks of other machines may be behind.
+const BACKDATING: Duration = Duration::from_secs(3600);
+
+pub fn authority(args: &CaArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
+    let mut params = params(&args.name, args.days, now_ms);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let key = KeyPair::generate().map_err(creation_error)?;
+    let certificate = params.self_signed(&key).map_err(creation_error)?;
+    let files = write_pair(&args.dir, "ca", certificate.pem(), &key)?;
+    Ok(issued(Credential::Authority, &args.name, files, args.days, now_ms))
+}
+
+/// Writes the files `NAME.crt` and `NAME.key` into the given directory.
+pub fn node(
+    args: &NodeCertificateArgs,
+    (dir, name): (&Path, &str),
+    now_ms: u64,
+) -> Result<CredentialReport, CliError> {
+    let uri = NodeUri { cluster: args.cluster_name.clone(), name: args.name.clone() };
+    let params = node_params(&uri, &args.host, args.days, now_ms)?;
+    let files = Authority::load(&args.dir)?.issue(params, dir, name)?;
+    Ok(issued(Credential::Node, args.name.as_str(), files, args.days, now_ms))
+}
+
+pub(super) fn node_params(
+    uri: &NodeUri,
+    hosts: &[String],
+    days: u32,
+    now_ms: u64,
+) -> Result<CertificateParams, CliError> {
+    let mut params = params(uri.name.as_str(), days, now_ms);
+    let text = |text: &str| text.try_into().map_err(creation_error);
+    params.subject_alt_names = vec![SanType::URI(text(&uri.to_string())?)];
+    for host in hosts {
+        params.subject_alt_names.push(match host.parse() {
+            Ok(address) => SanType::IpAddress(address),
+            Err(_) => SanType::DnsName(text(host_name(host)?)?),
+        });
+    }
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    Ok(params)
+}
+
+pub(super) fn client_params(name: &str, days: u32, now_ms: u64) -> CertificateParams {
+    let mut params = params(name, days, now_ms);
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    params
+}
+
+pub fn client(args: &ClientCertificateArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
+    check_name(&args.name)?;
+    let params = client_params(&args.name, args.days, now_ms);
+    let files = Authority::load(&args.dir)?.issue(params, &args.dir, &args.name)?;
+    Ok(CredentialReport {
+        access_list: Some("certificates"),
+        access_entry: Some(format!("- name: {}\n  roles: [read]", args.name)),
+        ..issued(Credential::Client, &args.name, files, args.days, now_ms)
+    })
+}
+
+fn host_name(host: &str) -> Result<&str, CliError> {
+    let plain = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.' | '_');
+    // A wildcard covers the buckets of an S3 domain.
+    let name = host.strip_prefix("*.").unwrap_or(host);
+    match !name.is_empty() && host.len() <= 253 && name.chars().all(plain) {
+        true => Ok(host),
+        false => Err(CliError::new(Code::BadName, format!("{host:?} is not a host name or an address"))
+            .hint("elastickv-admin certs node --help")),
+    }
+}
+
+fn params(common_name: &str, days: u32, now_ms: u64) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(now_ms);
+    params.not_before = now - BACKDATING;
+    params.not_after = now + DAY * days;
+    params.use_authority_key_identifier_extension = true;
+    params
+}
+
+pub(super) fn valid_until(days: u32, now_ms: u64) -> u64 {
+    now_ms.saturating_add(elastickv_types::millis(DAY * days))
+}
+
+fn issued(kind: Credential, name: &str, files: Vec<String>, days: u32, now_ms: u64) -> CredentialReport {
+    CredentialReport { valid_until: Some(utc(valid_until(days, now_ms))), ..report(kind, name, files) }
+}
+
+fn unusable(path: &Path, cause: impl std::fmt::Display) -> CliError {
+    CliError::new(Code::BadCredentials, format!("{}: {cause}", path.display()))
+}
+
+pub(super) fn read_text(path: &Path, others: OthersAccess) -> Result<String, CliError> {
+    let bytes = private_files::read(path, others, MAX_FILE_BYTES).map_err(|error| unusable(path, error))?;
+    String::from_utf8(bytes).map_err(|error| unusable(path, error))
+}
+
+pub(super) fn read_key(path: &Path) -> Result<KeyPair, CliError> {
+    KeyPair::from_pem(&read_text(path, OthersAccess::Nothing)?).map_err(|error| unusable(path, error))
+}
+
+pub(super) struct Authority(Issuer<'static, KeyPair>);
+
+impl Authority {
+    pub fn load(dir: &Path) -> Result<Self, CliError> {
+        let load = || {
+            let (key, path) = (read_key(&dir.join("ca.key"))?, dir.join("ca.crt"));
+            Issuer::from_ca_cert_pem(&read_text(&path, OthersAccess::Read)?, key)
+                .map_err(|error| unusable(&path, error))
+        };
+        load().map(Self).map_err(|error: CliError| {
+            error.hint(format!("elastickv-admin certs ca --dir {}", dir.display()))
+        })
+    }
+
+    /// Returns the certificate as PEM.
+    pub fn sign(&self, mut params: CertificateParams, key: &KeyPair) -> Result<String, CliError> {
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        // By default, the serial number depends only on the key, so a renewal would repeat it.
+        params.serial_number = Some(SystemRandom::shared().bytes16().to_vec().into());
+        Ok(params.signed_by(key, &self.0).map_err(creation_error)?.pem())
+    }
+
+    fn issue(&self, params: CertificateParams, dir: &Path, name: &str) -> Result<Vec<String>, CliError> {
+        let key = KeyPair::generate().map_err(creation_error)?;
+        write_pair(dir, name, self.sign(params, &key)?, &key)
+    }
+}
+
+fn write_pair(dir: &Path, name: &str, certificate: String, key: &KeyPair) -> Result<Vec<String>, CliError> {
+    let key = (format!("{name}.key"), key.serialize_pem(), OthersAccess::Nothing);
+    make_files(dir, &[key, (format!("{name}.crt"), certificate, OthersAccess::Read)])
+}
+
+fn creation_error(error: impl std::fmt::Display) -> CliError {
+    CliError::new(Code::Unexpected, format!("cannot create a certificate: {error}"))
+}

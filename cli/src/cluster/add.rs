@@ -1,0 +1,130 @@
+//! `cluster add`: writes the files of a node, adds it as a learner, waits for it, and promotes it. A second run skips
+//! the finished steps.
+
+use std::path::Path;
+use std::time::Duration;
+
+use elastickv_proto::RaftAdminAddLearnerRequest;
+
+use super::args::setup::{AddNodeArgs, DEFAULT_PORT, NewNode};
+use super::args::{PreviousIndexArgs, PromoteArgs, WaitArgs, WaitCondition};
+use super::bundles::ClusterPlan;
+use super::reports::{AddNodeReport, BundleView};
+use super::{membership, wait};
+use crate::client::{CallPlan, Session, Survey, TimeLimit, rpc};
+use crate::error::{CliError, Code};
+use crate::report::CommandOutput;
+use crate::runner::CommandResult;
+use crate::runner::leader::{begin_change, leader_target};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_LAG: u64 = 100;
+const MIN_VOTERS: usize = 3;
+const RESUME: &str = "run the same command again; it continues";
+
+pub async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<AddNodeReport> {
+    let survey = begin_change(session, &args.change).await?;
+    let (node, member) = (&args.new_node, survey.member(args.new_node.name.as_str()));
+    if let Some(member) = member.filter(|member| !is_at(node, &member.entry.address)) {
+        let text = format!("{} is already a member, at {}", node.name, member.entry.address);
+        return Err(CliError::new(Code::AlreadyAMember, text));
+    }
+    let dir = args.dir.as_deref().filter(|_| member.is_none());
+    let (files, has_written) = dir.map(|dir| prepare_files(session, &survey, node, dir)).transpose()?.unzip();
+    let mut report = AddNodeReport {
+        cluster_name: survey.cluster_name.clone(),
+        node: node.name.to_string(),
+        files,
+        part: None,
+    };
+    if args.no_wait && member.is_none() {
+        return Ok(CommandOutput::changed(report, has_written));
+    }
+    session.set_resume_hint(RESUME);
+    session.set_unknown_outcome_hint(RESUME);
+    if member.is_none() {
+        add_when_started(session, &survey, node, report.files.as_ref()).await?;
+    }
+    session.begin_step_on_all_data();
+    let caught_up =
+        WaitArgs { conditions: vec![WaitCondition::CaughtUp(report.node.clone())], max_lag: MAX_LAG };
+    if let Some(problem) = wait::run(session, &caught_up).await?.problem {
+        return Err(problem.hint(RESUME));
+    }
+    let is_needed = survey.voters() < MIN_VOTERS || survey.voters().is_multiple_of(2);
+    let was_voter = member.is_some_and(|member| member.entry.voter);
+    let promotes = !was_voter && (args.voter || (is_needed && !args.learner));
+    if promotes {
+        session.begin_step();
+        let promotion = PromoteArgs {
+            member: report.node.clone(),
+            min_applied_index: None,
+            even_if_lagging: false,
+            previous: PreviousIndexArgs::default(),
+            change: args.change.clone(),
+        };
+        membership::promote(session, &promotion)
+            .await
+            .map_err(|error| error.state("the node is a learner"))?;
+    }
+    report.part = Some(if promotes || was_voter { "voter" } else { "learner" });
+    Ok(CommandOutput::changed(report, promotes || member.is_none()))
+}
+
+fn is_at(node: &NewNode, address: &str) -> bool {
+    address.rsplit_once(':').is_some_and(|(host, port)| {
+        host == node.host && node.port.is_none_or(|wanted| port.parse() == Ok(wanted))
+    })
+}
+
+/// Also returns whether the files are new.
+fn prepare_files(
+    session: &Session,
+    survey: &Survey,
+    new: &NewNode,
+    dir: &Path,
+) -> Result<(BundleView, bool), CliError> {
+    let mut plan = ClusterPlan::load(dir)?;
+    if plan.name.to_string() != survey.cluster_name {
+        let text =
+            format!("{} belongs to the cluster {}, not to {}", dir.display(), plan.name, survey.cluster_name);
+        return Err(CliError::new(Code::ClusterMismatch, text).hint("correct --dir or --context"));
+    }
+    if let Some(known) =
+        plan.nodes.iter().find(|node| node.name == new.name && is_at(new, node.address.as_str()))
+    {
+        return Ok((plan.view(dir, known), false));
+    }
+    // A new node may take the address of a removed one.
+    plan.nodes.retain(|node| {
+        node.name == new.name
+            || survey.member(node.name.as_str()).is_some()
+            || !is_at(new, node.address.as_str())
+    });
+    let node = plan.add(new)?;
+    plan.write_bundle(dir, &node, false, session.unix_ms())?;
+    plan.save(dir)?;
+    Ok((plan.view(dir, &node), true))
+}
+
+async fn add_when_started(
+    session: &Session,
+    survey: &Survey,
+    node: &NewNode,
+    files: Option<&BundleView>,
+) -> Result<(), CliError> {
+    let given = || format!("{}:{}", node.host, node.port.unwrap_or(DEFAULT_PORT));
+    let address = files.map_or_else(given, |files| files.address.clone());
+    let instruction = files.map_or("start it with --join".to_owned(), BundleView::instruction);
+    let request = RaftAdminAddLearnerRequest { id: node.name.to_string(), address, previous_index: 0 };
+    let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::write(leader_target(survey)) };
+    loop {
+        session.progress().say(format!("waiting for {}: {instruction}", node.name));
+        let Err(error) = session.call(plan.clone(), &request, rpc::add_learner).await else { return Ok(()) };
+        if !matches!(error.code(), Code::MemberUnreachable | Code::NotReady) {
+            return Err(error);
+        } else if !session.sleep(RETRY_INTERVAL).await {
+            return Err(error.hint(format!("{instruction}; then {RESUME}")));
+        }
+    }
+}

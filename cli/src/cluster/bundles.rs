@@ -1,0 +1,219 @@
+//! The directory that `cluster init` writes. Each node has a *bundle* in it, with all files that the node needs.
+//!
+//! ```text
+//! cluster.yaml                    what a new bundle must contain
+//! ca.crt ca.key                   the certificate authority
+//! operator.crt operator.key       the identity in the context
+//! access.yaml kek                 copied into each bundle
+//! nodes/NAME/elastickv.yaml …     a bundle
+//! ```
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use elastickv_sys::private_files::{self, OthersAccess};
+use elastickv_types::{ClusterName, NodeName, PeerAddress};
+use serde::{Deserialize, Serialize};
+use serde_yaml::{Mapping, Value};
+
+use super::args::setup::{DEFAULT_PORT, NewNode};
+use super::reports::BundleView;
+use crate::certs::args::NodeCertificateArgs;
+use crate::error::{CliError, Code};
+use crate::runner::file_error;
+use crate::{certs, local_files};
+
+pub const ACCESS_FILE: &str = "access.yaml";
+pub const KEK_FILE: &str = "kek";
+/// The server resolves this URI in the directory of its configuration.
+pub const BUNDLED_KEK: &str = "file:./kek";
+pub const CERTIFICATE_DAYS: u32 = 365;
+const PLAN_FILE: &str = "cluster.yaml";
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct ClusterPlan {
+    pub name: ClusterName,
+    pub kek: String,
+    pub data_dir: Option<String>,
+    pub also_hosts: Vec<String>,
+    /// Zero turns a port off.
+    pub redis_port: u16,
+    pub dynamodb_port: u16,
+    pub sqs_port: u16,
+    pub s3_port: u16,
+    pub http_port: u16,
+    pub nodes: Vec<PlannedNode>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct PlannedNode {
+    pub name: NodeName,
+    pub address: PeerAddress,
+    /// The number of earlier nodes on the same host. It is added to the ports.
+    port_offset: u16,
+}
+
+impl PlannedNode {
+    fn host(&self) -> &str {
+        self.address.as_str().rsplit_once(':').map_or("", |(host, _)| host)
+    }
+
+    fn bare_host(&self) -> &str {
+        self.host().trim_matches(['[', ']'])
+    }
+
+    fn is_local(&self) -> bool {
+        self.host() == "localhost" || self.bare_host().parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    }
+
+    /// The advertised address may belong to a router, so a remote node listens on all its interfaces.
+    fn listen_host(&self) -> &str {
+        match self.host() {
+            host if self.is_local() => host,
+            host if host.starts_with('[') => "[::]",
+            _ => "0.0.0.0",
+        }
+    }
+
+    fn port(&self, first: u16) -> Option<u16> {
+        (first > 0).then(|| first.saturating_add(self.port_offset))
+    }
+
+    pub fn bundle(&self, dir: &Path) -> PathBuf {
+        dir.join("nodes").join(self.name.as_str())
+    }
+}
+
+impl ClusterPlan {
+    pub fn load(dir: &Path) -> Result<Self, CliError> {
+        let path = dir.join(PLAN_FILE);
+        let invalid = |error: &dyn std::fmt::Display| {
+            CliError::new(Code::LocalFile, format!("{}: {error}", path.display()))
+                .hint("pass the directory that `cluster init` has written, or omit --dir")
+        };
+        let bytes = private_files::read(&path, OthersAccess::Read, MAX_FILE_BYTES)
+            .map_err(|error| invalid(&error))?;
+        serde_yaml::from_slice(&bytes).map_err(|error| invalid(&error))
+    }
+
+    pub fn save(&self, dir: &Path) -> Result<(), CliError> {
+        let text =
+            yaml("# `elastickv-admin cluster add` uses this file for new nodes. No node reads it.", self)?;
+        local_files::replace(&dir.join(PLAN_FILE), text.as_bytes()).map_err(file_error(dir.display()))
+    }
+
+    pub fn add(&mut self, new: &NewNode) -> Result<PlannedNode, CliError> {
+        let port_offset =
+            self.nodes.iter().filter(|node| node.host() == new.host).count().try_into().unwrap_or(u16::MAX);
+        let invalid = |text| CliError::new(Code::Usage, text).hint("choose another name or address");
+        let address = new.address(DEFAULT_PORT.saturating_add(port_offset));
+        let address = address.ok_or_else(|| invalid(format!("{} is not a host", new.host)))?;
+        for PlannedNode { name, address: taken, .. } in &self.nodes {
+            if *name == new.name {
+                return Err(invalid(format!("the name {name} is already used for {taken}")));
+            } else if name.full_id().short() == new.name.full_id().short() {
+                return Err(invalid(format!("the names {name} and {} have the same short id", new.name)));
+            } else if *taken == address {
+                return Err(invalid(format!("{name} already has the address {address}")));
+            }
+        }
+        let node = PlannedNode { name: new.name.clone(), address, port_offset };
+        self.nodes.push(node.clone());
+        Ok(node)
+    }
+
+    pub fn view(&self, dir: &Path, node: &PlannedNode) -> BundleView {
+        let address = |first| Some(format!("{}:{}", node.host(), node.port(first)?));
+        BundleView {
+            node: node.name.to_string(),
+            address: node.address.to_string(),
+            redis: address(self.redis_port),
+            dynamodb: address(self.dynamodb_port),
+            sqs: address(self.sqs_port),
+            s3: address(self.s3_port),
+            dir: node.bundle(dir).display().to_string(),
+            local: node.is_local(),
+        }
+    }
+
+    /// A founder creates the cluster together with all nodes of the plan. Any other node joins.
+    pub fn write_bundle(
+        &self,
+        dir: &Path,
+        node: &PlannedNode,
+        is_founder: bool,
+        now_ms: u64,
+    ) -> Result<(), CliError> {
+        let bundle = node.bundle(dir);
+        if local_files::exists(&bundle) {
+            return Err(CliError::new(
+                Code::CredentialExists,
+                format!("{} already exists", bundle.display()),
+            ));
+        }
+        let write = || {
+            let certificate = NodeCertificateArgs {
+                name: node.name.clone(),
+                cluster_name: self.name.clone(),
+                dir: dir.to_owned(),
+                host: [&[node.bare_host().to_owned()], &self.also_hosts[..]].concat(),
+                days: CERTIFICATE_DAYS,
+            };
+            certs::issue::node(&certificate, (&bundle, "node"), now_ms)?;
+            for name in
+                ["ca.crt", ACCESS_FILE].into_iter().chain((self.kek == BUNDLED_KEK).then_some(KEK_FILE))
+            {
+                let original = dir.join(name);
+                let content = private_files::read(&original, OthersAccess::Read, MAX_FILE_BYTES);
+                let content = content.map_err(file_error(original.display()))?;
+                private_files::create(&bundle.join(name), &content).map_err(file_error(bundle.display()))?;
+            }
+            let header =
+                "# `man elastickv` lists all settings. Relative paths start at the directory of this file.";
+            let settings = yaml(header, &self.settings(node, is_founder))?;
+            private_files::create(&bundle.join("elastickv.yaml"), settings.as_bytes())
+                .map_err(file_error(bundle.display()))
+        };
+        write().inspect_err(|_| drop(local_files::remove_directory(&bundle)))
+    }
+
+    fn settings(&self, node: &PlannedNode, is_founder: bool) -> Mapping {
+        let listen = |port: Option<u16>| {
+            port.map_or("off".to_owned(), |port| format!("{}:{port}", node.listen_host()))
+        };
+        let own_port = node.address.as_str().rsplit(':').next().and_then(|port| port.parse().ok());
+        let default_data_dir = if node.is_local() { "data" } else { "/var/lib/elastickv" };
+        let founders: Vec<_> =
+            self.nodes.iter().map(|node| format!("{}={}", node.name, node.address)).collect();
+        let settings: [(&str, Value); 18] = [
+            ("node-name", node.name.as_str().into()),
+            ("cluster-name", self.name.to_string().into()),
+            ("data-dir", self.data_dir.as_deref().unwrap_or(default_data_dir).into()),
+            ("advertise", node.address.as_str().into()),
+            ("listen", listen(own_port).into()),
+            ("redis-listen", listen(node.port(self.redis_port)).into()),
+            ("dynamodb-listen", listen(node.port(self.dynamodb_port)).into()),
+            ("sqs-listen", listen(node.port(self.sqs_port)).into()),
+            ("s3-listen", listen(node.port(self.s3_port)).into()),
+            ("http-listen", listen(node.port(self.http_port)).into()),
+            if is_founder { ("bootstrap-members", founders.join(",").into()) } else { ("join", true.into()) },
+            ("tls-ca", "ca.crt".into()),
+            ("tls-cert", "node.crt".into()),
+            ("tls-key", "node.key".into()),
+            ("access-file", ACCESS_FILE.into()),
+            ("encryption-enabled", true.into()),
+            ("require-encryption", true.into()),
+            ("kek", self.kek.as_str().into()),
+        ];
+        settings.into_iter().map(|(name, value)| (name.into(), value)).collect()
+    }
+}
+
+fn yaml(header: &str, content: &impl Serialize) -> Result<String, CliError> {
+    let text =
+        serde_yaml::to_string(content).map_err(|error| CliError::new(Code::Unexpected, error.to_string()))?;
+    Ok(format!("{header}\n{text}"))
+}

@@ -1,0 +1,151 @@
+//! `cluster init`: writes all files of a new cluster. It either writes all of them, or none.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use elastickv_kek::KekUri;
+use elastickv_sys::files::{Files, SystemFiles};
+use elastickv_sys::private_files;
+use elastickv_sys::random::SystemRandom;
+
+use super::args::setup::InitArgs;
+use super::bundles::{ACCESS_FILE, BUNDLED_KEK, CERTIFICATE_DAYS, ClusterPlan, KEK_FILE};
+use super::reports::InitReport;
+use crate::args::ContextName;
+use crate::certs::args::{CaArgs, ClientCertificateArgs};
+use crate::client::Session;
+use crate::client::contexts::{ContextDocument, ContextEntry, Environment};
+use crate::encryption::kms;
+use crate::encryption::kms::args::KekCheckArgs;
+use crate::error::{CliError, Code};
+use crate::report::CommandOutput;
+use crate::runner::{CommandResult, file_error};
+use crate::{certs, local_files};
+
+const AUTHORITY_DAYS: u32 = 3650;
+const OPERATOR: &str = "operator";
+const ACCESS: &str = "\
+# These operators get in even if the cluster has no quorum. For applications, use `elastickv-admin user add`.
+certificates:
+  - { name: operator, roles: [read, write, monitor, operate, admin] }
+";
+
+pub async fn run(session: &Session, args: &InitArgs) -> CommandResult<InitReport> {
+    let dir = args.dir.clone().unwrap_or_else(|| args.name.to_string().into());
+    let context: ContextName =
+        args.name.to_string().parse().map_err(|text| CliError::new(Code::BadName, text))?;
+    let plan = plan(args)?;
+    let existed = check_unused(&dir)?;
+    let contexts = Environment::of_process().store()?;
+    check_new_context(&contexts.load()?, &context)?;
+    check_kek(session, args).await?;
+
+    let write = || {
+        write_files(&plan, &dir, session.unix_ms())?;
+        let entry = context_entry(&plan, &dir)?;
+        contexts.change(|document| {
+            check_new_context(document, &context)?;
+            document.contexts.insert(context.clone(), entry);
+            // Replacing the default could send the next commands of the operator to the wrong cluster.
+            Ok(*document.current.get_or_insert_with(|| context.clone()) == context)
+        })
+    };
+    let context_is_default = write().inspect_err(|_| remove_files(&dir, existed))?;
+    let report = InitReport {
+        cluster_name: args.name.to_string(),
+        dir: dir.display().to_string(),
+        nodes: plan.nodes.iter().map(|node| plan.view(&dir, node)).collect(),
+        kek_file: args.generate_kek.then(|| dir.join(KEK_FILE).display().to_string()),
+        context_is_default,
+    };
+    Ok(CommandOutput::changed(report, true))
+}
+
+fn plan(args: &InitArgs) -> Result<ClusterPlan, CliError> {
+    let mut plan = ClusterPlan {
+        name: args.name.clone(),
+        kek: args.kek.clone().unwrap_or_else(|| BUNDLED_KEK.to_owned()),
+        data_dir: args.data_dir.clone(),
+        also_hosts: args.also_host.clone(),
+        redis_port: args.redis_port,
+        dynamodb_port: args.dynamodb_port,
+        sqs_port: args.sqs_port,
+        s3_port: args.s3_port,
+        http_port: args.http_port,
+        nodes: Vec::new(),
+    };
+    args.nodes.iter().try_for_each(|node| plan.add(node).map(drop))?;
+    Ok(plan)
+}
+
+/// Returns whether the directory exists.
+fn check_unused(dir: &Path) -> Result<bool, CliError> {
+    match SystemFiles.list(dir).as_deref() {
+        Ok([]) => Ok(true),
+        Ok([name, ..]) => Err(CliError::new(
+            Code::DirectoryNotEmpty,
+            format!("{} is not empty: it contains {name}", dir.display()),
+        )),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(CliError::new(Code::LocalFile, format!("{}: {error}", dir.display()))),
+    }
+}
+
+fn check_new_context(document: &ContextDocument, name: &ContextName) -> Result<(), CliError> {
+    if !document.contexts.contains_key(name) {
+        return Ok(());
+    }
+    Err(CliError::new(Code::ContextExists, format!("context {name} already exists"))
+        .hint(format!("choose another name for the cluster, or run: elastickv-admin context remove {name}")))
+}
+
+async fn check_kek(session: &Session, args: &InitArgs) -> Result<(), CliError> {
+    let Some(uri) = args.kek.clone() else { return Ok(()) };
+    uri.parse::<KekUri>()?;
+    if args.no_kek_check {
+        return Ok(());
+    }
+    let checked = kms::check::run(session, &KekCheckArgs { uri }).await;
+    checked.and_then(|output| output.problem.map_or(Ok(()), Err)).map_err(|error| {
+        error
+            .state("nothing was written")
+            .hint("correct --kek; if only the nodes can reach the KEK, add --no-kek-check")
+    })
+}
+
+pub fn write_files(plan: &ClusterPlan, dir: &Path, now_ms: u64) -> Result<(), CliError> {
+    local_files::create_private_directory(dir).map_err(file_error(dir.display()))?;
+    let authority =
+        CaArgs { dir: dir.to_owned(), name: format!("elastickv {}", plan.name), days: AUTHORITY_DAYS };
+    certs::issue::authority(&authority, now_ms)?;
+    let operator =
+        ClientCertificateArgs { name: OPERATOR.to_owned(), dir: dir.to_owned(), days: CERTIFICATE_DAYS };
+    certs::issue::client(&operator, now_ms)?;
+    private_files::create(&dir.join(ACCESS_FILE), ACCESS.as_bytes()).map_err(file_error(dir.display()))?;
+    if plan.kek == BUNDLED_KEK {
+        elastickv_kek::file::generate(&dir.join(KEK_FILE), &*SystemRandom::shared())?;
+    }
+    plan.nodes.iter().try_for_each(|node| plan.write_bundle(dir, node, true, now_ms))?;
+    plan.save(dir)
+}
+
+pub fn context_entry(plan: &ClusterPlan, dir: &Path) -> Result<ContextEntry, CliError> {
+    let dir = std::path::absolute(dir).map_err(file_error(dir.display()))?;
+    Ok(ContextEntry {
+        endpoints: plan.nodes.iter().map(|node| node.address.clone()).collect(),
+        tls_ca: Some(dir.join("ca.crt")),
+        tls_cert: Some(dir.join(format!("{OPERATOR}.crt"))),
+        tls_key: Some(dir.join(format!("{OPERATOR}.key"))),
+        ..ContextEntry::default()
+    })
+}
+
+/// The directory was empty. The first error is the one to report, so later errors are ignored.
+fn remove_files(dir: &Path, keeps_directory: bool) {
+    if !keeps_directory {
+        return drop(local_files::remove_directory(dir));
+    }
+    for path in SystemFiles.list(dir).into_iter().flatten().map(|name| dir.join(name)) {
+        drop(local_files::remove(&path).or_else(|_| local_files::remove_directory(&path)));
+    }
+}

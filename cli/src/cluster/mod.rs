@@ -1,0 +1,47 @@
+//! `cluster …`
+
+mod add;
+pub mod args;
+pub(crate) mod bundles;
+mod digest;
+mod drain;
+mod finalize_upgrade;
+pub(crate) mod init;
+mod log_level;
+mod membership;
+pub mod placement;
+pub mod range;
+mod rebalance;
+pub mod recover;
+pub mod reports;
+pub(crate) mod snapshot;
+pub(crate) mod status;
+mod transfer_leader;
+mod wait;
+
+use self::args::ClusterCommand;
+use crate::error::ExitStatus;
+use crate::runner::CommandRunner;
+use crate::runner::watch::watch;
+
+pub async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> ExitStatus {
+    let CommandRunner { session, ui, .. } = runner;
+    match command {
+        ClusterCommand::Status(args) => watch(runner, &args.watching, || status::run(session)).await,
+        ClusterCommand::Init(args) => runner.show(init::run(session, args)).await,
+        ClusterCommand::Add(args) => runner.show(add::run(session, args)).await,
+        ClusterCommand::Members => runner.show(status::members(session)).await,
+        ClusterCommand::AddLearner(args) => runner.show(membership::add_learner(session, args)).await,
+        ClusterCommand::Promote(args) => runner.show(membership::promote(session, args)).await,
+        ClusterCommand::Remove(args) => runner.show(membership::remove(session, ui, args)).await,
+        ClusterCommand::TransferLeader(args) => runner.show(transfer_leader::run(session, args)).await,
+        ClusterCommand::Snapshot(args) => runner.show(snapshot::run(session, args)).await,
+        ClusterCommand::Digest(args) => runner.show(digest::run(session, args)).await,
+        ClusterCommand::Rebalance(args) => runner.show(rebalance::run(session, ui, args)).await,
+        ClusterCommand::Drain(args) => runner.show(drain::drain(session, args)).await,
+        ClusterCommand::Undrain(args) => runner.show(drain::undrain(session, args)).await,
+        ClusterCommand::FinalizeUpgrade(args) => runner.show(finalize_upgrade::run(session, ui, args)).await,
+        ClusterCommand::Wait(args) => runner.show(wait::run(session, args)).await,
+        ClusterCommand::LogLevel(args) => runner.show(log_level::run(session, args)).await,
+    }
+}

@@ -1,0 +1,22 @@
+//! Reports of the `cluster` commands.
+
+mod digest;
+mod log_level;
+mod members;
+mod setup;
+mod snapshot;
+mod status;
+mod wait;
+mod warnings;
+
+pub use digest::{DigestReport, DigestRow};
+pub use log_level::{LogLevelReport, LogLevelRow};
+pub use members::{
+    DrainReport, LeaderTransferReport, MembersReport, MembershipChangeReport, MembershipStep, UndrainReport,
+    UpgradeReport,
+};
+pub use setup::{AddNodeReport, BundleView, InitReport};
+pub use snapshot::{SnapshotReport, SnapshotRow};
+pub use status::{StatusReport, build_text, heading, seen_cell};
+pub use wait::WaitReport;
+pub use warnings::{different_values, last_contact_text, silent_members, status_warnings};

@@ -1,0 +1,122 @@
+//! Reports of `cluster init` and `cluster add`.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::output::ColumnVisibility::{Always, IfRoom};
+use crate::output::{Cell, Grid, Table, Tone};
+use crate::report::Report;
+
+/// The files of one node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct BundleView {
+    pub node: String,
+    pub address: String,
+    pub redis: Option<String>,
+    pub dynamodb: Option<String>,
+    pub sqs: Option<String>,
+    pub s3: Option<String>,
+    /// The directory to copy to the node.
+    pub dir: String,
+    /// True if the node runs on this machine, so that its files can stay where they are.
+    pub local: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct InitReport {
+    pub cluster_name: String,
+    pub dir: String,
+    pub nodes: Vec<BundleView>,
+    /// The generated KEK file. Null if the KEK was given.
+    pub kek_file: Option<String>,
+    /// Whether the new context is the default one.
+    pub context_is_default: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct AddNodeReport {
+    pub cluster_name: String,
+    pub node: String,
+    /// Null without --dir.
+    pub files: Option<BundleView>,
+    /// "voter" or "learner". Null if only the files were written.
+    pub part: Option<&'static str>,
+}
+
+impl BundleView {
+    pub fn instruction(&self) -> String {
+        if self.local {
+            format!("elastickv --config {}/elastickv.yaml", self.dir)
+        } else {
+            format!(
+                "copy the files of {} to /etc/elastickv on {}, and start the service",
+                self.dir, self.node
+            )
+        }
+    }
+}
+
+impl Report for InitReport {
+    const KIND: &'static str = "ClusterFiles";
+
+    fn table(&self) -> Table {
+        let Self { cluster_name, dir, nodes, .. } = self;
+        let grid = Grid::of(nodes)
+            .left("NODE", Always, |node| &node.node)
+            .left("ADDRESS", Always, |node| &node.address)
+            .left("REDIS", IfRoom(1), |node| Cell::maybe(node.redis.as_ref()))
+            .left("DYNAMODB", IfRoom(2), |node| Cell::maybe(node.dynamodb.as_ref()))
+            .left("SQS", IfRoom(3), |node| Cell::maybe(node.sqs.as_ref()))
+            .left("S3", IfRoom(4), |node| Cell::maybe(node.s3.as_ref()));
+        let context =
+            if self.context_is_default { String::new() } else { format!(" --context {cluster_name}") };
+        let kek = self.kek_file.as_ref().map(|file| {
+            Cell::new(
+                Tone::Warn,
+                format!("Store a copy of {file} in a safe place. Without it, all data is lost."),
+            )
+        });
+        let table = Table::new()
+            .line(format!("Wrote the directory {dir}, and added the context {cluster_name}."))
+            .grid(grid)
+            .line("")
+            .line("Start the nodes:")
+            .lines(nodes.iter().map(|node| format!("  {}", node.instruction())));
+        let on_each = [
+            "On each node, the last step is:",
+            "  chown -R elastickv: /etc/elastickv && systemctl enable --now elastickv",
+        ];
+        table
+            .lines(on_each.into_iter().filter(|_| nodes.iter().any(|node| !node.local)))
+            .line("Then add a user for each application:")
+            .line(format!("  elastickv-admin{context} user add NAME 'write=redis:*'"))
+            .line("")
+            .line(format!("Clients need {dir}/ca.crt. Keep {dir}/ca.key secret, and away from the nodes."))
+            .lines(kek)
+    }
+
+    fn short(&self) -> String {
+        self.nodes.iter().map(|node| format!("{} {}\n", node.node, node.dir)).collect()
+    }
+}
+
+impl Report for AddNodeReport {
+    const KIND: &'static str = "NodeAdded";
+
+    fn table(&self) -> Table {
+        let Self { cluster_name, node, .. } = self;
+        match (self.part, &self.files) {
+            (Some(part), _) => {
+                Table::new().line(format!("{node} is a {part} of {cluster_name}, and has caught up."))
+            }
+            (None, files) => Table::new()
+                .line(format!("Wrote the files of {node}. It is not a member yet. Start it:"))
+                .lines(files.iter().map(|files| format!("  {}", files.instruction())))
+                .line("Then run this command again, without --no-wait."),
+        }
+    }
+
+    fn short(&self) -> String {
+        format!("{} {}\n", self.node, self.part.unwrap_or("prepared"))
+    }
+}

@@ -1,0 +1,99 @@
+//! The page that starts a step, and the page that follows it.
+
+use std::time::Duration;
+
+use maud::{Markup, html};
+
+use super::{Page, Panel, Parameters, Problems, RARELY, View, command, panel, problems};
+use crate::console::Console;
+use crate::console::html::{self, badge};
+use crate::console::run::{CommandLine, Run};
+use crate::console::steps::{COUNT, Step};
+use crate::output::Tone;
+
+/// A panel in this state is not loaded again. So it can have an input field.
+pub const FINAL: &str = "final";
+const REFRESH: Duration = Duration::from_millis(500);
+
+pub fn start_page(console: &Console<'_>, parameters: &Parameters) -> Option<Page> {
+    let step = Step::find(parameters.get("step")).filter(|step| step.id != COUNT.id)?;
+    let is_protected = console.runner.settings.protected.value;
+    let head = html! {
+        div.card {
+            p { (step.summary) }
+            @if console.allows_changes {
+                form.fields method="post" action="start" {
+                    input type="hidden" name="step" value=(step.id);
+                    label {
+                        "Reason, for the history and the audit log"
+                        input name="reason" maxlength="512" required[is_protected] autocomplete="off";
+                    }
+                    button.primary { "Start" }
+                }
+            } @else {
+                p.notice.warn { "The console is read-only. Run the command below, or start the console with " code { "--allow-changes" } "." }
+            }
+            footer { (command(console.runner.ui.cli(), &CommandLine::new(step.command))) }
+        }
+    };
+    let panels =
+        Vec::from_iter(step.check.map(|_| panel!("preflight", "Preflight checks", RARELY, preflight)));
+    Some(Page { head, ..Page::new("encryption", step.title, panels) })
+}
+
+async fn preflight(view: &View<'_>) -> Markup {
+    match Step::find(view.parameters.get("step")).and_then(|step| step.check) {
+        Some(check) => view.table(check, Problems::InReport).await,
+        None => html! {},
+    }
+}
+
+pub fn run_page(console: &Console<'_>, parameters: &Parameters) -> Option<Page> {
+    let started = console.steps.get(parameters.get("run"))?;
+    Some(Page::new("encryption", started.step.title, [panel!("run", "Progress", REFRESH, run)]))
+}
+
+pub fn state_badge(run: &Run) -> Markup {
+    match (run.outcome(), run.error()) {
+        (None, _) if run.question().is_some() => badge(Tone::Warn, "waits for your confirmation"),
+        (None, _) => badge(Tone::Plain, "running"),
+        (Some(_), None) => badge(Tone::Good, "finished"),
+        (Some(_), Some(_)) => badge(Tone::Bad, "not finished"),
+    }
+}
+
+pub fn progress(run: &Run) -> Markup {
+    let (text, bars) = run.session().map(|session| session.progress().current()).unwrap_or_default();
+    html! { p.line { (text) } (html::progress_bars(bars)) }
+}
+
+async fn run(view: &View<'_>) -> Markup {
+    let Some(started) = view.console.steps.get(view.parameters.get("run")) else { return html! {} };
+    let (run, question) = (&started.run, started.run.question());
+    if run.outcome().is_some() || question.is_some() {
+        view.state.replace(FINAL.to_owned());
+    }
+    html! {
+        p.line { (state_badge(run)) }
+        @if let Some(outcome) = run.outcome() {
+            (html::table(&outcome.table))
+            (problems(run, Problems::Shown, view.cli()))
+            p.line { a href="./encryption" { "Back to Encryption" } }
+        } @else if let Some(question) = question {
+            @let (consequences, prompt) = question.rsplit_once('\n').unwrap_or(("", &question));
+            ul { @for line in consequences.lines() { li { (line.trim()) } } }
+            div.fields {
+                form.fields method="post" action="answer" {
+                    input type="hidden" name="run" value=(started.number);
+                    label { (prompt) input name="answer" required autocomplete="off" spellcheck="false" autofocus; }
+                    button.primary { "Confirm" }
+                }
+                form method="post" action="answer" { button name="run" value=(started.number) { "Cancel" } }
+            }
+        } @else {
+            (progress(run))
+            p.line.dim { "The step continues if you leave this page." }
+        }
+        footer { (command(view.cli(), &run.line)) }
+    }
+}

@@ -1,0 +1,96 @@
+//! Sends write requests. Each request has an id, so it can be retried safely after a lost response.
+
+use std::time::Duration;
+
+use elastickv_proto::v1;
+use elastickv_proto::v1::condition::Expected;
+
+use super::args::{ExpectedVersion, WriteConditionArgs};
+use crate::args::ChangeArgs;
+use crate::client::{CallPlan, Session, rpc};
+use crate::error::{CliError, Code, ExitStatus};
+use crate::runner::leader::{find_leader, leader_target};
+
+/// Finds the leader first, so that the write goes to a live node.
+pub async fn begin(session: &Session, expected_cluster: Option<&str>) -> Result<CallPlan, CliError> {
+    session.begin_writes();
+    let survey = find_leader(session, expected_cluster).await?;
+    Ok(CallPlan::idempotent_write(leader_target(&survey)))
+}
+
+/// Writes one key, optionally with a condition.
+pub async fn write_key(
+    session: &Session,
+    change: &ChangeArgs,
+    expected: Option<Expected>,
+    mutation: v1::Mutation,
+) -> Result<v1::CommitResponse, CliError> {
+    session.begin_change();
+    let plan = begin(session, change.expect.expect_cluster.as_deref()).await?;
+    session.progress().say("waiting for the write to be acknowledged");
+    let condition =
+        expected.map(|expected| v1::Condition { key: mutation.key.clone(), expected: Some(expected) });
+    let request = v1::CommitRequest {
+        conditions: condition.into_iter().collect(),
+        mutations: vec![mutation],
+        request_id: session.change_id().as_bytes().to_vec().into(),
+        ..v1::CommitRequest::default()
+    };
+    Ok(session.call(plan, &request, rpc::commit).await?.message)
+}
+
+pub fn expected(condition: &WriteConditionArgs) -> Option<Expected> {
+    condition.if_version.map(|version| match version {
+        ExpectedVersion::Absent => Expected::Absent(v1::Absent {}),
+        ExpectedVersion::At(ts) => Expected::Version(ts),
+    })
+}
+
+/// After this call, an interruption (Ctrl-C) reports that some writes have already taken effect.
+pub fn keep_partial_write(session: &Session, done: &str, again: &str) {
+    let text = format!("interrupted; so far, {done}");
+    session.set_interruption_error(CliError::new(Code::WrittenInPart, text).hint(again));
+}
+
+/// Extends the error message, to say that the earlier writes of the command have succeeded.
+pub fn partial_write_error(error: CliError, done: &str, again: &str) -> CliError {
+    if error.exit() == ExitStatus::OutcomeUnknown {
+        return error;
+    }
+    let text = format!("{done}, then {}: {}", error.code(), error.message());
+    CliError::new(Code::WrittenInPart, text).hint(again).blocked_by(error.blocking().to_vec())
+}
+
+pub fn put(key: Vec<u8>, value: Vec<u8>, ttl: Option<Duration>) -> Result<v1::Mutation, CliError> {
+    Ok(v1::Mutation {
+        key: key.into(),
+        change: Some(v1::mutation::Change::Put(value.into())),
+        ttl_ms: ttl_ms(ttl)?,
+        expire_at: 0,
+    })
+}
+
+pub fn delete(key: Vec<u8>) -> v1::Mutation {
+    let change = Some(v1::mutation::Change::Delete(v1::Delete {}));
+    v1::Mutation { key: key.into(), change, ttl_ms: 0, expire_at: 0 }
+}
+
+/// Rounds up to whole milliseconds, because a TTL of zero would mean "never expires".
+fn ttl_ms(ttl: Option<Duration>) -> Result<u64, CliError> {
+    let Some(ttl) = ttl else { return Ok(0) };
+    let ms = ttl.as_nanos().div_ceil(1_000_000);
+    u64::try_from(ms).map_err(|_| CliError::new(Code::BadExpiry, "the time to live is too long"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_ttl_is_not_rounded_to_unlimited() {
+        assert_eq!(ttl_ms(None), Ok(0));
+        assert_eq!(ttl_ms(Some(Duration::from_nanos(1))), Ok(1));
+        assert_eq!(ttl_ms(Some(Duration::from_secs(600))), Ok(600_000));
+        assert_eq!(ttl_ms(Some(Duration::MAX)).unwrap_err().code(), Code::BadExpiry);
+    }
+}

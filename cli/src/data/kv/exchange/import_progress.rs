@@ -1,0 +1,123 @@
+//! The progress of an import, stored next to the input file.
+//!
+//! Before the import sends a batch, it writes the request id of the batch to the progress file. A resumed import sends
+//! this batch again with the same id, so that the batch takes effect only once.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use elastickv_types::RequestId;
+use serde::{Deserialize, Serialize};
+
+use super::export_reader::{FileDigest, FilePosition, ImportBatch};
+use super::{DecimalString, ExportHeader};
+use crate::error::{CliError, Code};
+use crate::local_files;
+use crate::runner::file_error;
+
+const SCHEMA: &str = "elastickv.import/v1";
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Record {
+    schema: String,
+    /// The first line of the imported file. If this line changes, the file contains a different export.
+    begin: ExportHeader,
+    /// The start and the end of the last batch that was sent.
+    from: DecimalString,
+    from_line: DecimalString,
+    until: DecimalString,
+    until_line: DecimalString,
+    /// The SHA-256 of the imported file up to the end of the last batch.
+    digest: FileDigest,
+    request_id: RequestId,
+    /// The number of pairs before the last batch.
+    pairs: DecimalString,
+    /// How many of these pairs were skipped because they have expired.
+    over: DecimalString,
+}
+
+/// A batch that may have been sent.
+pub struct SentBatch {
+    pub from: FilePosition,
+    pub until: FilePosition,
+    /// The digest of the file up to `until`.
+    pub digest: FileDigest,
+    pub request_id: RequestId,
+    pub pairs: u64,
+    pub over: u64,
+}
+
+pub struct ImportProgress {
+    path: PathBuf,
+    begin: ExportHeader,
+}
+
+impl ImportProgress {
+    /// Starts an import. Fails if an earlier import is unfinished.
+    pub fn start(source: &Path, begin: &ExportHeader) -> Result<Self, CliError> {
+        let path = source.with_added_extension("progress");
+        match local_files::exists(&path) {
+            true => Err(CliError::new(Code::ImportUnfinished, format!("{} exists", path.display()))),
+            false => Ok(Self { path, begin: begin.clone() }),
+        }
+    }
+
+    /// Reads the progress file. The returned batch is `None` if there is no unfinished import.
+    pub fn resume(source: &Path, begin: &ExportHeader) -> Result<(Self, Option<SentBatch>), CliError> {
+        let path = source.with_added_extension("progress");
+        let progress = Self { path, begin: begin.clone() };
+        let bytes = match local_files::read_input(&progress.path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((progress, None)),
+            Err(error) => return Err(file_error(progress.path.display())(error)),
+        };
+        let record: Option<Record> = serde_json::from_slice(&bytes).ok();
+        match record.filter(|record| record.schema == SCHEMA && record.begin == *begin) {
+            Some(record) => Ok((progress, Some(record.sent()))),
+            None => Err(progress.foreign()),
+        }
+    }
+
+    /// The error for an input file that has changed since the earlier import.
+    pub fn foreign(&self) -> CliError {
+        let text = format!("{} does not belong to this version of the file", self.path.display());
+        CliError::new(Code::BadInput, text).hint("delete it, and import the whole file without --resume")
+    }
+
+    /// Records a batch before it is sent.
+    pub fn note(&self, batch: &ImportBatch, id: RequestId, pairs: u64, over: u64) -> Result<(), CliError> {
+        let record = Record {
+            schema: SCHEMA.to_owned(),
+            begin: self.begin.clone(),
+            from: DecimalString(batch.from.offset),
+            from_line: DecimalString(batch.from.line),
+            until: DecimalString(batch.until.offset),
+            until_line: DecimalString(batch.until.line),
+            digest: batch.digest,
+            request_id: id,
+            pairs: DecimalString(pairs),
+            over: DecimalString(over),
+        };
+        let bytes = serde_json::to_vec(&record).map_err(io::Error::other);
+        let noted = bytes.and_then(|bytes| local_files::replace(&self.path, &bytes));
+        noted.map_err(file_error(self.path.display()))
+    }
+
+    pub fn finish(self) -> Result<(), CliError> {
+        local_files::remove(&self.path).map_err(file_error(self.path.display()))
+    }
+}
+
+impl Record {
+    fn sent(self) -> SentBatch {
+        SentBatch {
+            from: FilePosition { offset: self.from.0, line: self.from_line.0 },
+            until: FilePosition { offset: self.until.0, line: self.until_line.0 },
+            digest: self.digest,
+            request_id: self.request_id,
+            pairs: self.pairs.0,
+            over: self.over.0,
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! `kv export`: reads all pairs at one timestamp, and writes one pair per line.
+
+use std::path::Path;
+
+use elastickv_proto::v1;
+
+use super::args::ExportArgs;
+use super::exchange::{
+    DecimalString, ExportFooter, ExportHeader, ExportLine, ExportOutput, ExportedPair, FooterKind,
+    HeaderKind, PartialExport, SCHEMA, TextOrBase64, already_exists_error,
+};
+use super::range::KeyBounds;
+use super::reports::ExportReport;
+use crate::client::{CallPlan, CallTarget, Session, rpc};
+use crate::error::{CliError, Code};
+use crate::local_files;
+use crate::output::amounts::Decimal;
+use crate::report::CommandOutput;
+use crate::runner::leader::find_leader;
+use crate::runner::{CommandResult, CommandRunner};
+
+/// The server keeps the snapshot of an export readable for a limited time (a "hold"). Each request for a page renews
+/// the hold. Pages are small, so the hold is renewed in time even if the output is slow.
+const PAGE_PAIRS: u32 = 1000;
+
+pub async fn run(runner: CommandRunner<'_>, args: &ExportArgs) -> CommandResult<ExportReport> {
+    match &args.file {
+        Some(path) if args.resume => resume(runner.session, path).await,
+        Some(path) if local_files::exists(path) => Err(already_exists_error(path)),
+        Some(path) => begin(runner, args, || ExportOutput::create(path)).await,
+        None => {
+            runner.refuse_for_machines("an export to standard output")?;
+            begin(runner, args, || Ok(ExportOutput::Standard(runner.ui))).await
+        }
+    }
+}
+
+async fn begin<'a>(
+    runner: CommandRunner<'a>,
+    args: &ExportArgs,
+    open: impl FnOnce() -> Result<ExportOutput<'a>, CliError>,
+) -> CommandResult<ExportReport> {
+    let session = runner.session;
+    let range = KeyBounds::of(&args.range, args.keys)?;
+    let cluster_id = find_leader(session, None).await?.cluster_id;
+    let mut pages = Pages::new(session, range.clone(), session.timestamp_of(args.at));
+    let first = pages.next(0).await?;
+    let begin = ExportHeader {
+        schema: SCHEMA.to_owned(),
+        kind: HeaderKind::Begin,
+        cluster_id,
+        read_ts: DecimalString(pages.ts),
+        start: TextOrBase64(range.start),
+        end: TextOrBase64(range.end),
+    };
+    // Create the file only after the first page has arrived.
+    let mut output = open()?;
+    let read_on = output.write(&ExportLine::Begin(begin))?;
+    let mut export = Export { report: report(args.file.as_deref(), pages.ts, 0), output };
+    if read_on && export.take(first)? {
+        export.rest(pages).await?;
+    }
+    Ok(CommandOutput::read(export.report))
+}
+
+/// Continues after the last complete line of a file, at the same timestamp.
+async fn resume(session: &Session, path: &Path) -> CommandResult<ExportReport> {
+    let partial = PartialExport::read(path)?;
+    let report = report(Some(path), partial.begin.read_ts.0, partial.pairs);
+    if partial.is_complete {
+        return Ok(CommandOutput::read(report));
+    }
+    let found = find_leader(session, None).await?.cluster_id;
+    if found != partial.begin.cluster_id {
+        let text = format!(
+            "the export belongs to cluster {}, but this is cluster {found}",
+            partial.begin.cluster_id
+        );
+        return Err(CliError::new(Code::ClusterMismatch, text));
+    }
+    let mut range = KeyBounds { start: partial.begin.start.0.clone(), end: partial.begin.end.0.clone() };
+    if let Some(last) = &partial.last {
+        range = range.rest(last.clone(), false);
+    }
+    let pages = Pages::new(session, range, partial.begin.read_ts.0);
+    let mut export = Export { report, output: ExportOutput::append(path, &partial)? };
+    export.rest(pages).await?;
+    Ok(CommandOutput::read(export.report))
+}
+
+fn report(file: Option<&Path>, read_ts: u64, pairs: u64) -> ExportReport {
+    ExportReport {
+        file: file.map(|path| path.display().to_string()),
+        read_ts: Decimal(read_ts),
+        pairs: Decimal(pairs),
+        resumed_behind: Decimal(pairs),
+    }
+}
+
+struct Export<'a> {
+    report: ExportReport,
+    output: ExportOutput<'a>,
+}
+
+impl Export<'_> {
+    /// Writes a page. Returns false if the output is closed.
+    fn take(&mut self, page: Vec<v1::Pair>) -> Result<bool, CliError> {
+        for pair in page {
+            let expire_at = (pair.expire_at > 0).then_some(DecimalString(pair.expire_at));
+            let (key, value) = (TextOrBase64(pair.key.into()), TextOrBase64(pair.value.into()));
+            if !self.output.write(&ExportLine::Pair(ExportedPair { key, value, expire_at }))? {
+                return Ok(false);
+            }
+            self.report.pairs.0 += 1;
+        }
+        self.output.flush()?;
+        Ok(true)
+    }
+
+    async fn rest(&mut self, mut pages: Pages<'_>) -> Result<(), CliError> {
+        while !pages.is_over {
+            let page = pages.next(self.report.pairs.0).await?;
+            if !self.take(page)? {
+                return Ok(());
+            }
+        }
+        let pairs = DecimalString(self.report.pairs.0);
+        self.output.write(&ExportLine::End(ExportFooter { kind: FooterKind::End, pairs }))?;
+        self.output.finish()
+    }
+}
+
+/// The pages of a range, all at the same timestamp.
+struct Pages<'a> {
+    session: &'a Session,
+    range: v1::KeyRange,
+    /// Zero until the first response contains the timestamp.
+    ts: u64,
+    token: bytes::Bytes,
+    /// Identifies the hold that keeps the timestamp readable between pages.
+    hold: bytes::Bytes,
+    is_over: bool,
+}
+
+impl<'a> Pages<'a> {
+    fn new(session: &'a Session, range: KeyBounds, ts: u64) -> Self {
+        let hold = session.new_request_id().as_bytes().to_vec().into();
+        Self { session, range: range.into(), ts, token: bytes::Bytes::new(), hold, is_over: false }
+    }
+
+    async fn next(&mut self, so_far: u64) -> Result<Vec<v1::Pair>, CliError> {
+        self.session.begin_step();
+        self.session.progress().say(format!("{so_far} pairs so far"));
+        let request = v1::ScanRequest {
+            ts: self.ts,
+            range: Some(self.range.clone()),
+            limit: PAGE_PAIRS,
+            token: self.token.clone(),
+            hold: self.hold.clone(),
+            ..v1::ScanRequest::default()
+        };
+        let told = self.session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::scan).await?.message;
+        self.ts = told.ts;
+        self.is_over = told.next_token.is_empty();
+        self.token = told.next_token;
+        Ok(told.pairs)
+    }
+}

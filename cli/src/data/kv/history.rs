@@ -1,0 +1,50 @@
+//! `kv history`
+
+use elastickv_proto::v1;
+use elastickv_types::Timestamp;
+
+use super::args::KeyHistoryArgs;
+use super::key;
+use super::reports::{DisplayBytes, KeyHistoryReport, VersionRow};
+use crate::client::{CallPlan, CallTarget, Session, rpc};
+use crate::output::amounts::{Decimal, utc};
+use crate::output::notation::Notation;
+use crate::report::CommandOutput;
+use crate::runner::CommandResult;
+
+/// The number of versions that one call requests.
+const PAGE: u32 = 1000;
+
+pub async fn run(session: &Session, args: &KeyHistoryArgs) -> CommandResult<KeyHistoryReport> {
+    let key = key(&args.key, args.notation.keys)?;
+    let mut versions: Vec<VersionRow> = Vec::new();
+    let mut from = session.timestamp_of(args.from);
+    let limit = if args.limit == 0 { u64::MAX } else { args.limit };
+    let more = loop {
+        session.progress().say(format!("{} versions so far", versions.len()));
+        let left = limit.saturating_sub(versions.len() as u64);
+        let page = u32::try_from(left).map_or(PAGE, |left| left.min(PAGE));
+        let request = v1::HistoryRequest { key: key.clone().into(), from, limit: page };
+        let told = session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::history).await?.message;
+        versions.extend(told.versions.into_iter().map(|version| version_row(version, args.notation.values)));
+        if told.next_from == 0 || versions.len() as u64 >= limit {
+            break told.next_from != 0;
+        }
+        from = told.next_from;
+    };
+    Ok(CommandOutput::read(KeyHistoryReport {
+        key: DisplayBytes::new(key, args.notation.keys),
+        versions,
+        more,
+    }))
+}
+
+pub fn version_row(version: v1::Version, values: Notation) -> VersionRow {
+    VersionRow {
+        commit_ts: Decimal(version.commit_ts),
+        committed: utc(Timestamp::from_u64(version.commit_ts).unix_ms()),
+        deleted: version.deleted,
+        expires: (version.expire_at > 0).then(|| utc(version.expire_at)),
+        value: (!version.deleted).then(|| DisplayBytes::new(version.value, values)),
+    }
+}

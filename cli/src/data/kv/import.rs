@@ -1,0 +1,159 @@
+//! `kv import`: writes the lines of an export in batches.
+
+use elastickv_proto::v1;
+use elastickv_types::RequestId;
+
+use super::args::ImportArgs;
+use super::commit;
+use super::exchange::{BatchEnd, ExportReader, ExportedPair, ImportBatch, ImportProgress, SentBatch};
+use super::reports::ImportReport;
+use crate::client::{CallPlan, CallTarget, Session, rpc};
+use crate::error::{CliError, Code};
+use crate::output::amounts::Decimal;
+use crate::report::CommandOutput;
+use crate::runner::CommandResult;
+
+pub async fn run(session: &Session, args: &ImportArgs) -> CommandResult<ImportReport> {
+    let path = args.path.as_deref().or(args.file.as_deref()).filter(|path| path.as_os_str() != "-");
+    let mut source = match path {
+        Some(path) => ExportReader::file(path)?,
+        None => ExportReader::standard(),
+    };
+    let begin = source.begin()?;
+    let mut sent = None;
+    let progress = match path {
+        Some(path) if args.resume => {
+            let (progress, earlier) = ImportProgress::resume(path, &begin)?;
+            if let Some(earlier) = &earlier {
+                source = ExportReader::again(path, earlier)?.ok_or_else(|| progress.foreign())?;
+            }
+            sent = earlier;
+            Some(progress)
+        }
+        Some(path) => Some(ImportProgress::start(path, &begin)?),
+        None => None,
+    };
+    commit::begin(session, args.expect.expect_cluster.as_deref()).await?;
+    let again = match path {
+        Some(_) => "run it again with --resume",
+        None => "import it again from the beginning, if no other client writes these keys",
+    };
+    session.set_unknown_outcome_hint(again);
+    let report = report(path, sent.as_ref());
+    Import { session, source, progress, report, again }.run(sent).await
+}
+
+fn report(path: Option<&std::path::Path>, sent: Option<&SentBatch>) -> ImportReport {
+    ImportReport {
+        file: path.map(|path| path.display().to_string()),
+        pairs: Decimal(sent.map_or(0, |sent| sent.pairs)),
+        over: Decimal(sent.map_or(0, |sent| sent.over)),
+        resumed_behind: Decimal(sent.map_or(0, |sent| sent.pairs)),
+        last_commit_ts: None,
+    }
+}
+
+struct Import<'a> {
+    session: &'a Session,
+    source: ExportReader,
+    progress: Option<ImportProgress>,
+    report: ImportReport,
+    again: &'static str,
+}
+
+impl Import<'_> {
+    async fn run(mut self, mut sent: Option<SentBatch>) -> CommandResult<ImportReport> {
+        let ended = self.batches(&mut sent).await;
+        let changed = self.report.last_commit_ts.is_some();
+        let problem = match ended {
+            Ok(ending) => self.problem(ending),
+            Err(error) if !changed => return Err(error),
+            Err(error) => Some(commit::partial_write_error(error, &self.so_far(), self.again)),
+        };
+        if problem.is_none()
+            && let Some(progress) = self.progress.take()
+        {
+            progress.finish()?;
+        }
+        Ok(CommandOutput::changed(self.report, changed).with_problem(problem))
+    }
+
+    async fn batches(&mut self, sent: &mut Option<SentBatch>) -> Result<BatchEnd, CliError> {
+        loop {
+            let earlier = sent.take();
+            let batch = self.source.batch(earlier.as_ref().map(|sent| sent.until))?;
+            let id = earlier.map_or_else(|| self.session.new_request_id(), |sent| sent.request_id);
+            if !batch.pairs.is_empty() {
+                self.send(&batch, id).await?;
+            }
+            if batch.ending != BatchEnd::Open {
+                return Ok(batch.ending);
+            }
+        }
+    }
+
+    fn so_far(&self) -> String {
+        format!("{} pairs imported", self.report.pairs)
+    }
+
+    async fn send(&mut self, batch: &ImportBatch, id: RequestId) -> Result<(), CliError> {
+        self.session.begin_step();
+        self.session.progress().say(format!("{} so far", self.so_far()));
+        if let Some(progress) = &self.progress {
+            progress.note(batch, id, self.report.pairs.0, self.report.over.0)?;
+        }
+        let now = self.session.unix_ms();
+        let (over, living): (Vec<&ExportedPair>, Vec<&ExportedPair>) =
+            batch.pairs.iter().partition(|pair| pair.expire_at.is_some_and(|at| at.0 <= now));
+        if !living.is_empty() {
+            let request = v1::CommitRequest {
+                mutations: living.into_iter().map(mutation).collect(),
+                request_id: id.as_bytes().to_vec().into(),
+                ..v1::CommitRequest::default()
+            };
+            let plan = CallPlan::idempotent_write(CallTarget::Anyone);
+            let told = self.session.call(plan, &request, rpc::commit).await.map_err(forgotten)?.message;
+            self.report.last_commit_ts = Some(Decimal(told.commit_ts));
+        }
+        self.report.pairs.0 += batch.pairs.len() as u64;
+        self.report.over.0 += over.len() as u64;
+        if self.report.last_commit_ts.is_some() {
+            commit::keep_partial_write(self.session, &self.so_far(), self.again);
+        }
+        Ok(())
+    }
+
+    fn problem(&self, ending: BatchEnd) -> Option<CliError> {
+        match ending {
+            BatchEnd::Told(pairs) if pairs == self.report.pairs.0 => None,
+            BatchEnd::Told(pairs) => {
+                let text =
+                    format!("the file contains {} pairs, but its last line says {pairs}", self.report.pairs);
+                Some(CliError::new(Code::ExportCutShort, text))
+            }
+            BatchEnd::Open | BatchEnd::CutShort => {
+                let text = format!("the file ends after {} pairs, without its last line", self.report.pairs);
+                Some(CliError::new(Code::ExportCutShort, text))
+            }
+        }
+    }
+}
+
+/// Adds a hint if the request id of a batch is too old. The servers cannot tell whether such a batch took effect.
+fn forgotten(error: CliError) -> CliError {
+    match error.code() {
+        Code::RequestExpired => error.hint(
+            "if no other client writes these keys, delete FILE.progress and import the whole file again",
+        ),
+        _ => error,
+    }
+}
+
+fn mutation(pair: &ExportedPair) -> v1::Mutation {
+    v1::Mutation {
+        key: pair.key.0.clone().into(),
+        change: Some(v1::mutation::Change::Put(pair.value.0.clone().into())),
+        ttl_ms: 0,
+        expire_at: pair.expire_at.map_or(0, |at| at.0),
+    }
+}

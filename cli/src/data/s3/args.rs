@@ -1,0 +1,56 @@
+//! `elastickv-admin s3 …`
+
+use clap::{Args, Subcommand};
+
+use crate::data::entries::args::{EntryArgs, PageArgs};
+
+#[derive(Subcommand, Debug, Clone)]
+#[command(after_help = "\
+To create buckets and to transfer objects, use any S3 client, such as `aws s3`.
+These commands do not use the S3 port.
+
+Examples:
+  elastickv-admin s3 buckets")]
+pub enum S3Command {
+    /// List the buckets with their size, and show which ones are public
+    #[command(after_help = "\
+DATA includes old versions. UPLOADS are multipart uploads that are not completed.
+The metrics name a bucket by its ID.
+
+Examples:
+  elastickv-admin s3 buckets
+  elastickv-admin s3 buckets --prefix shop- -o wide")]
+    Buckets(BucketsArgs),
+
+    /// List a page of the objects in a bucket
+    #[command(after_help = "\
+Examples:
+  elastickv-admin s3 objects photos --prefix 2026/")]
+    Objects {
+        /// Name of the bucket
+        bucket: String,
+        /// List only the objects whose keys begin with this text
+        #[arg(long, value_name = "TEXT")]
+        prefix: Option<String>,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+
+    /// Show the headers of an object, and its body if it has at most 64 KiB
+    #[command(after_help = "\
+Examples:
+  elastickv-admin s3 show site robots.txt")]
+    Show {
+        /// Name of the bucket
+        bucket: String,
+        #[command(flatten)]
+        entry: EntryArgs,
+    },
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct BucketsArgs {
+    /// List only the buckets whose names begin with this text
+    #[arg(long, value_name = "TEXT")]
+    pub prefix: Option<String>,
+}

@@ -1,0 +1,97 @@
+//! The report of `s3 buckets`.
+
+use elastickv_proto::v1;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::output::ColumnVisibility::{Always, IfRoom};
+use crate::output::amounts::{Decimal, bytes_text, counted, utc};
+use crate::output::{Cell, Grid, Table, Tone};
+use crate::report::Report;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct BucketsReport {
+    pub cluster_name: String,
+    /// The buckets, in the order of their names.
+    pub buckets: Vec<BucketView>,
+}
+
+/// The counts are null if a group of the bucket does not answer, or if you may not read the whole bucket.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct BucketView {
+    pub name: String,
+    /// The label of the bucket in metrics.
+    pub id: String,
+    pub created_at: String,
+    /// "off", "enabled" or "suspended".
+    pub versioning: String,
+    /// The policy or the ACL of the bucket allows requests without a signature. Single objects can be public too.
+    pub public: bool,
+    pub has_lifecycle: bool,
+    pub objects: Option<Decimal>,
+    /// All versions, including the current ones and delete markers.
+    pub versions: Option<Decimal>,
+    /// The size of all versions.
+    pub bytes: Option<Decimal>,
+    /// The multipart uploads that are not completed.
+    pub uploads: Option<Decimal>,
+    pub upload_bytes: Option<Decimal>,
+}
+
+impl From<v1::S3Bucket> for BucketView {
+    fn from(bucket: v1::S3Bucket) -> Self {
+        let count = |count: fn(v1::BucketUsage) -> u64| bucket.usage.map(count).map(Decimal);
+        Self {
+            objects: count(|usage| usage.objects),
+            versions: count(|usage| usage.versions),
+            bytes: count(|usage| usage.bytes),
+            uploads: count(|usage| usage.uploads),
+            upload_bytes: count(|usage| usage.upload_bytes),
+            name: bucket.name,
+            id: bucket.id,
+            created_at: utc(bucket.created_ms),
+            versioning: bucket.versioning,
+            public: bucket.is_public,
+            has_lifecycle: bucket.has_lifecycle,
+        }
+    }
+}
+
+impl BucketView {
+    fn uploads_text(&self) -> Option<String> {
+        let (count, bytes) = self.uploads.zip(self.upload_bytes).filter(|(count, _)| count.0 > 0)?;
+        Some(format!("{count} ({})", bytes_text(bytes.0)))
+    }
+}
+
+impl Report for BucketsReport {
+    const KIND: &'static str = "S3Buckets";
+
+    fn table(&self) -> Table {
+        let count = counted(self.buckets.len() as u64, "bucket");
+        let page = Table::new().line(format!("Cluster {}   {count}", self.cluster_name));
+        if self.buckets.is_empty() {
+            return page;
+        }
+        let grid = Grid::of(&self.buckets)
+            .left("BUCKET", Always, |bucket| &bucket.name)
+            .may_be_cut(16)
+            .right("OBJECTS", Always, |bucket| {
+                bucket.objects.map_or(Cell::new(Tone::Warn, "unknown"), Cell::from)
+            })
+            .right("VERSIONS", IfRoom(2), |bucket| {
+                Cell::maybe(bucket.versions.filter(|_| bucket.versioning != "off"))
+            })
+            .right("DATA", Always, |bucket| Cell::maybe(bucket.bytes.map(|bytes| bytes_text(bytes.0))))
+            .right("UPLOADS", IfRoom(3), |bucket| Cell::maybe(bucket.uploads_text()))
+            .left("ACCESS", Always, |bucket| {
+                if bucket.public { Cell::new(Tone::Warn, "public") } else { Cell::from("private") }
+            })
+            .left("ID", IfRoom(1), |bucket| &bucket.id);
+        page.grid(grid)
+    }
+
+    fn short(&self) -> String {
+        self.buckets.iter().map(|bucket| format!("{}\n", bucket.name)).collect()
+    }
+}

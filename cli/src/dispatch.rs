@@ -1,0 +1,48 @@
+//! Passes a command to the module of its group.
+
+use crate::args::{AdminCommand, Cli};
+use crate::client::Session;
+use crate::client::contexts::ContextSettings;
+use crate::cluster::{self, range, recover};
+use crate::data::{dynamodb, hot_keys, kv, redis, s3, sqs};
+use crate::encryption::scan::args::ScanCommand;
+use crate::encryption::{self, kms, scan};
+use crate::error::ExitStatus;
+use crate::runner::CommandRunner;
+use crate::runner::watch::watch;
+use crate::ui::Ui;
+use crate::{backup, certs, console, context, demo, doctor, support_bundle, tools, users};
+
+pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &Ui) -> ExitStatus {
+    let runner = CommandRunner::new(cli, settings, session, ui);
+    match &cli.command {
+        AdminCommand::Cluster(command) => cluster::run(runner, command).await,
+        AdminCommand::User(command) => users::run(runner, command).await,
+        AdminCommand::Range(command) => range::run(runner, command).await,
+        AdminCommand::HotKeys(args) => watch(runner, &args.watching, || hot_keys::run(session, args)).await,
+        AdminCommand::Kv(command) => kv::run(runner, command).await,
+        AdminCommand::Redis(command) => redis::run(runner, command).await,
+        AdminCommand::Dynamodb(command) => dynamodb::run(runner, command).await,
+        AdminCommand::Sqs(command) => sqs::run(runner, command).await,
+        AdminCommand::S3(command) => s3::run(runner, command).await,
+        AdminCommand::Encryption(command) => encryption::run(runner, command).await,
+        AdminCommand::Kms(command) => kms::run(runner, command).await,
+        AdminCommand::Certs(command) => certs::run(runner, command).await,
+        AdminCommand::Backup(command) => backup::run(runner, command).await,
+        AdminCommand::Recover(args) => runner.show(recover::run(session, ui, args)).await,
+        AdminCommand::Scan(ScanCommand::Leak(args)) => runner.show(scan::run(session, args)).await,
+        AdminCommand::Context(command) => context::run(runner, &cli.global, command).await,
+        AdminCommand::Doctor(args) => doctor::run(runner, args).await,
+        AdminCommand::Ui(args) => console::run(runner, &cli.global, args).await,
+        AdminCommand::SupportBundle(args) => runner.show(support_bundle::run(session, args, ui.cli())).await,
+        AdminCommand::Demo(command) => demo::run(runner, command).await,
+        AdminCommand::Version => runner.show(async { Ok(tools::version()) }).await,
+        AdminCommand::Explain(args) => runner.show(async { tools::explain(args, ui.cli()) }).await,
+        AdminCommand::Schema(args) => match args.kind.as_deref().filter(|_| !args.list) {
+            Some(kind) => runner.show(async { tools::schema(kind) }).await,
+            None => runner.show(async { Ok(tools::schemas()) }).await,
+        },
+        AdminCommand::Completions(args) => runner.show(async { Ok(tools::completions(args)) }).await,
+        AdminCommand::Man(args) => runner.show(async { tools::man(args) }).await,
+    }
+}

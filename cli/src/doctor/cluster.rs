@@ -1,0 +1,107 @@
+//! Examines a running cluster.
+
+use futures_util::TryFutureExt;
+use futures_util::future::{OptionFuture, join};
+
+use super::reports::{self, DoctorReport, Examination};
+use crate::backup;
+use crate::backup::reports::BackupsReport;
+use crate::client::{Session, Survey};
+use crate::cluster::placement;
+use crate::encryption::args::KeyPurpose;
+use crate::encryption::operation::{EncryptionStep, run_preflight_checks};
+use crate::encryption::reports::{EncryptionStatusReport, MemberKek};
+use crate::encryption::{rewrite, status};
+use crate::report::CommandOutput;
+use crate::runner::leader::query_members;
+use crate::runner::{CommandResult, warn_all};
+
+const KEK_CHECK: &str = "KEKs, with a test on each member";
+const BACKUP_CHECK: &str = "backups";
+const JOB_CHECK: &str = "jobs";
+const RANGE_CHECK: &str = "ranges, replicas, moves";
+
+pub async fn run(session: &Session, cli: &str) -> CommandResult<DoctorReport> {
+    let survey = query_members(session).await?;
+    let mut examination = Examination::default();
+    let members = "members, leader, majority, lag, disks, clocks, certificates, builds";
+    examination.examined(members, reports::of_survey(&survey, session.unix_ms()));
+    match placement::query(session, &survey).await {
+        Some(Ok(status)) => examination.examined(RANGE_CHECK, reports::of_placement(&survey, &status)),
+        Some(Err(error)) => examination.not_examined(RANGE_CHECK, error),
+        None => {}
+    }
+    let report = status::of(session, &survey).await;
+    examine_keys(session, &report, &mut examination);
+    if survey.working_leader().is_some() {
+        examine_leader(session, &survey, &report, &mut examination).await;
+        examine_backups(session, &survey, &mut examination).await;
+    } else {
+        examination.not_named(BACKUP_CHECK, survey.missing_leader_text());
+        examination.not_examined(KEK_CHECK, survey.missing_leader_text());
+        examination.not_examined(JOB_CHECK, survey.missing_leader_text());
+    }
+    let examined = examination.report(&survey.cluster_name, session.unix_ms(), cli);
+    Ok(finished(session, DoctorReport { keks: MemberKek::of(&report), ..examined }))
+}
+
+pub fn finished(session: &Session, report: DoctorReport) -> CommandOutput<DoctorReport> {
+    warn_all(session, report.remarks());
+    let problem = report.problem();
+    CommandOutput::read(report).with_problem(problem)
+}
+
+fn examine_keys(session: &Session, report: &EncryptionStatusReport, examination: &mut Examination) {
+    let what = "DEKs and their limits, sidecars, stage";
+    match report.members.iter().any(|member| member.answered) {
+        true => examination.examined(what, reports::of_encryption(report)),
+        false => examination.not_examined(what, "no member has answered"),
+    }
+    if let Some(running) = &report.running {
+        examination.examined("the running operation", reports::of_operation(running, session.unix_ms()));
+    }
+}
+
+/// Makes the leader run the preflight checks of the next operation, and examines the rewrite job.
+async fn examine_leader(
+    session: &Session,
+    survey: &Survey,
+    report: &EncryptionStatusReport,
+    examination: &mut Examination,
+) {
+    let is_capable = report.members.iter().any(|member| member.capable == Some(true));
+    let step = report.stage.as_deref().and_then(|stage| match stage {
+        "cleartext" => is_capable.then_some(EncryptionStep::EnableStorage),
+        _ => Some(EncryptionStep::Rotate(KeyPurpose::Storage)),
+    });
+    let checks = OptionFuture::from(step.map(|step| run_preflight_checks(session, survey, step)));
+    let job =
+        rewrite::get(session, survey).map_ok(|job| job.map(|job| reports::of_job(&job, session.unix_ms())));
+    // Both requests may have to wait for members that do not answer, so send them concurrently.
+    let (checks, job) = session.with_call_time_limit(join(checks, job)).await;
+    match checks {
+        Some(Ok(judgement)) => examination.examined(KEK_CHECK, reports::of_gate(&judgement)),
+        Some(Err(error)) => examination.not_examined(KEK_CHECK, error.message()),
+        None if report.stage.is_none() => {
+            examination.not_examined(KEK_CHECK, "no member has reported its stage")
+        }
+        None => examination.not_named(KEK_CHECK, "no node was started with encryption"),
+    }
+    match job {
+        Ok(findings) => examination.examined(JOB_CHECK, findings.unwrap_or_default()),
+        Err(error) => examination.not_examined(JOB_CHECK, error.message()),
+    }
+}
+
+async fn examine_backups(session: &Session, survey: &Survey, examination: &mut Examination) {
+    match session.with_call_time_limit(backup::known(session, survey)).await {
+        Ok(known) if known.schedule.is_none() && known.backups.is_empty() && !known.restoring => {
+            examination.not_named(BACKUP_CHECK, "there are none; see `backup schedule`")
+        }
+        Ok(known) => {
+            let report = BackupsReport::of_cluster(&known, session.unix_ms());
+            examination.examined(BACKUP_CHECK, reports::of_backups(&report));
+        }
+        Err(error) => examination.not_examined(BACKUP_CHECK, error.message()),
+    }
+}

@@ -1,0 +1,214 @@
+//! Findings about members: missing answers, lag, disk space, clocks and certificates.
+
+use std::time::Duration;
+
+use super::{Finding, Severity};
+use crate::client::{Survey, SurveyedMember};
+use crate::cluster::reports::status_warnings;
+use crate::error::Code;
+use crate::output::amounts::{Millis, duration_text};
+
+/// A clock difference above this number of milliseconds causes a warning. The preflight checks use the same limit.
+const WARNING_SKEW_MS: u64 = 500;
+/// The limit for the cluster's time is higher, because that time is normally up to half a second ahead.
+const WARNING_CLUSTER_SKEW_MS: u64 = 2_000;
+/// Beyond this difference, the preflight checks fail.
+const FAULT_SKEW_MS: u64 = 10_000;
+const RECONNECT_MS: u64 = 10_000;
+/// Certificates that expire within this time should be replaced.
+const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
+
+pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
+    let mut found: Vec<Finding> = status_warnings(survey).iter().map(Finding::of).collect();
+    for finding in &mut found {
+        downgrade_if_drained(survey, finding);
+        suggest_restart(survey, finding);
+    }
+    found.extend(clocks(survey));
+    found.extend(survey.members.iter().filter_map(|member| cut_links(survey, member)));
+    found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
+    found.extend(spare_voters(survey));
+    found
+}
+
+/// A member that is down has its own finding. After its start, it may not have been called again yet.
+fn cut_links(survey: &Survey, member: &SurveyedMember) -> Option<Finding> {
+    let is_up = |name: &&String| {
+        survey
+            .member(name)
+            .and_then(SurveyedMember::facts)
+            .is_some_and(|facts| facts.uptime_ms > RECONNECT_MS)
+    };
+    let others: Vec<_> = member.facts()?.unreachable_members.iter().filter(is_up).cloned().collect();
+    let text = format!("{} cannot reach {}, although this command can", member.entry.name, others.join(", "));
+    (!others.is_empty()).then(|| Finding::new(Code::LinkCut, &member.entry.name, text))
+}
+
+/// A drained member is expected to report "not ready", so this finding is only a note.
+fn downgrade_if_drained(survey: &Survey, finding: &mut Finding) {
+    let facts = survey.member(&finding.subject).and_then(SurveyedMember::facts);
+    if finding.code == Code::MemberNotReady && facts.is_some_and(|facts| facts.draining) {
+        finding.severity = Severity::Note;
+        finding.r#try = format!("{{cli}} cluster undrain {}   # after the maintenance", finding.subject);
+    }
+}
+
+fn suggest_restart(survey: &Survey, finding: &mut Finding) {
+    let no_leader = matches!(finding.code, Code::NoLeader | Code::NoQuorum);
+    if finding.code == Code::LeaderMoved {
+        finding.r#try =
+            "{cli} doctor --timeout 10s --deadline 60s   # or run it on another machine".to_owned();
+    } else if no_leader && survey.voters_answering() <= survey.voters() / 2 {
+        finding.r#try = restart_or_recover(survey);
+    }
+}
+
+/// Missing answers do not show that data is lost, so a restart comes first.
+pub(super) fn restart_or_recover(survey: &Survey) -> String {
+    let silent = survey.members.iter().filter(|member| member.facts().is_none());
+    match Vec::from_iter(silent.map(|member| member.entry.name.as_str())).join(",") {
+        names if names.is_empty() => {
+            "if this lasts for more than a minute: {cli} recover --dry-run".to_owned()
+        }
+        names => format!(
+            "start {names}, or repair the network; if the disks are lost: {{cli}} recover --lost {names} --dry-run"
+        ),
+    }
+}
+
+/// Compares each member's clock, and the cluster's time, with the median of all members. The clock of the operator's machine is not used.
+pub fn clocks(survey: &Survey) -> Vec<Finding> {
+    let answering = survey.members.iter().filter(|member| member.facts().is_some());
+    let clocks = answering
+        .clone()
+        .filter_map(|member| Some((&member.entry.name, member.reply.as_ref()?.clock_offset()?)));
+    let mut offsets: Vec<i64> = clocks.clone().map(|(_, (offset, _))| offset).collect();
+    offsets.sort_unstable();
+    let Some(&median) = offsets.get(offsets.len() / 2) else { return Vec::new() };
+    let findings = clocks.filter_map(|(name, (offset, uncertainty))| {
+        let skew_ms = offset.abs_diff(median).saturating_sub(uncertainty);
+        let direction = if offset > median { "ahead of" } else { "behind" };
+        let text = format!("{name}'s clock is {} {direction} the others", Millis(skew_ms));
+        let severity = if skew_ms > FAULT_SKEW_MS { Severity::Fault } else { Severity::Warning };
+        let finding = Finding::new(Code::ClocksApart, name, text).with_severity(severity);
+        (skew_ms > WARNING_SKEW_MS).then_some(finding)
+    });
+    findings.chain(cluster_time(answering, median)).collect()
+}
+
+/// Uses the latest time that a member reports, because that time spreads to all members.
+fn cluster_time<'a>(members: impl Iterator<Item = &'a SurveyedMember>, median: i64) -> Option<Finding> {
+    let leads = members.filter_map(|member| {
+        let (facts, (offset, uncertainty)) = (member.facts()?, member.reply.as_ref()?.clock_offset()?);
+        let lead = facts.cluster_time_ms?.checked_signed_diff(facts.unix_ms)?;
+        Some((lead.saturating_add(offset).saturating_sub(median), uncertainty))
+    });
+    let (lead, uncertainty) = leads.max()?;
+    let skew_ms = lead.unsigned_abs().saturating_sub(uncertainty);
+    let direction = if lead > 0 { "ahead of" } else { "behind" };
+    let text = format!("the cluster's time is {} {direction} the members' clocks", Millis(skew_ms));
+    let severity = if skew_ms > FAULT_SKEW_MS { Severity::Fault } else { Severity::Warning };
+    let finding = Finding::new(Code::ClusterTimeWrong, "cluster", text).with_severity(severity);
+    (skew_ms > WARNING_CLUSTER_SKEW_MS).then_some(finding)
+}
+
+fn certificate(member: &SurveyedMember, now_ms: u64) -> Option<Finding> {
+    let name = &member.entry.name;
+    let ends = member.facts()?.certificate_ends_ms?;
+    let left = Duration::from_millis(ends.saturating_sub(now_ms));
+    if left > CERTIFICATE_WARNING_PERIOD {
+        return None;
+    }
+    let (text, severity) = match left.is_zero() {
+        true => (format!("{name}'s certificate has expired"), Severity::Fault),
+        false => (format!("{name}'s certificate expires in {}", duration_text(left)), Severity::Warning),
+    };
+    let issue =
+        format!("{{cli}} certs node {name} --help   # create a new one, and rename it to the old path");
+    Some(Finding::new(Code::CertificateEnds, name, text).with_severity(severity).with_try(issue))
+}
+
+/// Warns if the loss of one more voter would stop all writes.
+fn spare_voters(survey: &Survey) -> Option<Finding> {
+    let (answering, voters) = (survey.voters_answering(), survey.voters());
+    survey.working_leader()?;
+    if answering > voters / 2 + 1 {
+        return None;
+    }
+    let text = match voters {
+        1 => "there is only one voter, so writes stop if it fails".to_owned(),
+        _ => format!("{answering} of {voters} voters answer, so writes stop if one more fails"),
+    };
+    let severity = if voters == answering { Severity::Note } else { Severity::Warning };
+    Some(Finding::new(Code::NoSpareVoter, "cluster", text).with_severity(severity))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Severity::{Fault, Note, Warning};
+    use super::*;
+    use crate::client::survey::tests::{reply, three_voters, timed_out, unconnected};
+    use crate::client::{NodeDescription, NodeReply, RpcFailure};
+
+    const NOW: u64 = 1_800_000_000_000;
+    const DAY: u64 = 86_400_000;
+
+    /// The findings in a cluster of three healthy members, after `change` has modified n3.
+    fn found(change: impl FnOnce(&mut NodeDescription)) -> Vec<(Severity, Code)> {
+        let mut nodes = three_voters().map(|node| NodeDescription { unix_ms: NOW, ..node });
+        change(&mut nodes[2]);
+        // The operator's own clock is an hour behind.
+        let received_ms = NOW - 3_600_000;
+        let answer = |(node, n)| NodeReply { received_ms, ..reply(&format!("10.0.0.1{n}:50051"), node) };
+        let findings = of_survey(&Survey::of(nodes.into_iter().zip(1..=3).map(answer).collect()), NOW);
+        let is_expected = |it: &Finding| it.subject == "n3" || it.code == Code::ClusterTimeWrong;
+        assert!(findings.iter().all(is_expected), "{findings:?}");
+        findings.iter().map(|finding| (finding.severity, finding.code)).collect()
+    }
+
+    #[test]
+    fn missing_answers_do_not_make_a_cluster_leaderless() {
+        let verdict = |hears_leader: bool, failure: fn(&str) -> RpcFailure| {
+            let [_, _, mut n3] = three_voters();
+            n3.groups[0].leader = "n1".to_owned();
+            n3.groups[0].has_quorum = hears_leader;
+            let silent = |at| NodeReply { answer: Err(failure(at)), ..reply(at, None) };
+            let replies =
+                vec![silent("10.0.0.11:50051"), silent("10.0.0.12:50051"), reply("10.0.0.13:50051", n3)];
+            let findings = of_survey(&Survey::of(replies), NOW);
+            let names_recovery = findings.iter().any(|finding| finding.r#try.contains("recover"));
+            assert_eq!(names_recovery, findings[0].code == Code::NoLeader, "{findings:?}");
+            findings[0].code
+        };
+        assert_eq!(verdict(true, timed_out), Code::LeaderMoved);
+        assert_eq!(verdict(true, unconnected), Code::LeaderMoved);
+        assert_eq!(verdict(false, timed_out), Code::LeaderMoved);
+        assert_eq!(verdict(false, unconnected), Code::NoLeader);
+    }
+
+    #[test]
+    fn compares_clocks_among_the_members() {
+        assert!(found(|_| {}).is_empty());
+        assert!(found(|n3| n3.unix_ms += 400).is_empty());
+        assert_eq!(found(|n3| n3.unix_ms += 2000), [(Warning, Code::ClocksApart)]);
+        assert_eq!(found(|n3| n3.unix_ms -= 60_000), [(Fault, Code::ClocksApart)]);
+    }
+
+    #[test]
+    fn compares_the_time_of_the_cluster_with_the_clocks() {
+        let with_lead = |ms| found(|n3| n3.cluster_time_ms = NOW.checked_add_signed(ms));
+        assert!(with_lead(450).is_empty());
+        assert_eq!(with_lead(3_000), [(Warning, Code::ClusterTimeWrong)]);
+        assert_eq!(with_lead(-60_000), [(Fault, Code::ClusterTimeWrong)]);
+    }
+
+    #[test]
+    fn reports_expiring_certificates_rejected_files_and_drained_members() {
+        let ends = |at| found(|n3| n3.certificate_ends_ms = Some(at));
+        assert!(ends(NOW + 15 * DAY).is_empty());
+        assert_eq!(ends(NOW + DAY), [(Warning, Code::CertificateEnds)]);
+        assert_eq!(ends(NOW - 1), [(Fault, Code::CertificateEnds)]);
+        assert_eq!(found(|n3| n3.rejected_files = vec!["access file"]), [(Fault, Code::FilesRejected)]);
+        assert_eq!(found(|n3| (n3.draining, n3.ready) = (true, false)), [(Note, Code::MemberNotReady)]);
+    }
+}

@@ -1,0 +1,582 @@
+//! `elastickv-admin encryption …`
+
+pub mod keys;
+pub mod rewrite;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum, ValueHint};
+use elastickv_types::NodeName;
+
+use self::keys::KeysCommand;
+use self::rewrite::{RateLimit, RewriteArgs, RewriteCommand};
+use crate::args::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs, duration};
+
+const LEGEND: &str = "\
+Terms:
+  DEK       data encryption key: encrypts values (storage) or log entries (raft)
+  KEK       key encryption key: wraps (encrypts) the DEKs; see: elastickv-admin kms --help
+  sidecar   the file with a node's wrapped DEKs; the node cannot start without it
+  rotate    replace the active DEK; only new data uses the new DEK
+  rewrap    wrap the same DEKs with another KEK
+  rewrite   encrypt old data again with the active DEK
+  retire    remove a replaced DEK from all nodes, when nothing needs it any more
+  nonce     a number that must be unique for each encryption with the same DEK
+  epoch     a counter that is part of each nonce; a node increases it at every
+            start, and whenever the node runs out of nonces
+  short id  two bytes computed from the name of a node; part of each nonce
+  writer    a node that is registered to encrypt with a DEK
+  stage     which of the encryption steps below the cluster has completed
+
+To encrypt a cluster:
+  encryption enable                     run all of the next four steps
+
+  encryption check storage-envelope     check whether all members are prepared
+  encryption enable-storage-envelope    encrypt new values; also creates the DEKs
+  encryption enable-raft-envelope       encrypt new log entries
+  encryption rewrite                    encrypt older data
+  encryption status                     show what is encrypted, and the next step
+
+To replace all DEKs later:
+  encryption replace-deks               rotate, rewrite and retire in one command
+
+Examples:
+  elastickv-admin encryption status
+  elastickv-admin encryption enable
+  elastickv-admin encryption rotate-dek --purpose storage
+  elastickv-admin encryption probe-node-id n1 n2 n3";
+
+#[derive(Subcommand, Debug, Clone)]
+#[command(after_help = LEGEND)]
+pub enum EncryptionCommand {
+    /// Show the encryption state of all members: stage, DEKs, nonces, sidecars and the running operation
+    #[command(after_help = "\
+Examples:
+  elastickv-admin encryption status
+  elastickv-admin encryption status -o wide
+  elastickv-admin encryption status -o short         one line, for prompts and logs
+  elastickv-admin encryption status --fail-on warn   for monitoring: exits with 4 if there are warnings
+  elastickv-admin encryption status --watch          repeats until Ctrl-C
+  elastickv-admin encryption status --verify         checks all values; exits with 9 if there is a problem
+  elastickv-admin encryption status -o json | jq -r '.data.stage'")]
+    Status(EncryptionStatusArgs),
+
+    /// Encrypt a running cluster completely: new values, new log entries and older data
+    #[command(after_help = "\
+The command checks all members, asks once, and then runs enable-storage-envelope,
+enable-raft-envelope and rewrite. Each node must run with --encryption-enabled and
+the same --kek. If the command is interrupted, run it again. This cannot be undone.
+
+Examples:
+  elastickv-admin encryption enable
+  elastickv-admin encryption enable --rate 20MiB/s --yes --expect-cluster prod-tokyo")]
+    Enable(EnableArgs),
+
+    /// Create the DEKs of the cluster; this does not encrypt anything yet
+    #[command(after_help = "\
+The leader generates a DEK for values and a DEK for the Raft log, and wraps both
+with the KEK. You can skip this command, because enable-storage-envelope also
+creates the DEKs. Creating the DEKs cannot be undone.
+
+Examples:
+  elastickv-admin encryption bootstrap --dry-run
+  elastickv-admin encryption bootstrap
+  elastickv-admin encryption bootstrap --yes --expect-cluster prod-tokyo --reason TICKET-17")]
+    Bootstrap(OperationArgs),
+
+    /// Encrypt every value that is written from now on
+    #[command(after_help = "\
+Older values remain plaintext until you run `encryption rewrite`. The command
+returns when all members have applied the change. If --deadline passes first,
+the exit status is 8. The change cannot be undone.
+
+Examples:
+  elastickv-admin encryption enable-storage-envelope --dry-run
+  elastickv-admin encryption enable-storage-envelope
+  elastickv-admin encryption enable-storage-envelope --yes --expect-cluster prod-tokyo")]
+    EnableStorageEnvelope(OperationArgs),
+
+    /// Encrypt every log entry that is written from now on
+    #[command(after_help = "\
+While the command runs, writes can be a few seconds slower, but they do not
+fail. If `encryption status` later shows a Raft group with an unencrypted log,
+run the command again. Encryption of the log cannot be disabled.
+
+Examples:
+  elastickv-admin encryption enable-raft-envelope --dry-run
+  elastickv-admin encryption enable-raft-envelope
+  elastickv-admin encryption enable-raft-envelope --yes --expect-cluster prod-tokyo")]
+    EnableRaftEnvelope(OperationArgs),
+
+    /// Replace the active DEK by a new one
+    #[command(after_help = "\
+Members that are down get the new DEK when they return. The old DEK is kept, so
+that older data can still be decrypted.
+
+Examples:
+  elastickv-admin encryption rotate-dek --purpose storage
+  elastickv-admin encryption rotate-dek --purpose raft --reason 'every quarter'
+  elastickv-admin encryption rotate-dek --purpose storage -o json | jq .data.key_id")]
+    RotateDek(RotateArgs),
+
+    /// Replace the storage DEK and the raft DEK, rewrite all data, and retire the old DEKs
+    #[command(after_help = "\
+This runs `rotate-dek` for the storage DEK and the raft DEK, and then
+`retire-dek --all --prepare`. To continue after an interruption, add --resume.
+
+Examples:
+  elastickv-admin encryption replace-deks
+  elastickv-admin encryption replace-deks --resume     does not rotate again
+  elastickv-admin encryption replace-deks --yes --expect-cluster prod-tokyo --reason 'every quarter'")]
+    ReplaceDeks(ReplaceArgs),
+
+    /// Wrap all DEKs with a new KEK; first restart the nodes with that KEK
+    #[command(after_help = "\
+To replace the KEK, restart every node with --kek NEW --kek-previous OLD. Then
+run this command. When `encryption status` says that the previous KEK can be
+removed, restart the nodes without --kek-previous.
+
+The command is refused unless all members have the same --kek. Its result
+names the KEK that wraps the DEKs.
+
+If the KEK has leaked, a rewrap is not enough: also rotate, rewrite and retire
+the DEKs.
+
+Examples:
+  elastickv-admin encryption rewrap-deks --dry-run
+  elastickv-admin encryption rewrap-deks")]
+    RewrapDeks(OperationArgs),
+
+    /// Encrypt old data with the active DEK; this includes plaintext values
+    #[command(after_help = "\
+Each member encrypts all versions of its values, including tombstones. Then the
+member erases the previous copies of these values from its store, log and
+snapshots. Client requests have priority over the rewrite. The rewrite continues
+after a restart. If you press Ctrl-C, the command exits with 8, but the rewrite
+continues.
+
+If encryption of the log is not enabled yet, the log still contains plaintext.
+The command then ends with a warning.
+
+Examples:
+  elastickv-admin encryption rewrite --rate 20MiB/s
+  elastickv-admin encryption rewrite --no-wait
+  elastickv-admin encryption rewrite status --watch
+  elastickv-admin encryption rewrite set-rate 5MiB/s")]
+    Rewrite(RewriteArgs),
+
+    /// Retire a replaced DEK: stop using it, and remove it from all nodes
+    #[command(after_help = "\
+The command first closes the DEK: nodes may no longer encrypt new data with it.
+If a member still needs the DEK, the command fails and shows why. You cannot
+override this check. After a failure, the DEK stays closed, and you can try
+again later.
+
+With --prepare, the command first rewrites all data that uses the DEK. It also
+purges old logs and snapshots. Then it checks that no value still uses the DEK.
+
+Examples:
+  elastickv-admin encryption retire-dek --key-id 286331153 --simulate      shows what needs the DEK
+  elastickv-admin encryption retire-dek --key-id 0x11111111 --prepare
+  elastickv-admin encryption retire-dek --all --prepare
+  elastickv-admin encryption retire-dek --key-id 2863 --yes --expect-cluster prod-tokyo --prepare")]
+    RetireDek(RetireArgs),
+
+    /// Allow nodes to encrypt with a DEK; normally, nodes register for this automatically
+    #[command(after_help = "\
+A node must be registered as a writer before it can encrypt with a DEK. Nodes
+register automatically whenever they start. Start the nodes before you run this
+command, because the leader must ask each node for its current epoch.
+
+Examples:
+  elastickv-admin encryption register-writer n3
+  elastickv-admin encryption register-writer n3 n4 --key-id 0x12345678")]
+    RegisterWriter(RegisterArgs),
+
+    /// Check whether an encryption operation could run now; exits with 3 if a check fails
+    #[command(after_help = "\
+The table has a row for each check and a column for each member. In the
+headings, * marks the leader and (L) marks a learner. All problems are reported
+at once.
+
+Examples:
+  elastickv-admin encryption check storage-envelope
+  elastickv-admin encryption check rotate-dek --purpose raft
+  elastickv-admin encryption check retire-dek --key-id 286331153
+  elastickv-admin encryption check raft-envelope --fail-on warn -o json | jq '.data.findings'")]
+    Check(PreflightCheckArgs),
+
+    /// List the DEKs, or show one of them
+    #[command(subcommand)]
+    #[command(after_help = "\
+Examples:
+  elastickv-admin encryption keys list --all
+  elastickv-admin encryption keys show 0x12345678")]
+    Keys(KeysCommand),
+
+    /// List past encryption operations, newest first
+    #[command(after_help = "\
+Examples:
+  elastickv-admin encryption history
+  elastickv-admin encryption history --limit 200 -o json | jq '.data.operations[] | {kind, state, actor}'
+  elastickv-admin encryption history --id 01937a5e-0000-7000-8000-000000000001")]
+    History(OperationHistoryArgs),
+
+    /// Estimate when the active DEKs must be rotated
+    #[command(after_help = "\
+The forecast measures how fast each node encrypts, and how often each node
+restarts. If there is too little data, the forecast shows no date. You can then
+set these two rates with --encryptions-per-second and --starts-per-day.
+
+The leader rotates a DEK automatically when 90% of its nonces are used. In
+addition, each node can start at most 65,535 times with one DEK. The leader
+rotates the DEK before a node reaches this limit. The forecast also warns about
+old DEKs, but the leader does not rotate a DEK because of its age.
+
+Examples:
+  elastickv-admin encryption forecast
+  elastickv-admin encryption forecast --within 90d --fail-on warn
+  elastickv-admin encryption forecast --encryptions-per-second 20000")]
+    Forecast(ForecastArgs),
+
+    /// Create a report for auditors: members, DEKs, past operations and results of `scan leak`
+    #[command(after_help = "\
+The report is in Markdown, or in JSON with -o json. It shows the build, the KEK
+and the encryption stage of each member. It also shows a fingerprint, which is a
+hash of the member's DEKs and stage. Members at the same log index must have the
+same fingerprint.
+
+The exit status is 7 if a member did not answer. It is 9 if the fingerprints of
+two members differ, or if `scan leak` has found plaintext.
+
+Examples:
+  elastickv-admin encryption report > evidence.md
+  elastickv-admin scan leak --data-dir D --canary-file F -o json > n1.json
+  elastickv-admin encryption report --leak-scan n1.json -o json > evidence.json")]
+    Report(ReportArgs),
+
+    /// Recreate the sidecar of a stopped node, if it is lost, damaged or outdated
+    #[command(after_help = "\
+The sidecar (encryption/keys.json) contains the wrapped DEKs, which a node needs
+to start. The command reads the DEKs from the node's own store. If the store is
+unreadable, the command asks the leader. If the cluster is running, always pass
+--endpoint. The node's files may contain an outdated epoch (restart counter),
+and the cluster knows the latest epoch. The command keeps a copy of the old
+sidecar. Afterwards, start the node and check its sidecar in
+`encryption status`.
+
+The command fails with EK-1403 if some files in the directory were restored from
+an older copy than the other files.
+
+Examples:
+  elastickv-admin --endpoint 10.0.0.11:50051 encryption resync-sidecar --data-dir /var/lib/elastickv
+  elastickv-admin encryption resync-sidecar --data-dir /var/lib/elastickv     use this if the whole cluster is down")]
+    ResyncSidecar(ResyncArgs),
+
+    /// Explain how to copy the data to a new, unencrypted cluster (encryption cannot be turned off)
+    #[command(after_help = "Examples:\n  elastickv-admin encryption disable")]
+    Disable,
+
+    /// Compute the short id (a 16-bit hash) of each node name, and report collisions
+    #[command(after_help = "\
+The short id of a node is computed from its name and is part of all its nonces.
+Each member of a cluster needs a different short id, so check a name before you
+create the node. With --members, the names are also compared with the names of
+the current members.
+
+Examples:
+  elastickv-admin encryption probe-node-id n1 n2 n3
+  elastickv-admin encryption probe-node-id --members n4        compares n4 with the members
+  elastickv-admin encryption probe-node-id --members           compares the members")]
+    ProbeNodeId(ProbeNodeIdArgs),
+}
+
+impl EncryptionCommand {
+    pub fn safety(&self) -> Option<SafetyOptions<'_>> {
+        match self {
+            Self::Bootstrap(step) | Self::EnableStorageEnvelope(step) | Self::EnableRaftEnvelope(step) => {
+                step.safety().map(SafetyOptions::asking)
+            }
+            Self::RewrapDeks(step) => step.safety(),
+            Self::RotateDek(rotate) => rotate.step.safety(),
+            Self::Enable(enable) => Some(SafetyOptions::of_many(&enable.expect).asking()),
+            Self::ReplaceDeks(replace) => Some(SafetyOptions::of_many(&replace.expect).asking()),
+            Self::RetireDek(retire) if retire.simulate => None,
+            Self::RetireDek(retire) => retire.step.safety().map(SafetyOptions::asking),
+            Self::Rewrite(rewrite) => rewrite.safety(),
+            Self::RegisterWriter(register) => Some(SafetyOptions::of_change(&register.change)),
+            _ => None,
+        }
+    }
+
+    /// True for commands that have no default time limit. They may have to process all values.
+    pub fn is_unbounded(&self) -> bool {
+        match self {
+            Self::Rewrite(rewrite) => match &rewrite.command {
+                None => true,
+                Some(RewriteCommand::Status(status)) => status.watch,
+                Some(_) => false,
+            },
+            Self::Status(status) => status.verify || status.watching.watch,
+            Self::RetireDek(retire) => retire.prepare,
+            Self::Enable(_) | Self::ReplaceDeks(_) => true,
+            _ => false,
+        }
+    }
+
+    /// True for commands that can take minutes. They get a longer default time limit.
+    pub fn takes_long(&self) -> bool {
+        matches!(
+            self,
+            Self::Bootstrap(_)
+                | Self::EnableStorageEnvelope(_)
+                | Self::EnableRaftEnvelope(_)
+                | Self::RotateDek(_)
+                | Self::RetireDek(_)
+                | Self::RewrapDeks(_)
+        )
+    }
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct ResyncArgs {
+    /// Data directory of the stopped node
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub data_dir: PathBuf,
+}
+
+#[derive(Args, Debug, Clone, Default)]
+pub struct EncryptionStatusArgs {
+    /// Check the values on all members, and show how many values use each DEK; exits with 9 if there is a problem
+    #[arg(long, conflicts_with = "watch")]
+    pub verify: bool,
+    /// Check at most this number of values per second on each member
+    #[arg(long, value_name = "ROWS", requires = "verify", value_parser = clap::value_parser!(u64).range(1..))]
+    pub verify_rate: Option<u64>,
+    #[command(flatten)]
+    pub watching: WatchArgs,
+}
+
+/// The options of all operations that change the DEKs or the encryption stage.
+#[derive(Args, Debug, Clone, Default)]
+pub struct OperationArgs {
+    /// Only run the preflight checks, like `encryption check`
+    #[arg(long, help_heading = "Safety")]
+    pub dry_run: bool,
+    /// Do not ask for confirmation; requires --expect-cluster. The preflight checks still run
+    #[arg(long, help_heading = "Safety")]
+    pub yes: bool,
+    /// Return as soon as the operation has started, with exit status 8
+    #[arg(long, conflicts_with = "wait")]
+    pub no_wait: bool,
+    /// Wait until the operation has ended and all members have applied it; this is the default
+    #[arg(long)]
+    pub wait: bool,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+impl OperationArgs {
+    fn safety(&self) -> Option<SafetyOptions<'_>> {
+        (!self.dry_run).then(|| SafetyOptions::of_change(&self.change))
+    }
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct RotateArgs {
+    /// DEK to rotate: storage (encrypts values) or raft (encrypts log entries)
+    #[arg(long)]
+    pub purpose: KeyPurpose,
+    #[command(flatten)]
+    pub step: OperationArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct EnableArgs {
+    /// Limit for the rewrite on each member, such as 20MiB/s (default: the setting of the context, or no limit)
+    #[arg(long, value_name = "RATE")]
+    pub rate: Option<RateLimit>,
+    /// Do not ask for confirmation; requires --expect-cluster. The preflight checks still run
+    #[arg(long, help_heading = "Safety")]
+    pub yes: bool,
+    #[command(flatten)]
+    pub expect: ExpectArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct ReplaceArgs {
+    /// Continue an interrupted replacement: do not rotate again
+    #[arg(long)]
+    pub resume: bool,
+    /// Do not ask for confirmation; requires --expect-cluster. The preflight checks still run
+    #[arg(long, help_heading = "Safety")]
+    pub yes: bool,
+    #[command(flatten)]
+    pub expect: ExpectArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct RetireArgs {
+    /// Id of the DEK: decimal, hexadecimal with 0x, or a unique prefix
+    #[arg(long, value_name = "ID", required_unless_present = "all")]
+    pub key_id: Option<String>,
+    /// Retire all replaced DEKs
+    #[arg(long, conflicts_with_all = ["key_id", "simulate", "dry_run", "no_wait", "op_id"])]
+    pub all: bool,
+    /// Before retiring the DEK, rewrite its data, purge old logs and snapshots, and check all values
+    #[arg(long, conflicts_with_all = ["simulate", "no_wait"])]
+    pub prepare: bool,
+    /// Show what still needs the DEK, without changing anything
+    #[arg(long)]
+    pub simulate: bool,
+    #[command(flatten)]
+    pub step: OperationArgs,
+}
+
+impl RetireArgs {
+    /// Returns the value of `--key-id`, or an empty string with `--all`.
+    pub fn key(&self) -> &str {
+        self.key_id.as_deref().unwrap_or_default()
+    }
+}
+
+/// What a DEK encrypts.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeyPurpose {
+    Storage,
+    Raft,
+}
+
+impl KeyPurpose {
+    pub fn word(self) -> &'static str {
+        match self {
+            KeyPurpose::Storage => "storage",
+            KeyPurpose::Raft => "raft",
+        }
+    }
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct RegisterArgs {
+    /// Names of members
+    #[arg(value_name = "NODE", required = true)]
+    pub nodes: Vec<NodeName>,
+    /// Register the nodes only for this DEK (default: all DEKs that are not retired)
+    #[arg(long, value_name = "ID")]
+    pub key_id: Option<String>,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct PreflightCheckArgs {
+    /// Operation to check
+    #[arg(value_name = "OPERATION")]
+    pub gate: CheckedOperation,
+    /// Which DEK to rotate, for rotate-dek
+    #[arg(long, required_if_eq("gate", "rotate-dek"))]
+    pub purpose: Option<KeyPurpose>,
+    /// Id of the DEK to retire, for retire-dek: decimal, hexadecimal with 0x, or a unique prefix
+    #[arg(long, value_name = "ID", required_if_eq("gate", "retire-dek"))]
+    pub key_id: Option<String>,
+}
+
+/// An operation that has preflight checks.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CheckedOperation {
+    Bootstrap,
+    StorageEnvelope,
+    RaftEnvelope,
+    RotateDek,
+    RewrapDeks,
+    RetireDek,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct OperationHistoryArgs {
+    /// Maximum number of operations
+    #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: u32,
+    /// Show all details of the operation with this id
+    #[arg(long, value_name = "UUID", conflicts_with = "limit")]
+    pub id: Option<elastickv_types::OperationId>,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct ForecastArgs {
+    /// Encryptions per second on the busiest node (default: the measured rate)
+    #[arg(long, value_name = "NUMBER", value_parser = rate)]
+    pub encryptions_per_second: Option<f64>,
+    /// Restarts of a node per day (default: the measured rate)
+    #[arg(long, value_name = "NUMBER", value_parser = rate)]
+    pub starts_per_day: Option<f64>,
+    /// Warn if a limit will be reached within this time
+    #[arg(long, value_name = "TIME", default_value = "30d", value_parser = duration)]
+    pub within: Duration,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct ReportArgs {
+    /// File with the output of `scan leak -o json`, to include in the report; can be repeated
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub leak_scan: Vec<PathBuf>,
+}
+
+fn rate(text: &str) -> Result<f64, String> {
+    match text.parse::<f64>() {
+        Ok(rate) if rate.is_finite() && rate >= 0.0 => Ok(rate),
+        _ => Err(format!("{text:?} is not a rate")),
+    }
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct ProbeNodeIdArgs {
+    /// Names of nodes
+    #[arg(value_name = "NAME", required_unless_present = "members")]
+    pub names: Vec<NodeName>,
+    /// Also check the names of the current members
+    #[arg(long)]
+    pub members: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::{AdminCommand, Cli, PROGRAM};
+
+    fn parsed(line: &str) -> Result<EncryptionCommand, clap::Error> {
+        let words = format!("{PROGRAM} encryption {line}");
+        match Cli::try_parse_from(words.split(' '))?.command {
+            AdminCommand::Encryption(command) => Ok(command),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn rejects_missing_and_conflicting_options() {
+        for line in
+            ["rotate-dek", "check rotate-dek", "rotate-dek --purpose wal", "bootstrap --wait --no-wait"]
+        {
+            assert!(parsed(line).is_err(), "{line}");
+        }
+        assert!(parsed("check rotate-dek --purpose raft").is_ok());
+        assert!(parsed("check storage-envelope").is_ok());
+    }
+
+    #[test]
+    fn operations_have_safety_options_and_a_longer_time_limit() {
+        for line in ["bootstrap", "enable-storage-envelope", "enable-raft-envelope", "rewrap-deks"] {
+            let command = parsed(&format!("{line} --expect-cluster demo --reason why")).unwrap();
+            let safety = command.safety().unwrap();
+            assert_eq!(safety.expect.expect_cluster.as_deref(), Some("demo"));
+            assert_eq!(safety.expect.reason, "why");
+            assert!(command.takes_long());
+        }
+        for line in ["status", "bootstrap --dry-run", "retire-dek --key-id 7 --simulate", "rewrite status"] {
+            assert!(parsed(line).unwrap().safety().is_none(), "{line}");
+        }
+    }
+}

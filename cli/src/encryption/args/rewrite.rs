@@ -1,0 +1,170 @@
+//! `elastickv-admin encryption rewrite …`
+
+use std::fmt;
+use std::num::NonZeroU64;
+use std::str::FromStr;
+
+use clap::{Args, Subcommand};
+
+use crate::args::{ChangeArgs, ExpectArgs, SafetyOptions};
+
+/// Without a subcommand, the command starts a rewrite.
+#[derive(Args, Debug, Clone)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct RewriteArgs {
+    #[command(subcommand)]
+    pub command: Option<RewriteCommand>,
+    #[command(flatten)]
+    pub start: StartArgs,
+}
+
+#[derive(Args, Debug, Clone, Default)]
+pub struct StartArgs {
+    /// Maximum speed on each member, such as 20MiB/s (default: the rate saved in the context, otherwise unlimited)
+    #[arg(long, value_name = "RATE")]
+    pub rate: Option<RateLimit>,
+    /// Return as soon as the rewrite has started, with exit status 8
+    #[arg(long, conflicts_with = "wait")]
+    pub no_wait: bool,
+    /// Wait until the rewrite has ended; this is the default
+    #[arg(long)]
+    pub wait: bool,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+#[derive(Subcommand, Debug, Clone)]
+pub enum RewriteCommand {
+    /// Show the progress of the current rewrite, or the result of the last rewrite
+    #[command(after_help = "\
+Examples:
+  elastickv-admin encryption rewrite status
+  elastickv-admin encryption rewrite status --watch      follow the progress; Ctrl-C does not stop the rewrite
+  elastickv-admin encryption rewrite status -o json | jq '.data.job.members[] | {member, activity, waiting_for}'")]
+    Status(JobStatusArgs),
+    /// Pause the rewrite
+    #[command(after_help = "Examples:\n  elastickv-admin encryption rewrite pause")]
+    Pause(JobArgs),
+    /// Continue a paused rewrite
+    #[command(after_help = "Examples:\n  elastickv-admin encryption rewrite resume")]
+    Resume(JobArgs),
+    /// Change the maximum speed of the rewrite
+    #[command(after_help = "\
+Examples:
+  elastickv-admin encryption rewrite set-rate 5MiB/s
+  elastickv-admin encryption rewrite set-rate unlimited")]
+    SetRate(SetRateArgs),
+    /// Cancel the rewrite. Encrypted values stay encrypted. The next rewrite starts from the beginning
+    #[command(after_help = "Examples:\n  elastickv-admin encryption rewrite cancel")]
+    Cancel(JobArgs),
+}
+
+impl RewriteArgs {
+    pub fn safety(&self) -> Option<SafetyOptions<'_>> {
+        let Some(command) = &self.command else { return Some(SafetyOptions::of_change(&self.start.change)) };
+        match command {
+            RewriteCommand::Status(_) => None,
+            RewriteCommand::Pause(args) | RewriteCommand::Resume(args) | RewriteCommand::Cancel(args) => {
+                Some(SafetyOptions::of_many(&args.expect))
+            }
+            RewriteCommand::SetRate(args) => Some(SafetyOptions::of_many(&args.expect)),
+        }
+    }
+}
+
+#[derive(Args, Debug, Clone, Default)]
+pub struct JobStatusArgs {
+    /// Show the progress until the rewrite has ended
+    #[arg(long)]
+    pub watch: bool,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct JobArgs {
+    #[command(flatten)]
+    pub expect: ExpectArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct SetRateArgs {
+    /// Maximum speed on each member, such as 5MiB/s, or unlimited
+    #[arg(value_name = "RATE")]
+    pub rate: RateLimit,
+    #[command(flatten)]
+    pub expect: ExpectArgs,
+}
+
+/// Bytes per second. `None` means unlimited.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RateLimit(pub Option<u64>);
+
+impl RateLimit {
+    /// The number that is sent to the server. Zero means unlimited.
+    pub fn to_wire(self) -> u64 {
+        self.0.unwrap_or(0)
+    }
+}
+
+impl fmt::Display for RateLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(bytes) = self.0 else { return f.write_str("unlimited") };
+        let fitting = UNITS.iter().find(|(_, unit)| bytes.is_multiple_of(*unit));
+        fitting.map_or(Ok(()), |(name, unit)| write!(f, "{}{name}/s", bytes / unit))
+    }
+}
+
+const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+
+impl FromStr for RateLimit {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match (text, size(text.strip_suffix("/s").unwrap_or(text))) {
+            ("unlimited", _) => Ok(RateLimit(None)),
+            (_, Some(bytes)) => Ok(RateLimit(Some(bytes.get()))),
+            _ => Err(format!("{text:?} is not a rate, such as 20MiB/s, 512KiB/s or unlimited")),
+        }
+    }
+}
+
+/// Parses a number of bytes, such as `20MiB`.
+pub fn size(text: &str) -> Option<NonZeroU64> {
+    let (number, unit) = UNITS.iter().find_map(|(name, unit)| Some((text.strip_suffix(name)?, *unit)))?;
+    number.trim_end().parse::<u64>().ok()?.checked_mul(unit).and_then(NonZeroU64::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::Cli;
+
+    #[test]
+    fn parses_rates() {
+        let rate = |text: &str| text.parse::<RateLimit>();
+        assert_eq!(rate("20MiB/s"), Ok(RateLimit(Some(20 << 20))));
+        assert_eq!(rate("512KiB"), Ok(RateLimit(Some(512 << 10))));
+        assert_eq!(rate("unlimited"), Ok(RateLimit(None)));
+        for text in ["20MiB/s", "512KiB/s", "7B/s", "1GiB/s", "unlimited"] {
+            assert_eq!(rate(text).unwrap().to_string(), text);
+        }
+        for bad in ["", "0B", "20", "20MB/s", "-1KiB", "fast", "99999999999GiB"] {
+            assert!(rate(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_rewrite_command_takes_either_options_or_a_subcommand() {
+        let parsed = |line: &str| {
+            let line = format!("elastickv-admin encryption rewrite {line}");
+            Cli::try_parse_from(line.split_whitespace())
+        };
+        for line in ["", "--rate 5MiB/s --no-wait", "status --watch", "pause", "set-rate 5MiB/s", "cancel"] {
+            assert!(parsed(line).is_ok(), "{line}");
+        }
+        for line in ["--rate 5MiB/s pause", "set-rate", "stop"] {
+            assert!(parsed(line).is_err(), "{line}");
+        }
+    }
+}

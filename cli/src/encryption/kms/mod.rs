@@ -1,0 +1,53 @@
+//! `kms …`
+
+pub mod args;
+pub(crate) mod check;
+pub mod reports;
+
+use std::io::ErrorKind;
+
+use elastickv_kek::{Kek, KekError, KekUri, file};
+use elastickv_sys::random::SystemRandom;
+
+use self::args::{GenerateArgs, KekPolicyArgs, KmsCommand};
+use self::reports::{KekMadeReport, KekPolicyReport, KekSchemesReport};
+use crate::error::{CliError, Code, ExitStatus};
+use crate::report::CommandOutput;
+use crate::runner::{CommandResult, CommandRunner};
+
+pub async fn run(runner: CommandRunner<'_>, command: &KmsCommand) -> ExitStatus {
+    match command {
+        KmsCommand::Generate(args) => runner.show(async { generate(args) }).await,
+        KmsCommand::Check(args) => runner.show(check::run(runner.session, args)).await,
+        KmsCommand::Policy(args) => runner.show(async { policy(args) }).await,
+        KmsCommand::ListSchemes => {
+            runner.show(async { Ok(CommandOutput::read(KekSchemesReport::default())) }).await
+        }
+    }
+}
+
+fn policy(args: &KekPolicyArgs) -> CommandResult<KekPolicyReport> {
+    let KekUri::Kms(uri) = args.uri.parse::<KekUri>()? else {
+        let text = "only a key in a KMS has a policy";
+        return Err(CliError::new(Code::Usage, text).hint("{cli} kms list-schemes"));
+    };
+    Ok(CommandOutput::read(KekPolicyReport { uri: uri.to_string(), policy: uri.policy() }))
+}
+
+fn generate(args: &GenerateArgs) -> CommandResult<KekMadeReport> {
+    let path =
+        std::path::absolute(&args.file).map_err(|error| CliError::new(Code::LocalFile, error.to_string()))?;
+    let random = SystemRandom::shared();
+    file::generate(&path, &*random).map_err(|error| match error {
+        KekError::Io { kind: ErrorKind::AlreadyExists, .. } => {
+            CliError::new(Code::KekFileExists, error.to_string())
+        }
+        KekError::Io { .. } => CliError::new(Code::LocalFile, error.to_string()),
+        other => other.into(),
+    })?;
+    // Read the file like a server does, to detect problems now.
+    let uri = KekUri::File(path.clone());
+    let version = Kek::open(&uri, random)?.label().version;
+    let report = KekMadeReport { file: path.display().to_string(), uri: uri.to_string(), version };
+    Ok(CommandOutput::changed(report, true))
+}

@@ -1,0 +1,275 @@
+//! `encryption forecast`: when the budgets of the active keys will be used up.
+//!
+//! Each key has three budgets (limits): the number of nonces per node, the number of restarts per node (epochs), and
+//! the key's age. The nonce count starts again at each restart.
+//!
+//! A forecast needs a usage rate. The program measures the rate, or the operator gives it. For nonces and restarts, the
+//! report shows the member that will reach the limit first.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use elastickv_types::LocalEpoch;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::status::{EncryptionStatusReport, KeyStanding, MAX_KEY_AGE, MemberKeyView, ROTATION_NONCES};
+use crate::client::{Survey, SurveyedMember};
+use crate::error::{Code, Warning};
+use crate::output::ColumnVisibility::{Always, IfRoom};
+use crate::output::amounts::{Decimal, Millis, duration_text, percent_text, utc};
+use crate::output::{Cell, Grid, Table, Tone};
+use crate::report::Report;
+
+const MIN_MEASUREMENT: Duration = Duration::from_secs(60);
+/// Node restarts are rare, so their rate is measured over at least a day.
+const DAY: Duration = Duration::from_secs(86_400);
+/// A date beyond this period is reported as "never".
+const MAX_FORECAST: Duration = Duration::from_secs(1000 * 365 * 86_400);
+
+/// Rates that the operator gave.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub struct GivenRates {
+    pub encryptions_per_second: Option<f64>,
+    pub starts_per_day: Option<f64>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, JsonSchema)]
+pub struct ForecastReport {
+    pub cluster_name: String,
+    pub taken_at: String,
+    /// The budgets of all active keys.
+    pub budgets: Vec<KeyBudget>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, JsonSchema)]
+#[schemars(rename = "Budget")]
+pub struct KeyBudget {
+    pub key_id: u32,
+    pub key_hex: String,
+    pub purpose: String,
+    /// "nonces", "epochs" or "age".
+    pub budget: &'static str,
+    /// The member whose budget will be used up first; null if the budget does not depend on a member.
+    pub member: Option<String>,
+    pub used: Decimal,
+    pub limit: Decimal,
+    /// Usage per second for nonces, per day for epochs and age.
+    pub rate: Option<f64>,
+    /// The source of the rate: "measured", "given" or "calendar".
+    pub rate_is: Option<&'static str>,
+    /// When the limit will be reached; null if this is unknown or too far in the future.
+    pub full_at: Option<String>,
+    /// Why there is no forecast.
+    pub unknown_because: Option<String>,
+    #[serde(skip)]
+    left: Option<Duration>,
+}
+
+impl KeyBudget {
+    /// The sort key. Budgets are sorted by the date on which they will be used up, and then by highest usage.
+    fn rank(&self) -> (u8, Duration, Reverse<u64>) {
+        let class = match (self.left, &self.unknown_because) {
+            (Some(_), _) => 0,
+            (None, Some(_)) => 1,
+            (None, None) => 2,
+        };
+        (class, self.left.unwrap_or_default(), Reverse(self.used.0))
+    }
+}
+
+impl ForecastReport {
+    pub fn of(survey: &Survey, status: &EncryptionStatusReport, given: GivenRates) -> Self {
+        let active = status.keys.iter().filter(|standing| standing.key.state == "active");
+        let budgets = active.flat_map(|standing| {
+            let usage = KeyUsage { survey, status, standing };
+            [usage.nonces(given.encryptions_per_second), usage.epochs(given.starts_per_day), usage.age()]
+        });
+        Self {
+            cluster_name: status.cluster_name.clone(),
+            taken_at: status.taken_at.clone(),
+            budgets: budgets.collect(),
+        }
+    }
+
+    pub fn warnings(&self, within: Duration) -> Vec<Warning> {
+        let ending = self.budgets.iter().filter(|budget| budget.left.is_some_and(|left| left <= within));
+        let warning = |budget: &KeyBudget| {
+            let at = budget.full_at.as_deref().unwrap_or("now");
+            let KeyBudget { budget: limit, purpose, key_id, .. } = budget;
+            let text = format!("{limit} of {purpose} DEK {key_id}: the limit is reached at {at}");
+            Warning::new(Code::BudgetEnds, text).about(format!("key {}", budget.key_id))
+        };
+        ending.map(warning).collect()
+    }
+}
+
+/// A key, and the measurements of its use.
+struct KeyUsage<'a> {
+    survey: &'a Survey,
+    status: &'a EncryptionStatusReport,
+    standing: &'a KeyStanding,
+}
+
+impl KeyUsage<'_> {
+    fn blank(&self, budget: &'static str, limit: u64) -> KeyBudget {
+        KeyBudget {
+            key_id: self.standing.key.key_id,
+            key_hex: self.standing.key.key_hex.clone(),
+            purpose: self.standing.key.purpose.clone(),
+            budget,
+            limit: Decimal(limit),
+            ..KeyBudget::default()
+        }
+    }
+
+    fn key_age(&self) -> Duration {
+        self.status.age_of(&self.standing.key).unwrap_or_default()
+    }
+
+    /// The period in which a member has counted nonces. This is the minimum of its uptime and the key's age.
+    fn counted_for(&self, member: &str) -> Option<Duration> {
+        let uptime = self.survey.member(member).and_then(SurveyedMember::facts)?.uptime_ms;
+        Some(Duration::from_millis(uptime).min(self.key_age()))
+    }
+
+    /// The name and the key status of each member that reported this key.
+    fn holders(&self) -> impl Iterator<Item = (&String, &MemberKeyView)> {
+        let members = self.status.members.iter().filter(|member| member.answered);
+        members.filter_map(|member| Some((&member.name, member.key(self.standing.key.key_id)?)))
+    }
+
+    fn earliest(budgets: impl Iterator<Item = KeyBudget>, blank: KeyBudget) -> KeyBudget {
+        budgets
+            .min_by_key(KeyBudget::rank)
+            .unwrap_or(KeyBudget { unknown_because: Some("no member has answered".to_owned()), ..blank })
+    }
+
+    fn nonces(&self, given: Option<f64>) -> KeyBudget {
+        let blank = self.blank("nonces", ROTATION_NONCES);
+        let budgets = self.holders().map(|(member, key)| {
+            let used = key.encryptions.0;
+            let counted = self.counted_for(member).filter(|time| *time >= MIN_MEASUREMENT);
+            let measured = counted.map(|time| used as f64 / time.as_secs_f64());
+            let budget = KeyBudget { member: Some(member.clone()), used: Decimal(used), ..blank.clone() };
+            self.extrapolate(budget, given, measured, 1.0, "the DEK has been used for less than a minute")
+        });
+        Self::earliest(budgets, blank.clone())
+    }
+
+    fn epochs(&self, given: Option<f64>) -> KeyBudget {
+        let blank = self.blank("epochs", u64::from(LocalEpoch::WARN_ABOVE.get()));
+        let days = self.key_age().as_secs_f64() / 86_400.0;
+        let budgets = self.holders().map(|(member, key)| {
+            let used = u64::from(key.local_epoch);
+            let measured = (self.key_age() >= DAY).then(|| used as f64 / days);
+            let budget = KeyBudget { member: Some(member.clone()), used: Decimal(used), ..blank.clone() };
+            self.extrapolate(budget, given, measured, 86_400.0, "the DEK is younger than a day")
+        });
+        Self::earliest(budgets, blank.clone())
+    }
+
+    fn age(&self) -> KeyBudget {
+        let days = |time: Duration| time.as_secs() / 86_400;
+        let age = self.key_age();
+        let left = MAX_KEY_AGE.saturating_sub(age);
+        KeyBudget {
+            used: Decimal(days(age)),
+            rate: Some(1.0),
+            rate_is: Some("calendar"),
+            full_at: Some(self.date(left)),
+            left: Some(left),
+            ..self.blank("age", days(MAX_KEY_AGE))
+        }
+    }
+
+    fn extrapolate(
+        &self,
+        budget: KeyBudget,
+        given: Option<f64>,
+        measured: Option<f64>,
+        rate_seconds: f64,
+        unmeasured: &str,
+    ) -> KeyBudget {
+        let rate_is = Some(if given.is_some() { "given" } else { "measured" });
+        let Some(rate) = given.or(measured) else {
+            return KeyBudget { unknown_because: Some(unmeasured.to_owned()), ..budget };
+        };
+        let left = match budget.limit.0.saturating_sub(budget.used.0) {
+            0 => 0.0,
+            left => left as f64 / rate * rate_seconds,
+        };
+        let left =
+            (left.is_finite() && left < MAX_FORECAST.as_secs_f64()).then(|| Duration::from_secs_f64(left));
+        KeyBudget { rate: Some(rate), rate_is, full_at: left.map(|left| self.date(left)), left, ..budget }
+    }
+
+    fn date(&self, left: Duration) -> String {
+        utc(self.status.taken_ms.saturating_add(Millis::from(left).0))
+    }
+}
+
+impl Report for ForecastReport {
+    const KIND: &'static str = "EncryptionForecast";
+
+    fn table(&self) -> Table {
+        if self.budgets.is_empty() {
+            return Table::new().line(format!("{} has no active DEK", self.cluster_name));
+        }
+        let grid = Grid::of(&self.budgets)
+            .right("KEY", Always, |budget| budget.key_id)
+            .left("PURPOSE", Always, |budget| &budget.purpose)
+            .left("BUDGET", Always, |budget| budget.budget)
+            .right("USED", IfRoom(2), |budget| percent_text(budget.used.0, budget.limit.0))
+            .left("RATE", IfRoom(1), rate_cell)
+            .may_be_cut(16)
+            .left("ENDS", Always, |budget| match (&budget.full_at, &budget.unknown_because) {
+                (Some(at), _) => Cell::from(at.get(..10).unwrap_or(at)),
+                (None, Some(_)) => Cell::new(Tone::Warn, "unknown"),
+                (None, None) => Cell::new(Tone::Dim, "never"),
+            })
+            .left("IN", IfRoom(3), |budget| Cell::maybe(budget.left.map(duration_text)))
+            .left("ON", IfRoom(4), |budget| Cell::maybe(budget.member.as_ref()));
+        Table::new().grid(grid)
+    }
+}
+
+fn rate_cell(budget: &KeyBudget) -> Cell {
+    let (Some(rate), Some(rate_is)) = (budget.rate, budget.rate_is) else {
+        let reason = budget.unknown_because.as_ref();
+        return reason.map_or_else(Cell::none, |reason| Cell::new(Tone::Dim, reason));
+    };
+    match budget.budget {
+        "nonces" => format!("{rate:.1}/s {rate_is}").into(),
+        "epochs" => format!("{rate:.1}/day {rate_is}").into(),
+        _ => rate_is.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn budget(member: &str, used: u64, left: Option<u64>, unknown: bool) -> KeyBudget {
+        KeyBudget {
+            member: Some(member.to_owned()),
+            used: Decimal(used),
+            unknown_because: unknown.then(|| "too young".to_owned()),
+            left: left.map(Duration::from_secs),
+            ..KeyBudget::default()
+        }
+    }
+
+    #[test]
+    fn reports_the_member_whose_key_budget_runs_out_first() {
+        let earliest = |budgets: Vec<KeyBudget>| {
+            KeyUsage::earliest(budgets.into_iter(), budget("", 0, None, true)).member.unwrap()
+        };
+        let (old, young) =
+            (budget("n1", 4_000_000_000, Some(9_000_000), false), budget("n2", 3, Some(50), false));
+        let (unknown, never) = (budget("n3", 9, None, true), budget("n4", 0, None, false));
+        assert_eq!(earliest(vec![old.clone(), young.clone(), unknown.clone(), never.clone()]), "n2");
+        assert_eq!(earliest(vec![never.clone(), unknown]), "n3");
+        assert_eq!(earliest(vec![never, old]), "n1");
+    }
+}

@@ -1,0 +1,97 @@
+//! `encryption rewrite …`: the job that re-encrypts old rows.
+//!
+//! This program generates the job id, so it is safe to retry a request that got no response. The members do the work on
+//! their own. This program only shows the progress.
+
+use bytes::Bytes;
+use elastickv_proto::v1;
+use elastickv_proto::v1::change_job_request::Change;
+use elastickv_types::RequestId;
+
+use super::args::rewrite::{JobStatusArgs, RateLimit, StartArgs};
+use super::follow::follow_rewrite;
+use super::reports::{JobReport, JobView};
+use crate::args::ExpectArgs;
+use crate::client::{CallPlan, Session, Survey, TimeLimit, jobs_rpc};
+use crate::error::{CliError, Code};
+use crate::report::CommandOutput;
+use crate::runner::leader::{begin_change, expected_cluster_id, find_leader, leader_target};
+use crate::runner::{CommandResult, warn_all};
+
+const WATCH_COMMAND: &str = "{cli} encryption rewrite status --watch";
+
+pub async fn start(session: &Session, args: &StartArgs, default_rate: RateLimit) -> CommandResult<JobReport> {
+    let survey = begin_change(session, &args.change).await?;
+    let (reason, rate) = (args.change.expect.reason.clone(), args.rate.unwrap_or(default_rate));
+    let (job, changed) = begin(session, &survey, session.change_id(), reason, rate).await?;
+    let resume_command = format!("{WATCH_COMMAND}   # follows the rewrite again");
+    session.continue_in_background(Code::JobGoesOn, &resume_command);
+    let last = if args.no_wait { job } else { follow_rewrite(session, job).await };
+    Ok(report(session, &survey, Some(&last), changed, Some(&resume_command)))
+}
+
+/// Starts a rewrite. The returned flag is false if an earlier request with this id has already started the rewrite.
+pub async fn begin(
+    session: &Session,
+    survey: &Survey,
+    id: RequestId,
+    reason: String,
+    rate: RateLimit,
+) -> Result<(v1::Job, bool), CliError> {
+    let request = v1::StartRewriteRequest {
+        job_id: Bytes::copy_from_slice(id.as_bytes()),
+        reason,
+        expected_cluster_id: expected_cluster_id(survey),
+        rate: rate.to_wire(),
+    };
+    let plan = CallPlan::idempotent_write(leader_target(survey));
+    let response = session.call(plan, &request, jobs_rpc::start_rewrite).await?.message;
+    let job = response.job.ok_or_else(|| CliError::new(Code::Unexpected, "the leader returned no job"))?;
+    Ok((job, !response.was_running))
+}
+
+pub async fn status(session: &Session, args: &JobStatusArgs) -> CommandResult<JobReport> {
+    let survey = find_leader(session, None).await?;
+    match get(session, &survey).await? {
+        Some(job) if args.watch => {
+            session.continue_in_background(Code::JobGoesOn, WATCH_COMMAND);
+            let last = follow_rewrite(session, job).await;
+            Ok(report(session, &survey, Some(&last), false, Some(WATCH_COMMAND)))
+        }
+        found => Ok(report(session, &survey, found.as_ref(), false, None)),
+    }
+}
+
+pub async fn change(session: &Session, expect: &ExpectArgs, change: Change) -> CommandResult<JobReport> {
+    let survey = find_leader(session, expect.expect_cluster.as_deref()).await?;
+    let job = get(session, &survey).await?.ok_or_else(|| {
+        let none = CliError::new(Code::NoSuchJob, "no rewrite was ever started");
+        none.hint("{cli} encryption rewrite   # starts one")
+    })?;
+    let reason = session.reason().to_owned();
+    let request = v1::ChangeJobRequest { job_id: job.job_id, reason, change: Some(change) };
+    let plan = CallPlan::idempotent_write(leader_target(&survey));
+    let response = session.call(plan, &request, jobs_rpc::change).await?.message;
+    Ok(report(session, &survey, response.job.as_ref(), response.changed, None))
+}
+
+/// The current job. If no job is running, the most recent job.
+pub async fn get(session: &Session, survey: &Survey) -> Result<Option<v1::Job>, CliError> {
+    let plan = CallPlan { time_limit: TimeLimit::Write, ..CallPlan::read(leader_target(survey)) };
+    Ok(session.call(plan, &v1::GetJobRequest {}, jobs_rpc::get).await?.message.job)
+}
+
+fn report(
+    session: &Session,
+    survey: &Survey,
+    job: Option<&v1::Job>,
+    changed: bool,
+    resume_command: Option<&str>,
+) -> CommandOutput<JobReport> {
+    let job = job.map(JobView::from);
+    warn_all(session, job.iter().flat_map(JobView::warnings));
+    // An unfinished job is an error only for commands that wait for the job.
+    let problem = resume_command.and_then(|resume_command| job.as_ref()?.problem(resume_command));
+    let report = JobReport { cluster_name: survey.cluster_name.clone(), job };
+    CommandOutput::changed(report, changed).with_problem(problem)
+}

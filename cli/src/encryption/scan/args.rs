@@ -1,0 +1,65 @@
+//! `elastickv-admin scan …`
+
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueHint};
+
+use crate::encryption::args::rewrite::size;
+
+#[derive(Subcommand, Debug, Clone)]
+#[command(after_help = "\
+Examples:
+  elastickv-admin scan leak --data-dir /var/lib/elastickv --canary-file canaries")]
+pub enum ScanCommand {
+    /// Search the files of a stopped node for test values (canaries); exits with 9 if a canary is found
+    #[command(after_help = "\
+A canary is a unique value that you write to the cluster. To check that a node
+stores no plaintext, stop the node and search its files for the canary. The
+command searches for the first 16 bytes of each canary, in three forms:
+unencoded, hexadecimal and Base64. It does not search inside compressed files
+(elastickv does not compress its files). If a running node uses the directory,
+the command fails (exit 11).
+
+The canary file has one canary per line: hex:DIGITS, base64:LETTERS or
+text:LETTERS. Lines that start with # are ignored.
+
+Examples:
+  elastickv-admin scan leak --data-dir /var/lib/elastickv --canary-file canaries
+  elastickv-admin scan leak --data-dir /var/lib/elastickv --canary-file canaries --rate 50MiB/s -o json")]
+    Leak(LeakArgs),
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct LeakArgs {
+    /// Directory to search, with all its subdirectories
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub data_dir: PathBuf,
+
+    /// File with the canaries
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub canary_file: PathBuf,
+
+    /// Maximum speed, such as 50MiB/s
+    #[arg(long, value_name = "RATE", value_parser = rate)]
+    pub rate: Option<NonZeroU64>,
+}
+
+pub fn rate(text: &str) -> Result<NonZeroU64, String> {
+    let bytes = text.trim().strip_suffix("/s").and_then(size);
+    bytes.ok_or_else(|| format!("{text:?} is not a rate, such as 50MiB/s"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_read_rates() {
+        assert_eq!(rate("50MiB/s").map(NonZeroU64::get), Ok(50 << 20));
+        assert_eq!(rate("1 KiB/s").map(NonZeroU64::get), Ok(1024));
+        for bad in ["50", "50MiB", "0B/s", "MiB/s", "1.5MiB/s", "99999999999GiB/s"] {
+            assert!(rate(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! `encryption status` and `encryption forecast`
+
+use elastickv_proto::v1;
+use elastickv_types::PeerAddress;
+use futures_util::future::join_all;
+
+use super::args::{EncryptionStatusArgs, ForecastArgs};
+use super::reports::{EncryptionStatusReport, ForecastReport, GivenRates, Verification};
+use super::{epochs, rewrite, verify};
+use crate::client::{RpcFailure, Session, Survey, TimeLimit, encryption_rpc};
+use crate::error::{Code, Warning};
+use crate::report::CommandOutput;
+use crate::runner::leader::query_members;
+use crate::runner::{CommandResult, warn_all};
+
+pub async fn run(session: &Session, args: &EncryptionStatusArgs) -> CommandResult<EncryptionStatusReport> {
+    let survey = query_members(session).await?;
+    let mut report = of(session, &survey).await;
+    if args.verify {
+        let job = rewrite::get(session, &survey).await?;
+        let finished = job.filter(|job| job.state() == v1::JobState::Finished);
+        let counts = verify::count(session, &survey, args.verify_rate.unwrap_or(0)).await;
+        let verification = Verification::of(&report, &counts, finished.map(|job| job.under_key_id));
+        warn_all(session, verification.warnings());
+        report.verification = Some(verification);
+    }
+    warn_all(session, report.warnings());
+    if report.previous_kek.as_ref().is_some_and(|previous| !previous.may_go) {
+        session.warn(Warning::new(Code::PreviousKekNeeded, "the previous KEK is still needed"));
+    }
+    let problem = report.problem();
+    Ok(CommandOutput::read(report).with_problem(problem))
+}
+
+/// Queries all reachable members concurrently, and combines their responses.
+pub async fn of(session: &Session, survey: &Survey) -> EncryptionStatusReport {
+    let reachable = survey.members.iter().filter(|member| member.facts().is_some());
+    let queries = reachable.filter_map(|member| {
+        let address = member.address()?;
+        Some(async move { (member.entry.name.clone(), query(session, address).await) })
+    });
+    let replies = join_all(queries).await.into_iter().collect();
+    EncryptionStatusReport::of(survey, &replies, session.unix_ms())
+}
+
+pub async fn query(
+    session: &Session,
+    address: PeerAddress,
+) -> Result<v1::EncryptionStatusResponse, RpcFailure> {
+    let request = v1::EncryptionStatusRequest {};
+    let response = session.ask(&address, TimeLimit::Probe, &request, encryption_rpc::status).await?.message;
+    epochs::of_status(&response).map_err(|error| {
+        let message = error.message().to_owned();
+        RpcFailure::Unnamed { address, status: tonic::Code::OutOfRange, message }
+    })?;
+    Ok(response)
+}
+
+pub async fn forecast(session: &Session, args: &ForecastArgs) -> CommandResult<ForecastReport> {
+    let survey = super::query_members(session).await?;
+    let status = of(session, &survey).await;
+    let given = GivenRates {
+        encryptions_per_second: args.encryptions_per_second,
+        starts_per_day: args.starts_per_day,
+    };
+    let report = ForecastReport::of(&survey, &status, given);
+    warn_all(session, report.warnings(args.within));
+    // If a member did not answer, the forecast is incomplete: that member may reach a limit first.
+    Ok(CommandOutput::read(report).with_problem(status.silence()))
+}

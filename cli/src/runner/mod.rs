@@ -1,0 +1,111 @@
+//! What all commands share: the runner, confirmations, the search for the leader, and access to local files.
+
+pub mod confirm;
+pub mod leader;
+pub mod offline;
+mod offline_errors;
+mod protection;
+pub mod signals;
+pub mod watch;
+
+use std::fmt::Display;
+use std::io;
+use std::time::Duration;
+
+use tonic::Streaming;
+
+use self::protection::ProtectionCheck;
+use self::signals::run_interruptibly;
+use crate::args::Cli;
+use crate::client::Session;
+use crate::client::contexts::ContextSettings;
+use crate::encryption::args::rewrite::RateLimit;
+use crate::error::{CliError, Code, ExitStatus, Warning};
+use crate::report::{CommandOutput, FinishedCommand, Report, Strictness};
+use crate::schema::DocumentKind;
+use crate::ui::Ui;
+
+pub type CommandResult<R> = Result<CommandOutput<R>, CliError>;
+
+/// Runs a command and prints its result.
+#[derive(Debug, Clone, Copy)]
+pub struct CommandRunner<'a> {
+    pub session: &'a Session,
+    pub ui: &'a Ui,
+    pub settings: &'a ContextSettings,
+    guard: Option<ProtectionCheck<'a>>,
+    path: &'a str,
+    strictness: Strictness,
+}
+
+impl<'a> CommandRunner<'a> {
+    pub fn new(cli: &'a Cli, settings: &'a ContextSettings, session: &'a Session, ui: &'a Ui) -> Self {
+        let safety = cli.command.safety();
+        let strictness = Strictness {
+            detailed_exit_code: safety.is_some_and(|safety| safety.expect.detailed_exit_code),
+            fail_on_warnings: cli.global.fail_on.is_some(),
+        };
+        let guard = ProtectionCheck::of(settings, safety);
+        Self { session, ui, settings, guard, path: &cli.path, strictness }
+    }
+
+    /// Does the work and prints its result. In a protected context, this method asks for confirmation first.
+    pub async fn show<R: Report>(self, work: impl Future<Output = CommandResult<R>>) -> ExitStatus {
+        self.ui.finish(self.finished(self.perform(R::KIND, work).await))
+    }
+
+    /// Runs `work` until it ends or a signal interrupts it. `kind` is the `Report::KIND` of the command.
+    pub async fn perform<T>(
+        self,
+        kind: &str,
+        work: impl Future<Output = Result<T, CliError>>,
+    ) -> Result<T, CliError> {
+        let guarded = async {
+            self.check_query(kind)?;
+            if let Some(guard) = &self.guard {
+                guard.enforce(self.session, self.ui).await?;
+            }
+            work.await
+        };
+        run_interruptibly(self.session, self.ui, guarded).await
+    }
+
+    pub fn finished<R>(self, result: CommandResult<R>) -> FinishedCommand<R> {
+        FinishedCommand::new(self.path, result, self.session.facts(), self.strictness)
+    }
+
+    /// Rejects a `--query` for a field that the report does not have. This check runs before any request is sent.
+    fn check_query(&self, kind: &str) -> Result<(), CliError> {
+        let unknown = self.ui.query().and_then(|query| DocumentKind::find(kind)?.unknown_path(query));
+        let Some(path) = unknown else { return Ok(()) };
+        let text = format!("--query: {kind} documents have no {path}");
+        Err(CliError::new(Code::Usage, text).hint(format!("{{cli}} schema {kind}   # shows all fields")))
+    }
+
+    /// Rejects an option if the output format is machine-readable. Clap cannot check this combination.
+    pub fn refuse_for_machines(&self, flag: &str) -> Result<(), CliError> {
+        if self.ui.format().is_for_machines() {
+            let text = format!("{flag} cannot be used with the output formats json, yaml and ndjson");
+            return Err(CliError::new(Code::Usage, text).hint("use -o table instead"));
+        }
+        Ok(())
+    }
+
+    pub fn default_rate(&self) -> RateLimit {
+        self.settings.rewrite_rate.value.unwrap_or(RateLimit(None))
+    }
+}
+
+/// The next message. `None` at the end of the stream, after an error, or after the time limit.
+pub async fn next_message<M>(stream: &mut Streaming<M>, time_limit: Duration) -> Option<M> {
+    tokio::time::timeout(time_limit, stream.message()).await.ok()?.ok()?
+}
+
+pub fn warn_all(session: &Session, warnings: impl IntoIterator<Item = Warning>) {
+    warnings.into_iter().for_each(|warning| session.warn(warning));
+}
+
+/// Converts an I/O error on a local file. `what` is its path.
+pub fn file_error(what: impl Display) -> impl Fn(io::Error) -> CliError {
+    move |error| CliError::new(Code::LocalFile, format!("{what}: {error}"))
+}

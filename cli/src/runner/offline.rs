@@ -1,0 +1,97 @@
+//! Helpers for commands that work on local files.
+
+use std::num::NonZeroU64;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_kek::{Kek, KekUri};
+use elastickv_offline::{DataDir, ProgressCounter, RateLimiter};
+use elastickv_sys::clock::SystemClock;
+use elastickv_sys::files::SystemFiles;
+use elastickv_sys::random::SystemRandom;
+use elastickv_sys::task;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::args::KekArgs;
+use crate::client::Session;
+use crate::error::{CliError, Code};
+use crate::output::amounts::{bytes_text, duration_text};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+pub fn lock_data_dir(session: &Session, dir: &Path) -> Result<DataDir, CliError> {
+    session.progress().say("locking the data directory");
+    let locked = DataDir::open(SystemFiles::shared(), dir)?;
+    session.learn_cluster(locked.cluster().to_string());
+    Ok(locked)
+}
+
+pub fn open_kek(args: &KekArgs) -> Result<Option<Kek>, CliError> {
+    let open = |uri: &str| -> Result<Kek, CliError> {
+        Ok(Kek::open(&uri.parse::<KekUri>()?, SystemRandom::shared())?)
+    };
+    let Some(uri) = args.uri() else { return Ok(None) };
+    let kek = open(&uri)?;
+    Ok(Some(match &args.kek_previous {
+        Some(previous) => kek.with_previous(open(previous)?),
+        None => kek,
+    }))
+}
+
+pub fn rate_limiter(rate: Option<NonZeroU64>) -> RateLimiter {
+    rate.map_or_else(RateLimiter::unlimited, |rate| RateLimiter::new(rate, SystemClock::shared()))
+}
+
+/// Runs the work on a separate thread, and shows its progress. If the command is interrupted, the thread ends with the
+/// process.
+pub async fn with_progress<T: Send + 'static>(
+    session: &Session,
+    activity: &str,
+    work: impl FnOnce(&ProgressCounter) -> T + Send + 'static,
+) -> Result<T, CliError> {
+    let processed = Arc::new(ProgressCounter::default());
+    let shared = processed.clone();
+    let mut work = task::blocking(move || work(&shared));
+    let mut ticks = interval(PROGRESS_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            done = &mut work => {
+                return done.map_err(|error| CliError::new(Code::Unexpected, error.to_string()));
+            }
+            _ = ticks.tick() => {
+                let text = progress_text(activity, processed.done_and_total(), session.elapsed());
+                session.progress().say(text);
+            }
+        }
+    }
+}
+
+/// Formats a line like `searching  42 %  1.2 GiB of 2.9 GiB  310 MiB/s  5s left`.
+pub fn progress_text(activity: &str, (done, all): (u64, u64), elapsed: Duration) -> String {
+    let rate = done as f64 / elapsed.as_secs_f64().max(1e-3);
+    let percent = match (done * 100).checked_div(all) {
+        Some(percent) => percent,
+        None if done == 0 => return activity.to_owned(),
+        None => return format!("{activity}  {}  {}/s", bytes_text(done), bytes_text(rate as u64)),
+    };
+    let left = Duration::from_secs_f64(((all.saturating_sub(done)) as f64 / rate.max(1.0)).min(1e9));
+    let (done, all, rate) = (bytes_text(done), bytes_text(all), bytes_text(rate as u64));
+    format!("{activity}  {percent} %  {done} of {all}  {rate}/s  {} left", duration_text(left))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_progress_speed_and_remaining_time() {
+        let mib = |n: u64| n << 20;
+        let text = progress_text("searching", (mib(300), mib(1200)), Duration::from_secs(10));
+        assert_eq!(text, "searching  25 %  300 MiB of 1.2 GiB  30.0 MiB/s  30s left");
+        assert_eq!(progress_text("searching", (0, 0), Duration::ZERO), "searching");
+        let text = progress_text("searching", (0, 1), Duration::ZERO);
+        assert_eq!(text, "searching  0 %  0 B of 1 B  0 B/s  1.0s left");
+    }
+}

@@ -1,0 +1,123 @@
+//! `user …`
+
+pub mod args;
+pub mod reports;
+
+use elastickv_proto::v1;
+use elastickv_proto::v1::change_user_request::{Add, Change, Limit, Privileges, Remove, Rotate};
+use elastickv_types::millis;
+
+use self::args::{CanArgs, ChangedUserArgs, PrivilegeArgs, UserCommand};
+use self::reports::{AccessReport, UserChangeReport, UserReport, UserStep, UsersReport};
+use crate::client::{CallPlan, Session, rpc};
+use crate::error::{CliError, Code, ExitStatus, Warning};
+use crate::output::amounts::non_empty;
+use crate::report::CommandOutput;
+use crate::runner::leader::{find_leader, leader_target};
+use crate::runner::{CommandResult, CommandRunner};
+
+pub async fn run(runner: CommandRunner<'_>, command: &UserCommand) -> ExitStatus {
+    let session = runner.session;
+    let privileges = |args: &PrivilegeArgs| Privileges { privileges: args.privileges.clone() };
+    let (user, step, request) = match command {
+        UserCommand::List => return runner.show(list(session, "")).await,
+        UserCommand::Show(args) => return runner.show(show(session, &args.user)).await,
+        UserCommand::Can(args) => return runner.show(can(session, args)).await,
+        UserCommand::Add(args) => {
+            let (privileges, certificate, access_key) =
+                (args.privileges.clone(), args.certificate, args.access_key);
+            (&args.user, UserStep::Add, Change::Add(Add { privileges, certificate, access_key }))
+        }
+        UserCommand::Remove(user) => (user, UserStep::Remove, Change::Remove(Remove {})),
+        UserCommand::Grant(args) => (&args.user, UserStep::Grant, Change::Grant(privileges(args))),
+        UserCommand::Revoke(args) => (&args.user, UserStep::Revoke, Change::Revoke(privileges(args))),
+        UserCommand::Rotate(args) => {
+            let rotate = Rotate { access_key: args.access_key, keep_old_ms: args.keep_old.map_or(0, millis) };
+            (&args.user, UserStep::Rotate, Change::Rotate(rotate))
+        }
+        UserCommand::Limit(args) => {
+            let limit = Limit { max_connections: args.connections, max_requests_per_second: args.rate };
+            (&args.user, UserStep::Limit, Change::Limit(limit))
+        }
+    };
+    runner.show(change(session, user, step, request)).await
+}
+
+/// An empty name lists all users.
+async fn list(session: &Session, name: &str) -> CommandResult<UsersReport> {
+    let survey = find_leader(session, None).await?;
+    let (mut request, mut users) =
+        (v1::ListUsersRequest { name: name.to_owned(), after: String::new() }, Vec::new());
+    loop {
+        let page =
+            session.call(CallPlan::read(leader_target(&survey)), &request, rpc::list_users).await?.message;
+        users.extend(page.users.into_iter().map(Into::into));
+        request.after = page.next;
+        if request.after.is_empty() {
+            return Ok(CommandOutput::read(UsersReport { cluster_name: survey.cluster_name, users }));
+        }
+    }
+}
+
+async fn show(session: &Session, name: &str) -> CommandResult<UserReport> {
+    let UsersReport { cluster_name, mut users } = list(session, name).await?.report;
+    let user = users.pop().ok_or_else(|| CliError::new(Code::Unexpected, "the server returned no user"))?;
+    Ok(CommandOutput::read(UserReport { cluster_name, user }))
+}
+
+async fn can(session: &Session, args: &CanArgs) -> CommandResult<AccessReport> {
+    let survey = find_leader(session, None).await?;
+    let (name, action, resource) = (args.name.user.clone(), args.action.clone(), args.resource.clone());
+    let request =
+        v1::CheckAccessRequest { name: name.clone(), action: action.clone(), resource: resource.clone() };
+    let found =
+        session.call(CallPlan::read(leader_target(&survey)), &request, rpc::check_access).await?.message;
+    let problem = found.allowed_by.is_empty().then(|| {
+        let grant = crate::args::credentials::quoted(&format!("{action}={resource}"));
+        CliError::new(Code::NotGranted, format!("no grant of {name} allows this"))
+            .hint(format!("{{cli}} user grant {name} {grant}"))
+    });
+    let (allowed_by, grants) = (non_empty(&found.allowed_by), found.grants);
+    let report = AccessReport { name, action, resource, allowed: problem.is_none(), allowed_by, grants };
+    Ok(CommandOutput::read(report).with_problem(problem))
+}
+
+async fn change(
+    session: &Session,
+    args: &ChangedUserArgs,
+    step: UserStep,
+    change: Change,
+) -> CommandResult<UserChangeReport> {
+    let name = args.name.user.clone();
+    let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
+    session.set_unknown_outcome_hint(format!(
+        "{{cli}} user show {name}   # if new secrets were lost, use `user rotate`"
+    ));
+    let request = v1::ChangeUserRequest { name: name.clone(), change: Some(change) };
+    let done =
+        session.call(CallPlan::write(leader_target(&survey)), &request, rpc::change_user).await?.message;
+    for member in &done.unconfirmed_members {
+        let text = format!(
+            "{member} has not confirmed the change; it will load it when it reaches the others again"
+        );
+        session.warn(Warning::new(Code::MemberSilent, text).about(member));
+    }
+    if !done.authenticates {
+        let text = "the nodes have no TLS, so they identify no client and enforce no grant";
+        session.warn(Warning::new(Code::UsersUnprotected, text));
+    }
+    if !done.encrypted && !done.secret_access_key.is_empty() {
+        let text = "the cluster is not encrypted, so its disks and backups contain the secret access key as plaintext";
+        session.warn(Warning::new(Code::UsersUnprotected, text));
+    }
+    let report = UserChangeReport {
+        cluster_name: survey.cluster_name,
+        name,
+        step,
+        unchanged: !done.changed,
+        user: done.user.map(Into::into),
+        token: non_empty(&done.token),
+        secret_access_key: non_empty(&done.secret_access_key),
+    };
+    Ok(CommandOutput::changed(report, done.changed))
+}
