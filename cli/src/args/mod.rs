@@ -8,6 +8,7 @@ mod context_name;
 pub mod credentials;
 mod kek;
 mod point_in_time;
+pub mod sizes;
 pub mod watch;
 
 use std::ffi::OsString;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueHint};
 
 use crate::args::change::reason;
+use crate::args::sizes::rate;
 use crate::args::{ChangeArgs, ExpectArgs, KekArgs, PointInTime, SafetyOptions, duration};
 use crate::data::kv::args::RedactedBytes;
-use crate::encryption::scan::args::rate;
 use crate::output::notation::Notation;
 
 const LEGEND: &str = "\

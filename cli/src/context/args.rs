@@ -3,8 +3,8 @@
 use clap::{Args, Subcommand};
 use elastickv_types::ClusterId;
 
+use crate::args::sizes::RateLimit;
 use crate::args::{ContextChoice, ContextName};
-use crate::encryption::args::rewrite::RateLimit;
 
 const LEGEND: &str = "\
 A context stores how to connect to a cluster: the endpoints, and the paths of

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use elastickv_proto::v1;
 
-use super::args::rewrite::RateLimit;
 use super::args::{EnableArgs, OperationArgs};
 use super::follow::follow_rewrite;
 use super::operation::{EncryptionStep, OperationRun, query_stage, run_preflight_checks};
 use super::reports::{EnableReport, JobView, OperationView};
 use super::retire::start_or_find_rewrite;
 use crate::args::ChangeArgs;
+use crate::args::sizes::RateLimit;
 use crate::client::{Session, Survey};
 use crate::error::{CliError, Code};
 use crate::report::CommandOutput;

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use elastickv_proto::v1;
 
-use super::args::rewrite::RateLimit;
 use super::args::{KeyPurpose, OperationArgs, ReplaceArgs, RetireArgs};
 use super::keys;
 use super::operation::{EncryptionStep, OperationRun, with_backups};
 use super::reports::{OperationReport, OperationView, OperationsReport};
 use super::retire::{is_resolved_by_prepare, prepare};
 use crate::args::ChangeArgs;
+use crate::args::sizes::RateLimit;
 use crate::client::{Session, Survey};
 use crate::error::{CliError, RejectionReason};
 use crate::report::CommandOutput;

@@ -7,12 +7,12 @@
 use elastickv_proto::v1;
 
 use super::args::RetireArgs;
-use super::args::rewrite::RateLimit;
 use super::follow::follow_rewrite;
 use super::operation::{EncryptionStep, OperationRun, run_preflight_checks, with_backups};
 use super::reports::{CheckReport, JobView, JudgementView, OperationReport, OperationView, SimulationReport};
 use super::{check, keys, rewrite, verify};
 use crate::args::ExpectArgs;
+use crate::args::sizes::RateLimit;
 use crate::backup::kek_needs;
 use crate::client::{Session, Survey};
 use crate::cluster;

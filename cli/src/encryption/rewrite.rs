@@ -8,10 +8,11 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::change_job_request::Change;
 use elastickv_types::RequestId;
 
-use super::args::rewrite::{JobStatusArgs, RateLimit, StartArgs};
+use super::args::rewrite::{JobStatusArgs, StartArgs};
 use super::follow::follow_rewrite;
 use super::reports::{JobReport, JobView};
 use crate::args::ExpectArgs;
+use crate::args::sizes::RateLimit;
 use crate::client::{CallPlan, Session, Survey, TimeLimit, jobs_rpc};
 use crate::error::{CliError, Code};
 use crate::report::CommandOutput;

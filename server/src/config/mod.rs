@@ -4,8 +4,8 @@ pub mod args;
 mod declarations;
 pub mod dev;
 mod encryption;
+mod memory;
 mod settings;
-mod size;
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use elastickv_tls::CertificatePaths;
-use elastickv_types::{ClusterName, NodeName, PeerAddress};
+use elastickv_types::{ClusterName, NodeName, PeerAddress, size};
 
 use crate::testing::TestingSettings;
 
 pub use declarations::SettingName;
 pub use encryption::{EncryptionConfig, MissingRequiredSetting};
+pub use memory::MemoryShares;
 pub use settings::ServerSettings;
-pub use size::MemoryShares;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -200,8 +200,9 @@ impl Config {
             gc_rate: NonZeroU32::new(settings.parse(SettingName::GcRate)?),
             request_timeout: duration(SettingName::RequestTimeout)?,
             max_connections: settings.parse::<NonZeroUsize>(SettingName::MaxConnections)?.get(),
-            memory: settings
-                .parse_as(SettingName::Memory, |text| MemoryShares::parse(text, size::available_memory()))?,
+            memory: settings.parse_as(SettingName::Memory, |text| {
+                MemoryShares::parse(text, memory::available_memory())
+            })?,
             worker_threads: settings.optional(SettingName::WorkerThreads)?,
             encryption: EncryptionConfig::new(settings)?,
             dev_dir: None,

@@ -12,8 +12,8 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::did_you_mean;
+use crate::args::sizes::RateLimit;
 use crate::args::{ContextName, endpoint};
-use crate::encryption::args::rewrite::RateLimit;
 
 const HEADER: &str =
     "# Contexts of elastickv-admin. `elastickv-admin context` rewrites this file without comments.\n";

@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use elastickv_types::{ClusterId, PeerAddress};
 
 use super::{ContextDocument, ContextEntry, ContextStore, did_you_mean};
+use crate::args::sizes::RateLimit;
 use crate::args::{
     CONTEXT_VARIABLE, ContextChoice, ContextName, CredentialArgs, DEFAULT_ENDPOINT, ENDPOINT_VARIABLE,
     GlobalArgs, endpoint,
 };
-use crate::encryption::args::rewrite::RateLimit;
 use crate::error::{CliError, Code};
 
 /// The relevant environment variables. An empty variable is treated as unset.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::args::duration;
+use crate::args::{duration, sizes};
 use crate::cluster::range::args::CatalogChangeArgs;
 
 pub(super) const HELP: &str = "\
@@ -48,6 +48,5 @@ pub struct RebalanceArgs {
 }
 
 fn size(text: &str) -> Result<NonZeroU64, String> {
-    crate::encryption::args::rewrite::size(text)
-        .ok_or_else(|| format!("{text:?} is not a size, such as 64MiB or 1GiB"))
+    sizes::size(text).ok_or_else(|| format!("{text:?} is not a size, such as 64MiB or 1GiB"))
 }

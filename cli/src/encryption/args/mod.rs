@@ -10,7 +10,8 @@ use clap::{Args, Subcommand, ValueEnum, ValueHint};
 use elastickv_types::NodeName;
 
 use self::keys::KeysCommand;
-use self::rewrite::{RateLimit, RewriteArgs, RewriteCommand};
+use self::rewrite::{RewriteArgs, RewriteCommand};
+use crate::args::sizes::RateLimit;
 use crate::args::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs, duration};
 
 const LEGEND: &str = "\

@@ -1,11 +1,8 @@
 //! `elastickv-admin encryption rewrite …`
 
-use std::fmt;
-use std::num::NonZeroU64;
-use std::str::FromStr;
-
 use clap::{Args, Subcommand};
 
+use crate::args::sizes::RateLimit;
 use crate::args::{ChangeArgs, ExpectArgs, SafetyOptions};
 
 /// Without a subcommand, the command starts a rewrite.
@@ -94,65 +91,11 @@ pub struct SetRateArgs {
     pub expect: ExpectArgs,
 }
 
-/// Bytes per second. `None` means unlimited.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RateLimit(pub Option<u64>);
-
-impl RateLimit {
-    /// The number that is sent to the server. Zero means unlimited.
-    pub fn to_wire(self) -> u64 {
-        self.0.unwrap_or(0)
-    }
-}
-
-impl fmt::Display for RateLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(bytes) = self.0 else { return f.write_str("unlimited") };
-        let fitting = UNITS.iter().find(|(_, unit)| bytes.is_multiple_of(*unit));
-        fitting.map_or(Ok(()), |(name, unit)| write!(f, "{}{name}/s", bytes / unit))
-    }
-}
-
-const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
-
-impl FromStr for RateLimit {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match (text, size(text.strip_suffix("/s").unwrap_or(text))) {
-            ("unlimited", _) => Ok(RateLimit(None)),
-            (_, Some(bytes)) => Ok(RateLimit(Some(bytes.get()))),
-            _ => Err(format!("{text:?} is not a rate, such as 20MiB/s, 512KiB/s or unlimited")),
-        }
-    }
-}
-
-/// Parses a number of bytes, such as `20MiB`.
-pub fn size(text: &str) -> Option<NonZeroU64> {
-    let (number, unit) = UNITS.iter().find_map(|(name, unit)| Some((text.strip_suffix(name)?, *unit)))?;
-    number.trim_end().parse::<u64>().ok()?.checked_mul(unit).and_then(NonZeroU64::new)
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
 
-    use super::*;
     use crate::args::Cli;
-
-    #[test]
-    fn parses_rates() {
-        let rate = |text: &str| text.parse::<RateLimit>();
-        assert_eq!(rate("20MiB/s"), Ok(RateLimit(Some(20 << 20))));
-        assert_eq!(rate("512KiB"), Ok(RateLimit(Some(512 << 10))));
-        assert_eq!(rate("unlimited"), Ok(RateLimit(None)));
-        for text in ["20MiB/s", "512KiB/s", "7B/s", "1GiB/s", "unlimited"] {
-            assert_eq!(rate(text).unwrap().to_string(), text);
-        }
-        for bad in ["", "0B", "20", "20MB/s", "-1KiB", "fast", "99999999999GiB"] {
-            assert!(rate(bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn the_rewrite_command_takes_either_options_or_a_subcommand() {

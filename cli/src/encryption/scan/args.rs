@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueHint};
 
-use crate::encryption::args::rewrite::size;
+use crate::args::sizes::rate;
 
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = "\
@@ -43,23 +43,4 @@ pub struct LeakArgs {
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]
     pub rate: Option<NonZeroU64>,
-}
-
-pub fn rate(text: &str) -> Result<NonZeroU64, String> {
-    let bytes = text.trim().strip_suffix("/s").and_then(size);
-    bytes.ok_or_else(|| format!("{text:?} is not a rate, such as 50MiB/s"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_read_rates() {
-        assert_eq!(rate("50MiB/s").map(NonZeroU64::get), Ok(50 << 20));
-        assert_eq!(rate("1 KiB/s").map(NonZeroU64::get), Ok(1024));
-        for bad in ["50", "50MiB", "0B/s", "MiB/s", "1.5MiB/s", "99999999999GiB/s"] {
-            assert!(rate(bad).is_err(), "{bad}");
-        }
-    }
 }

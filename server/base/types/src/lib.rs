@@ -9,6 +9,7 @@ mod keys;
 mod names;
 mod raft;
 mod rate;
+pub mod size;
 mod span;
 mod time;
 

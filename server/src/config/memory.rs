@@ -1,15 +1,6 @@
-//! Parses sizes such as `256MiB`, `1GiB` and `4096`.
+//! The setting `--memory`.
 
-const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
-
-pub fn parse(text: &str) -> Result<u64, String> {
-    let (number, unit) = UNITS
-        .iter()
-        .find_map(|(name, unit)| Some((text.strip_suffix(name)?.trim_end(), *unit)))
-        .unwrap_or((text, 1));
-    let number: u64 = number.parse().map_err(|_| "expected a number with B, KiB, MiB or GiB".to_owned())?;
-    number.checked_mul(unit).ok_or_else(|| "the number is too large".to_owned())
-}
+use elastickv_types::size;
 
 /// How a node divides `--memory`. The rest is for memtables, the caches of the logs, and the allocator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,7 +28,7 @@ impl MemoryShares {
                 Self::MIN_TOTAL.max(available / 100 * percent)
             }
             Some(_) => return Err("expected 1% to 100%".to_owned()),
-            None => parse(text)?,
+            None => size::parse(text)?,
         };
         if total < Self::MIN_TOTAL {
             return Err("expected at least 512MiB, or a percentage".to_owned());
@@ -68,13 +59,5 @@ mod tests {
         assert_eq!(shares("50%", Some(600 << 20)), Ok((512, 256, 128)));
         assert!(shares("50%", None).is_err());
         assert!(["511MiB", "0%", "101%", "x%"].iter().all(|text| shares(text, Some(1 << 40)).is_err()));
-    }
-
-    #[test]
-    fn sizes_are_parsed_with_binary_units() {
-        assert_eq!(parse("256MiB"), Ok(256 << 20));
-        assert_eq!(parse("1 KiB"), Ok(1024));
-        assert_eq!(parse("7"), Ok(7));
-        assert!(parse("7MB").is_err() && parse("").is_err() && parse("99999999999GiB").is_err());
     }
 }
