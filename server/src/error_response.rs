@@ -14,7 +14,7 @@ use elastickv_fsm::Rejection;
 use elastickv_lifecycle::{DekError, Judgement, SuppliedError};
 use elastickv_store::{AuthenticationError, StepRejection, StoreError};
 use elastickv_txn::{LimitError, ReadFailure, WriteError};
-use elastickv_types::{FullNodeId, Timestamp};
+use elastickv_types::{ErrorReason, FullNodeId, Timestamp};
 use http::HeaderMap;
 use prost::Message;
 use tonic::{Code, Status};
@@ -39,7 +39,12 @@ pub struct ErrorResponse {
 }
 
 impl ErrorResponse {
-    pub fn new(code: Code, reason: impl Into<Cow<'static, str>>, message: impl ToString) -> Self {
+    pub fn new(code: Code, reason: ErrorReason, message: impl ToString) -> Self {
+        Self::relayed(code, reason.name(), message)
+    }
+
+    /// Passes on a reason from another member or from the replicated state. This build may not know the reason.
+    fn relayed(code: Code, reason: impl Into<Cow<'static, str>>, message: impl ToString) -> Self {
         let reason = reason.into();
         Self { code, reason, message: message.to_string(), facts: HashMap::new(), judgement: None }
     }
@@ -49,32 +54,36 @@ impl ErrorResponse {
         self
     }
 
-    pub fn bad_request(reason: &'static str, message: impl ToString) -> Self {
+    pub fn bad_request(reason: ErrorReason, message: impl ToString) -> Self {
         Self::new(Code::InvalidArgument, reason, message)
     }
 
     pub fn malformed(message: impl ToString) -> Self {
-        Self::bad_request("Malformed", message)
+        Self::bad_request(ErrorReason::Malformed, message)
     }
 
-    pub fn precondition(reason: impl Into<Cow<'static, str>>, message: impl ToString) -> Self {
+    pub fn precondition(reason: ErrorReason, message: impl ToString) -> Self {
         Self::new(Code::FailedPrecondition, reason, message)
     }
 
     pub fn not_permitted(actor: &impl Display, message: impl ToString) -> Self {
-        Self::new(Code::PermissionDenied, "NotPermitted", message).with("actor", actor)
+        Self::new(Code::PermissionDenied, ErrorReason::NotPermitted, message).with("actor", actor)
     }
 
     fn not_ready(why: &str, message: impl ToString) -> Self {
-        Self::new(Code::Unavailable, "NotReady", message).with("why", why)
+        Self::new(Code::Unavailable, ErrorReason::NotReady, message).with("why", why)
     }
 
     /// Adds the name and address of the leader, if this node knows the leader.
     fn not_leader(group: &GroupHandle, leader: Option<FullNodeId>, message: impl ToString) -> Self {
         let Some(leader) = leader else {
-            return Self::new(Code::Unavailable, "NoLeader", "this node knows no leader of the group");
+            return Self::new(
+                Code::Unavailable,
+                ErrorReason::NoLeader,
+                "this node knows no leader of the group",
+            );
         };
-        let refusal = Self::precondition("NotLeader", message);
+        let refusal = Self::precondition(ErrorReason::NotLeader, message);
         match group.member(leader) {
             Some(member) => refusal.with("leader", &member.name).with("leader_address", &member.address),
             None => refusal,
@@ -82,7 +91,7 @@ impl ErrorResponse {
     }
 
     fn stopped(text: &str) -> Self {
-        Self::new(Code::Internal, "Fault", text)
+        Self::new(Code::Internal, ErrorReason::Fault, text)
     }
 
     /// Tells the client that a retry can succeed soon.
@@ -91,7 +100,7 @@ impl ErrorResponse {
     }
 
     fn moved(message: impl ToString) -> Self {
-        Self::new(Code::Unavailable, "RangeMoved", message).retryable()
+        Self::new(Code::Unavailable, ErrorReason::RangeMoved, message).retryable()
     }
 
     fn with_key(self, key: &[u8]) -> Self {
@@ -99,20 +108,22 @@ impl ErrorResponse {
     }
 
     fn compacted(requested: Timestamp, oldest: Timestamp, message: impl ToString) -> Self {
-        Self::new(Code::OutOfRange, "ReadTimestampCompacted", message)
+        Self::new(Code::OutOfRange, ErrorReason::ReadTimestampCompacted, message)
             .with("value", requested)
             .with("limit", oldest)
     }
 
     fn in_future(requested: Timestamp, now: Timestamp, message: impl ToString) -> Self {
-        Self::new(Code::OutOfRange, "ReadInFuture", message).with("value", requested).with("limit", now)
+        Self::new(Code::OutOfRange, ErrorReason::ReadInFuture, message)
+            .with("value", requested)
+            .with("limit", now)
     }
 
     pub fn group(group: &GroupHandle, error: GroupError) -> Self {
         let message = error.to_string();
         match error {
             GroupError::NotLeader { leader } => Self::not_leader(group, leader, message),
-            GroupError::NoQuorum => Self::new(Code::Unavailable, "NoQuorum", message),
+            GroupError::NoQuorum => Self::new(Code::Unavailable, ErrorReason::NoQuorum, message),
             GroupError::Stopped(text) => Self::stopped(&text),
         }
     }
@@ -121,36 +132,42 @@ impl ErrorResponse {
         let message = error.to_string();
         match error {
             WriteError::Group(error) => Self::group(group, error),
-            WriteError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotUnwrapped", message).retryable(),
+            WriteError::NoKey(_) => {
+                Self::new(Code::Unavailable, ErrorReason::KeyNotUnwrapped, message).retryable()
+            }
             WriteError::NotOwner => Self::moved(message),
             WriteError::Busy | WriteError::Prepared(_) => {
-                Self::new(Code::ResourceExhausted, "Busy", message).retryable()
+                Self::new(Code::ResourceExhausted, ErrorReason::Busy, message).retryable()
             }
-            WriteError::StorageFull => Self::new(Code::ResourceExhausted, "StorageFull", message),
-            WriteError::OutcomeUnknown => Self::new(Code::Aborted, "OutcomeUnknown", message),
+            WriteError::StorageFull => Self::new(Code::ResourceExhausted, ErrorReason::StorageFull, message),
+            WriteError::OutcomeUnknown => Self::new(Code::Aborted, ErrorReason::OutcomeUnknown, message),
             WriteError::Conflict { key, commit_ts } => {
-                Self::new(Code::Aborted, "Conflict", message).with_key(&key).with("commit_ts", commit_ts)
+                Self::new(Code::Aborted, ErrorReason::Conflict, message)
+                    .with_key(&key)
+                    .with("commit_ts", commit_ts)
             }
-            WriteError::KeyLocked { key, until } => Self::new(Code::Aborted, "KeyLocked", message)
+            WriteError::KeyLocked { key, until } => Self::new(Code::Aborted, ErrorReason::KeyLocked, message)
                 .with_key(&key)
                 .with("until_ms", until)
                 .retryable(),
             WriteError::ConditionFailed { key, found } => {
                 let found = found.unwrap_or_default();
-                Self::precondition("ConditionFailed", message).with_key(&key).with("commit_ts", found)
+                Self::precondition(ErrorReason::ConditionFailed, message)
+                    .with_key(&key)
+                    .with("commit_ts", found)
             }
             WriteError::RequestExpired { horizon, .. } => {
-                Self::new(Code::Aborted, "RequestExpired", message).with("limit", horizon)
+                Self::new(Code::Aborted, ErrorReason::RequestExpired, message).with("limit", horizon)
             }
             WriteError::RequestAhead { at, .. } => {
-                Self::bad_request("RequestAhead", message).with("limit", at)
+                Self::bad_request(ErrorReason::RequestAhead, message).with("limit", at)
             }
             WriteError::ReadTimestampCompacted { asked, oldest } => Self::compacted(asked, oldest, message),
             WriteError::TooMuchRead { limit } => {
-                Self::bad_request("TooMuchRead", message).with("limit", limit)
+                Self::bad_request(ErrorReason::TooMuchRead, message).with("limit", limit)
             }
             WriteError::ReadInFuture { asked, now } => Self::in_future(asked, now, message),
-            WriteError::Damaged(_) => Self::new(Code::DataLoss, "Fault", message),
+            WriteError::Damaged(_) => Self::new(Code::DataLoss, ErrorReason::Fault, message),
         }
     }
 
@@ -158,15 +175,15 @@ impl ErrorResponse {
         let message = error.to_string();
         match error {
             ProposeError::Group(error) => Self::group(group, error),
-            ProposeError::OutcomeUnknown => Self::new(Code::Aborted, "OutcomeUnknown", message),
-            ProposeError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotUnwrapped", message),
+            ProposeError::OutcomeUnknown => Self::new(Code::Aborted, ErrorReason::OutcomeUnknown, message),
+            ProposeError::NoKey(_) => Self::new(Code::Unavailable, ErrorReason::KeyNotUnwrapped, message),
         }
     }
 
     /// The state machine rejected an operation.
     pub fn rejected(rejection: &Rejection) -> Self {
         let refusal =
-            |code| Self::new(code, rejection.name().to_owned(), rejection).with("code", rejection.code());
+            |code| Self::relayed(code, rejection.name().to_owned(), rejection).with("code", rejection.code());
         match rejection {
             Rejection::OperationRunning { running, kind, begun } => {
                 refusal(Code::Aborted).with("operation_id", running).with("kind", kind).with("index", begun)
@@ -189,15 +206,15 @@ impl ErrorResponse {
         let message = error.to_string();
         match error {
             SuppliedError::Key(DekError::WithoutId | DekError::SameId(_)) => {
-                Self::bad_request("WrappedKeyRefused", message)
+                Self::bad_request(ErrorReason::WrappedKeyRefused, message)
             }
-            SuppliedError::Key(error) => Self::precondition(error.name(), message),
+            SuppliedError::Key(error) => Self::precondition(error.reason(), message),
             SuppliedError::Rejected(rejection) => Self::rejected(&rejection),
             SuppliedError::NotAMember(node) => {
-                Self::new(Code::NotFound, "UnknownMember", message).with("member", node)
+                Self::new(Code::NotFound, ErrorReason::UnknownMember, message).with("member", node)
             }
             SuppliedError::OtherEpoch { found, .. } => {
-                Self::precondition("LocalEpochRollback", message).with("epoch", found)
+                Self::precondition(ErrorReason::LocalEpochRollback, message).with("epoch", found)
             }
         }
     }
@@ -209,10 +226,13 @@ impl ErrorResponse {
             StoreError::Write(error) => Self::write(group, error),
             StoreError::Limit(error) => error.into(),
             StoreError::Rejected(rejections) => match rejections.into_iter().next() {
-                None => Self::new(Code::Aborted, "OutcomeUnknown", message),
-                Some(StepRejection { reason, commit_ts: 0, .. }) => Self::precondition(reason, message),
+                None => Self::new(Code::Aborted, ErrorReason::OutcomeUnknown, message),
+                Some(StepRejection { reason, commit_ts: 0, .. }) => {
+                    Self::relayed(Code::FailedPrecondition, reason, message)
+                }
                 Some(StepRejection { reason, commit_ts, .. }) => {
-                    Self::precondition(reason, message).with("commit_ts", Timestamp::from_u64(commit_ts))
+                    Self::relayed(Code::FailedPrecondition, reason, message)
+                        .with("commit_ts", Timestamp::from_u64(commit_ts))
                 }
             },
             StoreError::Denied { identity, needs } => {
@@ -221,23 +241,27 @@ impl ErrorResponse {
             StoreError::NotGranted { user, .. } => {
                 Self::not_permitted(&format!("user:{user}"), message).with("needs", "a grant")
             }
-            StoreError::ReservedKey => Self::bad_request("ReservedKey", message),
+            StoreError::ReservedKey => Self::bad_request(ErrorReason::ReservedKey, message),
             StoreError::NoLeader | StoreError::Unreachable => {
-                Self::new(Code::Unavailable, "NoLeader", message)
+                Self::new(Code::Unavailable, ErrorReason::NoLeader, message)
             }
             StoreError::ReadInterrupted(_) | StoreError::DataGroupUnavailable => {
-                Self::new(Code::Unavailable, "NoQuorum", message)
+                Self::new(Code::Unavailable, ErrorReason::NoQuorum, message)
             }
-            StoreError::WriteInterrupted(_) => Self::new(Code::DeadlineExceeded, "OutcomeUnknown", message),
+            StoreError::WriteInterrupted(_) => {
+                Self::new(Code::DeadlineExceeded, ErrorReason::OutcomeUnknown, message)
+            }
             StoreError::Stopping => Self::not_ready("Stopping", message),
             StoreError::Lagging => Self::not_ready("Lagging", message),
             StoreError::ReadTimedOut(_)
             | StoreError::TooManyLongReads
             | StoreError::Memory(_)
             | StoreError::UserLimit { .. }
-            | StoreError::TooManyCalls => Self::new(Code::ResourceExhausted, "Busy", message).retryable(),
+            | StoreError::TooManyCalls => {
+                Self::new(Code::ResourceExhausted, ErrorReason::Busy, message).retryable()
+            }
             StoreError::MalformedMessage => Self::malformed(message),
-            StoreError::Refused { reason, .. } => Self::new(Code::Unavailable, reason, message),
+            StoreError::Refused { reason, .. } => Self::relayed(Code::Unavailable, reason, message),
         }
     }
 
@@ -246,16 +270,20 @@ impl ErrorResponse {
             ReadFailure::Limit(error) => error.clone().into(),
             ReadFailure::Group(error) => Self::group(group, error.clone()),
             ReadFailure::NotOwner => Self::moved(error),
-            ReadFailure::Memory(_) => Self::new(Code::ResourceExhausted, "Busy", error).retryable(),
+            ReadFailure::Memory(_) => {
+                Self::new(Code::ResourceExhausted, ErrorReason::Busy, error).retryable()
+            }
             ReadFailure::InFuture { asked, now } => Self::in_future(*asked, *now, error),
             ReadFailure::ScanTooLarge { pairs } => {
-                Self::new(Code::OutOfRange, "ScanTooLarge", error).with("pairs", pairs)
+                Self::new(Code::OutOfRange, ErrorReason::ScanTooLarge, error).with("pairs", pairs)
             }
             ReadFailure::Compacted { asked, oldest } => Self::compacted(*asked, *oldest, error),
-            ReadFailure::BadToken(_) => Self::bad_request("MalformedToken", error),
-            ReadFailure::NoKey(_) => Self::new(Code::Unavailable, "KeyNotUnwrapped", error).retryable(),
-            ReadFailure::PlaintextRow => Self::new(Code::DataLoss, "PlaintextRow", error),
-            ReadFailure::Damaged(_) => Self::new(Code::DataLoss, "Fault", error),
+            ReadFailure::BadToken(_) => Self::bad_request(ErrorReason::MalformedToken, error),
+            ReadFailure::NoKey(_) => {
+                Self::new(Code::Unavailable, ErrorReason::KeyNotUnwrapped, error).retryable()
+            }
+            ReadFailure::PlaintextRow => Self::new(Code::DataLoss, ErrorReason::PlaintextRow, error),
+            ReadFailure::Damaged(_) => Self::new(Code::DataLoss, ErrorReason::Fault, error),
         }
     }
 
@@ -264,29 +292,31 @@ impl ErrorResponse {
         match error {
             MembershipChangeError::Group(error) => Self::group(group, error),
             MembershipChangeError::Conflict { expected, found } => {
-                Self::new(Code::Aborted, "MembershipConflict", message)
+                Self::new(Code::Aborted, ErrorReason::MembershipConflict, message)
                     .with("index", found)
                     .with("expected", expected)
             }
             MembershipChangeError::InProgress | MembershipChangeError::AdmissionExpired => {
-                Self::new(Code::Aborted, "ChangeInProgress", message)
+                Self::new(Code::Aborted, ErrorReason::ChangeInProgress, message)
             }
             MembershipChangeError::UnknownMember(name) => {
-                Self::new(Code::NotFound, "UnknownMember", message).with("member", name)
+                Self::new(Code::NotFound, ErrorReason::UnknownMember, message).with("member", name)
             }
             MembershipChangeError::LastVoter(name) => {
-                Self::precondition("LastVoter", message).with("member", name)
+                Self::precondition(ErrorReason::LastVoter, message).with("member", name)
             }
             MembershipChangeError::QuorumLoss { removed, silent, .. } => {
-                Self::precondition("QuorumLoss", message)
+                Self::precondition(ErrorReason::QuorumLoss, message)
                     .with("member", removed)
                     .with("silent", silent.join(","))
             }
             MembershipChangeError::SilentLearner(name) => {
-                Self::precondition("LaggingLearner", message).with("member", name)
+                Self::precondition(ErrorReason::LaggingLearner, message).with("member", name)
             }
-            MembershipChangeError::OutcomeUnknown => Self::new(Code::Aborted, "OutcomeUnknown", message),
-            MembershipChangeError::Refused(_) => Self::precondition("ChangeRefused", message),
+            MembershipChangeError::OutcomeUnknown => {
+                Self::new(Code::Aborted, ErrorReason::OutcomeUnknown, message)
+            }
+            MembershipChangeError::Refused(_) => Self::precondition(ErrorReason::ChangeRefused, message),
         }
     }
 
@@ -297,13 +327,14 @@ impl ErrorResponse {
             LeaderTransferError::Group(error) => Self::group(group, error),
             LeaderTransferError::NotAVoter(id) => {
                 let name = name(id);
-                Self::precondition("NotAVoter", format!("{name} is not a voter")).with("member", name)
+                Self::precondition(ErrorReason::NotAVoter, format!("{name} is not a voter"))
+                    .with("member", name)
             }
-            LeaderTransferError::NoCandidate => Self::precondition("NoCandidate", message),
+            LeaderTransferError::NoCandidate => Self::precondition(ErrorReason::NoCandidate, message),
             LeaderTransferError::TookTooLong { to } => {
                 let name = name(to);
                 let message = format!("{name} did not take over in time");
-                Self::new(Code::Aborted, "TransferTimedOut", message).with("member", name)
+                Self::new(Code::Aborted, ErrorReason::TransferTimedOut, message).with("member", name)
             }
         }
     }
@@ -311,9 +342,9 @@ impl ErrorResponse {
     pub fn snapshot(error: TakeSnapshotError) -> Self {
         match &error {
             TakeSnapshotError::Snapshots(inner) if inner.is_full() => {
-                Self::new(Code::ResourceExhausted, "StorageFull", error)
+                Self::new(Code::ResourceExhausted, ErrorReason::StorageFull, error)
             }
-            TakeSnapshotError::Snapshots(_) => Self::new(Code::Internal, "SnapshotFailed", error),
+            TakeSnapshotError::Snapshots(_) => Self::new(Code::Internal, ErrorReason::SnapshotFailed, error),
             TakeSnapshotError::Stopped(text) => Self::stopped(text),
         }
     }
@@ -326,24 +357,27 @@ impl From<LimitError> for ErrorResponse {
             Self::bad_request(reason, &message).with("limit", limit).with("value", found)
         };
         match error {
-            LimitError::EmptyKey => Self::bad_request("EmptyKey", &message),
-            LimitError::KeyTooLarge { found, limit } => limited("KeyTooLarge", found, limit),
-            LimitError::ValueTooLarge { found, limit } => limited("ValueTooLarge", found, limit),
-            LimitError::TooManyMutations { found, limit } => limited("TooManyMutations", found, limit),
-            LimitError::WriteTooLarge { found, limit } => limited("WriteTooLarge", found, limit),
+            LimitError::EmptyKey => Self::bad_request(ErrorReason::EmptyKey, &message),
+            LimitError::KeyTooLarge { found, limit } => limited(ErrorReason::KeyTooLarge, found, limit),
+            LimitError::ValueTooLarge { found, limit } => limited(ErrorReason::ValueTooLarge, found, limit),
+            LimitError::TooManyMutations { found, limit } => {
+                limited(ErrorReason::TooManyMutations, found, limit)
+            }
+            LimitError::WriteTooLarge { found, limit } => limited(ErrorReason::WriteTooLarge, found, limit),
             LimitError::TooManyStamps { found, limit } => {
-                limited("TooManyStamps", found as usize, limit as usize)
+                limited(ErrorReason::TooManyStamps, found as usize, limit as usize)
             }
-            LimitError::LockTooLong { found, limit } => {
-                Self::bad_request("LockTooLong", &message).with("limit", limit).with("value", found)
-            }
+            LimitError::LockTooLong { found, limit } => Self::bad_request(ErrorReason::LockTooLong, &message)
+                .with("limit", limit)
+                .with("value", found),
         }
     }
 }
 
 impl From<AuthenticationError> for ErrorResponse {
     fn from(AuthenticationError { why, message, actor }: AuthenticationError) -> Self {
-        let mut refusal = Self::new(Code::Unauthenticated, "Unauthenticated", message).with("why", why);
+        let mut refusal =
+            Self::new(Code::Unauthenticated, ErrorReason::Unauthenticated, message).with("why", why);
         refusal.facts.extend(actor.map(|actor| ("actor".to_owned(), actor)));
         refusal
     }
@@ -354,17 +388,17 @@ impl From<InboundError> for ErrorResponse {
         match &error {
             InboundError::Stopped(text) => Self::stopped(text),
             InboundError::Invalid(_) => Self::malformed(error),
-            InboundError::Term(_) => Self::bad_request("TermTooHigh", error),
-            InboundError::LostEntries => Self::precondition("DataDirRolledBack", error),
-            InboundError::Full => Self::new(Code::ResourceExhausted, "StorageFull", error),
+            InboundError::Term(_) => Self::bad_request(ErrorReason::TermTooHigh, error),
+            InboundError::LostEntries => Self::precondition(ErrorReason::DataDirRolledBack, error),
+            InboundError::Full => Self::new(Code::ResourceExhausted, ErrorReason::StorageFull, error),
             InboundError::Snapshot(inner) if inner.is_full() => {
-                Self::new(Code::ResourceExhausted, "StorageFull", error)
+                Self::new(Code::ResourceExhausted, ErrorReason::StorageFull, error)
             }
             InboundError::BeforeSnapshot { least } => {
-                Self::new(Code::Unavailable, "SnapshotNeeded", &error).with("index", least.get())
+                Self::new(Code::Unavailable, ErrorReason::SnapshotNeeded, &error).with("index", least.get())
             }
-            InboundError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotUnwrapped", error),
-            InboundError::Snapshot(_) => Self::new(Code::Aborted, "SnapshotFailed", error),
+            InboundError::NoKey(_) => Self::new(Code::Unavailable, ErrorReason::KeyNotUnwrapped, error),
+            InboundError::Snapshot(_) => Self::new(Code::Aborted, ErrorReason::SnapshotFailed, error),
         }
     }
 }

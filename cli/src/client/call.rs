@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use elastickv_types::{ClusterId, PeerAddress};
+use elastickv_types::{ClusterId, ErrorReason, PeerAddress};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -12,7 +12,7 @@ use super::retry::{CallKind, RetryDecision, decide_retry, outcome_is_unknown};
 use super::route::{CallRoute, MIN_BACKOFF};
 use super::{RpcFailure, Session};
 use crate::args::credentials::quoted;
-use crate::error::{Blocker, CliError, Code, RejectionReason};
+use crate::error::{Blocker, CliError, Code};
 use crate::output::notation::Notation;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -187,7 +187,7 @@ impl Session {
         self.verify_cluster(address, time_limit).await?;
         let result = self.exchange(kind, address, time_limit, message, rpc).await;
         let is_foreign =
-            result.as_ref().is_err_and(|failure| failure.reason() == Some(RejectionReason::ForeignCluster));
+            result.as_ref().is_err_and(|failure| failure.reason() == Some(ErrorReason::ForeignCluster));
         // The cached cluster id is outdated. For example, a restored cluster now runs at the same addresses.
         if is_foreign && self.known_cluster().is_none() && self.access.endpoints.contains(address) {
             self.refresh_known_cluster(address).await;
@@ -299,7 +299,7 @@ impl Session {
 
     pub fn error_of(&self, plan: &CallPlan, failure: &RpcFailure, unconnected: &[&RpcFailure]) -> CliError {
         let text = format!("{}: {}", failure.address(), failure.brief());
-        if failure.reason() == Some(RejectionReason::RequestExpired) {
+        if failure.reason() == Some(ErrorReason::RequestExpired) {
             return CliError::new(Code::RequestExpired, text);
         }
         if outcome_is_unknown(plan.kind, failure) {
@@ -318,15 +318,15 @@ impl Session {
             RpcFailure::TimedOut { address, .. } | RpcFailure::Broken { address, .. } => {
                 CliError::new(Code::NoAnswer, text + &self.source_of(address))
             }
-            RpcFailure::Refused { reason: RejectionReason::NotLeader, .. } if !unconnected.is_empty() => {
+            RpcFailure::Refused { reason: ErrorReason::NotLeader, .. } if !unconnected.is_empty() => {
                 let (texts, blocking) = describe_failures(unconnected);
                 CliError::new(Code::LeaderMoved, format!("{text}; cannot connect to {texts}"))
                     .blocked_by(blocking)
             }
             RpcFailure::Refused { reason, details: RejectionDetails { key: Some(key), .. }, .. } => {
-                key_error(reason.code(), &text, key)
+                key_error(Code::from(*reason), &text, key)
             }
-            RpcFailure::Refused { reason, .. } => CliError::new(reason.code(), text),
+            RpcFailure::Refused { reason, .. } => CliError::new(Code::from(*reason), text),
             RpcFailure::Unnamed { status, .. } => CliError::new(code_of(*status), text),
         }
     }

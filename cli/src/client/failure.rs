@@ -4,11 +4,10 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use elastickv_types::PeerAddress;
+use elastickv_types::{ErrorReason, PeerAddress};
 use tonic::{Code as Grpc, ConnectError, Status, TimeoutExpired};
 use tonic_types::StatusExt;
 
-use crate::error::RejectionReason;
 use crate::output::amounts::duration_text;
 
 const ERROR_DOMAIN: &str = "elastickv";
@@ -28,7 +27,7 @@ pub enum RpcFailure {
     /// The request was sent, but the connection ended before a response.
     Broken { address: PeerAddress, cause: String },
     /// The node rejected the request for a reason that this program knows.
-    Refused { address: PeerAddress, reason: RejectionReason, message: String, details: RejectionDetails },
+    Refused { address: PeerAddress, reason: ErrorReason, message: String, details: RejectionDetails },
     /// The node rejected the request for an unknown reason.
     Unnamed { address: PeerAddress, status: Grpc, message: String },
 }
@@ -89,7 +88,7 @@ impl RpcFailure {
         }
     }
 
-    pub fn reason(&self) -> Option<RejectionReason> {
+    pub fn reason(&self) -> Option<ErrorReason> {
         match self {
             RpcFailure::Refused { reason, .. } => Some(*reason),
             _ => None,
@@ -99,7 +98,7 @@ impl RpcFailure {
     /// Whether the failure shows that the node is stopped or still starting. A timeout shows nothing about the node.
     pub fn shows_node_is_down(&self) -> bool {
         matches!(self, RpcFailure::Unconnected { cause, .. } if cause == CONNECTION_REFUSED)
-            || self.reason() == Some(RejectionReason::NotReady)
+            || self.reason() == Some(ErrorReason::NotReady)
     }
 
     /// The cause without the address, for a table cell or a list.
@@ -117,7 +116,7 @@ impl RpcFailure {
     }
 }
 
-fn typed_reason(status: &Status) -> Option<(RejectionReason, RejectionDetails)> {
+fn typed_reason(status: &Status) -> Option<(ErrorReason, RejectionDetails)> {
     let info = status.get_details_error_info()?;
     if info.domain != ERROR_DOMAIN {
         return None;
@@ -128,7 +127,7 @@ fn typed_reason(status: &Status) -> Option<(RejectionReason, RejectionDetails)> 
         retry_after: detail("retry_after_ms").and_then(|ms| ms.parse().ok()).map(Duration::from_millis),
         key: detail("key").and_then(|digits| hex::decode(digits).ok()),
     };
-    Some((RejectionReason::parse(&info.reason)?, details))
+    Some((ErrorReason::parse(&info.reason)?, details))
 }
 
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
@@ -166,7 +165,7 @@ mod tests {
 
     #[test]
     fn parses_reasons_with_their_details() {
-        let details = |code, wanted: RejectionReason, name, value| match classify(&typed(
+        let details = |code, wanted: ErrorReason, name, value| match classify(&typed(
             code,
             wanted.name(),
             "elastickv",
@@ -175,11 +174,11 @@ mod tests {
             RpcFailure::Refused { reason, details, .. } if reason == wanted => details,
             other => panic!("{wanted:?}: {other:?}"),
         };
-        let moved = details(Grpc::FailedPrecondition, RejectionReason::NotLeader, "leader_address", "n2:2");
+        let moved = details(Grpc::FailedPrecondition, ErrorReason::NotLeader, "leader_address", "n2:2");
         assert_eq!(moved.leader_address, Some(address("n2:2")));
-        let busy = details(Grpc::ResourceExhausted, RejectionReason::Busy, "retry_after_ms", "70");
+        let busy = details(Grpc::ResourceExhausted, ErrorReason::Busy, "retry_after_ms", "70");
         assert_eq!(busy.retry_after, Some(Duration::from_millis(70)));
-        let conflict = details(Grpc::Aborted, RejectionReason::Conflict, "key", "7475726e");
+        let conflict = details(Grpc::Aborted, ErrorReason::Conflict, "key", "7475726e");
         assert_eq!(conflict.key.as_deref(), Some(&b"turn"[..]));
     }
 

@@ -6,12 +6,11 @@
 
 use std::time::Duration;
 
-use elastickv_types::PeerAddress;
+use elastickv_types::{ErrorReason, PeerAddress};
 use tonic::Code as Grpc;
 
 use super::RpcFailure;
 use super::failure::RejectionDetails;
-use crate::error::RejectionReason;
 
 /// Whether a call changes anything, and whether it can be repeated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +35,7 @@ pub enum RetryDecision {
 pub fn decide_retry(kind: CallKind, failure: &RpcFailure) -> RetryDecision {
     if outcome_is_unknown(kind, failure) {
         // If the request id has expired, the servers can no longer detect a duplicate.
-        let is_recognized = failure.reason() != Some(RejectionReason::RequestExpired);
+        let is_recognized = failure.reason() != Some(ErrorReason::RequestExpired);
         let is_safe = kind == CallKind::IdempotentWrite && is_recognized;
         return if is_safe { RetryDecision::Elsewhere } else { RetryDecision::Stop };
     }
@@ -53,8 +52,8 @@ pub fn decide_retry(kind: CallKind, failure: &RpcFailure) -> RetryDecision {
     }
 }
 
-fn after_rejection(reason: RejectionReason, details: &RejectionDetails) -> RetryDecision {
-    use RejectionReason::*;
+fn after_rejection(reason: ErrorReason, details: &RejectionDetails) -> RetryDecision {
+    use ErrorReason::*;
     match reason {
         NotLeader => details.leader_address.clone().map_or(RetryDecision::Elsewhere, RetryDecision::Follow),
         // `KeyNotUnwrapped` means that the leader cannot decrypt a data key. Another node will become the leader.
@@ -66,7 +65,7 @@ fn after_rejection(reason: RejectionReason, details: &RejectionDetails) -> Retry
 }
 
 pub fn outcome_is_unknown(kind: CallKind, failure: &RpcFailure) -> bool {
-    use RejectionReason::{Fault, OutcomeUnknown, RequestExpired};
+    use ErrorReason::{Fault, OutcomeUnknown, RequestExpired};
     if kind == CallKind::Read {
         return false;
     }
@@ -97,7 +96,7 @@ fn is_rejection(status: Grpc) -> bool {
 #[cfg(test)]
 mod tests {
     use super::CallKind::{IdempotentWrite, Read, Write};
-    use super::RejectionReason::*;
+    use super::ErrorReason::*;
     use super::RetryDecision::{Elsewhere, Follow, Pause, Stop};
     use super::*;
     use crate::client::survey::tests::{address, refused, timed_out, unconnected};
@@ -117,7 +116,7 @@ mod tests {
             RangeMoved,
         ];
         let unknown = [OutcomeUnknown, Fault, RequestExpired];
-        for reason in RejectionReason::ALL {
+        for reason in ErrorReason::ALL {
             let failure = refused(*reason);
             assert_eq!(decide_retry(Write, &failure) != Stop, retried.contains(reason), "{reason:?}");
             assert_eq!(outcome_is_unknown(Write, &failure), unknown.contains(reason), "{reason:?}");

@@ -97,7 +97,7 @@ fn weight(failure: &RpcFailure) -> u8 {
 mod tests {
     use super::*;
     use crate::client::survey::tests::{address, refused, timed_out, unconnected};
-    use crate::error::RejectionReason::{NoLeader, NoQuorum};
+    use elastickv_types::ErrorReason::{NoLeader, NoQuorum};
 
     #[test]
     fn calls_the_leader_before_the_endpoints() {

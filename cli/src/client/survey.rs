@@ -351,9 +351,10 @@ pub fn member_names<'a>(members: impl IntoIterator<Item = &'a SurveyedMember>) -
 
 #[cfg(test)]
 pub mod tests {
+    use elastickv_types::ErrorReason;
+
     use super::GroupRole::{Follower, Leader, Learner};
     use super::*;
-    use crate::error::RejectionReason;
 
     pub fn address(text: &str) -> PeerAddress {
         text.parse().unwrap()
@@ -367,7 +368,7 @@ pub mod tests {
         RpcFailure::TimedOut { address: address(at), after: Duration::from_secs(1) }
     }
 
-    pub fn refused(reason: RejectionReason) -> RpcFailure {
+    pub fn refused(reason: ErrorReason) -> RpcFailure {
         let details = Default::default();
         RpcFailure::Refused { address: address("n1:1"), reason, message: String::new(), details }
     }

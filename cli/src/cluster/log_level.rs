@@ -5,12 +5,13 @@
 use std::time::Duration;
 
 use elastickv_proto::v1;
+use elastickv_types::ErrorReason;
 use futures_util::future::join_all;
 
 use super::args::LogLevelArgs;
 use super::reports::{LogLevelReport, LogLevelRow};
 use crate::client::{CallPlan, CallTarget, LogView, NodeResponse, Session, SurveyedMember, TimeLimit, rpc};
-use crate::error::{CliError, RejectionReason};
+use crate::error::CliError;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::leader::query_members;
@@ -70,7 +71,7 @@ async fn set(
     member: &SurveyedMember,
     request: &v1::SetLogLevelRequest,
 ) -> Result<LogLevelRow, CliError> {
-    use RejectionReason::{BadLogLevel, NotPermitted, Unauthenticated};
+    use ErrorReason::{BadLogLevel, NotPermitted, Unauthenticated};
     if member.facts().is_none() {
         return Ok(current_row(member));
     }

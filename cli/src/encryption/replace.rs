@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use elastickv_proto::v1;
+use elastickv_types::ErrorReason;
 
 use super::args::{KeyPurpose, OperationArgs, ReplaceArgs, RetireArgs};
 use super::keys;
@@ -12,7 +13,7 @@ use super::retire::{is_resolved_by_prepare, prepare};
 use crate::args::ChangeArgs;
 use crate::args::sizes::RateLimit;
 use crate::client::{Session, Survey};
-use crate::error::{CliError, RejectionReason};
+use crate::error::CliError;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::confirm::{IrreversibleStep, confirm};
@@ -149,9 +150,9 @@ impl<'a> KeyOperations<'a> {
 /// Only the leader that began an operation knows which key to retire. Only the leader that ran the preflight checks
 /// knows which of them have failed. A new operation repeats both steps.
 fn is_lost_with_its_leader(ended: &v1::Operation) -> bool {
-    match ended.refusal.as_ref().and_then(|refusal| RejectionReason::parse(&refusal.reason)) {
-        Some(RejectionReason::LeaderLost) => true,
-        Some(RejectionReason::GateRefused) => ended.judgement.is_none(),
+    match ended.refusal.as_ref().and_then(|refusal| ErrorReason::parse(&refusal.reason)) {
+        Some(ErrorReason::LeaderLost) => true,
+        Some(ErrorReason::GateRefused) => ended.judgement.is_none(),
         _ => false,
     }
 }

@@ -11,7 +11,6 @@ mod reason;
 pub use catalogue::Code;
 pub use catalogue_entry::CatalogueEntry;
 pub use exit::ExitStatus;
-pub use reason::RejectionReason;
 
 /// Something that prevents the operation, usually a member.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, schemars::JsonSchema)]

@@ -6,7 +6,7 @@ use elastickv_keyring::{KeyringError, Remedy};
 use elastickv_offline::DataDirError;
 use elastickv_repository::BackupError;
 
-use crate::error::{Blocker, CliError, Code, RejectionReason};
+use crate::error::{Blocker, CliError, Code};
 
 impl From<DataDirError> for CliError {
     fn from(error: DataDirError) -> Self {
@@ -58,9 +58,6 @@ impl From<KekError> for CliError {
 
 impl From<BackupError> for CliError {
     fn from(BackupError { kind, message }: BackupError) -> Self {
-        CliError::new(
-            RejectionReason::parse(&kind.to_string()).map_or(Code::Unexpected, RejectionReason::code),
-            message,
-        )
+        CliError::new(kind.reason().into(), message)
     }
 }

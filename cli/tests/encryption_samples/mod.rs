@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use elastickv_admin::client::{RpcFailure, Survey};
 use elastickv_admin::encryption::reports::MemberReply;
-use elastickv_admin::error::RejectionReason;
 use elastickv_proto::v1;
 use elastickv_proto::v1::Verdict::{self, Blocks, NotAsked, Warns};
+use elastickv_types::ErrorReason;
 
 use crate::samples::NOW;
 
@@ -145,7 +145,7 @@ pub fn troubled() -> MemberReply {
     });
     let refusal = RpcFailure::Refused {
         address: "10.0.0.14:50051".parse().unwrap(),
-        reason: RejectionReason::UnknownCall,
+        reason: ErrorReason::UnknownCall,
         message: "unknown RPC".to_owned(),
         details: Default::default(),
     };

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{MEMORY_UNIT_BYTES, MemoryBudget, MemoryCharge, MemoryExhausted};
+use elastickv_types::ErrorReason;
 use http_body::Frame;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -222,7 +223,8 @@ fn is_one_message(data: &[u8]) -> bool {
 }
 
 pub(super) fn busy() -> ErrorResponse {
-    ErrorResponse::new(Code::ResourceExhausted, "Busy", MemoryExhausted).with("retry_after_ms", 100)
+    ErrorResponse::new(Code::ResourceExhausted, ErrorReason::Busy, MemoryExhausted)
+        .with("retry_after_ms", 100)
 }
 
 impl http_body::Body for BoundedBody {

@@ -20,7 +20,7 @@ use elastickv_proto::v1::peer_client::PeerClient;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
 use elastickv_store::{EncodedCall, StoreError, Transport, TransportError};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_types::{GroupId, KeyId, LogIndex, NodeName, PeerAddress, StoreId};
+use elastickv_types::{ErrorReason, GroupId, KeyId, LogIndex, NodeName, PeerAddress, StoreId};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, Stream, StreamExt};
 use parking_lot::Mutex;
@@ -128,7 +128,7 @@ impl Peers {
         let request = v1::RegisterWritersRequest { envelope, ..request };
         let call = async {
             match client.register_writers(request).await {
-                Err(status) if reason(&status).as_deref() == Some("ForeignStore") => {
+                Err(status) if reason(&status).as_deref() == Some(ErrorReason::ForeignStore.name()) => {
                     let (reason, message) = ("ForeignStore".to_owned(), status.message().to_owned());
                     let rejected = v1::WritersRejected { reason, message };
                     let result = Some(RegistrationAnswer::Rejected(rejected));
@@ -210,9 +210,9 @@ impl Peers {
         let member = to.name.to_string();
         let Some(reason) = reason(status) else { return unreachable(&member, &to.address, status.message()) };
         self.connections.answered(&to.address);
-        match reason.as_str() {
-            "SnapshotNeeded" => return PeerError::NeedsSnapshot { member },
-            "Removed" => *self.removed_by.lock() = Some(member.clone()),
+        match ErrorReason::parse(&reason) {
+            Some(ErrorReason::SnapshotNeeded) => return PeerError::NeedsSnapshot { member },
+            Some(ErrorReason::Removed) => *self.removed_by.lock() = Some(member.clone()),
             _ => {}
         }
         PeerError::Refused { member, reason: format!("{reason}: {}", status.message()) }
@@ -326,7 +326,7 @@ impl Transport for Peers {
         Box::pin(async move {
             let result = connections.map_err(|_| TransportError::NotSent)?.call(request, &memory).await;
             // A learner whose groups are all on removed nodes sends nothing but calls to the members.
-            if matches!(&result, Err(TransportError::Failed(StoreError::Refused { reason, .. })) if reason == "Removed")
+            if matches!(&result, Err(TransportError::Failed(StoreError::Refused { reason, .. })) if reason == ErrorReason::Removed.name())
             {
                 *removed_by.lock() = Some(member.to_string());
             }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use elastickv_types::ErrorReason;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::mpsc;
@@ -18,7 +19,6 @@ use crate::error_response::{ErrorResponse, reason};
 pub const STREAM_LIFETIME: Duration = Duration::from_secs(1);
 /// The sender stops this much earlier than the receiver, so that its last request arrives in time.
 const SENDER_MARGIN: Duration = Duration::from_millis(20);
-const EXPIRED: &str = "StreamExpired";
 
 /// A stream for requests of type `Q` and responses of type `R`. Dropping it cancels the current request.
 #[derive(derive_more::Debug)]
@@ -53,7 +53,7 @@ impl<Q, R: Send + 'static> RequestStream<Q, R> {
         }
         self.requests.send(request).ok()?;
         match self.receive().await {
-            Err(status) if reason(&status).as_deref() == Some(EXPIRED) => None,
+            Err(status) if reason(&status).as_deref() == Some(ErrorReason::StreamExpired.name()) => None,
             result => Some(result),
         }
     }
@@ -90,6 +90,8 @@ where
         let response = request.map(&answer);
         async move { response?.await }
     });
-    let end = async { Err(ErrorResponse::new(Code::Unavailable, EXPIRED, "open a new stream").into()) };
+    let end = async {
+        Err(ErrorResponse::new(Code::Unavailable, ErrorReason::StreamExpired, "open a new stream").into())
+    };
     Ok(Response::new(stream::iter([Ok(first)]).chain(later).chain(stream::once(end)).boxed()))
 }

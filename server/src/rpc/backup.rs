@@ -57,7 +57,7 @@ pub struct BackupService {
 
 fn refusal(BackupError { kind, message }: BackupError) -> ErrorResponse {
     let code = if kind == ErrorKind::BadTarget { Code::InvalidArgument } else { Code::FailedPrecondition };
-    ErrorResponse::new(code, kind.to_string(), message)
+    ErrorResponse::new(code, kind.reason(), message)
 }
 
 fn job_id(raw: &[u8]) -> Result<JobId, ErrorResponse> {

@@ -10,7 +10,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::cluster_server::Cluster;
 use elastickv_sys::worker::WorkerStatus;
 use elastickv_txn::DigestPosition;
-use elastickv_types::{LogIndex, Timestamp};
+use elastickv_types::{ErrorReason, LogIndex, Timestamp};
 use tonic::{Code, Request, Response, Status};
 
 use super::{RpcResult, wire};
@@ -201,7 +201,7 @@ impl Cluster for ClusterService {
         let before = self.logs.current();
         let duration = Some(Duration::from_millis(request.for_ms)).filter(|duration| !duration.is_zero());
         let set = self.logs.set(&request.level, duration);
-        set.map_err(|error| ErrorResponse::bad_request("BadLogLevel", error))?;
+        set.map_err(|error| ErrorResponse::bad_request(ErrorReason::BadLogLevel, error))?;
         Ok(Response::new(v1::SetLogLevelResponse { before: Some(before), now: Some(self.logs.current()) }))
     }
 
@@ -213,10 +213,10 @@ impl Cluster for ClusterService {
         let changed = raised.map_err(|error| match error {
             RaiseVersionError::Propose(error) => ErrorResponse::proposal(self.node.control_group(), error),
             RaiseVersionError::MembershipChanging => {
-                ErrorResponse::new(Code::Aborted, "ChangeInProgress", error)
+                ErrorResponse::new(Code::Aborted, ErrorReason::ChangeInProgress, error)
             }
             RaiseVersionError::Blocked { .. } => {
-                ErrorResponse::precondition("ClusterVersionUnsupported", error)
+                ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, error)
             }
         })?;
         Ok(Response::new(v1::RaiseVersionResponse { unchanged: !changed }))

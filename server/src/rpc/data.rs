@@ -16,6 +16,7 @@ use elastickv_store::{
     Action, EntryError, EntryName, EntryQuery, ErrorKind, ListedEntry, MAX_ACCESS_KEY_BYTES, Permissions,
     Resource, ResourceKind,
 };
+use elastickv_types::ErrorReason;
 use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS};
 use futures_util::{StreamExt, future, stream};
 use tokio::time::{Instant, timeout_at};
@@ -46,16 +47,18 @@ pub struct DataService {
 pub(super) fn refusal(caller: &Caller) -> impl Fn(EntryError) -> Status {
     move |error| {
         Status::from(match error {
-            EntryError::NotFound(what) => {
-                ErrorResponse::new(Code::NotFound, "UnknownEntry", format!("the {what} does not exist"))
-            }
+            EntryError::NotFound(what) => ErrorResponse::new(
+                Code::NotFound,
+                ErrorReason::UnknownEntry,
+                format!("the {what} does not exist"),
+            ),
             EntryError::Failed(kind, message) => match kind {
                 ErrorKind::Denied => {
                     ErrorResponse::not_permitted(&caller.actor, message).with("needs", "a grant")
                 }
-                ErrorKind::Invalid => ErrorResponse::bad_request("InvalidEntry", message),
-                ErrorKind::Damaged => ErrorResponse::new(Code::Internal, "Fault", message),
-                _ => ErrorResponse::new(Code::Unavailable, "NotReady", message),
+                ErrorKind::Invalid => ErrorResponse::bad_request(ErrorReason::InvalidEntry, message),
+                ErrorKind::Damaged => ErrorResponse::new(Code::Internal, ErrorReason::Fault, message),
+                _ => ErrorResponse::new(Code::Unavailable, ErrorReason::NotReady, message),
             },
         })
     }

@@ -12,7 +12,7 @@ use elastickv_proto::distribution_server::Distribution;
 use elastickv_proto::*;
 use elastickv_ranges::RangesError;
 use elastickv_store::{ResourceKind, Store, StoreError};
-use elastickv_types::{LogIndex, RangeId};
+use elastickv_types::{ErrorReason, LogIndex, RangeId};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
@@ -77,9 +77,10 @@ impl Node {
         let span = &catalog.range(id).ok_or_else(|| refuse(RangeRejection::UnknownRange(id)))?.span;
         match span.keys().contains(&request.split_key) && request.split_key != span.start {
             true => Ok(()),
-            false => {
-                Err(ErrorResponse::bad_request("BadSplitKey", format!("the key is not inside route {id}")))
-            }
+            false => Err(ErrorResponse::bad_request(
+                ErrorReason::BadSplitKey,
+                format!("the key is not inside route {id}"),
+            )),
         }
     }
 }
@@ -149,7 +150,7 @@ impl Distribution for Node {
         if request.protocol_version != WATCH_PROTOCOL {
             let text =
                 format!("protocol version {} is unknown; use {WATCH_PROTOCOL}", request.protocol_version);
-            return Err(ErrorResponse::precondition("Malformed", text).into());
+            return Err(ErrorResponse::precondition(ErrorReason::Malformed, text).into());
         }
         let events =
             stream::try_unfold((self.store.clone(), request.after_version), |(store, known)| async move {

@@ -7,7 +7,7 @@ use elastickv_fsm::{GroupState, OperationKind, OperationRecord};
 use elastickv_lifecycle::{GateError, SuppliedValues};
 use elastickv_proto::v1;
 use elastickv_proto::v1::encryption_server::Encryption;
-use elastickv_types::{FullNodeId, KeyId, LogIndex, StoreId};
+use elastickv_types::{ErrorReason, FullNodeId, KeyId, LogIndex, StoreId};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use tonic::{Code, Request, Response, Status};
@@ -87,7 +87,7 @@ impl Encryption for OperationRunner {
         let gate = encryption::gate_from_wire(request.get_ref()).ok_or_else(unknown)?;
         let judgement = self.operations.check(gate).await.map_err(|error| match error {
             GateError::Propose(error) => self.not_proposed(error),
-            GateError::Key(error) => ErrorResponse::new(Code::Unavailable, error.name(), error),
+            GateError::Key(error) => ErrorResponse::new(Code::Unavailable, error.reason(), error),
         })?;
         Ok(Response::new(v1::CheckResponse { judgement: Some(encryption::judgement(&judgement)) }))
     }
@@ -161,8 +161,9 @@ impl Encryption for OperationRunner {
         let view = self.cluster_view().await?;
         let node = member_id(&view.membership, &request)?;
         let state = self.node.control_group().applied().state;
-        let response = sidecar_state(&view, &state, node)
-            .ok_or_else(|| ErrorResponse::precondition("NotBootstrapped", "the cluster has no keys"))?;
+        let response = sidecar_state(&view, &state, node).ok_or_else(|| {
+            ErrorResponse::precondition(ErrorReason::NotBootstrapped, "the cluster has no keys")
+        })?;
         Ok(Response::new(response))
     }
 
@@ -199,13 +200,17 @@ fn member_id(
 ) -> Result<FullNodeId, ErrorResponse> {
     let name = wire::node_name(&request.node_name)?;
     let Some(member) = membership.by_name(&name) else {
-        return Err(ErrorResponse::new(Code::NotFound, "UnknownMember", format!("{name} is not a member")));
+        return Err(ErrorResponse::new(
+            Code::NotFound,
+            ErrorReason::UnknownMember,
+            format!("{name} is not a member"),
+        ));
     };
     if StoreId::from_slice(&request.store_id) != Some(member.store_id) {
         let store = member.store_id;
         let text =
             format!("the membership lists {name} with store {store}, but the request names another one");
-        return Err(ErrorResponse::precondition("DataDirRolledBack", text));
+        return Err(ErrorResponse::precondition(ErrorReason::DataDirRolledBack, text));
     }
     Ok(member.id())
 }

@@ -10,7 +10,7 @@ use elastickv_lifecycle::{
 };
 use elastickv_proto::encryption_admin_server::EncryptionAdmin;
 use elastickv_proto::*;
-use elastickv_types::{FullNodeId, KeyId, LocalEpoch, LogIndex, Purpose, WrappedKey};
+use elastickv_types::{ErrorReason, FullNodeId, KeyId, LocalEpoch, LogIndex, Purpose, WrappedKey};
 use tonic::{Code, Request, Response};
 
 use super::RpcResult;
@@ -26,7 +26,8 @@ fn node_id(raw: u64) -> Result<FullNodeId, ErrorResponse> {
 }
 
 fn supplied_key(id: u32, wrapped: Bytes) -> Result<SuppliedKey, ErrorResponse> {
-    let too_long = || ErrorResponse::bad_request("WrappedKeyRefused", "the wrapped key is too long");
+    let too_long =
+        || ErrorResponse::bad_request(ErrorReason::WrappedKeyRefused, "the wrapped key is too long");
     let wrapped = (!wrapped.is_empty()).then(|| WrappedKey::new(wrapped).ok_or_else(too_long)).transpose()?;
     Ok(SuppliedKey { id: KeyId::from_u32(id), wrapped })
 }
@@ -251,9 +252,15 @@ fn not_registered(node: &Node, error: RegisterError) -> ErrorResponse {
     match error {
         RegisterError::Propose(error) => ErrorResponse::proposal(node.control_group(), error),
         RegisterError::Rejected(rejection) => ErrorResponse::rejected(&rejection),
-        RegisterError::NotAMember(_) => ErrorResponse::new(Code::NotFound, "UnknownMember", text),
-        RegisterError::NoAnswer { .. } => ErrorResponse::new(Code::Unavailable, "Unreachable", text),
-        RegisterError::NotAWriter { .. } => ErrorResponse::precondition("PeerNotEncryptionCapable", text),
-        RegisterError::OtherEpoch { .. } => ErrorResponse::precondition("LocalEpochRollback", text),
+        RegisterError::NotAMember(_) => ErrorResponse::new(Code::NotFound, ErrorReason::UnknownMember, text),
+        RegisterError::NoAnswer { .. } => {
+            ErrorResponse::new(Code::Unavailable, ErrorReason::Unreachable, text)
+        }
+        RegisterError::NotAWriter { .. } => {
+            ErrorResponse::precondition(ErrorReason::PeerNotEncryptionCapable, text)
+        }
+        RegisterError::OtherEpoch { .. } => {
+            ErrorResponse::precondition(ErrorReason::LocalEpochRollback, text)
+        }
     }
 }

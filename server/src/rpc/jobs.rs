@@ -7,7 +7,7 @@ use elastickv_fsm::JobChange;
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_job_request::Change;
 use elastickv_proto::v1::jobs_server::Jobs;
-use elastickv_types::{ByteRate, OperationId};
+use elastickv_types::{ByteRate, ErrorReason, OperationId};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use tokio::sync::watch;
@@ -49,7 +49,7 @@ impl OperationRunner {
 }
 
 fn unknown(job: OperationId) -> ErrorResponse {
-    ErrorResponse::new(Code::NotFound, "UnknownJob", format!("unknown job {job}"))
+    ErrorResponse::new(Code::NotFound, ErrorReason::UnknownJob, format!("unknown job {job}"))
 }
 
 #[tonic::async_trait]
@@ -114,7 +114,9 @@ impl Jobs for OperationRunner {
         let node = self.node.clone();
         let counting = async move {
             let count = count_rows(&node, rate, |rows| sender.send_modify(|current| *current = rows)).await;
-            count.map_err(|error| Status::from(ErrorResponse::new(Code::Aborted, "CountBroken", error)))
+            count.map_err(|error| {
+                Status::from(ErrorResponse::new(Code::Aborted, ErrorReason::CountBroken, error))
+            })
         };
         let response = |counted_rows, count| v1::VerifyResponse { counted_rows, count };
         let last = stream::once(counting)

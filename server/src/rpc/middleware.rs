@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use elastickv_store::Identity;
 use elastickv_sys::random;
+use elastickv_types::ErrorReason;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -71,8 +72,9 @@ impl AccessMiddleware {
         request: &Request<Body>,
     ) -> Result<(AccessClass, Arc<Caller>, CallMemory), ErrorResponse> {
         let path = request.uri().path();
-        let unknown =
-            || ErrorResponse::new(Code::Unimplemented, "UnknownCall", format!("unknown RPC {path}"));
+        let unknown = || {
+            ErrorResponse::new(Code::Unimplemented, ErrorReason::UnknownCall, format!("unknown RPC {path}"))
+        };
         let class = class_of(path).ok_or_else(unknown)?;
         let request_id = request_id(request.headers());
         let actor = audit::authorize(&self.node.authorizer, class, request, &request_id)?;
@@ -104,7 +106,7 @@ impl AccessMiddleware {
         let admitted = self.admit(&request);
         let is_anonymous = match &admitted {
             Ok((class, ..)) => *class == AccessClass::Open,
-            Err(refusal) => refusal.reason != "NotReady",
+            Err(refusal) => refusal.reason != ErrorReason::NotReady.name(),
         };
         if is_anonymous {
             calls.record_anonymous_call();
@@ -177,7 +179,8 @@ fn check_serving(
         return Ok(());
     }
     check_node_is_member(node, class, actor)?;
-    let not_ready = |why, text| ErrorResponse::new(Code::Unavailable, "NotReady", text).with("why", why);
+    let not_ready =
+        |why, text| ErrorResponse::new(Code::Unavailable, ErrorReason::NotReady, text).with("why", why);
     let cluster = node
         .identity
         .cluster()
@@ -185,7 +188,7 @@ fn check_serving(
     let expected = headers.get(CLUSTER_HEADER).and_then(|value| value.to_str().ok());
     if expected.is_some_and(|expected| expected != cluster.id.to_string()) {
         let text = format!("this node belongs to cluster {} ({})", cluster.name, cluster.id);
-        return Err(ErrorResponse::precondition("ForeignCluster", text));
+        return Err(ErrorResponse::precondition(ErrorReason::ForeignCluster, text));
     }
     if node.serving_state.is_stopping() {
         return Err(not_ready("Stopping", "this node is stopping"));

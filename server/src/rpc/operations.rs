@@ -13,7 +13,7 @@ use elastickv_lifecycle::{
 };
 use elastickv_proto::v1;
 use elastickv_sys::failpoint;
-use elastickv_types::{ClusterId, LogIndex, OperationId, Purpose};
+use elastickv_types::{ClusterId, ErrorReason, LogIndex, OperationId, Purpose};
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -100,7 +100,7 @@ impl OperationRunner {
         }
         let own = own.map_or_else(|| "none".to_owned(), |own| own.to_string());
         let text = format!("this node belongs to cluster {own}, but the request is for another one");
-        Err(ErrorResponse::precondition("ForeignCluster", text))
+        Err(ErrorResponse::precondition(ErrorReason::ForeignCluster, text))
     }
 
     pub async fn cluster_view(&self) -> Result<ClusterView, ErrorResponse> {
@@ -190,7 +190,8 @@ impl OperationRunner {
             let found = self.operations.find(operation).await.map_err(|error| {
                 let text =
                     format!("the operation has started, but this node can no longer follow it: {error}");
-                ErrorResponse::new(Code::Aborted, "OutcomeUnknown", text).with("operation_id", operation)
+                ErrorResponse::new(Code::Aborted, ErrorReason::OutcomeUnknown, text)
+                    .with("operation_id", operation)
             })?;
             if let Some(found) = found {
                 return Ok(found);
@@ -270,7 +271,11 @@ impl OperationRunner {
         }
         let found = control.and_then(|control| control.history.find(operation));
         let (at, record) = found.ok_or_else(|| {
-            ErrorResponse::new(Code::NotFound, "UnknownOperation", format!("unknown operation {operation}"))
+            ErrorResponse::new(
+                Code::NotFound,
+                ErrorReason::UnknownOperation,
+                format!("unknown operation {operation}"),
+            )
         })?;
         let judgement = self.operations.judgement(operation).filter(|_| record.outcome.is_err());
         Ok(encryption::ended_operation(at, record, judgement.as_deref(), &state))
@@ -300,8 +305,9 @@ impl OperationRunner {
 }
 
 pub fn operation_id(raw: &Bytes) -> Result<OperationId, ErrorResponse> {
-    OperationId::from_slice(raw)
-        .ok_or_else(|| ErrorResponse::bad_request("OperationIdUntimed", "an operation id must have 16 bytes"))
+    OperationId::from_slice(raw).ok_or_else(|| {
+        ErrorResponse::bad_request(ErrorReason::OperationIdUntimed, "an operation id must have 16 bytes")
+    })
 }
 
 /// The error for failed preflight checks. It lists all blocking problems.
@@ -310,7 +316,7 @@ fn gate_refused(found: Arc<Judgement>) -> ErrorResponse {
     let members: BTreeSet<_> =
         found.blockers().filter_map(|blocker| Some(blocker.member.as_ref()?.to_string())).collect();
     let text = format!("the preflight checks failed: {blocked}");
-    let refusal =
-        ErrorResponse::precondition("GateRefused", text).with("members", Vec::from_iter(members).join(","));
+    let refusal = ErrorResponse::precondition(ErrorReason::GateRefused, text)
+        .with("members", Vec::from_iter(members).join(","));
     ErrorResponse { judgement: Some(found), ..refusal }
 }

@@ -12,7 +12,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::peer_server::Peer;
 use elastickv_store::replica_store_id;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_types::{ClusterId, GroupId, LoadToken, LogIndex, NodeName, StoreId};
+use elastickv_types::{ClusterId, ErrorReason, GroupId, LoadToken, LogIndex, NodeName, StoreId};
 use futures_util::stream::{BoxStream, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -96,7 +96,7 @@ impl PeerService {
             let ours = own.map_or_else(|| "none".to_owned(), |own| format!("{} ({})", own.name, own.id));
             let theirs = theirs.map_or_else(|| "none".to_owned(), |id| id.to_string());
             let text = format!("this node belongs to cluster {ours}, but the request comes from {theirs}");
-            return Err(ErrorResponse::precondition("ForeignCluster", text));
+            return Err(ErrorResponse::precondition(ErrorReason::ForeignCluster, text));
         }
         let id = GroupId::from_u64(envelope.group_id).unwrap_or(GroupId::CONTROL);
         let replica = self.node.hosting.replica(id).ok_or_else(|| wire::unknown_group(id.get()))?;
@@ -119,7 +119,7 @@ impl PeerService {
         let (control, id) = (self.node.control_group(), from.full_id());
         if control.was_removed(id) {
             return Err(ErrorResponse::precondition(
-                "Removed",
+                ErrorReason::Removed,
                 format!("{from} was removed from the cluster"),
             ));
         }
@@ -131,7 +131,7 @@ impl PeerService {
             return Ok(());
         }
         let text = format!("{} does not know {from} as a member", self.node.config.node_name);
-        Err(ErrorResponse::precondition("NotAMember", text))
+        Err(ErrorResponse::precondition(ErrorReason::NotAMember, text))
     }
 
     /// Detects that another node has used this node's name before. In that case, members call this node with the right
@@ -224,7 +224,7 @@ impl PeerService {
         }
         let text =
             format!("this is {name} with store {store}, but the request is for {to_node} with another store");
-        Err(ErrorResponse::precondition("WrongNode", text))
+        Err(ErrorResponse::precondition(ErrorReason::WrongNode, text))
     }
 
     /// Fails if the sender has the name of a member, but a different store id. A lagging replica of a data group may
@@ -237,7 +237,7 @@ impl PeerService {
         let listed = group.member(from.full_id());
         if listed.is_some_and(|member| member.store_id.as_bytes() != store) && !is_in_catalog() {
             let text = format!("{from} is a member, but the sender has another store id");
-            return Err(ErrorResponse::precondition("ForeignStore", text));
+            return Err(ErrorResponse::precondition(ErrorReason::ForeignStore, text));
         }
         Ok(())
     }
@@ -270,11 +270,11 @@ impl Peer for PeerService {
         let expected = self.node.config.cluster_name.as_ref();
         if expected.is_some_and(|expected| *expected != name) {
             let text = format!("this node was not started for cluster {name}");
-            return Err(ErrorResponse::precondition("ForeignCluster", text).into());
+            return Err(ErrorResponse::precondition(ErrorReason::ForeignCluster, text).into());
         }
         if self.node.identity.cluster().is_none() && !self.may_be_invited_by(&request.from_node) {
             let text = format!("this node does not wait for an invitation from {}", request.from_node);
-            return Err(ErrorResponse::precondition("NotWaiting", text).into());
+            return Err(ErrorResponse::precondition(ErrorReason::NotWaiting, text).into());
         }
         if self.node.identity.cluster_id() == Some(id) {
             let from = request.from_node.parse().map_err(|_| malformed())?;
@@ -285,8 +285,8 @@ impl Peer for PeerService {
         let required = required.ok_or_else(malformed)?;
         self.node.identity.join(&ClusterIdentity { id, name }, secret, &required).map_err(
             |error| match error {
-                JoinError::Foreign { .. } => ErrorResponse::precondition("ForeignCluster", error),
-                JoinError::Write(_) => ErrorResponse::new(Code::Internal, "Fault", error),
+                JoinError::Foreign { .. } => ErrorResponse::precondition(ErrorReason::ForeignCluster, error),
+                JoinError::Write(_) => ErrorResponse::new(Code::Internal, ErrorReason::Fault, error),
             },
         )?;
         self.node.require_first_snapshot();
@@ -355,7 +355,7 @@ impl Peer for PeerService {
             let (_, group) = self.check(&caller, envelope.as_ref())?;
             if elastickv_crc::crc32c(&chunk.data) != chunk.crc32c {
                 let text = format!("the chunk at byte {} was damaged in transit", chunk.offset);
-                return Err(ErrorResponse::new(Code::Aborted, "DamagedChunk", text).into());
+                return Err(ErrorResponse::new(Code::Aborted, ErrorReason::DamagedChunk, text).into());
             }
             let id = elastickv_consensus::SnapshotId::from_slice(&chunk.snapshot_id).ok_or_else(malformed)?;
             group.handle_snapshot_chunk(id, chunk.offset, chunk.data).await.map_err(ErrorResponse::from)?;

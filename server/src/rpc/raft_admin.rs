@@ -13,7 +13,7 @@ use elastickv_proto::raft_admin_server::RaftAdmin;
 use elastickv_proto::*;
 use elastickv_sys::pause_point;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_types::{LogIndex, NodeName, PeerAddress, StoreId};
+use elastickv_types::{ErrorReason, LogIndex, NodeName, PeerAddress, StoreId};
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
@@ -60,17 +60,20 @@ fn invitation_error(member: &Member, error: &PeerError) -> ErrorResponse {
     let refused = |reason: &str| !reason.starts_with("NotReady");
     if matches!(error, PeerError::Refused { reason, .. } if refused(reason)) {
         let text = format!("{} rejected the invitation: {error}", member.name);
-        return ErrorResponse::precondition("InvitationRefused", text).with("member", &member.name);
+        return ErrorResponse::precondition(ErrorReason::InvitationRefused, text)
+            .with("member", &member.name);
     }
     unreachable(&member.name, &member.address, error)
 }
 
 fn unreachable(name: &NodeName, address: &PeerAddress, text: impl ToString) -> ErrorResponse {
-    ErrorResponse::new(Code::Unavailable, "Unreachable", text).with("member", name).with("address", address)
+    ErrorResponse::new(Code::Unavailable, ErrorReason::Unreachable, text)
+        .with("member", name)
+        .with("address", address)
 }
 
 fn not_capable(name: &NodeName, text: String) -> ErrorResponse {
-    ErrorResponse::precondition("PeerNotEncryptionCapable", text).with("member", name)
+    ErrorResponse::precondition(ErrorReason::PeerNotEncryptionCapable, text).with("member", name)
 }
 
 fn check_version(
@@ -80,12 +83,12 @@ fn check_version(
 ) -> Result<(), ErrorResponse> {
     supported.check(active).map_err(|error| {
         let text = format!("{name} cannot join, because its build {error}");
-        ErrorResponse::precondition("ClusterVersionUnsupported", text).with("member", name)
+        ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, text).with("member", name)
     })
 }
 
 fn unknown_member(name: &NodeName) -> ErrorResponse {
-    ErrorResponse::new(Code::NotFound, "UnknownMember", format!("{name} is not a member"))
+    ErrorResponse::new(Code::NotFound, ErrorReason::UnknownMember, format!("{name} is not a member"))
         .with("member", name)
 }
 
@@ -113,7 +116,7 @@ impl RaftAdminService {
         match hosting.obstacle_of(name.full_id()).await {
             Ok(Some(obstacle)) if Some(obstacle) > hosting.obstacle() => {
                 let text = format!("{name} cannot lead now, because {obstacle}");
-                Err(ErrorResponse::precondition("NoCandidate", text).with("member", name))
+                Err(ErrorResponse::precondition(ErrorReason::NoCandidate, text).with("member", name))
             }
             _ => Ok(()),
         }
@@ -159,7 +162,7 @@ impl RaftAdminService {
                 Ok(applied) => applied.map_err(|error| refuse(GroupError::Stopped(error.to_string())))?,
                 Err(_) => {
                     let text = "the leader has not applied the latest membership change yet";
-                    return Err(ErrorResponse::new(Code::Aborted, "ChangeInProgress", text));
+                    return Err(ErrorResponse::new(Code::Aborted, ErrorReason::ChangeInProgress, text));
                 }
             }
         }
@@ -177,7 +180,7 @@ impl RaftAdminService {
         let short = name.full_id().short();
         if self.node.control_group().was_removed(name.full_id()) {
             let text = format!("{name} was removed from the cluster, and its name cannot be used again");
-            return Err(ErrorResponse::precondition("NodeNameUsed", text).with("member", name));
+            return Err(ErrorResponse::precondition(ErrorReason::NodeNameUsed, text).with("member", name));
         }
         // Also check removed members, because their ids remain in encrypted data and in the writer registry.
         let admitted = self.node.control_group().admitted();
@@ -186,16 +189,20 @@ impl RaftAdminService {
             let present = status.membership.members.get(&colliding).map(|member| member.name.to_string());
             let colliding = present.unwrap_or_else(|| "a removed member".to_owned());
             let text = format!("{name} has the same short id as {colliding}; choose another name");
-            return Err(ErrorResponse::precondition("NodeIdCollision", text).with("member", colliding));
+            return Err(
+                ErrorResponse::precondition(ErrorReason::NodeIdCollision, text).with("member", colliding)
+            );
         }
         let found = self.node.peers.identify(&name, &address).await;
         let found = found.map_err(|error| unreachable(&name, &address, error))?;
         if found.node_name != name.as_str() {
             let text = format!("the node at {address} is {}, not {name}", found.node_name);
-            return Err(ErrorResponse::precondition("WrongNode", text).with("found", found.node_name));
+            return Err(
+                ErrorResponse::precondition(ErrorReason::WrongNode, text).with("found", found.node_name)
+            );
         }
         let store_id = StoreId::from_slice(&found.store_id)
-            .ok_or_else(|| ErrorResponse::precondition("WrongNode", "the node has no store id"))?;
+            .ok_or_else(|| ErrorResponse::precondition(ErrorReason::WrongNode, "the node has no store id"))?;
         let control = self.node.control_group().applied().state.control;
         let has_keys = control.is_some_and(|control| control.stage.bootstrap().is_some());
         if has_keys && !found.encryption_enabled {
@@ -213,7 +220,7 @@ impl RaftAdminService {
         let name = &member.name;
         self.operations.admit(member).await.map_err(|error| match error {
             AdmitError::Propose(error) => ErrorResponse::proposal(self.node.control_group(), error),
-            AdmitError::Key(error) => ErrorResponse::new(Code::Unavailable, error.name(), error),
+            AdmitError::Key(error) => ErrorResponse::new(Code::Unavailable, error.reason(), error),
             AdmitError::NotCapable(_) => {
                 not_capable(name, format!("{name} cannot join a cluster with keys: {error}"))
             }
@@ -222,14 +229,19 @@ impl RaftAdminService {
             }
             AdmitError::NotRegistered(_) | AdmitError::NoEpoch(_) => {
                 let text = format!("cannot register {name} as a writer: {error}");
-                ErrorResponse::precondition("PeerNotEncryptionRegistered", text).with("member", name)
+                ErrorResponse::precondition(ErrorReason::PeerNotEncryptionRegistered, text)
+                    .with("member", name)
             }
         })
     }
 
     async fn invite(&self, member: &Member) -> Result<(), ErrorResponse> {
         let cluster = self.node.identity.cluster().ok_or_else(|| {
-            ErrorResponse::new(Code::Unavailable, "NotReady", "this node does not belong to a cluster yet")
+            ErrorResponse::new(
+                Code::Unavailable,
+                ErrorReason::NotReady,
+                "this node does not belong to a cluster yet",
+            )
         })?;
         let (group, applied) = (self.node.control_group(), self.node.control_group().applied());
         // The new member may not support the cluster versions at which the log began.
@@ -239,7 +251,7 @@ impl RaftAdminService {
         let required: RequiredSnapshots =
             min_index.map(|min_index| (group.group(), min_index)).into_iter().collect();
         let secret = self.node.identity.get_or_create_secret(&*self.node.random);
-        let secret = secret.map_err(|error| ErrorResponse::new(Code::Internal, "Fault", error))?;
+        let secret = secret.map_err(|error| ErrorResponse::new(Code::Internal, ErrorReason::Fault, error))?;
         let invited = self.node.peers.invite(member, &cluster, &secret, &required).await;
         invited.map_err(|error| invitation_error(member, &error))
     }
@@ -248,13 +260,13 @@ impl RaftAdminService {
         let status = self.require_leader()?;
         let name = wire::node_name(id)?;
         let address: PeerAddress =
-            address.parse().map_err(|error| ErrorResponse::bad_request("BadAddress", error))?;
+            address.parse().map_err(|error| ErrorResponse::bad_request(ErrorReason::BadAddress, error))?;
         if let Some(known) = status.membership.by_name(&name) {
             if known.address == address {
                 return Ok(unchanged(&status));
             }
             let text = format!("{name} is already a member, at {}", known.address);
-            return Err(ErrorResponse::precondition("AlreadyAMember", text)
+            return Err(ErrorResponse::precondition(ErrorReason::AlreadyAMember, text)
                 .with("member", name)
                 .with("address", &known.address));
         }
@@ -303,7 +315,7 @@ impl RaftAdminService {
         // cannot help to form a majority.
         let matched = matched.unwrap_or(0);
         let text = format!("{name} has the log up to index {matched}, but needs it up to {needed}");
-        Err(ErrorResponse::precondition("LaggingLearner", text)
+        Err(ErrorResponse::precondition(ErrorReason::LaggingLearner, text)
             .with("member", name)
             .with("matched", matched)
             .with("needed", needed))

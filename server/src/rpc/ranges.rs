@@ -12,7 +12,7 @@ use elastickv_ranges::{
     Survey, UsageTotals,
 };
 use elastickv_store::{ResourceKind, Role, StoreError};
-use elastickv_types::{GroupId, KeySpan, RangeId};
+use elastickv_types::{ErrorReason, GroupId, KeySpan, RangeId};
 use tonic::{Code, Request, Response, Status};
 
 use super::{RpcResult, wire};
@@ -33,14 +33,20 @@ impl Node {
             RangesError::Store(error) => ErrorResponse::store(self.control_group(), error),
             RangesError::Rejected(rejection) => rejection_response(rejection),
             RangesError::UnknownMember(name) => {
-                ErrorResponse::new(Code::NotFound, "UnknownMember", message).with("member", name)
+                ErrorResponse::new(Code::NotFound, ErrorReason::UnknownMember, message).with("member", name)
             }
-            RangesError::InvalidPlacement(_) => ErrorResponse::bad_request("InvalidPlacement", message),
-            RangesError::Failed(_) => ErrorResponse::new(Code::Aborted, "MoveFailed", message),
-            RangesError::RecoveryRefused(_) => ErrorResponse::precondition("RecoveryRefused", message),
-            RangesError::QuorumLoss { node, group } => ErrorResponse::precondition("DataQuorumLoss", message)
-                .with("member", node)
-                .with("group", group),
+            RangesError::InvalidPlacement(_) => {
+                ErrorResponse::bad_request(ErrorReason::InvalidPlacement, message)
+            }
+            RangesError::Failed(_) => ErrorResponse::new(Code::Aborted, ErrorReason::MoveFailed, message),
+            RangesError::RecoveryRefused(_) => {
+                ErrorResponse::precondition(ErrorReason::RecoveryRefused, message)
+            }
+            RangesError::QuorumLoss { node, group } => {
+                ErrorResponse::precondition(ErrorReason::DataQuorumLoss, message)
+                    .with("member", node)
+                    .with("group", group)
+            }
         }
     }
 
@@ -59,17 +65,17 @@ impl Node {
 
 fn rejection_response(rejection: RangeRejection) -> ErrorResponse {
     let (code, reason) = match rejection {
-        RangeRejection::CatalogChanged { .. } => (Code::Aborted, "CatalogChanged"),
-        RangeRejection::UnknownRange(_) => (Code::NotFound, "UnknownRange"),
-        RangeRejection::UnknownGroup(_) => (Code::NotFound, "UnknownGroup"),
-        RangeRejection::NotAdjacent { .. } => (Code::InvalidArgument, "NotAdjacent"),
-        RangeRejection::TooManyRanges => (Code::FailedPrecondition, "InvalidPlacement"),
+        RangeRejection::CatalogChanged { .. } => (Code::Aborted, ErrorReason::CatalogChanged),
+        RangeRejection::UnknownRange(_) => (Code::NotFound, ErrorReason::UnknownRange),
+        RangeRejection::UnknownGroup(_) => (Code::NotFound, ErrorReason::UnknownGroup),
+        RangeRejection::NotAdjacent { .. } => (Code::InvalidArgument, ErrorReason::NotAdjacent),
+        RangeRejection::TooManyRanges => (Code::FailedPrecondition, ErrorReason::InvalidPlacement),
         // The last two mean that the balancer has changed the ranges during the request.
         RangeRejection::RangeMoving(_)
         | RangeRejection::GroupBusy(_)
         | RangeRejection::DifferentGroups { .. }
-        | RangeRejection::InvalidMove => (Code::Aborted, "RangeBusy"),
-        _ => (Code::Aborted, "MoveFailed"),
+        | RangeRejection::InvalidMove => (Code::Aborted, ErrorReason::RangeBusy),
+        _ => (Code::Aborted, ErrorReason::MoveFailed),
     };
     ErrorResponse::new(code, reason, rejection)
 }
@@ -155,9 +161,10 @@ fn move_target(request: &v1::MoveRangeRequest) -> Result<MoveTarget, ErrorRespon
             .collect::<Result<_, _>>()
             .map(MoveTarget::Nodes),
         Some(group) if request.nodes.is_empty() => Ok(MoveTarget::Group(group)),
-        Some(_) => {
-            Err(ErrorResponse::bad_request("InvalidPlacement", "name either nodes or a group, not both"))
-        }
+        Some(_) => Err(ErrorResponse::bad_request(
+            ErrorReason::InvalidPlacement,
+            "name either nodes or a group, not both",
+        )),
     }
 }
 

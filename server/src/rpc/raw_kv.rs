@@ -8,6 +8,7 @@ use elastickv_proto::{
     ReadConsistency,
 };
 use elastickv_store::{Consistency, Direction, KeyUpdate, RangeScan, ReadAt, ReadValue, ScannedPair};
+use elastickv_types::ErrorReason;
 use tonic::{Request, Response};
 
 use super::{RpcResult, single_write, wire};
@@ -19,7 +20,9 @@ fn consistency(raw: i32) -> Result<Consistency, ErrorResponse> {
     match ReadConsistency::try_from(raw) {
         Ok(ReadConsistency::Linearizable) => Ok(Consistency::Linearizable),
         Ok(ReadConsistency::Stale) => Ok(Consistency::Stale),
-        Err(_) => Err(ErrorResponse::bad_request("BadConsistency", format!("unknown consistency {raw}"))),
+        Err(_) => {
+            Err(ErrorResponse::bad_request(ErrorReason::BadConsistency, format!("unknown consistency {raw}")))
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use elastickv_fsm::Rejection;
 use elastickv_lifecycle::{Operations, RegisterError, RequestedRegistration};
 use elastickv_proto::v1;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
-use elastickv_types::{FullNodeId, GroupId, KeyId, LoadToken, LogIndex, NodeName};
+use elastickv_types::{ErrorReason, FullNodeId, GroupId, KeyId, LoadToken, LogIndex, NodeName};
 use tonic::Code;
 
 use super::wire;
@@ -52,7 +52,7 @@ pub async fn register(
         Ok(_) => Ok(RegistrationAnswer::Accepted(v1::WritersAccepted {})),
         Err(RegisterError::Rejected(rejection)) => Ok(rejected_by(&rejection)),
         Err(RegisterError::Propose(error)) => not_leader(node, error),
-        Err(error) => Err(ErrorResponse::new(Code::Internal, "Fault", error)),
+        Err(error) => Err(ErrorResponse::new(Code::Internal, ErrorReason::Fault, error)),
     }
 }
 

@@ -108,6 +108,7 @@ mod tests {
 
     use bytes::Bytes;
     use elastickv_test_support::clock::ManualClock;
+    use elastickv_types::ErrorReason;
     use http_body_util::BodyExt;
     use tonic::Code;
 
@@ -124,7 +125,11 @@ mod tests {
         let permission = allowed.clone();
         let authorize = move || match permission.load(Ordering::SeqCst) {
             true => Ok(()),
-            false => Err(ErrorResponse::new(Code::PermissionDenied, "NotPermitted", "the role was revoked")),
+            false => Err(ErrorResponse::new(
+                Code::PermissionDenied,
+                ErrorReason::NotPermitted,
+                "the role was revoked",
+            )),
         };
         let mut body = revalidated(body, clock.clone(), authorize);
         let mut next = async || body.frame().await.map(|frame| frame.unwrap().into_data());

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use elastickv_proto::v1;
 use elastickv_proto::v1::sqs_server::Sqs;
 use elastickv_sqs::{self as sqs, Administration, MoveTask, QueueOverview, StoredMessage};
+use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
@@ -93,14 +94,20 @@ fn refusal(caller: &Caller) -> impl Fn(sqs::Error) -> Status {
         Status::from(match code {
             sqs::Code::QueueDoesNotExist | sqs::Code::ResourceNotFoundException => {
                 let role = if message.contains("DestinationArn") { "destination" } else { "queue" };
-                ErrorResponse::new(Code::NotFound, "UnknownQueue", format!("the {role} does not exist"))
+                ErrorResponse::new(
+                    Code::NotFound,
+                    ErrorReason::UnknownQueue,
+                    format!("the {role} does not exist"),
+                )
             }
             sqs::Code::AccessDenied => ErrorResponse::not_permitted(&caller.actor, message),
-            sqs::Code::InvalidParameterValue => ErrorResponse::precondition("RedriveRefused", message),
-            sqs::Code::ServiceUnavailable | sqs::Code::RequestThrottled => {
-                ErrorResponse::new(Code::Unavailable, "NotReady", message)
+            sqs::Code::InvalidParameterValue => {
+                ErrorResponse::precondition(ErrorReason::RedriveRefused, message)
             }
-            _ => ErrorResponse::new(Code::Internal, "Fault", message),
+            sqs::Code::ServiceUnavailable | sqs::Code::RequestThrottled => {
+                ErrorResponse::new(Code::Unavailable, ErrorReason::NotReady, message)
+            }
+            _ => ErrorResponse::new(Code::Internal, ErrorReason::Fault, message),
         })
     }
 }

@@ -7,6 +7,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::change_user_request::Change;
 use elastickv_proto::v1::users_server::Users;
 use elastickv_store::{Action, ChangedUser, Privileges, Resource, User, UserChange, UserError};
+use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
@@ -48,10 +49,16 @@ impl Node {
     fn user_refusal(&self, error: UserError) -> Status {
         let text = error.to_string();
         match error {
-            UserError::Unknown(_) => ErrorResponse::new(Code::NotFound, "UnknownUser", text).into(),
-            UserError::Exists(_) => ErrorResponse::new(Code::AlreadyExists, "UserExists", text).into(),
-            UserError::Invalid(_) => ErrorResponse::bad_request("BadGrant", text).into(),
-            UserError::LastAdministrator(_) => ErrorResponse::precondition("LastAdministrator", text).into(),
+            UserError::Unknown(_) => {
+                ErrorResponse::new(Code::NotFound, ErrorReason::UnknownUser, text).into()
+            }
+            UserError::Exists(_) => {
+                ErrorResponse::new(Code::AlreadyExists, ErrorReason::UserExists, text).into()
+            }
+            UserError::Invalid(_) => ErrorResponse::bad_request(ErrorReason::BadGrant, text).into(),
+            UserError::LastAdministrator(_) => {
+                ErrorResponse::precondition(ErrorReason::LastAdministrator, text).into()
+            }
             UserError::Store(error) => self.refusal(error),
         }
     }

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use elastickv_fsm::{ReasonText, request_created_at};
 use elastickv_store::{Expiry, Group, HoldId, ReadAt, ScanToken};
-use elastickv_types::{GroupId, LocalEpoch, NodeName, RequestId, Timestamp};
+use elastickv_types::{ErrorReason, GroupId, LocalEpoch, NodeName, RequestId, Timestamp};
 
 use crate::error_response::ErrorResponse;
 use crate::node::Node;
 
 pub fn node_name(text: &str) -> Result<NodeName, ErrorResponse> {
-    text.parse().map_err(|error| ErrorResponse::bad_request("BadNodeName", error))
+    text.parse().map_err(|error| ErrorResponse::bad_request(ErrorReason::BadNodeName, error))
 }
 
 pub fn local_epoch(raw: u32) -> Result<LocalEpoch, ErrorResponse> {
-    LocalEpoch::from_wire(raw).map_err(|error| ErrorResponse::bad_request("LocalEpochOutOfRange", error))
+    LocalEpoch::from_wire(raw)
+        .map_err(|error| ErrorResponse::bad_request(ErrorReason::LocalEpochOutOfRange, error))
 }
 
 /// A group that has a replica on this node. Zero means the control group.
@@ -33,7 +34,7 @@ pub fn check_group(node: &Node, raw: u64) -> Result<(), ErrorResponse> {
 }
 
 pub fn unknown_group(raw: u64) -> ErrorResponse {
-    ErrorResponse::bad_request("UnknownGroup", format!("unknown group {raw}")).with("value", raw)
+    ErrorResponse::bad_request(ErrorReason::UnknownGroup, format!("unknown group {raw}")).with("value", raw)
 }
 
 /// Zero means the current time.
@@ -47,7 +48,7 @@ pub fn request_id(given: &[u8]) -> Result<Option<RequestId>, ErrorResponse> {
         return Ok(None);
     }
     let id = RequestId::from_slice(given).ok_or_else(|| {
-        ErrorResponse::bad_request("BadRequestId", "a request id must have 16 bytes")
+        ErrorResponse::bad_request(ErrorReason::BadRequestId, "a request id must have 16 bytes")
             .with("limit", 16)
             .with("value", given.len())
     })?;
@@ -55,7 +56,10 @@ pub fn request_id(given: &[u8]) -> Result<Option<RequestId>, ErrorResponse> {
     // time.
     match request_created_at(&id) {
         Some(_) => Ok(Some(id)),
-        None => Err(ErrorResponse::bad_request("BadRequestId", "a request id must be a UUID of version 7")),
+        None => Err(ErrorResponse::bad_request(
+            ErrorReason::BadRequestId,
+            "a request id must be a UUID of version 7",
+        )),
     }
 }
 
@@ -66,7 +70,7 @@ pub fn expiry(ttl_ms: u64, expire_at: u64) -> Result<Expiry, ErrorResponse> {
         (0, expire_at) => Ok(Expiry::At(expire_at)),
         (ttl_ms, 0) => Ok(Expiry::After(Duration::from_millis(ttl_ms))),
         _ => Err(ErrorResponse::bad_request(
-            "BadExpiry",
+            ErrorReason::BadExpiry,
             "a value can have a TTL or an expiry time, but not both",
         )),
     }
@@ -77,7 +81,9 @@ pub fn token(given: &[u8]) -> Result<Option<ScanToken>, ErrorResponse> {
     if given.is_empty() {
         return Ok(None);
     }
-    ScanToken::decode(given).map(Some).map_err(|error| ErrorResponse::bad_request("MalformedToken", error))
+    ScanToken::decode(given)
+        .map(Some)
+        .map_err(|error| ErrorResponse::bad_request(ErrorReason::MalformedToken, error))
 }
 
 /// Parses the id of a hold, which keeps the timestamp of a scan readable. `None` if the request has no hold.
@@ -85,7 +91,7 @@ pub fn hold(given: &[u8]) -> Result<Option<HoldId>, ErrorResponse> {
     if given.is_empty() {
         return Ok(None);
     }
-    let bad = || ErrorResponse::bad_request("BadHold", "a hold must have 16 bytes");
+    let bad = || ErrorResponse::bad_request(ErrorReason::BadHold, "a hold must have 16 bytes");
     HoldId::from_slice(given).map(Some).ok_or_else(|| bad().with("limit", 16).with("value", given.len()))
 }
 

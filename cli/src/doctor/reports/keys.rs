@@ -1,8 +1,10 @@
 //! Findings about keys: from the status of the members, and from a test of their KEKs.
 
+use elastickv_types::ErrorReason;
+
 use super::{Finding, Severity};
 use crate::encryption::reports::{EncryptionStatusReport, FindingView, JudgementView};
-use crate::error::{Code, RejectionReason};
+use crate::error::Code;
 
 /// These preflight checks find problems that the rest of `doctor` cannot find.
 const EXTRA_CHECKS: [&str; 4] = ["kek-unwraps-probe", "file-system", "short-id-unique", "epoch-headroom"];
@@ -64,8 +66,8 @@ pub fn of_gate(judgement: &JudgementView) -> Vec<Finding> {
 }
 
 fn of_check(finding: &FindingView) -> Finding {
-    let reason = finding.reason.as_deref().and_then(RejectionReason::parse);
-    let code = reason.map_or(Code::GateWarns, RejectionReason::code);
+    let reason = finding.reason.as_deref().and_then(ErrorReason::parse);
+    let code = reason.map_or(Code::GateWarns, Code::from);
     let subject = finding.member.clone().unwrap_or_else(|| "cluster".to_owned());
     let found = Finding::new(code, &subject, format!("{subject}: {}", finding.reason_text()));
     if finding.blocks() { found.with_severity(Severity::Fault) } else { found }

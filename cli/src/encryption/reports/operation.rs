@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use elastickv_proto::v1;
+use elastickv_types::ErrorReason;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{JudgementView, RewrapView, key_hex, kind_word, operation_text};
 use crate::backup::reports::KekNeed;
-use crate::error::{Blocker, CliError, Code, RejectionReason, Warning};
+use crate::error::{Blocker, CliError, Code, Warning};
 use crate::output::amounts::{Decimal, non_empty, utc};
 use crate::output::{Cell, Table, Tone};
 use crate::report::Report;
@@ -215,8 +216,8 @@ impl OperationView {
     }
 
     fn refusal_code(&self) -> Code {
-        let reason = self.refusal.as_ref().and_then(|refusal| RejectionReason::parse(&refusal.name));
-        reason.map_or(Code::Unexpected, RejectionReason::code)
+        let reason = self.refusal.as_ref().and_then(|refusal| ErrorReason::parse(&refusal.name));
+        reason.map_or(Code::Unexpected, Code::from)
     }
 
     fn refused_text(&self) -> String {

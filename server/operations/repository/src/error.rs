@@ -2,9 +2,9 @@
 
 use elastickv_kek::KekError;
 use elastickv_sys::worker::WorkerError;
+use elastickv_types::ErrorReason;
 use serde::{Deserialize, Serialize};
 
-/// The name of each variant is the stable reason that clients see.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
 pub enum ErrorKind {
     BadTarget,
@@ -40,6 +40,30 @@ pub struct BackupError {
 pub type Result<T, E = BackupError> = std::result::Result<T, E>;
 
 impl ErrorKind {
+    /// The reason that clients see.
+    pub fn reason(self) -> ErrorReason {
+        match self {
+            Self::BadTarget => ErrorReason::BadTarget,
+            Self::TargetDenied => ErrorReason::TargetDenied,
+            Self::TargetMissing => ErrorReason::TargetMissing,
+            Self::TargetUnavailable => ErrorReason::TargetUnavailable,
+            Self::BackupIncomplete => ErrorReason::BackupIncomplete,
+            Self::BackupCutShort => ErrorReason::BackupCutShort,
+            Self::BackupAltered => ErrorReason::BackupAltered,
+            Self::BackupFormat => ErrorReason::BackupFormat,
+            Self::BackupOfAnother => ErrorReason::BackupOfAnother,
+            Self::BackupNotEncrypted => ErrorReason::BackupNotEncrypted,
+            Self::OutsideWindow => ErrorReason::OutsideWindow,
+            Self::KekMismatch => ErrorReason::KekMismatch,
+            Self::KekUnavailable => ErrorReason::KekUnavailable,
+            Self::KekRefused => ErrorReason::KekRefused,
+            Self::RestoreRefused => ErrorReason::RestoreRefused,
+            Self::GroupUnavailable => ErrorReason::GroupUnavailable,
+            Self::VersionsCollected => ErrorReason::VersionsCollected,
+            Self::BackupCancelled => ErrorReason::BackupCancelled,
+        }
+    }
+
     pub fn with(self, message: impl ToString) -> BackupError {
         BackupError { kind: self, message: message.to_string() }
     }

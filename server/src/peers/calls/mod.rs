@@ -9,6 +9,7 @@ use bytes::Bytes;
 use elastickv_fsm::serialized;
 use elastickv_proto::v1;
 use elastickv_store::{MemoryBudget, MemoryExhausted, StoreError, TransportError};
+use elastickv_types::ErrorReason;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
@@ -112,8 +113,8 @@ impl CallConnections {
 /// A status with a reason comes from the checks that precede a call. The errors of a procedure are in its response.
 fn transport_error(status: &Status) -> TransportError {
     match reason(status) {
-        Some(reason) if reason == "NotReady" => TransportError::NotSent,
-        Some(reason) if reason == "Busy" => TransportError::Failed(MemoryExhausted.into()),
+        Some(reason) if reason == ErrorReason::NotReady.name() => TransportError::NotSent,
+        Some(reason) if reason == ErrorReason::Busy.name() => TransportError::Failed(MemoryExhausted.into()),
         Some(reason) => {
             TransportError::Failed(StoreError::Refused { reason, message: status.message().to_owned() })
         }

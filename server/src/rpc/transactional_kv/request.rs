@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use elastickv_proto::Kv;
 use elastickv_store::{LimitError, Mutation, Mutations, MutationsBuilder};
-use elastickv_types::Timestamp;
+use elastickv_types::{ErrorReason, Timestamp};
 
 use crate::error_response::ErrorResponse;
 
 fn incomplete(text: &str) -> ErrorResponse {
-    ErrorResponse::bad_request("BadTransaction", text)
+    ErrorResponse::bad_request(ErrorReason::BadTransaction, text)
 }
 
 pub fn start(raw: u64) -> Result<Timestamp, ErrorResponse> {

@@ -3,13 +3,13 @@
 use elastickv_proto::v1::condition::Expected;
 use elastickv_proto::v1::{CommitRequest, Condition, Mutation, mutation};
 use elastickv_store::{ExpectedKeyState, Expiry, KeyCondition, KeySpan, KeyUpdate, LimitError, ReadSet};
-use elastickv_types::Timestamp;
+use elastickv_types::{ErrorReason, Timestamp};
 
 use super::super::wire;
 use crate::error_response::ErrorResponse;
 
 fn incomplete(text: &str) -> ErrorResponse {
-    ErrorResponse::bad_request("BadTransaction", text)
+    ErrorResponse::bad_request(ErrorReason::BadTransaction, text)
 }
 
 pub fn reads(message: &CommitRequest) -> Result<Option<ReadSet>, ErrorResponse> {

@@ -4,7 +4,7 @@ use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_fsm::{BoundedList, Cohort, KeyRows, KeyWrapping, MAX_KEYS, NewKey, RewrappedKey, UnixMillis};
 use elastickv_kek::{KekError, WrappedDataKey};
 use elastickv_sys::random::Random;
-use elastickv_types::{KeyId, Purpose, WrappedKey};
+use elastickv_types::{ErrorReason, KeyId, Purpose, WrappedKey};
 
 use super::{SuppliedKey, SuppliedValues};
 use crate::keks::{KEK_TIMEOUT, Keks};
@@ -28,14 +28,14 @@ pub enum DekError {
 }
 
 impl DekError {
-    pub fn name(&self) -> &'static str {
+    pub fn reason(&self) -> ErrorReason {
         match self {
-            DekError::Kek(KekError::Mismatch { .. }) => "KekMismatch",
-            DekError::Kek(error) if error.is_transient() => "KekUnavailable",
-            DekError::Kek(_) => "KekRefused",
-            DekError::WithoutId | DekError::SameId(_) => "BadKeyId",
-            DekError::Label => "BadKekLabel",
-            DekError::Writer(_) => "WriterMismatch",
+            DekError::Kek(KekError::Mismatch { .. }) => ErrorReason::KekMismatch,
+            DekError::Kek(error) if error.is_transient() => ErrorReason::KekUnavailable,
+            DekError::Kek(_) => ErrorReason::KekRefused,
+            DekError::WithoutId | DekError::SameId(_) => ErrorReason::BadKeyId,
+            DekError::Label => ErrorReason::BadKekLabel,
+            DekError::Writer(_) => ErrorReason::WriterMismatch,
         }
     }
 

@@ -223,7 +223,7 @@ async fn invalid_requests_are_rejected_before_anything_is_proposed() {
     assert_eq!(validate(key(fresh.id, fresh.wrapped.clone())).await, Ok(()));
     let foreign = validate(key(raft.id, raft.wrapped)).await;
     let Err(SuppliedError::Key(error)) = foreign else { panic!("{foreign:?}") };
-    assert_eq!(error.name(), "KekMismatch");
+    assert_eq!(error.reason().name(), "KekMismatch");
     sim.set_kek_outage(true);
     assert_eq!(validate(key(fresh.id, fresh.wrapped)).await, Ok(()), "a temporary problem is no error");
     assert_eq!(sim.proposals(), proposed);

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use elastickv_types::{
-    FullNodeId, KeyId, LocalEpoch, LogId, LogIndex, OperationId, Purpose, Timestamp, TransactionId,
+    ErrorReason, FullNodeId, KeyId, LocalEpoch, LogId, LogIndex, OperationId, Purpose, Timestamp,
+    TransactionId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -169,9 +170,9 @@ macro_rules! rejection_codes {
             /// The machine-readable name.
             pub fn name(&self) -> &str {
                 match self {
-                    Rejection::Refused { name, .. } if name.as_str().is_empty() => "Refused",
+                    Rejection::Refused { name, .. } if name.as_str().is_empty() => ErrorReason::Refused.name(),
                     Rejection::Refused { name, .. } => name.as_str(),
-                    $(Rejection::$name { .. } => stringify!($name),)*
+                    $(Rejection::$name { .. } => ErrorReason::$name.name(),)*
                 }
             }
         }
