@@ -1,8 +1,11 @@
 //! Executes an RPC. After a failure, the call is redirected to the leader or retried until the deadline.
+//!
+//! The steps of a call are boxed, so that their state and drop code are not repeated in every caller.
 
 use std::time::Duration;
 
 use elastickv_types::{ClusterId, ErrorReason, PeerAddress};
+use futures_util::FutureExt;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -76,29 +79,30 @@ impl Session {
         message: &M,
         rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<NodeResponse<T>, CliError> {
-        let mut route = self.route_to(&plan.target).await;
+        let mut route = self.route_to(&plan.target).boxed_local().await;
         // The failure of the first attempt that may have taken effect.
         let mut in_doubt: Option<RpcFailure> = None;
         let error = loop {
             let Some(address) = route.next() else {
-                match self.between_rounds(&plan, &mut route).await {
+                match self.between_rounds(&plan, &mut route).boxed_local().await {
                     Ok(()) => continue,
                     Err(error) => break error,
                 }
             };
             let time_limit = self.time_limit(plan.time_limit);
-            let failure = match self.attempt(plan.kind, &address, time_limit, message, &rpc).await {
-                Ok(response) => {
-                    *self.preferred.borrow_mut() = Some(address.clone());
-                    // If `survey` has run, it has already warned about the use of a cached address.
-                    let is_surveyed = self.facts.borrow().cluster_id.is_some();
-                    if !is_surveyed && self.remembered_members().contains(&address) {
-                        self.warn_of_remembered_member(&address);
+            let failure =
+                match self.attempt(plan.kind, &address, time_limit, message, &rpc).boxed_local().await {
+                    Ok(response) => {
+                        *self.preferred.borrow_mut() = Some(address.clone());
+                        // If `survey` has run, it has already warned about the use of a cached address.
+                        let is_surveyed = self.facts.borrow().cluster_id.is_some();
+                        if !is_surveyed && self.remembered_members().contains(&address) {
+                            self.warn_of_remembered_member(&address);
+                        }
+                        return Ok(response);
                     }
-                    return Ok(response);
-                }
-                Err(failure) => failure,
-            };
+                    Err(failure) => failure,
+                };
             if outcome_is_unknown(plan.kind, &failure) {
                 in_doubt = in_doubt.or_else(|| Some(failure.clone()));
             } else if in_doubt.is_none() {
@@ -172,7 +176,7 @@ impl Session {
         message: &M,
         rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<NodeResponse<T>, RpcFailure> {
-        self.attempt(CallKind::Read, address, self.time_limit(time_limit), message, &rpc).await
+        self.attempt(CallKind::Read, address, self.time_limit(time_limit), message, &rpc).boxed_local().await
     }
 
     /// Makes one attempt at one node, after checking that the node belongs to the expected cluster.
@@ -184,13 +188,13 @@ impl Session {
         message: &M,
         rpc: &impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<NodeResponse<T>, RpcFailure> {
-        self.verify_cluster(address, time_limit).await?;
+        self.verify_cluster(address, time_limit).boxed_local().await?;
         let result = self.exchange(kind, address, time_limit, message, rpc).await;
         let is_foreign =
             result.as_ref().is_err_and(|failure| failure.reason() == Some(ErrorReason::ForeignCluster));
         // The cached cluster id is outdated. For example, a restored cluster now runs at the same addresses.
         if is_foreign && self.known_cluster().is_none() && self.access.endpoints.contains(address) {
-            self.refresh_known_cluster(address).await;
+            self.refresh_known_cluster(address).boxed_local().await;
             return self.exchange(kind, address, time_limit, message, rpc).await;
         }
         result

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use elastickv_proto::v1;
 use elastickv_types::PeerAddress;
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 
 use super::call::TimeLimit;
 use super::{
@@ -30,7 +30,7 @@ enum StopCondition {
 impl Session {
     /// Queries all members. Fails if no member answers, or if the endpoints belong to different clusters.
     pub async fn survey(&self) -> Result<Survey, CliError> {
-        let survey = self.discover(StopCondition::AllAnswered).await;
+        let survey = self.discover(StopCondition::AllAnswered).boxed_local().await;
         self.check_answers(&survey)?;
         Ok(survey)
     }
@@ -49,7 +49,7 @@ impl Session {
     async fn wait_for_leader(&self, until: StopCondition) -> Result<Survey, CliError> {
         let mut backoff = Duration::from_millis(50);
         loop {
-            let survey = self.discover(until).await;
+            let survey = self.discover(until).boxed_local().await;
             self.check_answers(&survey)?;
             if survey.working_leader().is_some() {
                 return Ok(survey);

@@ -12,6 +12,8 @@ use std::fmt::Display;
 use std::io;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use tonic::Streaming;
 
 use self::protection::ProtectionCheck;
@@ -50,8 +52,14 @@ impl<'a> CommandRunner<'a> {
     }
 
     /// Does the work and prints its result. In a protected context, this method asks for confirmation first.
-    pub async fn show<R: Report>(self, work: impl Future<Output = CommandResult<R>>) -> ExitStatus {
-        self.ui.finish(self.finished(self.perform(R::KIND, work).await))
+    ///
+    /// The futures are boxed. Otherwise, each caller would contain the state and the drop code of all its commands.
+    pub fn show<R: Report>(
+        self,
+        work: impl Future<Output = CommandResult<R>> + 'a,
+    ) -> LocalBoxFuture<'a, ExitStatus> {
+        let work = work.boxed_local();
+        Box::pin(async move { self.ui.finish(self.finished(self.perform(R::KIND, work).await)) })
     }
 
     /// Runs `work` until it ends or a signal interrupts it. `kind` is the `Report::KIND` of the command.
@@ -63,7 +71,7 @@ impl<'a> CommandRunner<'a> {
         let guarded = async {
             self.check_query(kind)?;
             if let Some(guard) = &self.guard {
-                guard.enforce(self.session, self.ui).await?;
+                guard.enforce(self.session, self.ui).boxed_local().await?;
             }
             work.await
         };
