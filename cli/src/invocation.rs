@@ -6,7 +6,7 @@ use elastickv_types::PeerAddress;
 
 use crate::args::{AdminCommand, Cli, GlobalArgs, PROGRAM};
 use crate::client::contexts::{ContextSettings, Environment, MembersFile, SettingSource};
-use crate::client::{ClusterAccess, ClusterPin, Credentials, Deadlines, Session};
+use crate::client::{ClientCredentials, ClusterAccess, ClusterPin, Deadlines, Session};
 use crate::cluster::args::ClusterCommand;
 use crate::context::args::ContextCommand;
 use crate::data::kv::args::KvCommand;
@@ -71,7 +71,7 @@ pub fn cluster_access(settings: &ContextSettings) -> Result<ClusterAccess, CliEr
             SettingSource::CommandLine => "--endpoint".to_owned(),
             source => source.to_string(),
         },
-        credentials: Credentials::load(&settings.credential_args())?,
+        credentials: ClientCredentials::load(&settings.credential_args())?,
         pin: pin.map(|(cluster_id, context)| ClusterPin { cluster_id, context: context.clone() }),
         ..ClusterAccess::default()
     })

@@ -13,10 +13,10 @@ use super::args::DrillArgs;
 use super::reports::{DigestSource, DrillReport, RestoreReport};
 use super::restore::{perform, scheduled_target};
 use super::verify::kek_error;
-use super::{Job, Target};
+use super::{BackupTarget, LeaderJob};
 use crate::args::{CredentialArgs, PointInTime};
 use crate::client::{
-    CallPlan, ClusterAccess, Credentials, Deadlines, Session, Survey, TimeLimit, backup_rpc,
+    CallPlan, ClientCredentials, ClusterAccess, Deadlines, Session, Survey, TimeLimit, backup_rpc,
 };
 use crate::cluster::args::setup::NewNode;
 use crate::cluster::bundles::{BUNDLED_KEK, ClusterPlan};
@@ -36,7 +36,7 @@ const DEADLINES: Deadlines =
     Deadlines { call: None, command: Duration::from_secs(120), all_data: Duration::from_secs(30 * 86_400) };
 
 pub async fn run(session: &Session, args: &DrillArgs) -> CommandResult<DrillReport> {
-    let given = args.source.target.as_deref().map(Target::parse).transpose()?;
+    let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;
     let kek = open_kek(&args.keks)?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let sandbox = Sandbox::create(&parent, NAME, args.server.as_deref())?;
@@ -134,7 +134,7 @@ fn start_node(
     };
     let access = ClusterAccess {
         endpoints: entry.endpoints,
-        credentials: Credentials::load(&files)?,
+        credentials: ClientCredentials::load(&files)?,
         ..ClusterAccess::default()
     };
     Ok((node, Session::new(access, DEADLINES, None)))
@@ -152,7 +152,7 @@ async fn wait_for_exit(node: &mut DemoNode) -> CliError {
 async fn restore_and_digest(
     session: &Session,
     temporary: &Session,
-    target: &Target,
+    target: &BackupTarget,
     request: v1::RestoreRequest,
 ) -> Result<(v1::Restored, Duration, v1::DigestValuesResponse), CliError> {
     let survey = loop {
@@ -166,7 +166,7 @@ async fn restore_and_digest(
         }
     };
     let began = Instant::now();
-    let job = Job::reading(temporary, &survey, Some(target))?.showing(session.progress());
+    let job = LeaderJob::reading(temporary, &survey, Some(target))?.showing(session.progress());
     let restored = perform(&job, request).await?;
     let took = began.elapsed();
     session.progress().say("computing the digests");

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, backup_rpc};
 use crate::error::{CliError, Code};
-use crate::progress::Progress;
+use crate::progress::CommandProgress;
 use crate::runner::file_error;
 use crate::runner::leader::leader_target;
 use crate::runner::offline::progress_text;
@@ -27,9 +27,9 @@ const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// A URL, or the absolute path of a directory.
 #[derive(Clone, Debug)]
-pub struct Target(pub Location);
+pub struct BackupTarget(pub Location);
 
-impl Target {
+impl BackupTarget {
     pub fn parse(text: &str) -> Result<Self, CliError> {
         Ok(Self(match text.parse()? {
             Location::Directory(dir) => {
@@ -55,16 +55,16 @@ impl Target {
     }
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for BackupTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
 #[derive(Debug)]
-pub struct Job<'a> {
+pub struct LeaderJob<'a> {
     session: &'a Session,
-    progress: &'a Progress,
+    progress: &'a CommandProgress,
     leader: RefCell<CallTarget>,
     id: Bytes,
     directory: Option<Repository>,
@@ -75,20 +75,24 @@ pub fn other_outcome() -> CliError {
     CliError::new(Code::OperationIdSpent, "this id belongs to another kind of job")
 }
 
-impl<'a> Job<'a> {
+impl<'a> LeaderJob<'a> {
     /// A job that only reads the target, if it has one.
-    pub fn reading(session: &'a Session, survey: &Survey, target: Option<&Target>) -> Result<Self, CliError> {
+    pub fn reading(
+        session: &'a Session,
+        survey: &Survey,
+        target: Option<&BackupTarget>,
+    ) -> Result<Self, CliError> {
         Ok(Self {
             session,
             progress: session.progress(),
             leader: RefCell::new(leader_target(survey)),
             id: Bytes::copy_from_slice(session.new_request_id().as_bytes()),
-            directory: target.filter(|target| target.is_local()).map(Target::open).transpose()?,
+            directory: target.filter(|target| target.is_local()).map(BackupTarget::open).transpose()?,
             may_write: false,
         })
     }
 
-    pub fn writing(session: &'a Session, survey: &Survey, target: &Target) -> Result<Self, CliError> {
+    pub fn writing(session: &'a Session, survey: &Survey, target: &BackupTarget) -> Result<Self, CliError> {
         if target.is_local() {
             target.0.create()?;
         }
@@ -99,7 +103,7 @@ impl<'a> Job<'a> {
         Self { id: Bytes::copy_from_slice(id.as_bytes()), ..self }
     }
 
-    pub fn showing(self, progress: &'a Progress) -> Self {
+    pub fn showing(self, progress: &'a CommandProgress) -> Self {
         Self { progress, ..self }
     }
 

@@ -2,7 +2,7 @@
 
 use elastickv_proto::v1;
 
-use super::Target;
+use super::BackupTarget;
 use super::args::ListArgs;
 use super::reports::{BackupView, BackupsReport, KekNeed};
 use crate::client::{CallPlan, Session, Survey, backup_rpc};
@@ -16,7 +16,7 @@ pub async fn run(session: &Session, args: &ListArgs) -> CommandResult<BackupsRep
         let survey = find_leader(session, None).await?;
         return Ok(CommandOutput::read(report(session, &known(session, &survey).await?)));
     };
-    let target = Target::parse(target)?;
+    let target = BackupTarget::parse(target)?;
     session.progress().say(format!("reading {target}"));
     let listed = target.open()?.list().await?;
     let damage = listed.iter().find_map(|backup| backup.description.clone().err());

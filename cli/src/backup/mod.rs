@@ -15,7 +15,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_types::millis;
 
-pub(crate) use job::{Job, Target};
+pub(crate) use job::{BackupTarget, LeaderJob};
 pub(crate) use list::{kek_needs, known};
 
 use self::args::{BackupCommand, CreateArgs, ScheduleArgs};
@@ -49,10 +49,10 @@ pub async fn run(runner: CommandRunner<'_>, command: &BackupCommand) -> ExitStat
 }
 
 async fn create(session: &Session, args: &CreateArgs) -> CommandResult<BackupReport> {
-    let target = Target::parse(&args.target)?;
+    let target = BackupTarget::parse(&args.target)?;
     let survey = find_leader(session, args.expect_cluster.as_deref()).await?;
     session.set_resume_hint("run the same command again to continue the backup");
-    let job = Job::writing(session, &survey, &target)?;
+    let job = LeaderJob::writing(session, &survey, &target)?;
     let request = v1::CreateBackupRequest {
         job_id: job.id(),
         target: Some(target.to_wire()),
@@ -65,7 +65,7 @@ async fn create(session: &Session, args: &CreateArgs) -> CommandResult<BackupRep
 }
 
 async fn schedule(session: &Session, args: &ScheduleArgs) -> CommandResult<BackupsReport> {
-    let url = args.target.as_deref().map(Target::parse).transpose()?.map(|target| target.to_string());
+    let url = args.target.as_deref().map(BackupTarget::parse).transpose()?.map(|target| target.to_string());
     let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
     let before = known(session, &survey).await?.schedule.unwrap_or(DEFAULT_SCHEDULE);
     let or = |given: Option<Duration>, unchanged| given.map_or(unchanged, millis);

@@ -9,7 +9,7 @@ use elastickv_proto::v1::restore_request::{Moment, RedisDatabases, Scope};
 use super::args::{RestoreArgs, SourceArgs};
 use super::job::other_outcome;
 use super::reports::{RestoreCancelReport, RestoreReport};
-use super::{Job, Target, known};
+use super::{BackupTarget, LeaderJob, known};
 use crate::args::PointInTime;
 use crate::client::{CallPlan, Session, Survey, backup_rpc};
 use crate::cluster::placement::POLL_INTERVAL;
@@ -24,7 +24,7 @@ use crate::runner::leader::{begin_change, find_leader, leader_target};
 use crate::ui::Ui;
 
 pub async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
-    let given = args.source.target.as_deref().map(Target::parse).transpose()?;
+    let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;
     let scope = scope(args)?;
     let expected = args.change.expect.expect_cluster.as_deref();
     let survey = find_leader(session, expected).await?;
@@ -34,9 +34,9 @@ pub async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResul
     };
     let what = describe(scope.as_ref());
     let report = |restored: &v1::Restored| RestoreReport::of(&target.to_string(), &what, restored);
-    let job = Job::reading(session, &survey, Some(&target))?;
+    let job = LeaderJob::reading(session, &survey, Some(&target))?;
     if let Some(id) = args.change.op_id.filter(|_| !args.dry_run) {
-        let earlier = Job::reading(session, &survey, Some(&target))?.with_id(id);
+        let earlier = LeaderJob::reading(session, &survey, Some(&target))?.with_id(id);
         if let Some(outcome) = while_restoring(session, &target, earlier.follow("restoring")).await? {
             return Ok(CommandOutput::changed(report(&restored(outcome)?), true));
         }
@@ -70,15 +70,15 @@ pub async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResul
     Ok(CommandOutput::changed(report(&restored), true))
 }
 
-pub async fn scheduled_target(session: &Session, survey: &Survey) -> Result<Target, CliError> {
+pub async fn scheduled_target(session: &Session, survey: &Survey) -> Result<BackupTarget, CliError> {
     let Some(schedule) = known(session, survey).await?.schedule else {
         return Err(CliError::new(Code::Usage, "the cluster has no schedule, so a target is required")
             .hint("{cli} backup list   # shows the targets that the cluster has used"));
     };
-    Target::parse(&schedule.url)
+    BackupTarget::parse(&schedule.url)
 }
 
-fn request(session: &Session, target: &Target, source: &SourceArgs) -> v1::RestoreRequest {
+fn request(session: &Session, target: &BackupTarget, source: &SourceArgs) -> v1::RestoreRequest {
     v1::RestoreRequest {
         target: Some(target.to_wire()),
         backup_id: source.id.clone().unwrap_or_default(),
@@ -90,7 +90,7 @@ fn request(session: &Session, target: &Target, source: &SourceArgs) -> v1::Resto
     }
 }
 
-pub async fn perform(job: &Job<'_>, request: v1::RestoreRequest) -> Result<v1::Restored, CliError> {
+pub async fn perform(job: &LeaderJob<'_>, request: v1::RestoreRequest) -> Result<v1::Restored, CliError> {
     let activity = if request.dry_run { "reading the manifests" } else { "restoring" };
     let request = v1::RestoreRequest { job_id: job.id(), ..request };
     restored(job.run(activity, &request, backup_rpc::restore).await.map_err(with_kek_hint)?)
@@ -115,7 +115,7 @@ fn restored(outcome: Outcome) -> Result<v1::Restored, CliError> {
 /// An error of this machine or of the connection does not end the restore, so it must not say that nothing has changed.
 async fn while_restoring<T>(
     session: &Session,
-    target: &Target,
+    target: &BackupTarget,
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
     let id = session.change_id();

@@ -4,7 +4,7 @@ use elastickv_repository::{Backup, Digest, ErrorKind, Moment};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
-use super::Target;
+use super::BackupTarget;
 use super::args::VerifyArgs;
 use super::reports::{BackupView, VerifiedBackup, VerifyReport};
 use crate::client::Session;
@@ -17,7 +17,7 @@ use crate::runner::offline::{open_kek, progress_text, rate_limiter};
 const CONCURRENT_OBJECTS: usize = 8;
 
 pub async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<VerifyReport> {
-    let target = Target::parse(&args.target)?;
+    let target = BackupTarget::parse(&args.target)?;
     let kek = open_kek(&args.keks)?;
     let repository = target.open()?;
     session.progress().say(format!("reading {target}"));

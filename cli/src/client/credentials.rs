@@ -14,7 +14,7 @@ use crate::error::{CliError, Code};
 const MAX_TOKEN_BYTES: u64 = 4096;
 
 #[derive(Clone, Debug, Default)]
-pub struct Credentials {
+pub struct ClientCredentials {
     /// `None` if connections are not encrypted.
     pub dialer: Option<Dialer>,
     certificate: Option<PathBuf>,
@@ -22,7 +22,7 @@ pub struct Credentials {
     bearer: Option<MetadataValue<Ascii>>,
 }
 
-impl Credentials {
+impl ClientCredentials {
     pub fn load(args: &CredentialArgs) -> Result<Self, CliError> {
         let usage = |text: String| CliError::new(Code::Usage, text);
         let Some(authority) = &args.tls_ca else {

@@ -24,7 +24,7 @@ use elastickv_sys::random::SystemRandom;
 use elastickv_types::{PeerAddress, RequestId, Timestamp};
 
 pub use call::{CallPlan, CallTarget, NodeResponse, TimeLimit};
-pub use credentials::Credentials;
+pub use credentials::ClientCredentials;
 pub use describe::{BuildView, DiskView, LogView, ReasonView};
 pub use discovery::no_leader;
 pub use facts::{CommandFacts, MemberRow, role_name};
@@ -37,7 +37,7 @@ pub use survey::{GroupDescription, MembershipEntry, NodeDescription, NodeReply, 
 use self::contexts::{KnownCluster, MembersFile};
 use crate::args::PointInTime;
 use crate::error::{CliError, Code, Warning};
-use crate::progress::Progress;
+use crate::progress::CommandProgress;
 
 #[derive(Clone, Debug, Default)]
 pub struct ClusterAccess {
@@ -47,7 +47,7 @@ pub struct ClusterAccess {
     pub members_file: MembersFile,
     /// True if `--expect-cluster` was given.
     pub expects_cluster: bool,
-    pub credentials: Credentials,
+    pub credentials: ClientCredentials,
     /// The cluster id from the context. Nodes of other clusters are rejected.
     pub pin: Option<ClusterPin>,
 }
@@ -100,7 +100,7 @@ pub struct Session {
     resume_hint: RefCell<Option<String>>,
     /// The node that answered most recently. The next call tries it first.
     preferred: RefCell<Option<PeerAddress>>,
-    progress: Progress,
+    progress: CommandProgress,
 }
 
 impl Session {
@@ -129,7 +129,7 @@ impl Session {
             interruption_error: RefCell::new(None),
             resume_hint: RefCell::new(None),
             preferred: RefCell::new(None),
-            progress: Progress::default(),
+            progress: CommandProgress::default(),
         }
     }
 
@@ -199,7 +199,7 @@ impl Session {
         at.map_or(0, |at| at.timestamp(self.cluster_unix_ms()))
     }
 
-    pub fn progress(&self) -> &Progress {
+    pub fn progress(&self) -> &CommandProgress {
         &self.progress
     }
 
@@ -283,7 +283,7 @@ impl Session {
         &self.access
     }
 
-    pub fn credentials(&self) -> &Credentials {
+    pub fn credentials(&self) -> &ClientCredentials {
         &self.access.credentials
     }
 

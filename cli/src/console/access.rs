@@ -14,7 +14,7 @@ use subtle::ConstantTimeEq;
 const SIGN_IN_PATH: &str = "/sign-in/";
 const COOKIE: &str = "elastickv-console=";
 
-pub struct Access {
+pub struct ConsoleAccess {
     random: SharedRandom,
     token: RefCell<String>,
     path: String,
@@ -40,7 +40,7 @@ fn is_same(given: &str, secret: &str) -> bool {
     given.as_bytes().ct_eq(secret.as_bytes()).into()
 }
 
-impl Access {
+impl ConsoleAccess {
     pub fn new(random: SharedRandom) -> Self {
         Self { token: secret(&random).into(), path: secret(&random), cookie: secret(&random), random }
     }

@@ -13,7 +13,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::Console;
 use super::html::empty;
-use super::run::{CommandLine, Run};
+use super::run::{CommandLine, CommandRun};
 use crate::data::hot_keys::reports::{HotKeysReport, LoadView};
 use crate::output::amounts::duration_text;
 use crate::output::notation::Notation;
@@ -29,9 +29,9 @@ const LEVELS: u32 = 7;
 const MIN_PEAK: u64 = 256;
 
 #[derive(Default)]
-pub struct LoadHistory(RefCell<VecDeque<Rc<Run>>>);
+pub struct LoadHistory(RefCell<VecDeque<Rc<CommandRun>>>);
 
-struct Row {
+struct HeatRow {
     title: String,
     detail: String,
     rates: Vec<u64>,
@@ -54,7 +54,7 @@ impl Console<'_> {
 }
 
 impl LoadHistory {
-    pub fn last(&self) -> Option<Rc<Run>> {
+    pub fn last(&self) -> Option<Rc<CommandRun>> {
         self.0.borrow().back().cloned()
     }
 
@@ -94,7 +94,7 @@ fn level(rate: u64, peak: u64) -> u32 {
     peak.checked_div(rate).map_or(0, |ratio| LEVELS.saturating_sub(ratio.max(1).ilog2()).max(1))
 }
 
-impl Row {
+impl HeatRow {
     fn peak(&self) -> u64 {
         self.rates.iter().copied().max().unwrap_or(0)
     }
@@ -121,7 +121,7 @@ fn add(rates: &mut Vec<u64>, columns: usize, column: usize, rate: u64) {
     rates.iter_mut().skip(column).take(1).for_each(|sum| *sum += rate);
 }
 
-fn key_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> Vec<Row> {
+fn key_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> Vec<HeatRow> {
     let mut by_key = BTreeMap::<_, Vec<u64>>::new();
     for (column, report) in reports.iter().enumerate() {
         for key in report.iter().flat_map(|report| &report.keys).filter(|key| rate(key.load) > 0) {
@@ -134,7 +134,7 @@ fn key_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> Ve
         }
     }
     let mut rows =
-        Vec::from_iter(by_key.into_iter().map(|((title, detail), rates)| Row { title, detail, rates }));
+        Vec::from_iter(by_key.into_iter().map(|((title, detail), rates)| HeatRow { title, detail, rates }));
     // A key that is hot now comes before one that was hotter earlier.
     rows.sort_by_key(|row| std::cmp::Reverse((row.rates.last().copied(), row.peak())));
     rows.truncate(KEY_ROWS);
@@ -142,7 +142,7 @@ fn key_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> Ve
 }
 
 /// If there are many busy ranges, neighbors share a row. It shows the busiest of them.
-fn span_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> Vec<Row> {
+fn span_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> Vec<HeatRow> {
     let mut by_start = BTreeMap::<&[u8], (u64, Vec<u64>)>::new();
     for (column, report) in reports.iter().enumerate() {
         for range in report.iter().flat_map(|report| &report.ranges).filter(|range| rate(range.load) > 0) {
@@ -164,7 +164,7 @@ fn span_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> V
             1 => format!("range {id}"),
             count => format!("busiest of {count} ranges"),
         };
-        Some(Row { title, detail, rates: (0..reports.len()).filter_map(busiest).collect() })
+        Some(HeatRow { title, detail, rates: (0..reports.len()).filter_map(busiest).collect() })
     });
     rows.collect()
 }

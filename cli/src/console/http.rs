@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Console;
 use super::access::Decision;
-use super::pages::Parameters;
+use super::pages::FormParameters;
 use super::run::CommandLine;
 
 const MAX_CONNECTIONS: usize = 256;
@@ -41,10 +41,10 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
     ("cross-origin-opener-policy", "same-origin"),
 ];
 
-type Response = http::Response<Full<Bytes>>;
+type ConsoleResponse = http::Response<Full<Bytes>>;
 
-fn reply(status: StatusCode, content_type: &str, body: impl Into<Bytes>) -> Response {
-    let mut response = Response::new(Full::new(body.into()));
+fn reply(status: StatusCode, content_type: &str, body: impl Into<Bytes>) -> ConsoleResponse {
+    let mut response = ConsoleResponse::new(Full::new(body.into()));
     *response.status_mut() = status;
     let security = SECURITY_HEADERS
         .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
@@ -52,16 +52,16 @@ fn reply(status: StatusCode, content_type: &str, body: impl Into<Bytes>) -> Resp
     with_header(response, CONTENT_TYPE, content_type)
 }
 
-fn with_header(mut response: Response, name: HeaderName, value: &str) -> Response {
+fn with_header(mut response: ConsoleResponse, name: HeaderName, value: &str) -> ConsoleResponse {
     response.headers_mut().extend(HeaderValue::from_str(value).ok().map(|value| (name, value)));
     response
 }
 
-fn redirect(location: &str) -> Response {
+fn redirect(location: &str) -> ConsoleResponse {
     with_header(reply(StatusCode::SEE_OTHER, TEXT, ""), LOCATION, location)
 }
 
-fn not_found() -> Response {
+fn not_found() -> ConsoleResponse {
     reply(StatusCode::NOT_FOUND, TEXT, "The console has no such page.\n")
 }
 
@@ -79,7 +79,7 @@ impl Console<'_> {
         connections.for_each_concurrent(MAX_CONNECTIONS, serve).await;
     }
 
-    async fn respond(&self, request: Request<Incoming>) -> Response {
+    async fn respond(&self, request: Request<Incoming>) -> ConsoleResponse {
         let (head, body) = request.into_parts();
         let page = match self.access.decide(&head) {
             Decision::Serve(page) => page,
@@ -94,11 +94,13 @@ impl Console<'_> {
             }
         };
         if head.method == Method::GET {
-            return self.get(page, Parameters::parse(head.uri.query().unwrap_or_default().as_bytes())).await;
+            return self
+                .get(page, FormParameters::parse(head.uri.query().unwrap_or_default().as_bytes()))
+                .await;
         }
         match timeout(READ_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await {
             Ok(Ok(form)) if head.method == Method::POST => {
-                self.post(page, &Parameters::parse(&form.to_bytes()))
+                self.post(page, &FormParameters::parse(&form.to_bytes()))
             }
             _ => reply(
                 StatusCode::BAD_REQUEST,
@@ -108,7 +110,7 @@ impl Console<'_> {
         }
     }
 
-    async fn get(&self, page: &str, parameters: Parameters) -> Response {
+    async fn get(&self, page: &str, parameters: FormParameters) -> ConsoleResponse {
         let ok = |content_type, body: &'static str| reply(StatusCode::OK, content_type, body);
         match page {
             "console.css" => ok("text/css; charset=utf-8", include_str!("assets/console.css")),
@@ -122,7 +124,7 @@ impl Console<'_> {
         }
     }
 
-    async fn evidence(&self) -> Response {
+    async fn evidence(&self) -> ConsoleResponse {
         let run = self.query(CommandLine::new("encryption report")).await;
         let outcome = run.outcome();
         if let Some(markdown) = outcome.and_then(|outcome| outcome.verbatim.clone()) {
@@ -133,7 +135,7 @@ impl Console<'_> {
         reply(StatusCode::BAD_GATEWAY, TEXT, format!("The report is not available: {reason}\n"))
     }
 
-    fn post(&self, page: &str, form: &Parameters) -> Response {
+    fn post(&self, page: &str, form: &FormParameters) -> ConsoleResponse {
         let number = match page {
             "start" => self.start_step(form.get("step"), form.get("reason")),
             "answer" => self.steps.answer(form.get("run"), form.get("answer")),

@@ -1,6 +1,6 @@
 //! `ui`: the web console (ADR 88).
 //!
-//! The console has no access to the cluster of its own. It runs ordinary commands in this process ([`Run`]), and shows
+//! The console has no access to the cluster of its own. It runs ordinary commands in this process ([`CommandRun`]), and shows
 //! their reports as HTML. So each page can name its command, and a step has the checks and the questions of its command.
 //!
 //! `http` accepts requests, and `access` decides who gets an answer. A page in `pages` consists of panels. A script
@@ -21,7 +21,7 @@ use elastickv_sys::random::SystemRandom;
 use futures_util::future::join3;
 use tokio::net::TcpListener;
 
-use self::access::Access;
+use self::access::ConsoleAccess;
 use self::args::ConsoleArgs;
 use self::heat::LoadHistory;
 use self::steps::StepRuns;
@@ -39,7 +39,7 @@ struct Console<'a> {
     allows_changes: bool,
     cluster_name: String,
     port: u16,
-    access: Access,
+    access: ConsoleAccess,
     load: LoadHistory,
     steps: StepRuns,
 }
@@ -68,7 +68,7 @@ async fn serve(runner: CommandRunner<'_>, global: &GlobalArgs, args: &ConsoleArg
         allows_changes: args.allow_changes,
         cluster_name: query_members(runner.session).await?.cluster_name,
         port: listener.local_addr().map_err(cannot_listen)?.port(),
-        access: Access::new(SystemRandom::shared()),
+        access: ConsoleAccess::new(SystemRandom::shared()),
         load: LoadHistory::default(),
         steps: StepRuns::default(),
     };

@@ -28,7 +28,7 @@ pub struct CommandLine {
 }
 
 /// A command that is running or has ended.
-pub struct Run {
+pub struct CommandRun {
     pub line: CommandLine,
     /// `None` if the command was refused.
     invocation: Option<(Cli, Session)>,
@@ -80,7 +80,7 @@ impl fmt::Display for CommandLine {
     }
 }
 
-impl Deref for Run {
+impl Deref for CommandRun {
     type Target = Capture;
 
     fn deref(&self) -> &Capture {
@@ -88,7 +88,7 @@ impl Deref for Run {
     }
 }
 
-impl Run {
+impl CommandRun {
     pub fn report<R: Report>(&self) -> Option<&R> {
         self.outcome()?.report()
     }
@@ -109,13 +109,18 @@ impl Run {
 
 impl Console<'_> {
     /// Runs a command that changes nothing.
-    pub(super) async fn query(&self, line: CommandLine) -> Run {
+    pub(super) async fn query(&self, line: CommandLine) -> CommandRun {
         let run = self.prepare(line, self.global.deadline.or(Some(QUERY_DEADLINE)), false);
         self.execute(&run).await;
         run
     }
 
-    pub(super) fn prepare(&self, line: CommandLine, deadline: Option<Duration>, may_change: bool) -> Run {
+    pub(super) fn prepare(
+        &self,
+        line: CommandLine,
+        deadline: Option<Duration>,
+        may_change: bool,
+    ) -> CommandRun {
         let words = Vec::from_iter([PROGRAM.to_owned()].into_iter().chain(line.words()).map(OsString::from));
         let capture = Rc::<Capture>::default();
         let cli = match Cli::of_line(&words) {
@@ -130,10 +135,10 @@ impl Console<'_> {
             let session = invocation::session(&cli, self.runner.session.access().clone());
             (cli, session)
         });
-        Run { line, invocation, capture }
+        CommandRun { line, invocation, capture }
     }
 
-    pub(super) async fn execute(&self, run: &Run) {
+    pub(super) async fn execute(&self, run: &CommandRun) {
         if let Some((cli, session)) = &run.invocation {
             let ui = Ui::capturing(&cli.global, run.capture.clone());
             Box::pin(dispatch::run(cli, self.runner.settings, session, &ui)).await;

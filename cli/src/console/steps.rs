@@ -8,12 +8,12 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::Notify;
 
 use super::Console;
-use super::run::{CommandLine, Run};
+use super::run::{CommandLine, CommandRun};
 
 const MAX_RUNNING: usize = 8;
 const MAX_KEPT: usize = 50;
 
-pub struct Step {
+pub struct GuidedStep {
     pub id: &'static str,
     pub title: &'static str,
     pub summary: &'static str,
@@ -22,11 +22,16 @@ pub struct Step {
     pub check: Option<&'static str>,
 }
 
-const fn step(id: &'static str, title: &'static str, command: &'static str, summary: &'static str) -> Step {
-    Step { id, title, summary, command, check: None }
+const fn step(
+    id: &'static str,
+    title: &'static str,
+    command: &'static str,
+    summary: &'static str,
+) -> GuidedStep {
+    GuidedStep { id, title, summary, command, check: None }
 }
 
-impl Step {
+impl GuidedStep {
     const fn checked(self, command: &'static str) -> Self {
         Self { check: Some(command), ..self }
     }
@@ -40,7 +45,7 @@ const CHECK_STORAGE: &str = "encryption check storage-envelope";
 const CHECK_ROTATION: &str = "encryption check rotate-dek --purpose storage";
 
 /// This step changes nothing, so a read-only console can run it.
-pub const COUNT: Step = step(
+pub const COUNT: GuidedStep = step(
     "count",
     "Count the values",
     "encryption status --verify",
@@ -48,7 +53,7 @@ pub const COUNT: Step = step(
 );
 
 #[rustfmt::skip]
-pub const STEPS: &[Step] = &[
+pub const STEPS: &[GuidedStep] = &[
     step("enable", "Encrypt the cluster", "encryption enable",
         "Encrypts new values, new log entries and all older data.").checked(CHECK_STORAGE),
     step("replace", "Replace the DEKs", "encryption replace-deks",
@@ -73,9 +78,9 @@ pub const STEPS: &[Step] = &[
 
 pub struct StepRun {
     pub number: usize,
-    pub step: &'static Step,
+    pub step: &'static GuidedStep,
     pub started_ms: u64,
-    pub run: Run,
+    pub run: CommandRun,
 }
 
 #[derive(Default)]
@@ -117,7 +122,7 @@ impl Console<'_> {
     /// Returns the number of the run. If the step is already running, for example after a double click, it is not started
     /// again.
     pub(super) fn start_step(&self, id: &str, reason: &str) -> Result<usize, &'static str> {
-        let step = Step::find(id).ok_or("The console does not know this step.")?;
+        let step = GuidedStep::find(id).ok_or("The console does not know this step.")?;
         if !self.allows_changes && step.id != COUNT.id {
             return Err("The console is read-only. Start it again with --allow-changes.");
         }

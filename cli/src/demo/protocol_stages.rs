@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::demonstration::DemoRun;
 use super::sandbox::{ensure, stage_error};
-use crate::data::redis::connection::{Reply, Server};
+use crate::data::redis::connection::{RedisEndpoint, RespReply};
 use crate::error::CliError;
 
 const KEY: &str = "greeting";
@@ -21,7 +21,7 @@ impl DemoRun<'_> {
         let (first, second) = (self.node(0)?.redis_address, self.node(1)?.redis_address);
         call(first, &[b"SET", KEY.as_bytes(), VALUE.as_bytes()]).await?;
         let value = call(second, &[b"GET", KEY.as_bytes()]).await?;
-        ensure(matches!(value, Reply::String(value) if value == VALUE.as_bytes()), || {
+        ensure(matches!(value, RespReply::String(value) if value == VALUE.as_bytes()), || {
             format!("GET has not returned {VALUE:?}")
         })?;
         Ok(format!("SET on n1, GET on n2; try redis-cli -p {} get {KEY}", first.port()))
@@ -91,8 +91,8 @@ async fn request(address: SocketAddr, line: &str, headers: &str, body: &str) -> 
     Ok(response)
 }
 
-async fn call(address: SocketAddr, words: &[&[u8]]) -> Result<Reply, CliError> {
-    let server = Server {
+async fn call(address: SocketAddr, words: &[&[u8]]) -> Result<RespReply, CliError> {
+    let server = RedisEndpoint {
         address: address.to_string().parse().map_err(|_| stage_error("invalid Redis address"))?,
         dialer: None,
         login: Vec::new(),

@@ -43,7 +43,7 @@ impl MemberProgressBar {
 
 /// What a command is waiting for.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct CommandProgress {
     text: RefCell<String>,
     bars: RefCell<Vec<MemberProgressBar>>,
     hidden: Cell<bool>,
@@ -51,12 +51,12 @@ pub struct Progress {
     drawing: RefCell<Option<Drawing>>,
 }
 
-impl Progress {
+impl CommandProgress {
     pub fn say(&self, text: impl Into<String>) {
         self.show(text, Vec::new());
     }
 
-    /// Like [`Progress::say`], with a progress bar for each member.
+    /// Like [`CommandProgress::say`], with a progress bar for each member.
     pub fn show(&self, text: impl Into<String>, bars: Vec<MemberProgressBar>) {
         *self.text.borrow_mut() = text.into();
         *self.bars.borrow_mut() = bars;
@@ -86,7 +86,7 @@ impl Progress {
 
 #[derive(Debug)]
 pub struct ProgressDisplay<'a> {
-    progress: &'a Progress,
+    progress: &'a CommandProgress,
     /// `Auto` selects the animated line. The caller has already checked that there is a terminal.
     style: ProgressStyle,
     ascii: bool,
@@ -95,7 +95,7 @@ pub struct ProgressDisplay<'a> {
 }
 
 impl<'a> ProgressDisplay<'a> {
-    pub fn new(progress: &'a Progress, style: ProgressStyle, ascii: bool) -> Self {
+    pub fn new(progress: &'a CommandProgress, style: ProgressStyle, ascii: bool) -> Self {
         Self { progress, style, ascii, last: None }
     }
 
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn prints_a_plain_line_every_ten_seconds() {
-        let progress = Progress::default();
+        let progress = CommandProgress::default();
         let mut display = ProgressDisplay::new(&progress, ProgressStyle::Plain, true);
         let printed = (20..=450).filter(|tenth| {
             progress.say(format!("{tenth} pairs so far"));

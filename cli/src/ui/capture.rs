@@ -17,11 +17,11 @@ const ANSWER_TIME: Duration = Duration::from_secs(600);
 #[derive(Default, Debug)]
 pub struct Capture {
     question: RefCell<Option<(String, oneshot::Sender<String>)>>,
-    outcome: OnceCell<Outcome>,
+    outcome: OnceCell<CapturedResult>,
 }
 
 #[derive(Default, Debug)]
-pub struct Outcome {
+pub struct CapturedResult {
     report: Option<Box<dyn Any>>,
     pub table: Table,
     /// What the command prints instead of the table, if it has such a form.
@@ -30,7 +30,7 @@ pub struct Outcome {
     pub warnings: Vec<Warning>,
 }
 
-impl Outcome {
+impl CapturedResult {
     /// `None` if the command has failed without a report.
     pub fn report<R: Report>(&self) -> Option<&R> {
         self.report.as_ref()?.downcast_ref()
@@ -39,7 +39,7 @@ impl Outcome {
 
 impl Capture {
     /// `None` while the command runs.
-    pub fn outcome(&self) -> Option<&Outcome> {
+    pub fn outcome(&self) -> Option<&CapturedResult> {
         self.outcome.get()
     }
 
@@ -55,7 +55,7 @@ impl Capture {
     }
 
     pub fn refuse(&self, error: CliError) {
-        self.outcome.get_or_init(|| Outcome { error: Some(error), ..Outcome::default() });
+        self.outcome.get_or_init(|| CapturedResult { error: Some(error), ..CapturedResult::default() });
     }
 
     pub(super) async fn ask(&self, question: &str) -> Option<String> {
@@ -67,10 +67,10 @@ impl Capture {
     }
 
     pub(super) fn finish<R: Report>(&self, finished: FinishedCommand<R>) -> ExitStatus {
-        let mut outcome = Outcome {
+        let mut outcome = CapturedResult {
             error: finished.error().cloned(),
             warnings: finished.facts.warnings,
-            ..Outcome::default()
+            ..CapturedResult::default()
         };
         if let Ok(output) = finished.result {
             outcome.warnings.retain(|warning| !output.report.tells(warning));

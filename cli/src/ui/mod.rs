@@ -24,7 +24,7 @@ use crate::output::layout::ColumnSelection;
 use crate::output::{Query, Theme, Tone, failure, human};
 use crate::report::{FinishedCommand, Report, envelope};
 
-pub use capture::{Capture, Outcome};
+pub use capture::{Capture, CapturedResult};
 
 const MIN_WIDTH: usize = 20;
 

@@ -18,7 +18,7 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 pub const CLUSTER_ID: [u8; 16] = [7; 16];
 
-type Reply<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 /// How the node responds to requests for an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -152,13 +152,13 @@ impl FakeService {
     }
 }
 
-fn unused<T>() -> Reply<T> {
+fn unused<T>() -> RpcResult<T> {
     Err(Status::unimplemented("no test uses this RPC"))
 }
 
 #[tonic::async_trait]
 impl Cluster for FakeService {
-    async fn describe(&self, _: Request<v1::DescribeRequest>) -> Reply<v1::DescribeResponse> {
+    async fn describe(&self, _: Request<v1::DescribeRequest>) -> RpcResult<v1::DescribeResponse> {
         let address = self.address.clone();
         let member = v1::Member { name: "n1".into(), address, voter: true, ..Default::default() };
         let group = v1::Group {
@@ -181,38 +181,44 @@ impl Cluster for FakeService {
         }))
     }
 
-    async fn digest(&self, _: Request<v1::DigestRequest>) -> Reply<v1::DigestResponse> {
+    async fn digest(&self, _: Request<v1::DigestRequest>) -> RpcResult<v1::DigestResponse> {
         unused()
     }
 
-    async fn snapshot(&self, _: Request<v1::SnapshotRequest>) -> Reply<v1::SnapshotResponse> {
+    async fn snapshot(&self, _: Request<v1::SnapshotRequest>) -> RpcResult<v1::SnapshotResponse> {
         unused()
     }
 
-    async fn drain(&self, _: Request<v1::DrainRequest>) -> Reply<v1::DrainResponse> {
+    async fn drain(&self, _: Request<v1::DrainRequest>) -> RpcResult<v1::DrainResponse> {
         unused()
     }
 
-    async fn undrain(&self, _: Request<v1::UndrainRequest>) -> Reply<v1::UndrainResponse> {
+    async fn undrain(&self, _: Request<v1::UndrainRequest>) -> RpcResult<v1::UndrainResponse> {
         unused()
     }
 
-    async fn raise_version(&self, _: Request<v1::RaiseVersionRequest>) -> Reply<v1::RaiseVersionResponse> {
+    async fn raise_version(
+        &self,
+        _: Request<v1::RaiseVersionRequest>,
+    ) -> RpcResult<v1::RaiseVersionResponse> {
         unused()
     }
 
-    async fn set_log_level(&self, _: Request<v1::SetLogLevelRequest>) -> Reply<v1::SetLogLevelResponse> {
+    async fn set_log_level(&self, _: Request<v1::SetLogLevelRequest>) -> RpcResult<v1::SetLogLevelResponse> {
         unused()
     }
 
-    async fn inspect(&self, _: Request<v1::InspectRequest>) -> Reply<v1::InspectResponse> {
+    async fn inspect(&self, _: Request<v1::InspectRequest>) -> RpcResult<v1::InspectResponse> {
         unused()
     }
 }
 
 #[tonic::async_trait]
 impl Encryption for FakeService {
-    async fn status(&self, _: Request<v1::EncryptionStatusRequest>) -> Reply<v1::EncryptionStatusResponse> {
+    async fn status(
+        &self,
+        _: Request<v1::EncryptionStatusRequest>,
+    ) -> RpcResult<v1::EncryptionStatusResponse> {
         let facts = v1::MemberFacts {
             node_name: "n1".into(),
             encryption_enabled: true,
@@ -222,13 +228,13 @@ impl Encryption for FakeService {
         Ok(Response::new(v1::EncryptionStatusResponse { facts: Some(facts), ..Default::default() }))
     }
 
-    async fn check(&self, _: Request<v1::CheckRequest>) -> Reply<v1::CheckResponse> {
+    async fn check(&self, _: Request<v1::CheckRequest>) -> RpcResult<v1::CheckResponse> {
         let mut state = self.state.lock().unwrap();
         state.checks += 1;
         Ok(Response::new(v1::CheckResponse { judgement: Some(state.judgement.clone()) }))
     }
 
-    async fn list_keys(&self, _: Request<v1::ListKeysRequest>) -> Reply<v1::ListKeysResponse> {
+    async fn list_keys(&self, _: Request<v1::ListKeysRequest>) -> RpcResult<v1::ListKeysResponse> {
         let state: i32 = v1::KeyState::Retiring.into();
         let key = |key_id| v1::EncryptionKey { key_id, state, ..Default::default() };
         let keys = vec![key(0x1111_1111), key(0x1122_2222)];
@@ -238,7 +244,7 @@ impl Encryption for FakeService {
     async fn history(
         &self,
         request: Request<v1::EncryptionHistoryRequest>,
-    ) -> Reply<v1::EncryptionHistoryResponse> {
+    ) -> RpcResult<v1::EncryptionHistoryResponse> {
         // There are fifty operations, and a page contains at most seven.
         let request = request.into_inner();
         let newest = if request.before_index == 0 { 50 } else { request.before_index - 1 };
@@ -252,12 +258,12 @@ impl Encryption for FakeService {
         }))
     }
 
-    async fn rewrap(&self, request: Request<v1::RewrapRequest>) -> Reply<v1::RewrapResponse> {
+    async fn rewrap(&self, request: Request<v1::RewrapRequest>) -> RpcResult<v1::RewrapResponse> {
         let operation = self.begin("rewrap", &request.into_inner().operation_id)?;
         Ok(Response::new(v1::RewrapResponse { operation }))
     }
 
-    async fn retire(&self, request: Request<v1::RetireRequest>) -> Reply<v1::RetireResponse> {
+    async fn retire(&self, request: Request<v1::RetireRequest>) -> RpcResult<v1::RetireResponse> {
         let operation = self.begin("retire", &request.into_inner().operation_id)?;
         Ok(Response::new(v1::RetireResponse { operation }))
     }
@@ -265,13 +271,16 @@ impl Encryption for FakeService {
     async fn get_operation(
         &self,
         request: Request<v1::GetOperationRequest>,
-    ) -> Reply<v1::GetOperationResponse> {
+    ) -> RpcResult<v1::GetOperationResponse> {
         let known = self.state.lock().unwrap().operations.get(&*request.into_inner().operation_id).cloned();
         let operation = known.ok_or_else(|| refusal("UnknownOperation"))?;
         Ok(Response::new(v1::GetOperationResponse { operation: Some(operation), applied_index: 50 }))
     }
 
-    async fn sidecar_state(&self, _: Request<v1::SidecarStateRequest>) -> Reply<v1::SidecarStateResponse> {
+    async fn sidecar_state(
+        &self,
+        _: Request<v1::SidecarStateRequest>,
+    ) -> RpcResult<v1::SidecarStateResponse> {
         unused()
     }
 
@@ -280,7 +289,7 @@ impl Encryption for FakeService {
     async fn watch_operation(
         &self,
         request: Request<v1::WatchOperationRequest>,
-    ) -> Reply<Self::WatchOperationStream> {
+    ) -> RpcResult<Self::WatchOperationStream> {
         let id = request.into_inner().operation_id;
         let mut state = self.state.lock().unwrap();
         state.watches += 1;
@@ -306,57 +315,66 @@ impl Encryption for FakeService {
 
 #[tonic::async_trait]
 impl Backup for FakeService {
-    async fn list_backups(&self, _: Request<v1::ListBackupsRequest>) -> Reply<v1::KnownBackups> {
+    async fn list_backups(&self, _: Request<v1::ListBackupsRequest>) -> RpcResult<v1::KnownBackups> {
         Ok(Response::new(v1::KnownBackups::default()))
     }
 
-    async fn create_backup(&self, _: Request<v1::CreateBackupRequest>) -> Reply<v1::StartedJob> {
+    async fn create_backup(&self, _: Request<v1::CreateBackupRequest>) -> RpcResult<v1::StartedJob> {
         unused()
     }
 
-    async fn restore(&self, _: Request<v1::RestoreRequest>) -> Reply<v1::StartedJob> {
+    async fn restore(&self, _: Request<v1::RestoreRequest>) -> RpcResult<v1::StartedJob> {
         unused()
     }
 
-    async fn follow_job(&self, _: Request<v1::FollowJobRequest>) -> Reply<v1::FollowJobResponse> {
+    async fn follow_job(&self, _: Request<v1::FollowJobRequest>) -> RpcResult<v1::FollowJobResponse> {
         unused()
     }
 
-    async fn cancel_restore(&self, _: Request<v1::CancelRestoreRequest>) -> Reply<v1::CancelRestoreResponse> {
+    async fn cancel_restore(
+        &self,
+        _: Request<v1::CancelRestoreRequest>,
+    ) -> RpcResult<v1::CancelRestoreResponse> {
         unused()
     }
 
     async fn schedule_backups(
         &self,
         _: Request<v1::ScheduleBackupsRequest>,
-    ) -> Reply<v1::ScheduleBackupsResponse> {
+    ) -> RpcResult<v1::ScheduleBackupsResponse> {
         unused()
     }
 
-    async fn digest_values(&self, _: Request<v1::DigestValuesRequest>) -> Reply<v1::DigestValuesResponse> {
+    async fn digest_values(
+        &self,
+        _: Request<v1::DigestValuesRequest>,
+    ) -> RpcResult<v1::DigestValuesResponse> {
         unused()
     }
 }
 
 #[tonic::async_trait]
 impl EncryptionAdmin for FakeService {
-    async fn get_capability(&self, _: Request<wire::Empty>) -> Reply<wire::CapabilityReport> {
+    async fn get_capability(&self, _: Request<wire::Empty>) -> RpcResult<wire::CapabilityReport> {
         unused()
     }
 
-    async fn get_sidecar_state(&self, _: Request<wire::Empty>) -> Reply<wire::SidecarStateReport> {
+    async fn get_sidecar_state(&self, _: Request<wire::Empty>) -> RpcResult<wire::SidecarStateReport> {
         unused()
     }
 
     async fn bootstrap_encryption(
         &self,
         request: Request<wire::BootstrapEncryptionRequest>,
-    ) -> Reply<wire::BootstrapEncryptionResponse> {
+    ) -> RpcResult<wire::BootstrapEncryptionResponse> {
         let operation = self.begin("bootstrap", &request.into_inner().operation_id)?;
         Ok(Response::new(wire::BootstrapEncryptionResponse { operation, ..Default::default() }))
     }
 
-    async fn rotate_dek(&self, request: Request<wire::RotateDekRequest>) -> Reply<wire::RotateDekResponse> {
+    async fn rotate_dek(
+        &self,
+        request: Request<wire::RotateDekRequest>,
+    ) -> RpcResult<wire::RotateDekResponse> {
         let request = request.into_inner();
         let name = if request.purpose() == wire::DekPurpose::Raft { "rotate raft" } else { "rotate storage" };
         let operation = self.begin(name, &request.operation_id)?;
@@ -366,7 +384,7 @@ impl EncryptionAdmin for FakeService {
     async fn register_encryption_writer(
         &self,
         request: Request<wire::RegisterEncryptionWriterRequest>,
-    ) -> Reply<wire::RegisterEncryptionWriterResponse> {
+    ) -> RpcResult<wire::RegisterEncryptionWriterResponse> {
         let request = request.into_inner();
         let row = |writer: &wire::WriterRegistryEntry| wire::RegisteredWriter {
             dek_id: request.dek_id,
@@ -381,14 +399,14 @@ impl EncryptionAdmin for FakeService {
     async fn resync_sidecar(
         &self,
         _: Request<wire::ResyncSidecarRequest>,
-    ) -> Reply<wire::ResyncSidecarResponse> {
+    ) -> RpcResult<wire::ResyncSidecarResponse> {
         unused()
     }
 
     async fn enable_storage_envelope(
         &self,
         request: Request<wire::EnableStorageEnvelopeRequest>,
-    ) -> Reply<wire::EnableStorageEnvelopeResponse> {
+    ) -> RpcResult<wire::EnableStorageEnvelopeResponse> {
         let request = request.into_inner();
         if *request.expected_cluster_id != CLUSTER_ID {
             return Err(refusal("ForeignCluster"));
@@ -400,7 +418,7 @@ impl EncryptionAdmin for FakeService {
     async fn enable_raft_envelope(
         &self,
         request: Request<wire::EnableRaftEnvelopeRequest>,
-    ) -> Reply<wire::EnableRaftEnvelopeResponse> {
+    ) -> RpcResult<wire::EnableRaftEnvelopeResponse> {
         let operation = self.begin("enable raft", &request.into_inner().operation_id)?;
         Ok(Response::new(wire::EnableRaftEnvelopeResponse { operation, ..Default::default() }))
     }

@@ -10,7 +10,7 @@ use elastickv_types::{Span, SpanSet};
 use self::args::RecoverArgs;
 use self::reports::RecoverReport;
 use crate::backup::reports::RestoreReport;
-use crate::backup::{Job, Target, restore};
+use crate::backup::{BackupTarget, LeaderJob, restore};
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, rpc};
 use crate::error::{CliError, Code};
 use crate::report::CommandOutput;
@@ -23,7 +23,7 @@ const UNFINISHED: &str = "the recovery may be partly done; no further data is lo
 const AGAIN: &str = "correct the cause, and run the same command again";
 
 pub async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> CommandResult<RecoverReport> {
-    let backup = args.backup.as_deref().map(Target::parse).transpose()?;
+    let backup = args.backup.as_deref().map(BackupTarget::parse).transpose()?;
     let survey = query_members(session).await?;
     let expected = args.expect.expect_cluster.as_deref();
     session.expect_cluster(&survey, expected)?;
@@ -43,7 +43,7 @@ pub async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> CommandResul
     }
     session.progress().clear();
     ui.preview(&report);
-    let consequences = report.consequences(backup.as_ref().map(Target::to_string));
+    let consequences = report.consequences(backup.as_ref().map(BackupTarget::to_string));
     let cluster_name = &survey.cluster_name;
     confirm(
         session,
@@ -83,7 +83,7 @@ async fn recover(
     survey: &Survey,
     request: v1::RecoverRequest,
     plan: &v1::RecoverResponse,
-    backup: Option<Target>,
+    backup: Option<BackupTarget>,
 ) -> Result<Option<RestoreReport>, CliError> {
     session.progress().say("recovering");
     let unfinished = |error: CliError| error.state(UNFINISHED).hint(AGAIN);
@@ -107,7 +107,8 @@ async fn recover(
         let what = restore::describe(scope.as_ref());
         let restore =
             v1::RestoreRequest { target: Some(target.to_wire()), scope, ..v1::RestoreRequest::default() };
-        let restored = restore::perform(&Job::reading(session, &survey, Some(&target))?, restore).await?;
+        let restored =
+            restore::perform(&LeaderJob::reading(session, &survey, Some(&target))?, restore).await?;
         // The restored ranges may contain the secret for names, and the schedule needs a new full copy.
         call(session, &survey, &request).await?;
         Ok(Some(RestoreReport::of(&target.to_string(), &what, &restored)))

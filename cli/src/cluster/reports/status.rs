@@ -215,7 +215,7 @@ impl StatusReport {
         self.members.iter().all(|member| member.build.as_ref().is_some_and(supports_next)).then_some(next)
     }
 
-    fn grid(&self) -> Grid<Replica<'_>> {
+    fn grid(&self) -> Grid<ControlReplica<'_>> {
         Grid::of(self.members.iter().map(control_replica))
             .left("NODE", Always, |(member, _)| &member.name)
             .left("ADDRESS", IfRoom(4), |(member, _)| &member.address)
@@ -254,13 +254,13 @@ pub fn heading(name: &str, leader: Option<&str>, quorum: bool, details: &str, ti
 }
 
 /// A member and its status in the control group. The status is `None` if the member did not answer.
-type Replica<'a> = (&'a MemberView, Option<&'a GroupView>);
+type ControlReplica<'a> = (&'a MemberView, Option<&'a GroupView>);
 
-fn control_replica(member: &MemberView) -> Replica<'_> {
+fn control_replica(member: &MemberView) -> ControlReplica<'_> {
     (member, member.groups.iter().find(|group| group.group_id.0 == GroupId::CONTROL.get()))
 }
 
-fn role_cell((member, group): Replica<'_>) -> Cell {
+fn role_cell((member, group): ControlReplica<'_>) -> Cell {
     match group.map(|group| group.role) {
         Some("leader") => Cell::new(Tone::Good, "leader"),
         Some("candidate") => Cell::new(Tone::Warn, "candidate"),

@@ -2,15 +2,15 @@
 
 use maud::{Markup, html};
 
-use super::{OFTEN, Page, Panel, Problems, View, panel};
+use super::{ConsolePage, OFTEN, Panel, Problems, View, panel};
 use crate::backup::reports::BackupsReport;
 use crate::console::html::{self, tile};
 use crate::output::amounts::counted;
 use crate::output::{Cell, Tone};
 use crate::report::Report;
 
-pub fn page() -> Page {
-    Page::new("backups", "Backups", [panel!("backups", "", OFTEN, backups)])
+pub fn page() -> ConsolePage {
+    ConsolePage::new("backups", "Backups", [panel!("backups", "", OFTEN, backups)])
 }
 
 pub fn age_tile(report: &BackupsReport) -> Markup {

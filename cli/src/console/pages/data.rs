@@ -5,7 +5,7 @@
 use elastickv_types::Span;
 use maud::{Markup, html};
 
-use super::{OFTEN, Page, Panel, Parameters, Problems, View, panel};
+use super::{ConsolePage, FormParameters, OFTEN, Panel, Problems, View, panel};
 use crate::console::html::{self, empty, tabs, url};
 use crate::console::run::CommandLine;
 use crate::data::dynamodb::reports::DynamodbTablesReport;
@@ -22,7 +22,7 @@ const VERSIONS: usize = 10;
 const BROWSERS: [(&str, &str); 5] =
     [("Keys", ""), ("Redis", "redis"), ("Tables", "dynamodb"), ("Queues", "sqs"), ("Buckets", "s3")];
 
-pub fn page(parameters: &Parameters) -> Option<Page> {
+pub fn page(parameters: &FormParameters) -> Option<ConsolePage> {
     let [protocol, container, key] = ["protocol", "in", "key"].map(|name| parameters.get(name));
     let (title, _) = BROWSERS.into_iter().find(|(_, name)| *name == protocol)?;
     let shows_value = !parameters.get("show").is_empty();
@@ -59,7 +59,7 @@ pub fn page(parameters: &Parameters) -> Option<Page> {
             }
         }
     };
-    Some(Page { head, ..Page::new("data", "Data", [panel]) })
+    Some(ConsolePage { head, ..ConsolePage::new("data", "Data", [panel]) })
 }
 
 impl View<'_> {

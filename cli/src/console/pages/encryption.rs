@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use futures_util::future::{join, join_all};
 use maud::{Markup, html};
 
-use super::{LIVE, OFTEN, Page, Panel, Problems, RARELY, View, panel};
+use super::{ConsolePage, LIVE, OFTEN, Panel, Problems, RARELY, View, panel};
 use crate::backup::reports::BackupsReport;
 use crate::console::html::{self, badge, empty, tone_class, url};
 use crate::console::run::CommandLine;
-use crate::console::steps::{COUNT, STEPS, Step};
+use crate::console::steps::{COUNT, GuidedStep, STEPS};
 use crate::encryption::reports::{
     EncryptionStatusReport, EvidenceReport, FULLY_ENCRYPTED, JobReport, KeyView, KeysReport,
     NEW_DATA_ENCRYPTED, SimulationReport, VISIBLE, Verification,
@@ -22,7 +22,7 @@ use crate::output::{Block, Cell, Grid, Table, Tone};
 const TIMELINE_KEYS: usize = 10;
 const STATUS: &str = "encryption status";
 
-pub fn page() -> Page {
+pub fn page() -> ConsolePage {
     let panels = [
         panel!("stage", "", OFTEN, stage),
         panel!("rewrite", "Rewrite", LIVE, rewrite),
@@ -34,7 +34,7 @@ pub fn page() -> Page {
         panel!("members", "Members and nonce budgets", OFTEN, members),
         panel!("steps", "Steps", OFTEN, steps),
     ];
-    Page::new("encryption", "Encryption", panels)
+    ConsolePage::new("encryption", "Encryption", panels)
 }
 
 /// The stage, and what a stolen disk would reveal.
@@ -69,8 +69,8 @@ fn is_replaced(key: &KeyView) -> bool {
     matches!(key.state.as_str(), "retiring" | "closed")
 }
 
-fn next_step(status: &EncryptionStatusReport) -> Option<&'static Step> {
-    Step::find(match status.stage.as_deref()? {
+fn next_step(status: &EncryptionStatusReport) -> Option<&'static GuidedStep> {
+    GuidedStep::find(match status.stage.as_deref()? {
         FULLY_ENCRYPTED if status.keys.iter().any(|standing| is_replaced(&standing.key)) => "retire",
         FULLY_ENCRYPTED => "replace",
         // A rewrite that has begun has its own steps.
@@ -81,7 +81,7 @@ fn next_step(status: &EncryptionStatusReport) -> Option<&'static Step> {
     })
 }
 
-fn step_url(step: &Step) -> String {
+fn step_url(step: &GuidedStep) -> String {
     url("step", &[("step", step.id)])
 }
 
@@ -140,7 +140,7 @@ async fn rewrite(view: &View<'_>) -> Markup {
     html! {
         p.line {
             (badge(tone, job.state)) " " span.dim { "started " (html::time(&job.begun_at)) " by " (job.actor) } " "
-            @for step in steps.iter().filter_map(|id| Step::find(id)) { a href=(step_url(step)) { (step.title) "…" } " " }
+            @for step in steps.iter().filter_map(|id| GuidedStep::find(id)) { a href=(step_url(step)) { (step.title) "…" } " " }
         }
         (html::progress_bars(job.bars()))
     }
@@ -312,8 +312,11 @@ fn kek_verdict(status: &EncryptionStatusReport, backups: &BackupsReport) -> (Cel
 
 async fn preflight(view: &View<'_>) -> Markup {
     let status = view.console.query(STATUS.into()).await;
-    let step =
-        status.report().and_then(next_step).filter(|step| step.check.is_some()).or(Step::find("replace"));
+    let step = status
+        .report()
+        .and_then(next_step)
+        .filter(|step| step.check.is_some())
+        .or(GuidedStep::find("replace"));
     let Some((step, check)) = step.and_then(|step| Some((step, step.check?))) else { return html! {} };
     html! { p.line.dim { "For the step: " (step.title) } (view.table(check, Problems::InReport).await) }
 }

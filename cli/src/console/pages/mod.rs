@@ -16,7 +16,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use maud::{DOCTYPE, Markup, html};
 use tokio::time::timeout;
 
-use super::run::{CommandLine, Run};
+use super::run::{CommandLine, CommandRun};
 use super::{Console, html};
 use crate::output::Tone;
 use crate::output::amounts::{time_of_day, utc};
@@ -38,9 +38,9 @@ const SECTIONS: [(&str, &str); 6] = [
 ];
 
 /// The parameters of a URL or of a form.
-pub struct Parameters(HashMap<String, String>);
+pub struct FormParameters(HashMap<String, String>);
 
-struct Page {
+struct ConsolePage {
     title: String,
     /// The entry of the navigation.
     section: &'static str,
@@ -70,8 +70,8 @@ use panel;
 /// What a panel has while it is drawn.
 struct View<'a> {
     console: &'a Console<'a>,
-    parameters: &'a Parameters,
-    runs: RefCell<Vec<(Rc<Run>, Problems)>>,
+    parameters: &'a FormParameters,
+    runs: RefCell<Vec<(Rc<CommandRun>, Problems)>>,
     /// When this text changes, the script loads all other panels at once.
     state: RefCell<String>,
 }
@@ -83,7 +83,7 @@ enum Problems {
     InReport,
 }
 
-impl Parameters {
+impl FormParameters {
     pub fn parse(text: &[u8]) -> Self {
         Self(form_urlencoded::parse(text).into_owned().collect())
     }
@@ -94,7 +94,7 @@ impl Parameters {
     }
 }
 
-impl Page {
+impl ConsolePage {
     fn new(section: &'static str, title: impl Into<String>, panels: impl Into<Vec<Panel>>) -> Self {
         Self { title: title.into(), section, head: html! {}, panels: panels.into() }
     }
@@ -107,11 +107,11 @@ impl From<&'static str> for CommandLine {
 }
 
 impl View<'_> {
-    async fn run(&self, line: impl Into<CommandLine>, problems: Problems) -> Rc<Run> {
+    async fn run(&self, line: impl Into<CommandLine>, problems: Problems) -> Rc<CommandRun> {
         self.cite(Rc::new(self.console.query(line.into()).await), problems)
     }
 
-    fn cite(&self, run: Rc<Run>, problems: Problems) -> Rc<Run> {
+    fn cite(&self, run: Rc<CommandRun>, problems: Problems) -> Rc<CommandRun> {
         self.runs.borrow_mut().push((run.clone(), problems));
         run
     }
@@ -127,7 +127,7 @@ impl View<'_> {
     }
 }
 
-fn problems(run: &Run, problems: Problems, cli: &str) -> Markup {
+fn problems(run: &CommandRun, problems: Problems, cli: &str) -> Markup {
     let Some(outcome) = run.outcome() else { return html! {} };
     let is_shown = problems == Problems::Shown || outcome.table.blocks.is_empty();
     html! {
@@ -148,7 +148,7 @@ async fn users(view: &View<'_>) -> Markup {
 
 impl Console<'_> {
     /// The whole page, or only one panel if the parameter `panel` names it.
-    pub(super) async fn render(&self, name: &str, parameters: &Parameters) -> Option<Markup> {
+    pub(super) async fn render(&self, name: &str, parameters: &FormParameters) -> Option<Markup> {
         let page = match name {
             "" => overview::page(),
             "encryption" => encryption::page(),
@@ -156,7 +156,9 @@ impl Console<'_> {
             "run" => steps::run_page(self, parameters)?,
             "ranges" => ranges::page(parameters),
             "data" => data::page(parameters)?,
-            "users" => Page::new("users", "Users", [panel!("users", "Users and their grants", None, users)]),
+            "users" => {
+                ConsolePage::new("users", "Users", [panel!("users", "Users and their grants", None, users)])
+            }
             "backups" => backups::page(),
             _ => return None,
         };
@@ -171,7 +173,7 @@ impl Console<'_> {
         Some(self.layout(&page, join_all(page.panels.iter().map(first_load)).await))
     }
 
-    async fn draw(&self, panel: &Panel, parameters: &Parameters) -> Markup {
+    async fn draw(&self, panel: &Panel, parameters: &FormParameters) -> Markup {
         let view = View { console: self, parameters, runs: RefCell::default(), state: RefCell::default() };
         let body = (panel.draw)(&view).await;
         let (mut runs, now) = (view.runs.take(), utc(self.unix_ms()));
@@ -192,7 +194,7 @@ impl Console<'_> {
         }
     }
 
-    fn layout(&self, page: &Page, panels: Vec<Markup>) -> Markup {
+    fn layout(&self, page: &ConsolePage, panels: Vec<Markup>) -> Markup {
         html! {
             (DOCTYPE)
             html lang="en" {

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::{LIVE, OFTEN, Page, Panel, Problems, RARELY, View, backups, encryption, panel};
+use super::{ConsolePage, LIVE, OFTEN, Panel, Problems, RARELY, View, backups, encryption, panel};
 use crate::backup::reports::BackupsReport;
 use crate::cluster::placement::reports::GroupPlacementView;
 use crate::cluster::reports::StatusReport;
@@ -13,13 +13,13 @@ use crate::encryption::reports::EncryptionStatusReport;
 use crate::output::amounts::counted;
 use crate::output::{Cell, Table, Tone};
 
-pub fn page() -> Page {
+pub fn page() -> ConsolePage {
     let panels = [
         panel!("cluster", "", LIVE, cluster),
         panel!("protection", "", OFTEN, protection),
         panel!("findings", "Findings", RARELY, findings),
     ];
-    Page::new("", "Overview", panels)
+    ConsolePage::new("", "Overview", panels)
 }
 
 fn has_majority(status: &StatusReport) -> bool {

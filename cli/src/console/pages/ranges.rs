@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::{LIVE, OFTEN, Page, Panel, Parameters, Problems, View, panel};
+use super::{ConsolePage, FormParameters, LIVE, OFTEN, Panel, Problems, View, panel};
 use crate::cluster::placement::reports::GroupPlacementView;
 use crate::cluster::range::reports::RangeListReport;
 use crate::cluster::reports::StatusReport;
@@ -15,7 +15,7 @@ use crate::report::Report;
 
 const PAGE_RANGES: usize = 50;
 
-pub fn page(parameters: &Parameters) -> Page {
+pub fn page(parameters: &FormParameters) -> ConsolePage {
     let panels = [
         panel!("heat", "Load over time", LIVE, heat_map),
         panel!("hot", "Hot keys", LIVE, hot_keys),
@@ -25,7 +25,7 @@ pub fn page(parameters: &Parameters) -> Page {
     let tab = |(title, load)| (title, url("ranges", &[("load", load)]), parameters.get("load") == load);
     let head =
         tabs("Kind of load", [("Reads and writes", ""), ("Reads", "reads"), ("Writes", "writes")].map(tab));
-    Page { head, ..Page::new("ranges", "Ranges", panels) }
+    ConsolePage { head, ..ConsolePage::new("ranges", "Ranges", panels) }
 }
 
 async fn heat_map(view: &View<'_>) -> Markup {

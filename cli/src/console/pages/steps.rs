@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 
-use super::{Page, Panel, Parameters, Problems, RARELY, View, command, panel, problems};
+use super::{ConsolePage, FormParameters, Panel, Problems, RARELY, View, command, panel, problems};
 use crate::console::Console;
 use crate::console::html::{self, badge};
-use crate::console::run::{CommandLine, Run};
-use crate::console::steps::{COUNT, Step};
+use crate::console::run::{CommandLine, CommandRun};
+use crate::console::steps::{COUNT, GuidedStep};
 use crate::output::Tone;
 
 /// A panel in this state is not loaded again. So it can have an input field.
 pub const FINAL: &str = "final";
 const REFRESH: Duration = Duration::from_millis(500);
 
-pub fn start_page(console: &Console<'_>, parameters: &Parameters) -> Option<Page> {
-    let step = Step::find(parameters.get("step")).filter(|step| step.id != COUNT.id)?;
+pub fn start_page(console: &Console<'_>, parameters: &FormParameters) -> Option<ConsolePage> {
+    let step = GuidedStep::find(parameters.get("step")).filter(|step| step.id != COUNT.id)?;
     let is_protected = console.runner.settings.protected.value;
     let head = html! {
         div.card {
@@ -38,22 +38,22 @@ pub fn start_page(console: &Console<'_>, parameters: &Parameters) -> Option<Page
     };
     let panels =
         Vec::from_iter(step.check.map(|_| panel!("preflight", "Preflight checks", RARELY, preflight)));
-    Some(Page { head, ..Page::new("encryption", step.title, panels) })
+    Some(ConsolePage { head, ..ConsolePage::new("encryption", step.title, panels) })
 }
 
 async fn preflight(view: &View<'_>) -> Markup {
-    match Step::find(view.parameters.get("step")).and_then(|step| step.check) {
+    match GuidedStep::find(view.parameters.get("step")).and_then(|step| step.check) {
         Some(check) => view.table(check, Problems::InReport).await,
         None => html! {},
     }
 }
 
-pub fn run_page(console: &Console<'_>, parameters: &Parameters) -> Option<Page> {
+pub fn run_page(console: &Console<'_>, parameters: &FormParameters) -> Option<ConsolePage> {
     let started = console.steps.get(parameters.get("run"))?;
-    Some(Page::new("encryption", started.step.title, [panel!("run", "Progress", REFRESH, run)]))
+    Some(ConsolePage::new("encryption", started.step.title, [panel!("run", "Progress", REFRESH, run)]))
 }
 
-pub fn state_badge(run: &Run) -> Markup {
+pub fn state_badge(run: &CommandRun) -> Markup {
     match (run.outcome(), run.error()) {
         (None, _) if run.question().is_some() => badge(Tone::Warn, "waits for your confirmation"),
         (None, _) => badge(Tone::Plain, "running"),
@@ -62,7 +62,7 @@ pub fn state_badge(run: &Run) -> Markup {
     }
 }
 
-pub fn progress(run: &Run) -> Markup {
+pub fn progress(run: &CommandRun) -> Markup {
     let (text, bars) = run.session().map(|session| session.progress().current()).unwrap_or_default();
     html! { p.line { (text) } (html::progress_bars(bars)) }
 }

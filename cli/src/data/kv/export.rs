@@ -56,7 +56,7 @@ async fn begin<'a>(
     // Create the file only after the first page has arrived.
     let mut output = open()?;
     let read_on = output.write(&ExportLine::Begin(begin))?;
-    let mut export = Export { report: report(args.file.as_deref(), pages.ts, 0), output };
+    let mut export = RunningExport { report: report(args.file.as_deref(), pages.ts, 0), output };
     if read_on && export.take(first)? {
         export.rest(pages).await?;
     }
@@ -83,7 +83,7 @@ async fn resume(session: &Session, path: &Path) -> CommandResult<ExportReport> {
         range = range.rest(last.clone(), false);
     }
     let pages = Pages::new(session, range, partial.begin.read_ts.0);
-    let mut export = Export { report, output: ExportOutput::append(path, &partial)? };
+    let mut export = RunningExport { report, output: ExportOutput::append(path, &partial)? };
     export.rest(pages).await?;
     Ok(CommandOutput::read(export.report))
 }
@@ -97,12 +97,12 @@ fn report(file: Option<&Path>, read_ts: u64, pairs: u64) -> ExportReport {
     }
 }
 
-struct Export<'a> {
+struct RunningExport<'a> {
     report: ExportReport,
     output: ExportOutput<'a>,
 }
 
-impl Export<'_> {
+impl RunningExport<'_> {
     /// Writes a page. Returns false if the output is closed.
     fn take(&mut self, page: Vec<v1::Pair>) -> Result<bool, CliError> {
         for pair in page {

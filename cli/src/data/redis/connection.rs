@@ -17,7 +17,7 @@ const MAX_LINE_BYTES: u64 = 64 << 10;
 const MAX_NESTING: u8 = 4;
 const CONNECT_TIME: Duration = Duration::from_secs(5);
 
-pub enum Reply {
+pub enum RespReply {
     Error(String),
     Integer(i64),
     /// A bulk string or a status.
@@ -25,11 +25,11 @@ pub enum Reply {
     /// The size of a string that was skipped.
     TooLarge(u64),
     Null,
-    Array(Vec<Reply>),
+    Array(Vec<RespReply>),
 }
 
 /// How to connect to a server.
-pub struct Server {
+pub struct RedisEndpoint {
     pub address: PeerAddress,
     pub dialer: Option<Dialer>,
     /// The arguments of `AUTH`. Empty if the server needs no authentication.
@@ -44,18 +44,18 @@ trait Socket: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
-pub struct Connection<'a> {
-    server: &'a Server,
+pub struct RespConnection<'a> {
+    server: &'a RedisEndpoint,
     socket: BufReader<Box<dyn Socket>>,
     unsent: Vec<u8>,
 }
 
-impl Server {
-    pub async fn connect(&self) -> Result<Connection<'_>, CliError> {
+impl RedisEndpoint {
+    pub async fn connect(&self) -> Result<RespConnection<'_>, CliError> {
         let socket =
             timeout(CONNECT_TIME, self.dial()).await.unwrap_or_else(|_| Err(timed_out(CONNECT_TIME)));
         let socket = BufReader::new(socket.map_err(|error| self.io_error(&error))?);
-        let mut connection = Connection { server: self, socket, unsent: Vec::new() };
+        let mut connection = RespConnection { server: self, socket, unsent: Vec::new() };
         if !self.login.is_empty() {
             let words: Vec<&[u8]> =
                 std::iter::once(&b"AUTH"[..]).chain(self.login.iter().map(Vec::as_slice)).collect();
@@ -80,8 +80,8 @@ impl Server {
     }
 }
 
-impl Connection<'_> {
-    /// Adds a command to the pipeline. The next call of [`Connection::receive`] sends it.
+impl RespConnection<'_> {
+    /// Adds a command to the pipeline. The next call of [`RespConnection::receive`] sends it.
     pub fn queue(&mut self, words: &[&[u8]]) {
         self.unsent.extend(format!("*{}\r\n", words.len()).bytes());
         for word in words {
@@ -96,7 +96,7 @@ impl Connection<'_> {
     }
 
     /// Returns the next reply, which may be an error reply.
-    pub async fn receive(&mut self) -> Result<Reply, CliError> {
+    pub async fn receive(&mut self) -> Result<RespReply, CliError> {
         let server = self.server;
         let exchange = async {
             self.socket.write_all(&std::mem::take(&mut self.unsent)).await?;
@@ -109,10 +109,10 @@ impl Connection<'_> {
     }
 
     /// Runs one command. An error reply becomes an error.
-    pub async fn call(&mut self, words: &[&[u8]]) -> Result<Reply, CliError> {
+    pub async fn call(&mut self, words: &[&[u8]]) -> Result<RespReply, CliError> {
         self.queue(words);
         match self.receive().await? {
-            reply @ Reply::Error(_) => Err(self.unexpected(&reply)),
+            reply @ RespReply::Error(_) => Err(self.unexpected(&reply)),
             reply => Ok(reply),
         }
     }
@@ -132,32 +132,32 @@ impl Connection<'_> {
         let words: [&[u8]; 6] =
             [b"SCAN", cursor.unwrap_or(b"0"), b"MATCH", pattern.as_bytes(), b"COUNT", count.as_bytes()];
         let reply = self.call(&words).await?;
-        let Reply::Array(parts) = &reply else { return Err(self.unexpected(&reply)) };
-        let [Reply::String(next), keys] = parts.as_slice() else { return Err(self.unexpected(&reply)) };
+        let RespReply::Array(parts) = &reply else { return Err(self.unexpected(&reply)) };
+        let [RespReply::String(next), keys] = parts.as_slice() else { return Err(self.unexpected(&reply)) };
         Ok(ScanPage { keys: self.strings(keys)?, next: Some(next.clone()).filter(|next| next != b"0") })
     }
 
     /// The lines of a section of `INFO`, as names and values.
     pub async fn info(&mut self, section: &str) -> Result<Vec<(String, String)>, CliError> {
         let reply = self.call(&[b"INFO", section.as_bytes()]).await?;
-        let Reply::String(text) = &reply else { return Err(self.unexpected(&reply)) };
+        let RespReply::String(text) = &reply else { return Err(self.unexpected(&reply)) };
         let text = String::from_utf8_lossy(text);
         let fields = text.lines().filter_map(|line| line.split_once(':'));
         Ok(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
-    pub fn strings(&self, reply: &Reply) -> Result<Vec<Vec<u8>>, CliError> {
-        let Reply::Array(items) = reply else { return Err(self.unexpected(reply)) };
-        let string = |item: &Reply| match item {
-            Reply::String(string) => Ok(string.clone()),
+    pub fn strings(&self, reply: &RespReply) -> Result<Vec<Vec<u8>>, CliError> {
+        let RespReply::Array(items) = reply else { return Err(self.unexpected(reply)) };
+        let string = |item: &RespReply| match item {
+            RespReply::String(string) => Ok(string.clone()),
             other => Err(self.unexpected(other)),
         };
         items.iter().map(string).collect()
     }
 
     /// The error for a reply after which the import cannot continue.
-    pub fn unexpected(&self, reply: &Reply) -> CliError {
-        let text = if let Reply::Error(text) = reply { text } else { "unexpected reply" };
+    pub fn unexpected(&self, reply: &RespReply) -> CliError {
+        let text = if let RespReply::Error(text) = reply { text } else { "unexpected reply" };
         let error = |code| CliError::new(code, format!("{}: {text}", self.server.address));
         match text.split(' ').next().unwrap_or_default() {
             "NOAUTH" | "WRONGPASS" => error(Code::Unauthenticated).hint(self.server.login_hint),
@@ -169,7 +169,7 @@ impl Connection<'_> {
         }
     }
 
-    async fn read_reply(&mut self, nesting: u8) -> io::Result<Reply> {
+    async fn read_reply(&mut self, nesting: u8) -> io::Result<RespReply> {
         let invalid = || io::Error::other("the reply is not in the Redis protocol");
         let mut line = Vec::new();
         if (&mut self.socket).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await? == 0 {
@@ -177,30 +177,30 @@ impl Connection<'_> {
         }
         let line = String::from_utf8_lossy(&line);
         Ok(match line.strip_suffix("\r\n").and_then(|line| line.split_at_checked(1)).ok_or_else(invalid)? {
-            ("+", text) => Reply::String(text.into()),
-            ("-", text) => Reply::Error(text.replace(char::is_control, " ")),
-            (":", number) => Reply::Integer(number.parse().map_err(|_| invalid())?),
-            ("$" | "*", "-1") => Reply::Null,
+            ("+", text) => RespReply::String(text.into()),
+            ("-", text) => RespReply::Error(text.replace(char::is_control, " ")),
+            (":", number) => RespReply::Integer(number.parse().map_err(|_| invalid())?),
+            ("$" | "*", "-1") => RespReply::Null,
             ("$", len) => self.read_string(len.parse().map_err(|_| invalid())?).await?,
             ("*", count) if nesting > 0 => {
                 let mut items = Vec::new();
                 for _ in 0..count.parse::<u32>().map_err(|_| invalid())? {
                     items.push(Box::pin(self.read_reply(nesting - 1)).await?);
                 }
-                Reply::Array(items)
+                RespReply::Array(items)
             }
             _ => return Err(invalid()),
         })
     }
 
-    async fn read_string(&mut self, len: u64) -> io::Result<Reply> {
+    async fn read_string(&mut self, len: u64) -> io::Result<RespReply> {
         let reply = if len > MAX_STRING_BYTES {
             tokio::io::copy_buf(&mut (&mut self.socket).take(len), &mut tokio::io::sink()).await?;
-            Reply::TooLarge(len)
+            RespReply::TooLarge(len)
         } else {
             let mut string = vec![0; len as usize];
             self.socket.read_exact(&mut string).await?;
-            Reply::String(string)
+            RespReply::String(string)
         };
         let _line_end = self.socket.read_u16().await?;
         Ok(reply)

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use super::connection::{Connection, MAX_STRING_BYTES, Reply};
+use super::connection::{MAX_STRING_BYTES, RespConnection, RespReply};
 use super::reports::{RedisImportReport, RejectedKey};
 use crate::data::kv::reports::DisplayBytes;
 use crate::error::CliError;
@@ -38,8 +38,8 @@ impl ImportState {
 }
 
 pub struct Copier<'a> {
-    pub source: Connection<'a>,
-    pub target: Connection<'a>,
+    pub source: RespConnection<'a>,
+    pub target: RespConnection<'a>,
     pub state: &'a RefCell<ImportState>,
 }
 
@@ -79,23 +79,23 @@ impl Copier<'_> {
         const NO_EXPIRY: i64 = -1;
         const NO_KEY: i64 = -2;
         let bytes = match (self.source.receive().await?, self.source.receive().await?) {
-            (Reply::Null, Reply::Integer(_)) | (Reply::String(_), Reply::Integer(NO_KEY)) => {
+            (RespReply::Null, RespReply::Integer(_)) | (RespReply::String(_), RespReply::Integer(NO_KEY)) => {
                 self.target.queue(&[b"DEL", key]);
                 0
             }
-            (Reply::String(payload), Reply::Integer(ttl)) => {
+            (RespReply::String(payload), RespReply::Integer(ttl)) => {
                 // For RESTORE, zero means no expiry.
                 let ttl = if ttl == NO_EXPIRY { 0 } else { ttl.max(1) };
                 self.target.queue(&[b"RESTORE", key, ttl.to_string().as_bytes(), &payload, b"REPLACE"]);
                 payload.len()
             }
-            (Reply::TooLarge(bytes), _) => {
+            (RespReply::TooLarge(bytes), _) => {
                 let reason =
                     format!("it has {}; the limit is {}", bytes_text(bytes), bytes_text(MAX_STRING_BYTES));
                 self.state.borrow_mut().rejected.insert((database, key.to_vec()), reason);
                 return Ok(None);
             }
-            (reply @ Reply::Error(_), _) | (_, reply) => return Err(self.source.unexpected(&reply)),
+            (reply @ RespReply::Error(_), _) | (_, reply) => return Err(self.source.unexpected(&reply)),
         };
         Ok(Some(QueuedWrite { key, bytes }))
     }
@@ -107,13 +107,15 @@ impl Copier<'_> {
             let (mut state, place) = (self.state.borrow_mut(), (database, key.to_vec()));
             state.rejected.remove(&place);
             match reply {
-                Reply::String(_) => {
+                RespReply::String(_) => {
                     state.report.copied.0 += 1;
                     state.report.bytes.0 += bytes as u64;
                 }
-                Reply::Integer(deleted) => state.report.deleted.0 += u64::from(deleted > 0),
+                RespReply::Integer(deleted) => state.report.deleted.0 += u64::from(deleted > 0),
                 // `ERR` concerns only this key. Any other error code would affect all keys, so it ends the import.
-                Reply::Error(text) if text.starts_with("ERR ") => drop(state.rejected.insert(place, text)),
+                RespReply::Error(text) if text.starts_with("ERR ") => {
+                    drop(state.rejected.insert(place, text))
+                }
                 other => return Err(self.target.unexpected(&other)),
             }
         }

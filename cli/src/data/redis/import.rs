@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::args::RedisImportArgs;
-use super::connection::Server;
+use super::connection::RedisEndpoint;
 use super::copier::{Copier, ImportState};
 use super::tracker::{ChangeTracker, tracked_prefix};
 use crate::error::{CliError, Code};
@@ -29,7 +29,7 @@ impl<'a> Import<'a> {
     pub async fn connect(
         runner: CommandRunner<'a>,
         args: &'a RedisImportArgs,
-        (source, target): (&'a Server, &'a Server),
+        (source, target): (&'a RedisEndpoint, &'a RedisEndpoint),
         state: &'a RefCell<ImportState>,
     ) -> Result<Self, CliError> {
         let tracker = match args.follow {

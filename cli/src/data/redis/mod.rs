@@ -15,7 +15,7 @@ use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_tls::Dialer;
 
 use self::args::{RedisCommand, RedisImportArgs};
-use self::connection::Server;
+use self::connection::RedisEndpoint;
 use self::copier::ImportState;
 use self::import::Import;
 use self::reports::RedisImportReport;
@@ -90,10 +90,10 @@ fn output(
     Ok(CommandOutput::changed(report, has_written).with_problem(problem))
 }
 
-fn source(session: &Session, args: &RedisImportArgs) -> Result<Server, CliError> {
+fn source(session: &Session, args: &RedisImportArgs) -> Result<RedisEndpoint, CliError> {
     let dialer = args.from_tls_ca.as_deref().map(|authority| Dialer::load(authority, None, None)).transpose();
     let password = args.from_password_file.as_deref().map(read_password).transpose()?;
-    Ok(Server {
+    Ok(RedisEndpoint {
         address: args.from.clone(),
         dialer: dialer.map_err(|error| CliError::new(Code::BadCredentials, error.to_string()))?,
         login: args.from_user.clone().map(String::into_bytes).into_iter().chain(password).collect(),
@@ -102,9 +102,9 @@ fn source(session: &Session, args: &RedisImportArgs) -> Result<Server, CliError>
     })
 }
 
-fn target(session: &Session, args: &RedisImportArgs) -> Server {
+fn target(session: &Session, args: &RedisImportArgs) -> RedisEndpoint {
     let credentials = session.credentials();
-    Server {
+    RedisEndpoint {
         address: args.to.clone(),
         dialer: credentials.dialer.clone(),
         login: credentials.token().map(Vec::from).into_iter().collect(),

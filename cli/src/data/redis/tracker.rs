@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use super::connection::{Connection, Reply, Server};
+use super::connection::{RedisEndpoint, RespConnection, RespReply};
 use crate::error::{CliError, Code};
 
 pub struct ChangeTracker<'a> {
-    connection: Connection<'a>,
+    connection: RespConnection<'a>,
     /// The messages do not say in which database a key has changed.
     pub changed: BTreeSet<Vec<u8>>,
 }
 
 impl<'a> ChangeTracker<'a> {
-    pub async fn start(source: &'a Server, prefix: &str) -> Result<Self, CliError> {
+    pub async fn start(source: &'a RedisEndpoint, prefix: &str) -> Result<Self, CliError> {
         let mut connection = source.connect().await?;
         let id = match connection.call(&[b"CLIENT", b"ID"]).await? {
-            Reply::Integer(id) => id.to_string(),
+            RespReply::Integer(id) => id.to_string(),
             other => return Err(connection.unexpected(&other)),
         };
         let tracking = ["CLIENT", "TRACKING", "ON", "REDIRECT", &id, "BCAST", "PREFIX", prefix];
@@ -30,14 +30,14 @@ impl<'a> ChangeTracker<'a> {
         self.connection.queue(&[b"PING"]);
         loop {
             let reply = self.connection.receive().await?;
-            let Reply::Array(parts) = &reply else { return Err(self.connection.unexpected(&reply)) };
+            let RespReply::Array(parts) = &reply else { return Err(self.connection.unexpected(&reply)) };
             match parts.as_slice() {
-                [_message, _channel, Reply::Null] => {
+                [_message, _channel, RespReply::Null] => {
                     let text = "a client has run FLUSHDB or FLUSHALL on the source";
                     return Err(CliError::new(Code::Conflict, text).hint("run the command again"));
                 }
                 [_message, _channel, keys] => self.changed.extend(self.connection.strings(keys)?),
-                [Reply::String(kind), _] if kind == b"pong" => return Ok(()),
+                [RespReply::String(kind), _] if kind == b"pong" => return Ok(()),
                 _ => return Err(self.connection.unexpected(&reply)),
             }
         }
