@@ -67,7 +67,9 @@ async fn create(session: &Session, args: &CreateArgs) -> CommandResult<BackupRep
 async fn schedule(session: &Session, args: &ScheduleArgs) -> CommandResult<BackupsReport> {
     let url = args.target.as_deref().map(BackupTarget::parse).transpose()?.map(|target| target.to_string());
     let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
-    let before = known(session, &survey).await?.schedule.unwrap_or(DEFAULT_SCHEDULE);
+    // `--off` must also work if the cluster cannot decode its schedule.
+    let current = if args.off { None } else { known(session, &survey).await?.schedule };
+    let before = current.unwrap_or(DEFAULT_SCHEDULE);
     let or = |given: Option<Duration>, unchanged| given.map_or(unchanged, millis);
     let schedule = v1::BackupSchedule {
         url: url.unwrap_or(before.url),
