@@ -79,6 +79,7 @@ impl From<v1::DescribeResponse> for NodeDescription {
             }),
             unix_ms: wire.unix_ms,
             unreachable_members: wire.unreachable_members,
+            failing_workers: wire.failing_workers,
             cluster_time_ms: Some(wire.cluster_time_ms).filter(|ms| *ms > 0),
             certificate_ends_ms: Some(wire.certificate_ends_ms).filter(|at| *at > 0),
             rejected_files: files.iter().filter(|(_, rejected)| *rejected).map(|(file, _)| *file).collect(),

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use elastickv_proto::v1::FailingWorker;
 pub use elastickv_proto::v1::Role as GroupRole;
 use elastickv_types::{GroupId, PeerAddress};
 
@@ -33,6 +34,7 @@ pub struct NodeDescription {
     pub cluster_time_ms: Option<u64>,
     /// The members that do not answer the calls of this node.
     pub unreachable_members: Vec<String>,
+    pub failing_workers: Vec<FailingWorker>,
     /// When the node's certificate expires. `None` if the node has no certificate.
     pub certificate_ends_ms: Option<u64>,
     /// Configuration files that the node could not reload. The node still uses their previous content.

@@ -97,6 +97,42 @@ async fn retention_deletes_old_backups_but_never_the_last_good_one() -> Result<(
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: slow"]
+async fn a_failing_worker_is_reported_until_it_recovers() -> Result<()> {
+    let cluster = one_node("failing-worker").start().await?;
+    cluster.settle(TIMEOUT).await?;
+    let wait_for_report = |is_failing: bool| {
+        let cluster = &cluster;
+        wait::until("the metric and the finding", TIMEOUT, move || async move {
+            let failing =
+                cluster.sum_of_metric(r#"elastickv_failing_workers{worker="full backups"}"#).await?;
+            ensure!(failing == u64::from(is_failing), "{failing} workers fail");
+            let doctor = admin_on_cluster(cluster, "doctor").await?.document.to_string();
+            ensure!(doctor.contains("EK-2021") == is_failing, "{doctor}");
+            Ok(doctor)
+        })
+    };
+    let dir = cluster.scratch().join("backups");
+    run_on(&cluster, &format!("backup schedule file://{} --every 1h", dir.display())).await?;
+    wait_for_list(&cluster, "the first full copy", |list| ids(list).len() == 1).await?;
+    wait_for_report(false).await?;
+
+    // A file in place of the directory makes each full copy fail at once.
+    fs::remove_dir_all(&dir)?;
+    fs::write(&dir, "")?;
+    run_on(&cluster, "backup schedule --every 1s --full-every 1s --keep 100s").await?;
+    let doctor = wait_for_report(true).await?;
+    ensure!(doctor.contains("keeps failing: cannot create"), "{doctor}");
+
+    fs::remove_file(&dir)?;
+    wait_for_report(false).await?;
+    let log = cluster.nodes()[0].process.log();
+    let warnings = log.lines().filter(|line| line.contains("keeps failing") && line.contains("full backups"));
+    ensure!(warnings.count() == 1, "{log}");
+    cluster.finish().await
+}
+
 async fn is_collected(cluster: &Cluster, at: u64) -> Result<bool> {
     put(cluster, "z", "newer").await?;
     Ok(admin_on_cluster(cluster, &format!("kv get z --at {at}")).await?.document["error"]["name"]

@@ -1,6 +1,8 @@
-//! Findings about members: missing answers, lag, disk space, clocks and certificates.
+//! Findings about members: missing answers, lag, disk space, clocks, certificates and background workers.
 
 use std::time::Duration;
+
+use elastickv_proto::v1::FailingWorker;
 
 use super::{Finding, Severity};
 use crate::client::{Survey, SurveyedMember};
@@ -27,6 +29,7 @@ pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
     found.extend(clocks(survey));
     found.extend(survey.members.iter().filter_map(|member| cut_links(survey, member)));
     found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
+    found.extend(survey.members.iter().flat_map(failing_workers));
     found.extend(spare_voters(survey));
     found
 }
@@ -42,6 +45,17 @@ fn cut_links(survey: &Survey, member: &SurveyedMember) -> Option<Finding> {
     let others: Vec<_> = member.facts()?.unreachable_members.iter().filter(is_up).cloned().collect();
     let text = format!("{} cannot reach {}, although this command can", member.entry.name, others.join(", "));
     (!others.is_empty()).then(|| Finding::new(Code::LinkCut, &member.entry.name, text))
+}
+
+fn failing_workers(member: &SurveyedMember) -> Vec<Finding> {
+    let Some(facts) = member.facts() else { return Vec::new() };
+    let node = &member.entry.name;
+    let finding = |FailingWorker { name, group, last_error }: &FailingWorker| {
+        let place = group.map(|group| format!(" in group {group}")).unwrap_or_default();
+        let text = format!("{node}'s worker \"{name}\"{place} keeps failing: {last_error}");
+        Finding::new(Code::WorkerFailing, node, text)
+    };
+    facts.failing_workers.iter().map(finding).collect()
 }
 
 /// A drained member is expected to report "not ready", so this finding is only a note.
@@ -184,6 +198,12 @@ mod tests {
         assert_eq!(verdict(true, unconnected), Code::LeaderMoved);
         assert_eq!(verdict(false, timed_out), Code::LeaderMoved);
         assert_eq!(verdict(false, unconnected), Code::NoLeader);
+    }
+
+    #[test]
+    fn reports_each_failing_worker() {
+        let findings = found(|n3| n3.failing_workers = vec![FailingWorker::default(); 2]);
+        assert_eq!(findings, [(Warning, Code::WorkerFailing); 2]);
     }
 
     #[test]

@@ -111,4 +111,13 @@ super::entries! {
                 of a large lead, copy the data to a new cluster. A cluster with one voter ignores changes of its \
                 clock until the node restarts.",
     }
+    WorkerFailing 2021 Warnings {
+        title: "a background worker keeps failing",
+        state: "its work is not done; the node keeps retrying",
+        hint: "correct the cause in the message; the worker then continues by itself",
+        story: "Background workers collect garbage, take snapshots, expire data and write backups. At least three \
+                consecutive rounds of this worker have failed, and the message shows the last error. Elections, \
+                conflicts and moving ranges do not count. For S3, SQS and DynamoDB, an internal error means that a \
+                row is damaged, or that a newer release has written it.",
+    }
 }

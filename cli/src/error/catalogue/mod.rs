@@ -114,7 +114,7 @@ codes! {
     }
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed SeriousFinding ClocksApart CertificateEnds JobStands
-        OperationStands NoSpareVoter NotAllEncrypted NotLookedAt FilesRejected ClusterTimeWrong
+        OperationStands NoSpareVoter NotAllEncrypted NotLookedAt FilesRejected ClusterTimeWrong WorkerFailing
     }
     ranges {
         UnknownRange NotAdjacent InvalidPlacement RangeBusy MoveFailed MovesGoOn

@@ -69,6 +69,11 @@ async fn commands(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     })
     .await?;
     operator.expect_error("EK-2214", "backup list", 0)?;
+    wait_for_json(operator, "the worker to keep failing", "doctor", |document| {
+        document.to_string().contains("EK-2021")
+    })
+    .await?;
+    operator.expect_error("EK-2021", "doctor", 0)?;
     operator.run_successfully("backup schedule --off")
 }
 
