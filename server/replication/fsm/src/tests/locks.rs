@@ -12,7 +12,7 @@ use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
 use elastickv_types::*;
 
-use super::replica::CatalogReplica;
+use super::replica::TestReplica;
 use crate::*;
 
 const SEEDS: u64 = 40;
@@ -147,7 +147,7 @@ impl Model {
     }
 }
 
-fn stored_value_at(replica: &CatalogReplica<impl TestEngine>, key: Key, now: u64) -> Value {
+fn stored_value_at(replica: &TestReplica<impl TestEngine>, key: Key, now: u64) -> Value {
     let view = replica.store.engine().view().unwrap();
     let rows = RowReader { view: &*view, keyspace: &replica.rows, cipher: &CleartextCipher, oldest: at(0) };
     let found = rows.get(key.as_bytes(), at(now)).unwrap()?;
@@ -277,7 +277,7 @@ struct Stats {
 /// Runs one seed. Returns the first difference from the model.
 fn run<S: TestEngine>(seed: u64, rules: PlanningRules, stats: &mut Stats) -> Result<(), String> {
     let mut generator = OperationGenerator { rng: SeededRandom::shared(seed), starts: Vec::new(), values: 0 };
-    let (mut model, mut replica) = (Model::default(), CatalogReplica::<S>::new(GroupId::CONTROL, rules));
+    let (mut model, mut replica) = (Model::default(), TestReplica::<S>::new(GroupId::CONTROL, rules));
     let mut now = 1;
     for number in 0..OPERATIONS {
         now += 1 + generator.below(9);

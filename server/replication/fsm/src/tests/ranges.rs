@@ -8,7 +8,7 @@ use elastickv_mvcc::RowKey;
 use elastickv_types::*;
 
 use super::fixtures::{documented, request, timestamp};
-use super::replica::CatalogReplica as TestReplica;
+use super::replica::TestReplica;
 use crate::*;
 
 const MOVE: MoveId = MoveId::new(9);

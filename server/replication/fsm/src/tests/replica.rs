@@ -7,7 +7,7 @@ use elastickv_types::*;
 
 use crate::*;
 
-pub struct CatalogReplica<S> {
+pub struct TestReplica<S> {
     pub store: S,
     pub rows: KeyspaceName,
     pub applied: AppliedState,
@@ -16,7 +16,7 @@ pub struct CatalogReplica<S> {
     rules: PlanningRules,
 }
 
-impl<S: TestEngine> CatalogReplica<S> {
+impl<S: TestEngine> TestReplica<S> {
     pub fn new(group: GroupId, rules: PlanningRules) -> Self {
         let (store, keyspaces) = (S::new(), GroupKeyspaces::new(group));
         let rows = keyspaces.rows(Generation::FIRST);

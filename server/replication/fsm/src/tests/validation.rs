@@ -17,7 +17,7 @@ use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
 use elastickv_types::*;
 
-use super::replica::CatalogReplica;
+use super::replica::TestReplica;
 use crate::*;
 
 const ENTRIES: usize = 60;
@@ -80,7 +80,7 @@ impl Model {
 }
 
 /// Runs a step of garbage collection. Returns the number of deleted rows.
-fn collect(replica: &CatalogReplica<impl TestEngine>, next: &mut Option<GcCursor>, rows: usize) -> usize {
+fn collect(replica: &TestReplica<impl TestEngine>, next: &mut Option<GcCursor>, rows: usize) -> usize {
     let watermark = ReadPins::new(replica.applied.state.oldest).watermark();
     let cursor = next.take().unwrap_or(GcCursor::start(watermark));
     let budget = GcBudget { rows: NonZeroUsize::new(rows).unwrap(), bytes: usize::MAX };
@@ -91,7 +91,7 @@ fn collect(replica: &CatalogReplica<impl TestEngine>, next: &mut Option<GcCursor
     step.deletions.len()
 }
 
-fn count_rows(replica: &CatalogReplica<impl TestEngine>) -> usize {
+fn count_rows(replica: &TestReplica<impl TestEngine>) -> usize {
     let view = replica.store.engine().view().unwrap();
     view.range(&replica.rows, KeyRange::ALL, Direction::Forward).unwrap().count()
 }
@@ -188,7 +188,7 @@ impl Stats {
 /// Runs one seed. Returns the first entry whose answer differs from the answer of the model.
 fn run<S: TestEngine>(seed: u64, rules: PlanningRules, stats: &mut Stats) -> Result<(), String> {
     let mut generator = WriteGenerator { rng: SeededRandom::shared(seed), now: 1, requests: 0 };
-    let new_replica = || CatalogReplica::<S>::new(GroupId::CONTROL, rules);
+    let new_replica = || TestReplica::<S>::new(GroupId::CONTROL, rules);
     let (mut model, mut batched, mut other) = (Model::default(), new_replica(), new_replica());
     let entries: Vec<_> = (0..ENTRIES).map(|_| generator.entry()).collect();
     let commands: Vec<_> = entries.iter().cloned().map(Command::WriteBatch).collect();
