@@ -23,7 +23,7 @@ impl Procedure for CommittedIndex {
     type Response = LogIndex;
 
     async fn execute(&self, Call { group, .. }: Call<'_>, (): &()) -> Result<LogIndex, StoreError> {
-        Ok(group.group().confirm_leadership().await.map_err(ReadFailure::from)?.index)
+        Ok(group.handle().confirm_leadership().await.map_err(ReadFailure::from)?.index)
     }
 }
 

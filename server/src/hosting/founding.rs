@@ -23,7 +23,7 @@ impl Hosting {
         if self.founders(group, id).as_ref() == Some(&founders)
             && let Err(error) = group.initialize(founders).await
         {
-            tracing::warn!(group = group.group().get(), error, "cannot initialize a new group");
+            tracing::warn!(group = group.id().get(), error, "cannot initialize a new group");
         }
     }
 
@@ -32,8 +32,8 @@ impl Hosting {
         let founder = |(node, replica): (&FullNodeId, &CatalogReplica)| {
             let is_new = replica.id == id && replica.state == ReplicaState::Joining;
             let member = self.control.handle().member(*node).filter(|_| is_new)?;
-            Some(Member { store_id: replica_store_id(group.group(), id), ..member })
+            Some(Member { store_id: replica_store_id(group.id(), id), ..member })
         };
-        self.store.groups().catalog().groups.get(&group.group())?.replicas.iter().map(founder).collect()
+        self.store.groups().catalog().groups.get(&group.id())?.replicas.iter().map(founder).collect()
     }
 }

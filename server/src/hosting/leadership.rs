@@ -110,7 +110,7 @@ impl Hosting {
     }
 
     async fn step_down(&self, handle: &GroupHandle, own: LeadershipObstacle) {
-        let group = handle.group().get();
+        let group = handle.id().get();
         match handle.transfer_to_first(&self.successors(handle, own).await).await {
             Ok(to) => tracing::warn!(group, %to, "this node handed over the leadership, because {own}"),
             Err(LeaderTransferError::NoCandidate) => {}
@@ -136,7 +136,7 @@ impl Hosting {
         // The balancer would take the leadership away from a replica that is leaving.
         let catalog = self.store.groups().catalog();
         let is_leaving =
-            |node| catalog.replica(group.group(), node).is_some_and(|it| it.state == ReplicaState::Leaving);
+            |node| catalog.replica(group.id(), node).is_some_and(|it| it.state == ReplicaState::Leaving);
         candidates.retain(|node| fitter.get(node).is_some_and(|it| *it < Some(own)) && !is_leaving(*node));
         candidates.sort_by_key(|node| fitter.get(node).copied());
         candidates

@@ -154,7 +154,7 @@ impl Hosting {
         handle.set_electable(super::leadership::is_electable(&obstacles));
         let group = self.store.groups().insert(self.services.coordinator(handle));
         let replica = self.services.replica(&self.store, Some(id), group);
-        self.slots.lock().insert(replica.handle().group(), ReplicaSlot::Running(replica.clone()));
+        self.slots.lock().insert(replica.handle().id(), ReplicaSlot::Running(replica.clone()));
         replica
     }
 
@@ -163,7 +163,7 @@ impl Hosting {
         let handle = replica.handle();
         let report_fault = async {
             let fault = handle.supervisor().wait_for_fault().await;
-            self.store.supervisor().fail(format!("group {}: {fault}", handle.group()));
+            self.store.supervisor().fail(format!("group {}: {fault}", handle.id()));
         };
         tokio::join!(report_fault, self.found_group(handle, id));
         pending().await

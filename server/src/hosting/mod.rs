@@ -185,7 +185,7 @@ impl Hosting {
         let results = join_all(replicas.iter().map(|replica| replica.handle().shutdown())).await;
         // A copy that was taken while this process ran must not match the marks.
         for group in
-            replicas.iter().filter(|replica| replica.id.is_some()).map(|replica| replica.handle().group())
+            replicas.iter().filter(|replica| replica.id.is_some()).map(|replica| replica.handle().id())
         {
             if let Err(error) = self.renew_load_marks(&self.directory(group)) {
                 tracing::warn!(%group, error = error.what, "cannot renew the load marks of a replica");

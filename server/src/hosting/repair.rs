@@ -48,11 +48,11 @@ impl Procedure for PrepareCopy {
         (group, needed): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         let Some(replica) =
-            router.groups().by_id(*group).filter(|replica| replica.group().applied_end() > *needed)
+            router.groups().by_id(*group).filter(|replica| replica.handle().applied_end() > *needed)
         else {
             return Ok(Err(format!("it has no replica that has applied index {needed}")));
         };
-        let snapshot = replica.group().prepare_copy(*needed).await.map_err(|error| error.to_string());
+        let snapshot = replica.handle().prepare_copy(*needed).await.map_err(|error| error.to_string());
         Ok(snapshot.map(|copy| PreparedCopy {
             id: *copy.id.as_bytes(),
             bytes: copy.bytes,
@@ -73,7 +73,7 @@ impl Procedure for ReadCopy {
     ) -> Result<Self::Response, StoreError> {
         let replica = router.groups().by_id(group);
         let read = move || {
-            replica?.group().snapshot_bytes(SnapshotId::from_slice(&id)?).ok()??.read_chunk(offset).ok()
+            replica?.handle().snapshot_bytes(SnapshotId::from_slice(&id)?).ok()??.read_chunk(offset).ok()
         };
         Ok(task::blocking(read).await.ok().flatten())
     }

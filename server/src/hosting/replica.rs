@@ -25,7 +25,7 @@ pub struct HostedReplica {
 
 impl HostedReplica {
     pub fn handle(&self) -> &GroupHandle {
-        self.group.group()
+        self.group.handle()
     }
 }
 
@@ -65,7 +65,7 @@ impl ReplicaServices {
         id: Option<ReplicaId>,
         group: Arc<Group>,
     ) -> Arc<HostedReplica> {
-        let handle = group.group();
+        let handle = group.handle();
         let rewriter = Arc::new(LocalRewriter::new(handle.clone(), self.rewrite.clone()));
         handle.supervisor().start("rewrite", rewriter.clone().run());
         store.start_tasks(&group);

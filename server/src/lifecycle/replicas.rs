@@ -44,8 +44,7 @@ fn closed_replicas(node: &Node, running: &[Arc<HostedReplica>]) -> Vec<String> {
     if !elastickv_lifecycle::has_placement(&node.store.groups().catalog()) {
         return Vec::new();
     }
-    let is_running =
-        |name: &String| running.iter().any(|replica| replica.handle().group().to_string() == *name);
+    let is_running = |name: &String| running.iter().any(|replica| replica.handle().id().to_string() == *name);
     match node.hosting.directory_names() {
         Ok(names) => {
             names.iter().filter(|name| !is_running(name)).map(|name| format!("{GROUPS_DIR}/{name}")).collect()
@@ -64,7 +63,7 @@ fn report(replica: &HostedReplica) -> v1::MemberGroup {
     let sent = group.oldest_sent_snapshot();
     let key_index = |(key, at): (&KeyId, &LogIndex)| v1::KeyIndex { key_id: key.get(), index: at.get() };
     let common = v1::MemberGroup {
-        group_id: group.group().get(),
+        group_id: group.id().get(),
         applied_index: index(applied.last),
         first_log_index: status.first_log_index.get(),
         snapshot_index: index(status.snapshot),
@@ -111,7 +110,7 @@ fn total_part(replicas: &[Arc<HostedReplica>]) -> Option<JobPart> {
     let (control, data) = replicas.split_first()?;
     let mut total = control.rewriter.part()?;
     for replica in data.iter().filter(|it| !is_empty(it) || it.handle().snapshot_key_version().is_some()) {
-        total.add(replica.handle().group(), &replica.rewriter.part()?);
+        total.add(replica.handle().id(), &replica.rewriter.part()?);
     }
     Some(total)
 }
@@ -130,7 +129,7 @@ pub async fn count_rows(
     let mut total = node.hosting.control().row_counter.count(rate, &on_progress).await?;
     // The list holds only ids, because a replica that is in use cannot be deleted.
     let groups: Vec<_> =
-        node.hosting.replicas().iter().skip(1).map(|replica| replica.handle().group()).collect();
+        node.hosting.replicas().iter().skip(1).map(|replica| replica.handle().id()).collect();
     for group in groups {
         while let Some(replica) = node.hosting.replica(group) {
             let before = total.rows;

@@ -225,8 +225,8 @@ impl MetricsPage {
     }
 
     fn read_group(&mut self, coordinator: &Group) {
-        let group = coordinator.group();
-        self.group = group.group().get();
+        let group = coordinator.handle();
+        self.group = group.id().get();
         let (status, timestamps) = (group.status(), group.timestamps());
         let (holds, gc) = (coordinator.hold_stats(), coordinator.gc_stats());
         let help = "1 if this node leads the group";

@@ -137,7 +137,7 @@ impl Node {
     pub fn workers(&self) -> Vec<WorkerStatus> {
         let mut workers = self.store.supervisor().workers();
         for replica in self.store.groups().all() {
-            workers.extend(replica.group().supervisor().workers());
+            workers.extend(replica.handle().supervisor().workers());
         }
         workers
     }
@@ -148,7 +148,7 @@ impl Node {
 
     /// The group that stores the membership and the encryption state of the cluster.
     pub fn control_group(&self) -> &GroupHandle {
-        self.store.groups().control().group()
+        self.store.groups().control().handle()
     }
 
     pub fn refusal(&self, error: StoreError) -> Status {

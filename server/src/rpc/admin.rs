@@ -21,7 +21,7 @@ impl Admin for Node {
         let status = self.control_group().status();
         let leader = status.leader.and_then(|id| status.membership.members.get(&id));
         let group_leaders = leader.map(|member| GroupLeader {
-            raft_group_id: self.control_group().group().get(),
+            raft_group_id: self.control_group().id().get(),
             leader_node_id: member.name.to_string(),
             leader_term: status.term.get(),
         });
@@ -49,7 +49,7 @@ impl Admin for Node {
         let contact_ms = contact.map_or(0, millis);
         let now = self.clock.unix_ms();
         let group = RaftGroupState {
-            raft_group_id: self.control_group().group().get(),
+            raft_group_id: self.control_group().id().get(),
             leader_node_id: leader.map(|member| member.name.to_string()).unwrap_or_default(),
             leader_term: status.term.get(),
             commit_index: index(status.committed),

@@ -49,7 +49,7 @@ fn group(group: &GroupHandle) -> v1::Group {
     let status = group.status();
     let leader = status.leader.and_then(|id| status.membership.members.get(&id));
     v1::Group {
-        group_id: group.group().get(),
+        group_id: group.id().get(),
         role: role(status.role).into(),
         leader: leader.map(|member| member.name.to_string()).unwrap_or_default(),
         term: status.term.get(),
@@ -91,7 +91,7 @@ fn cluster_time(node: &Node) -> Timestamp {
         return Timestamp::ZERO;
     }
     let groups = node.store.groups().all();
-    groups.iter().map(|group| group.group().timestamps().promised()).fold(clock.now(), Timestamp::max)
+    groups.iter().map(|group| group.handle().timestamps().promised()).fold(clock.now(), Timestamp::max)
 }
 
 fn failing_worker(WorkerStatus { name, group, last_error }: WorkerStatus) -> Option<v1::FailingWorker> {
@@ -148,7 +148,7 @@ impl Cluster for ClusterService {
             }),
         };
         let digested = replica.digest(at).await;
-        let result = digested.map_err(|error| ErrorResponse::read(replica.group(), &error))?;
+        let result = digested.map_err(|error| ErrorResponse::read(replica.handle(), &error))?;
         Ok(Response::new(v1::DigestResponse {
             index: result.index.get(),
             ts: result.ts.get(),
@@ -162,7 +162,7 @@ impl Cluster for ClusterService {
     async fn snapshot(&self, request: Request<v1::SnapshotRequest>) -> RpcResult<v1::SnapshotResponse> {
         let request = request.into_inner();
         let replica = wire::group(&self.node, request.group_id)?;
-        let group = replica.group();
+        let group = replica.handle();
         let snapshot = match request.purge {
             // A purge frees disk space, so its snapshot may use part of the reserved disk space.
             true => group.take_snapshot_to_purge(delete_floor(self.node.space.reserve)).await,

@@ -48,7 +48,7 @@ fn routes(catalog: &Catalog) -> Vec<RouteDescriptor> {
 
 /// Waits for a catalog that is newer than `known`. Changes within one heartbeat interval are combined.
 async fn next_catalog(store: &Store, known: u64) -> Result<Arc<Catalog>, Status> {
-    let control = store.groups().control().group();
+    let control = store.groups().control().handle();
     while !store.is_stopping() {
         let catalog = store.groups().catalog();
         if version(&catalog) > known {

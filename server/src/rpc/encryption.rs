@@ -37,7 +37,7 @@ impl OperationRunner {
         let name =
             |id: FullNodeId| group.member(id).map(|member| member.name.to_string()).unwrap_or_default();
         let rows = control.keys.iter().filter(|(_, row)| retired || !row.state.is_retired());
-        rows.map(|(id, row)| encryption::key(group.group(), state, control, id, row, name)).collect()
+        rows.map(|(id, row)| encryption::key(group.id(), state, control, id, row, name)).collect()
     }
 
     /// Whether the previous KEK is still needed. Only the leader can answer this. If a member does not answer in time,

@@ -231,8 +231,8 @@ impl PeerService {
     /// still list an earlier replica of the sender, so the catalog counts as well.
     fn check_store(&self, group: &GroupHandle, from: &NodeName, store: &[u8]) -> Result<(), ErrorResponse> {
         let is_in_catalog = || {
-            let replica = self.node.store.groups().catalog().replica(group.group(), from.full_id());
-            replica.is_some_and(|replica| replica_store_id(group.group(), replica.id).as_bytes() == store)
+            let replica = self.node.store.groups().catalog().replica(group.id(), from.full_id());
+            replica.is_some_and(|replica| replica_store_id(group.id(), replica.id).as_bytes() == store)
         };
         let listed = group.member(from.full_id());
         if listed.is_some_and(|member| member.store_id.as_bytes() != store) && !is_in_catalog() {

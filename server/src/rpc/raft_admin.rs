@@ -249,7 +249,7 @@ impl RaftAdminService {
             applied.state.is_encrypted() || applied.state.cluster_version() > ClusterVersion::FIRST;
         let min_index = applied.last.filter(|_| needs_snapshot).map(|id| id.index);
         let required: RequiredSnapshots =
-            min_index.map(|min_index| (group.group(), min_index)).into_iter().collect();
+            min_index.map(|min_index| (group.id(), min_index)).into_iter().collect();
         let secret = self.node.identity.get_or_create_secret(&*self.node.random);
         let secret = secret.map_err(|error| ErrorResponse::new(Code::Internal, ErrorReason::Fault, error))?;
         let invited = self.node.peers.invite(member, &cluster, &secret, &required).await;
@@ -353,7 +353,7 @@ impl RaftAdminService {
 #[tonic::async_trait]
 impl RaftAdmin for RaftAdminService {
     async fn status(&self, request: Request<RaftAdminStatusRequest>) -> RpcResult<RaftAdminStatusResponse> {
-        let status = wire::group(&self.node, request.into_inner().group_id)?.group().status();
+        let status = wire::group(&self.node, request.into_inner().group_id)?.handle().status();
         let leader = status.leader.and_then(|id| status.membership.members.get(&id));
         let contacts = status.progress.iter().filter_map(|progress| progress.last_contact);
         let last_contact = contacts.min().map_or(0, |age| i64::try_from(age.as_nanos()).unwrap_or(i64::MAX));
@@ -379,7 +379,7 @@ impl RaftAdmin for RaftAdminService {
         &self,
         request: Request<RaftAdminConfigurationRequest>,
     ) -> RpcResult<RaftAdminConfigurationResponse> {
-        let status = wire::group(&self.node, request.into_inner().group_id)?.group().status();
+        let status = wire::group(&self.node, request.into_inner().group_id)?.handle().status();
         let member = |member: &Member| RaftAdminMember {
             id: member.name.to_string(),
             address: member.address.to_string(),

@@ -97,7 +97,7 @@ fn not_leader(node: &Node, error: ProposeError) -> Result<RegistrationAnswer, Er
 fn find_lost_entries(node: &Node, member: FullNodeId, logs: &[v1::GroupLog]) -> Option<String> {
     logs.iter().find_map(|log| {
         let group = GroupId::from_u64(log.group_id).and_then(|id| node.group_named(id.get()))?;
-        let status = group.group().status();
+        let status = group.handle().status();
         let acknowledged = status.progress.iter().find(|progress| progress.id == member)?.matched?;
         let log_end = match log.last.map(|last| LogIndex::new(last.index)) {
             Some(last) if last >= acknowledged => return None,

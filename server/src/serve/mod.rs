@@ -222,7 +222,7 @@ async fn shut_down(
     }
     for (group, result) in node.hosting.drain().await {
         if let Err(error) = result {
-            let group = group.group().get();
+            let group = group.id().get();
             tracing::info!(group, %error, "no other member took over the leadership; the others will elect a leader");
         }
     }

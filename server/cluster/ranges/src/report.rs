@@ -120,15 +120,15 @@ impl Procedure for Reporter {
         let mut all_goals = self.catch_up_goals.lock();
         let mut earlier_goals = std::mem::take(&mut *all_goals);
         for group in router.groups().all() {
-            let (group, status) = (group.group(), group.group().status());
+            let (group, status) = (group.handle(), group.handle().status());
             if status.leading_for.is_some() && status.has_quorum {
-                let goals = earlier_goals.remove(&group.group()).unwrap_or_default();
+                let goals = earlier_goals.remove(&group.id()).unwrap_or_default();
                 let goals = goals.advance(LogIndex::of(status.committed), &status.progress);
-                report.leads.insert(group.group(), leader_report(group, &status, &goals));
-                all_goals.insert(group.group(), goals);
-            } else if group.group() != GroupId::CONTROL && !status.membership.is_voter(group.me()) {
+                report.leads.insert(group.id(), leader_report(group, &status, &goals));
+                all_goals.insert(group.id(), goals);
+            } else if group.id() != GroupId::CONTROL && !status.membership.is_voter(group.me()) {
                 let bytes = group.snapshot_bytes_received().max(group.store_bytes().unwrap_or(0));
-                report.learner_bytes.insert(group.group(), bytes);
+                report.learner_bytes.insert(group.id(), bytes);
             }
         }
         Ok(report)

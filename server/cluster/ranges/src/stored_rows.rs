@@ -33,10 +33,8 @@ impl StoredRows {
         group: &Group,
         read: impl FnOnce(&Self) -> Result<T, StoredRowsError>,
     ) -> Result<T, StoredRowsError> {
-        let handle = group.group();
-        task::in_place(|| {
-            read(&Self { view: handle.view()?, keyspaces: GroupKeyspaces::new(handle.group()) })
-        })
+        let handle = group.handle();
+        task::in_place(|| read(&Self { view: handle.view()?, keyspaces: GroupKeyspaces::new(handle.id()) }))
     }
 
     pub fn state(&self) -> &GroupState {

@@ -119,7 +119,7 @@ impl Store {
 
     /// Whether new values and new log entries are encrypted, as far as this node knows.
     pub fn encrypts_new_data(&self) -> bool {
-        let control = self.groups().control().group().applied().state.control.clone();
+        let control = self.groups().control().handle().applied().state.control.clone();
         control.is_some_and(|control| control.stage.storage().is_some() && control.stage.raft().is_some())
     }
 }

@@ -59,7 +59,7 @@ struct DraftManifest {
 impl Backups {
     /// The KEK that wraps the DEKs. `None` until the cluster has DEKs.
     pub(crate) fn cluster_kek(&self) -> Option<KekLabel> {
-        let control = self.store().groups().control().group().applied().state.control?;
+        let control = self.store().groups().control().handle().applied().state.control?;
         let (_, active) = control.keys.iter().find(|(_, key)| key.state == KeyState::Active)?;
         Some(active.wrapping.as_ref()?.kek().clone())
     }

@@ -96,7 +96,7 @@ impl ExportRows {
             Selection::Values { .. } => (finished.clone(), in_place(|| Digest::of(&rows))),
             Selection::Changes { up_to, .. } => {
                 if next.is_none() {
-                    group.group().recent_changes().keep_after(up_to);
+                    group.handle().recent_changes().keep_after(up_to);
                 }
                 let bounds = rows.first().zip(rows.last());
                 let span =
@@ -119,11 +119,11 @@ impl ExportRows {
 async fn close_timestamp(group: &Group, spans: &SpanSet, at: Timestamp) -> Result<(), ReadFailure> {
     group.advance_time(at).await?;
     group.begin(ReadAt::Timestamp(at)).await?;
-    group.group().wait_for_acknowledged_writes().await?;
+    group.handle().wait_for_acknowledged_writes().await?;
     let spans = Vec::from_iter(spans.iter().cloned());
     let skips_prepared = SafetyRule::BackupAfterPrepared.is_disabled();
     Ok(group
-        .group()
+        .handle()
         .wait_for_state(|state| skips_prepared || below_prepared(state, &spans, at) == at)
         .await?)
 }
@@ -141,7 +141,7 @@ async fn read_rows(group: &Group, request: &ExportRequest) -> Result<(Vec<Backup
             // The keys must not have moved since the timestamp was closed.
             let is_served =
                 spans.iter().all(|span| stored.state().ownership.serves(KeySet::Span(span.keys())));
-            let recent = group.group().recent_changes();
+            let recent = group.handle().recent_changes();
             let limits = page_limits(object_bytes - bytes);
             Ok(is_served
                 .then(|| stored.rows().select_recent(recent, spans, *selection, &from, limits))
@@ -180,7 +180,7 @@ pub(crate) fn read<T>(
             StoredRowsError::Rows(RowError::ReadTimestampCompacted { .. }) => {
                 return ErrorKind::VersionsCollected.with(format!("group {}: {error}", group.id()));
             }
-            StoredRowsError::Rows(damage) if damage.is_damage() => group.group().report_damaged_store(),
+            StoredRowsError::Rows(damage) if damage.is_damage() => group.handle().report_damaged_store(),
             _ => {}
         }
         group_unavailable(group.id(), error)

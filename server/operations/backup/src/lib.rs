@@ -34,7 +34,7 @@ impl Backups {
     pub fn start(parts: BackupParts) -> Arc<Self> {
         let backups = Arc::new(Self::new(parts));
         let store = backups.store();
-        let control = backups.store().groups().control().group();
+        let control = backups.store().groups().control().handle();
         store.register(backups.jobs.clone());
         store.register(Arc::new(access::ProbeBackup(backups.clone())));
         export::register(&backups);

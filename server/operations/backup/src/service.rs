@@ -79,7 +79,7 @@ impl Backups {
     }
 
     pub(crate) fn worker(&self, name: &'static str) -> Worker {
-        self.store().groups().control().group().worker(name)
+        self.store().groups().control().handle().worker(name)
     }
 
     pub(crate) fn now(&self) -> Timestamp {
@@ -135,7 +135,7 @@ impl Backups {
 
     /// Like [`BackupState::with_index`], but includes all acknowledged changes.
     async fn newest_state(&self) -> Result<(Option<LogIndex>, Result<BackupState>)> {
-        self.store().groups().control().group().wait_for_acknowledged_writes().await.map_err(unavailable)?;
+        self.store().groups().control().handle().wait_for_acknowledged_writes().await.map_err(unavailable)?;
         Ok(BackupState::with_index(self.store()))
     }
 

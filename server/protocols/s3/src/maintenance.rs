@@ -95,7 +95,7 @@ async fn all_buckets(service: &S3Service, worker: &Worker) -> Vec<BucketSummary>
 }
 
 async fn sweep_regularly(service: &S3Service, group: &Group) {
-    let worker = &group.group().worker("S3 sweep");
+    let worker = &group.handle().worker("S3 sweep");
     // Only the node that measures the buckets may report them.
     let measurements = &service.settings.statistics.buckets;
     let _clear = scopeguard::guard((), |()| measurements.lock().clear());
@@ -181,7 +181,7 @@ struct ExpiryPass {
 }
 
 async fn expire_regularly(service: &S3Service, group: &Group) {
-    let worker = &group.group().worker("S3 expiry");
+    let worker = &group.handle().worker("S3 expiry");
     let mut passes = HashMap::<BucketId, ExpiryPass>::new();
     loop {
         let began = Instant::now();

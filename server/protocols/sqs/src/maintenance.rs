@@ -52,9 +52,9 @@ pub fn start(service: Arc<SqsService>) {
 async fn work_while_serving(service: Arc<SqsService>, group: Arc<Group>) {
     let calls = &*service.calls;
     let work = || async {
-        let moves = group.group().worker("SQS moves");
-        let cleanup = group.group().worker("SQS cleanup");
-        let sweep = group.group().worker("SQS sweep");
+        let moves = group.handle().worker("SQS moves");
+        let cleanup = group.handle().worker("SQS cleanup");
+        let sweep = group.handle().worker("SQS sweep");
         tokio::join!(
             follow_directory(calls, &moves, || run_moves(calls, &moves)),
             follow_directory(calls, &cleanup, || run_cleanup(calls, &cleanup)),

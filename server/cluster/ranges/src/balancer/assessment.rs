@@ -94,7 +94,7 @@ impl Procedure for Inspect {
 
 impl ReplicaFacts {
     fn of(group: &Group) -> Self {
-        let (status, state) = (group.group().status(), group.group().applied().state);
+        let (status, state) = (group.handle().status(), group.handle().applied().state);
         let transactions = state.transactions.prepared.iter().map(|(id, prepared)| {
             let participants =
                 state.transactions.staged.get(id).into_iter().flat_map(|staged| &staged.participants);

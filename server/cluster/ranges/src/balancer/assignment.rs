@@ -26,8 +26,8 @@ impl Procedure for ReadOwnership {
     type Response = Ownership;
 
     async fn execute(&self, Call { group, .. }: Call<'_>, (): &()) -> Result<Ownership, StoreError> {
-        group.group().wait_for_acknowledged_writes().await.map_err(ReadFailure::from)?;
-        Ok(group.group().with_state(|state| Ownership::clone(&state.ownership)))
+        group.handle().wait_for_acknowledged_writes().await.map_err(ReadFailure::from)?;
+        Ok(group.handle().with_state(|state| Ownership::clone(&state.ownership)))
     }
 }
 

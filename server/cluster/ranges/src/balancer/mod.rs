@@ -172,7 +172,7 @@ impl Balancer {
 
 impl BalancerParts {
     fn control(&self) -> &GroupHandle {
-        self.store.groups().control().group()
+        self.store.groups().control().handle()
     }
 }
 

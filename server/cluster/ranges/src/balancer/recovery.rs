@@ -34,9 +34,9 @@ impl Procedure for ForceMembership {
         (id, survivors, term): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         let group = call.router.groups().by_id(*id).ok_or(StoreError::NoLeader)?;
-        let complete_up_to = group.group().with_state(|state| state.applied_up_to());
+        let complete_up_to = group.handle().with_state(|state| state.applied_up_to());
         tracing::warn!(group = %id, %complete_up_to, "a recovery continues with this replica; later writes may be lost");
-        Ok(group.group().force_membership(survivors, *term).await.map_err(|error| error.to_string()))
+        Ok(group.handle().force_membership(survivors, *term).await.map_err(|error| error.to_string()))
     }
 }
 

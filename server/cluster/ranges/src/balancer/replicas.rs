@@ -175,7 +175,7 @@ impl Procedure for MembershipSteps {
         Call { router, group, .. }: Call<'_>,
         request: &StepRequest,
     ) -> Result<Self::Response, StoreError> {
-        Ok(match execute_step(router, group.group(), request).await {
+        Ok(match execute_step(router, group.handle(), request).await {
             Err(MembershipChangeError::Conflict { .. } | MembershipChangeError::InProgress) => Ok(false),
             result => result.map_err(|error| error.to_string()),
         })
@@ -206,9 +206,9 @@ async fn execute_step(
         }
         MembershipStep::Activate(..) | MembershipStep::Forget(..) => {}
         MembershipStep::AddLearner(node, replica) => {
-            let member = router.groups().control().group().member(node);
+            let member = router.groups().control().handle().member(node);
             let member = member.ok_or_else(|| MembershipChangeError::UnknownMember(node.to_string()))?;
-            let member = Member { store_id: replica_store_id(group.group(), replica), ..member };
+            let member = Member { store_id: replica_store_id(group.id(), replica), ..member };
             group.add_learner(member, expected, admission).await?;
         }
         MembershipStep::Promote(node) => _ = group.promote(node, expected, admission).await?,

@@ -54,7 +54,7 @@ impl Procedure for ExportRanges {
         Call { router, group, .. }: Call<'_>,
         (id, RangeMove { span, to, .. }): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
-        let term = group.group().leading_term().ok_or(StoreError::NoLeader)?;
+        let term = group.handle().leading_term().ok_or(StoreError::NoLeader)?;
         Ok(MoveExport { router, group, term, id: *id, span, to: *to, copied_bytes: &self.copied_bytes }
             .run()
             .await)
@@ -98,7 +98,7 @@ fn page_limits() -> FeedLimits {
 impl MoveExport<'_> {
     async fn run(&self) -> Result<(), MoveError> {
         let (id, span) = (self.id, self.span);
-        let before = self.group.group().with_state(|state| state.ownership.clone());
+        let before = self.group.handle().with_state(|state| state.ownership.clone());
         if before.is_restoring(span.keys()) {
             return Err(RangeRejection::Restoring.into());
         }
@@ -106,7 +106,7 @@ impl MoveExport<'_> {
         self.on_target(OwnershipCommand::BeginImport { id, span: span.clone() }).await?;
         let _pin = self.group.pin_oldest()?;
         let up_to = self.close_timestamp().await?;
-        let oldest = self.group.group().timestamps().oldest;
+        let oldest = self.group.handle().timestamps().oldest;
         let horizon = self.copy_old_results(oldest).await?;
         self.copy_versions(oldest, up_to).await?;
 
@@ -116,14 +116,14 @@ impl MoveExport<'_> {
         let up_to = self.freeze().await?;
         // A restore writes below the timestamps that the rounds have already copied.
         let has_restored =
-            self.group.group().with_state(|state| state.ownership.last_restore != before.last_restore);
+            self.group.handle().with_state(|state| state.ownership.last_restore != before.last_restore);
         if has_restored {
             return Err(RangeRejection::Restoring.into());
         }
         self.copy_changes(&mut feed, up_to).await?;
 
         // The source may have dropped results during the copy, so its horizon is read last.
-        let horizon = horizon.max(self.group.group().applied().state.horizon);
+        let horizon = horizon.max(self.group.handle().applied().state.horizon);
         self.on_target(OwnershipCommand::Adopt { id, up_to, oldest, horizon }).await?;
         tracing::info!(%id, frozen_ms = millis(frozen.elapsed()), "the target group has adopted the ranges");
         Ok(())
@@ -132,7 +132,7 @@ impl MoveExport<'_> {
     /// Returns a recent timestamp up to which this replica has all commits of the span.
     async fn close_timestamp(&self) -> Result<Timestamp, MoveError> {
         let closed = self.group.begin(ReadAt::Newest).await?;
-        Ok(self.group.group().with_state(|state| below_prepared(state, slice::from_ref(self.span), closed)))
+        Ok(self.group.handle().with_state(|state| below_prepared(state, slice::from_ref(self.span), closed)))
     }
 
     /// Returns the horizon of the results that were not copied.
@@ -176,7 +176,7 @@ impl MoveExport<'_> {
         proposal::propose_here(self.group, freeze).await??;
         pause_point!(RangeFrozen);
         self.wait_for_transactions(BTreeSet::is_empty).await?;
-        Ok(self.group.clock().now().max(self.group.group().timestamps().last_commit_ts))
+        Ok(self.group.clock().now().max(self.group.handle().timestamps().last_commit_ts))
     }
 
     /// Waits until the transactions that use the span now have ended. Others may begin meanwhile.
@@ -205,7 +205,7 @@ impl MoveExport<'_> {
 
     /// Runs a later round, and returns its size in bytes.
     async fn copy_changes(&self, feed: &mut ChangeFeed, up_to: Timestamp) -> Result<u64, MoveError> {
-        let (mut round, recent) = (Round::new(feed.resolved(), up_to), self.group.group().recent_changes());
+        let (mut round, recent) = (Round::new(feed.resolved(), up_to), self.group.handle().recent_changes());
         while feed.resolved() < up_to {
             self.copy_page(&mut round, |rows| feed.step(rows, recent, up_to)).await?;
         }
@@ -245,7 +245,7 @@ impl MoveExport<'_> {
 
     async fn on_target(&self, command: OwnershipCommand) -> Result<(), MoveError> {
         // Another leader does not know the pinned timestamp, and may have served reads at higher timestamps.
-        if self.group.group().leading_term() != Some(self.term) {
+        if self.group.handle().leading_term() != Some(self.term) {
             return Err(MoveError::LeaderChanged);
         }
         proposal::propose(self.router, self.to, &command).await

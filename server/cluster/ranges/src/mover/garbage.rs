@@ -20,7 +20,7 @@ const CHUNK_BYTES: usize = 16 << 20;
 
 /// Runs while this node leads the group.
 pub(super) async fn clear_regularly(store: Store, group: Arc<Group>) {
-    let worker = group.group().worker("moved rows");
+    let worker = group.handle().worker("moved rows");
     loop {
         periodic::sleep(CHECK_INTERVAL).await;
         worker.record_step(cancel_ended_import(&store, &group).await);
@@ -31,7 +31,7 @@ pub(super) async fn clear_regularly(store: Store, group: Arc<Group>) {
 /// A move can end while its target is down. The id of a move is the version of the catalog that has recorded it.
 async fn cancel_ended_import(store: &Store, group: &Group) -> Result<(), StoreError> {
     let (import, catalog) =
-        (group.group().with_state(|state| state.ownership.import.clone()), store.groups().catalog());
+        (group.handle().with_state(|state| state.ownership.import.clone()), store.groups().catalog());
     let has_ended = |import: &Transfer| {
         import.id.get() <= catalog.version.get() && !catalog.moves.contains_key(&import.id)
     };
@@ -45,7 +45,7 @@ async fn cancel_ended_import(store: &Store, group: &Group) -> Result<(), StoreEr
 
 /// Deletes all garbage within a span. Pauses for half of the time, which leaves capacity for clients.
 pub(super) async fn clear(group: &Group, within: &Span) -> Result<(), StoreError> {
-    while let Some(garbage) = first_garbage(&group.group().applied().state, within) {
+    while let Some(garbage) = first_garbage(&group.handle().applied().state, within) {
         let began = Instant::now();
         let chunk = StoredRows::read(group, |stored| {
             Ok(stored.rows().first_chunk(garbage.keys(), CHUNK_ROWS, CHUNK_BYTES)?)

@@ -60,9 +60,9 @@ pub(super) async fn reclaim_regularly(store: Store) {
         let ids: Vec<_> = store.groups().all().into_iter().map(|group| group.id()).collect();
         for id in ids {
             let Some(group) = store.groups().by_id(id) else { continue };
-            let ownership = group.group().applied().state.ownership;
+            let ownership = group.handle().applied().state.ownership;
             let (contents, worker) = replicas.entry(id).or_insert_with(|| {
-                (DiskContents::new(&ownership), group.group().worker("disk space of moved rows"))
+                (DiskContents::new(&ownership), group.handle().worker("disk space of moved rows"))
             });
             if !contents.observe(&ownership) {
                 continue;
@@ -85,10 +85,10 @@ async fn reclaim(group: &Arc<Group>) -> Result<(), EraseError> {
     let replica = group.clone();
     let has_space = move || replica.check_admission(DiskUse::Reclaims) != Err(AdmissionError::StorageFull);
     // If one step fails for lack of space, the other step may free enough for the next attempt.
-    let compacted = group.group().reclaim_store(has_space).await;
-    let snapshot = group.group().take_snapshot().await?;
+    let compacted = group.handle().reclaim_store(has_space).await;
+    let snapshot = group.handle().take_snapshot().await?;
     // A purge waits while another member needs the entries. The next periodic snapshot then purges them.
-    if let Ok(purged) = timeout(PURGE_TIMEOUT, group.group().purge(snapshot.last, 0)).await {
+    if let Ok(purged) = timeout(PURGE_TIMEOUT, group.handle().purge(snapshot.last, 0)).await {
         purged?;
     }
     compacted?;

@@ -116,8 +116,8 @@ impl Collector {
         let is_wanted =
             catalog.is_changed() || shared.requested_at.is_some_and(|at| at.elapsed() < INTEREST_PERIOD);
         let groups = self.store.groups().all();
-        let is_tracked = |group: &&Arc<Group>| is_wanted && group.group().leading_term().is_some();
-        let last_commit = |group: &Arc<Group>| (group.id(), group.group().timestamps().last_commit_ts);
+        let is_tracked = |group: &&Arc<Group>| is_wanted && group.handle().leading_term().is_some();
+        let last_commit = |group: &Arc<Group>| (group.id(), group.handle().timestamps().last_commit_ts);
         let current = groups.iter().filter(is_tracked).map(last_commit).collect();
         let previous = std::mem::replace(&mut self.last_commits, current);
         if catalog.version != self.catalog_version || !previous.keys().eq(self.last_commits.keys()) {
@@ -200,7 +200,7 @@ fn mark_changed(
     group: &Group,
     after: Timestamp,
 ) {
-    let Some(keys) = group.group().recent_changes().keys_after(after, MAX_CHANGED_KEYS) else {
+    let Some(keys) = group.handle().recent_changes().keys_after(after, MAX_CHANGED_KEYS) else {
         let in_group = ranges.values_mut().filter(|range| range.descriptor.group == group.id());
         return in_group.for_each(TrackedRange::mark_changed);
     };

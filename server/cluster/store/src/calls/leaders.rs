@@ -41,16 +41,16 @@ impl Leaders {
     }
 
     fn me(&self) -> FullNodeId {
-        self.groups.control().group().me()
+        self.groups.control().handle().me()
     }
 
     fn member(&self, id: FullNodeId) -> Option<Member> {
-        self.groups.control().group().member(id)
+        self.groups.control().handle().member(id)
     }
 
     /// The leader that the replica on this node hears from.
     pub fn known_leader(&self, id: GroupId) -> Option<FullNodeId> {
-        self.groups.by_id(id).filter(|group| group.group().has_quorum())?.group().leader()
+        self.groups.by_id(id).filter(|group| group.handle().has_quorum())?.handle().leader()
     }
 
     pub fn other_replicas(&self, id: GroupId) -> Vec<FullNodeId> {

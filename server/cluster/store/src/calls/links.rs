@@ -36,7 +36,7 @@ impl Procedure for FindLeader {
 
 /// Calls one member after the other, so that a cut link is known before a request needs it.
 pub(super) async fn test_links(router: Router) {
-    let control = router.groups().control().group();
+    let control = router.groups().control().handle();
     for turn in 0_usize.. {
         periodic::sleep(LINK_TEST_INTERVAL).await;
         let members = control.status().membership.members;
@@ -52,7 +52,7 @@ pub(super) async fn test_links(router: Router) {
 
 /// Tests the link to a member again, if it has failed recently.
 pub(super) async fn is_still_unreachable(router: &Router, node: FullNodeId) -> bool {
-    let limit = router.groups().control().group().config().election_timeout / 2;
+    let limit = router.groups().control().handle().config().election_timeout / 2;
     let is_suspect = router.leaders().unreachable.lock().contains(&node);
     is_suspect && !answers(router, node, limit).await
 }
@@ -65,7 +65,7 @@ pub(super) fn suspect_link(router: &Router, node: FullNodeId) {
     let its_router = router.clone();
     router.supervisor().start("link test", async move {
         let router = its_router;
-        let limit = router.groups().control().group().config().election_timeout;
+        let limit = router.groups().control().handle().config().election_timeout;
         while !answers(&router, node, limit).await && router.member(node).is_some() {
             sleep(limit / 4).await;
         }
@@ -81,7 +81,7 @@ pub(super) async fn leader_lost(
     leader: FullNodeId,
     is_lost: impl Fn(LeaderCheck) -> bool,
 ) {
-    let control = router.groups().control().group();
+    let control = router.groups().control().handle();
     if id == GroupId::CONTROL {
         return control.wait_for_leader_change(leader).await;
     }
@@ -108,7 +108,7 @@ async fn answers(router: &Router, node: FullNodeId, limit: Duration) -> bool {
 
 /// Asks all replicas of a group for its leader, and records what they say.
 async fn check_leader(router: &Router, id: GroupId, leader: FullNodeId) -> LeaderCheck {
-    let limit = router.groups().control().group().config().election_timeout / 2;
+    let limit = router.groups().control().handle().config().election_timeout / 2;
     let ask = |node| router.call_member(&FindLeader, node, &id, limit);
     let others = router.leaders().other_replicas(id).into_iter().filter(|node| *node != leader);
     let (own, others) = tokio::join!(ask(leader), join_all(others.map(ask)));

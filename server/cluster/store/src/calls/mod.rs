@@ -110,12 +110,12 @@ impl Router {
 
     /// The current term, if this node believes that it is the leader of the control group.
     pub fn leading_term(&self) -> Option<Term> {
-        self.groups().control().group().leading_term()
+        self.groups().control().handle().leading_term()
     }
 
     /// The members of the control group.
     pub fn members(&self) -> Vec<MemberInfo> {
-        let group = self.groups().control().group();
+        let group = self.groups().control().handle();
         let status = group.status();
         let info = |member: &Member| MemberInfo {
             is_leader: status.leader == Some(member.id()),
@@ -128,11 +128,11 @@ impl Router {
     }
 
     pub fn me(&self) -> FullNodeId {
-        self.groups().control().group().me()
+        self.groups().control().handle().me()
     }
 
     fn member(&self, id: FullNodeId) -> Option<Member> {
-        self.groups().control().group().member(id)
+        self.groups().control().handle().member(id)
     }
 
     fn leaders(&self) -> &Leaders {
@@ -219,7 +219,7 @@ impl Router {
     /// If the last call to a member timed out, the member still gets this call, but the caller does not wait for it.
     pub async fn call_members<P: Procedure>(&self, request: &P::Request) -> Vec<(NodeName, P::Response)> {
         let call = EncodedCall::new::<P>(Addressee::Member, request, "");
-        let members = self.groups().control().group().status().membership.members;
+        let members = self.groups().control().handle().status().membership.members;
         let mut calls = Vec::new();
         for (id, member) in members.into_iter().filter(|(id, _)| *id != self.me()) {
             let is_silent = self.0.silent_members.lock().contains(&id);

@@ -191,13 +191,13 @@ impl<'a> Route<'a> {
         origin: CallOrigin,
     ) -> Result<P::Response, StoreError> {
         let group = &self.router.groups().by_id(self.id).ok_or(StoreError::NoLeader)?;
-        let term = group.group().leading_term();
+        let term = group.handle().leading_term();
         let may_follow = self.kind == CallKind::StaleRead || SafetyRule::FreshReads.is_disabled();
         // A leader that has lost its quorum refuses a long call at once. If it were interrupted later, the caller could
         // not tell whether it has written.
-        let is_refused = term.is_none() || (self.kind.is_long() && !group.group().has_quorum());
+        let is_refused = term.is_none() || (self.kind.is_long() && !group.handle().has_quorum());
         if is_refused && !may_follow {
-            return Err(ReadFailure::from(GroupError::NotLeader { leader: group.group().leader() }).into());
+            return Err(ReadFailure::from(GroupError::NotLeader { leader: group.handle().leader() }).into());
         }
         group.executed_calls.fetch_add(1, Ordering::Relaxed);
         // Without the box, this large future would be a part of all enclosing futures. Each of them would copy it.
@@ -210,7 +210,7 @@ impl<'a> Route<'a> {
         };
         match result {
             // The procedure has already waited for the leader of a data group, so its caller must not retry.
-            Err(StoreError::NoLeader) if self.kind.is_long() && group.group().leading_term() == term => {
+            Err(StoreError::NoLeader) if self.kind.is_long() && group.handle().leading_term() == term => {
                 Err(StoreError::DataGroupUnavailable)
             }
             result => result,
@@ -241,7 +241,7 @@ impl<'a> Route<'a> {
         let contact_lost = async {
             let control = self.router.groups().control();
             control.quorum_lost().await;
-            sleep(control.group().config().election_timeout / 2).await;
+            sleep(control.handle().config().election_timeout / 2).await;
         };
         let failure = tokio::select! {
             biased;
@@ -336,7 +336,7 @@ impl<'a> Route<'a> {
 
     /// The member to which the next attempt should go, unless that is this node.
     fn other_leader(&self) -> Option<Member> {
-        let group = self.router.groups().control().group();
+        let group = self.router.groups().control().handle();
         if self.id != GroupId::CONTROL {
             return group.member(self.router.likely_leader(self.id).filter(|leader| *leader != group.me())?);
         }

@@ -65,7 +65,7 @@ impl Attempts {
         home: Home<'_>,
         Obstacles { groups, prepared, needs_name_secret, keys }: Obstacles,
     ) -> Result<(), StoreError> {
-        if !home.group.group().with_state(|state| state.ownership.serves(KeySet::Key(home.partition))) {
+        if !home.group.handle().with_state(|state| state.ownership.serves(KeySet::Key(home.partition))) {
             return Err(WriteError::NotOwner.into());
         }
         if needs_name_secret {

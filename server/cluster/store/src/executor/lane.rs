@@ -111,7 +111,7 @@ impl Lane {
             let wake_at = self.jobs.waiting.next_deadline().map_or(next_check, |at| at.min(next_check));
             tokio::select! {
                 Some(queued) = incoming.recv() => self.jobs.enqueue([queued]),
-                Ok(()) = self.group.group().wait_applied(seen.next_index) => {}
+                Ok(()) = self.group.handle().wait_applied(seen.next_index) => {}
                 () = sleep_until(wake_at) => {}
             }
         }

@@ -169,6 +169,6 @@ impl Executor {
         drop(sender.send(queued));
         let lane = Lane::new(self.0.clone(), group.clone(), id.1.clone());
         lanes.insert(id, sender);
-        group.group().supervisor().start(self.0.supervision.name, lane.run(incoming));
+        group.handle().supervisor().start(self.0.supervision.name, lane.run(incoming));
     }
 }

@@ -36,8 +36,9 @@ impl Procedure for Enter {
     ) -> Result<Timestamp, StoreError> {
         if let Some(id) = turn {
             group.gate.begin_turn(*id).await;
-            let prepared =
-                group.group().with_state(|state| Vec::from_iter(state.transactions.prepared.keys().copied()));
+            let prepared = group
+                .handle()
+                .with_state(|state| Vec::from_iter(state.transactions.prepared.keys().copied()));
             drop(timeout(SETTLE_TIME, group.wait_until_settled(&prepared)).await);
         } else {
             group.gate.pass().await;

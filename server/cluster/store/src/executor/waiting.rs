@@ -90,9 +90,9 @@ pub(super) struct SeenState {
 
 impl SeenState {
     pub fn of(group: &Group) -> Self {
-        let next_index = group.group().applied_end();
-        let term = group.group().leading_term();
-        group.group().with_state(|state| Self {
+        let next_index = group.handle().applied_end();
+        let term = group.handle().leading_term();
+        group.handle().with_state(|state| Self {
             next_index,
             term,
             last_commit_ts: state.last_commit_ts,
@@ -109,7 +109,7 @@ impl SeenState {
         let mut keys = if self.last_commit_ts == earlier.last_commit_ts {
             Vec::new()
         } else {
-            group.group().recent_changes().keys_after(earlier.last_commit_ts, usize::MAX)?
+            group.handle().recent_changes().keys_after(earlier.last_commit_ts, usize::MAX)?
         };
         // A transaction that was already prepared can commit below the last timestamp.
         let ended = earlier

@@ -36,5 +36,5 @@ impl LeaderTasks {
 
 fn start_while_leading(group: &Arc<Group>, name: &'static str, task: LeaderTask) {
     let its_group = group.clone();
-    group.group().while_leading(name, move || task(its_group.clone()));
+    group.handle().while_leading(name, move || task(its_group.clone()));
 }

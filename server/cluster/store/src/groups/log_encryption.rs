@@ -22,7 +22,7 @@ pub(super) fn start(groups: &Arc<Groups>, group: &Arc<Group>, timeout: Duration)
         return;
     }
     let context = (groups.clone(), group.clone(), timeout);
-    group.group().repeat_while_leading(
+    group.handle().repeat_while_leading(
         "log encryption",
         FOLLOW_INTERVAL,
         context,
@@ -43,11 +43,11 @@ impl Groups {
     /// If this node does not know of the cluster's cutover yet, the group is older than that cutover. The operation
     /// that enables the encryption then waits for the group.
     pub async fn encrypt_new_group(&self, group: &Arc<Group>) -> Result<(), StoreError> {
-        if self.control().group().applied().state.raft.cutover.is_none() {
+        if self.control().handle().applied().state.raft.cutover.is_none() {
             return Ok(());
         }
         for _ in 0..CUTOVER_ATTEMPTS {
-            let state = group.group().applied().state;
+            let state = group.handle().applied().state;
             if state.raft.cutover.is_some() {
                 return Ok(());
             }
@@ -59,8 +59,8 @@ impl Groups {
 
     /// Makes a data group with an encrypted log reject the raft keys that are closed. This node must lead the group.
     async fn raise_key_floor(&self, group: &Arc<Group>) -> Result<(), StoreError> {
-        let raft = group.group().applied().state.raft;
-        let control = self.control().group().applied().state.control;
+        let raft = group.handle().applied().state.raft;
+        let control = self.control().handle().applied().state.control;
         let Some(control) = control.filter(|_| raft.cutover.is_some()) else { return Ok(()) };
         let closed = control.keys.iter().filter(|(key, row)| {
             row.purpose == Purpose::Raft

@@ -77,6 +77,6 @@ impl Groups {
 
     /// The catalog as far as this node has applied it. It may be outdated.
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.control.group().with_state(|state| state.catalog.clone())
+        self.control.handle().with_state(|state| state.catalog.clone())
     }
 }

@@ -31,7 +31,7 @@ pub const MAX_ACCESS_KEY_BYTES: usize = 1100;
 
 /// The replica of a group on this node.
 #[derive(derive_more::Debug)]
-#[debug("{:?}", coordinator.group())]
+#[debug("{:?}", coordinator.handle())]
 pub struct Group {
     coordinator: Coordinator,
     quorum: watch::Receiver<bool>,
@@ -77,7 +77,7 @@ impl Deref for Group {
 
 impl Group {
     pub(super) fn start(coordinator: Coordinator) -> Arc<Self> {
-        let quorum = watch_quorum(coordinator.group());
+        let quorum = watch_quorum(coordinator.handle());
         Arc::new(Self {
             coordinator,
             quorum,
@@ -92,12 +92,12 @@ impl Group {
     }
 
     pub fn id(&self) -> GroupId {
-        self.group().group()
+        self.handle().id()
     }
 
     /// The first part of a span that this replica owns.
     pub fn next_owned(&self, keys: KeySpan<'_>) -> Option<Span> {
-        let ownership = self.group().with_state(|state| state.ownership.clone());
+        let ownership = self.handle().with_state(|state| state.ownership.clone());
         ownership.owned.iter().find_map(|span| span.keys().intersection(keys)).map(|common| common.to_span())
     }
 
@@ -115,7 +115,7 @@ impl Group {
     /// Waits until this replica serves a key, or until it no longer does.
     async fn wait_until_serving(&self, key: &[u8], is_serving: bool) {
         let served =
-            self.group().wait_for_state(|state| state.ownership.serves(KeySet::Key(key)) == is_serving);
+            self.handle().wait_for_state(|state| state.ownership.serves(KeySet::Key(key)) == is_serving);
         // If the group has failed, its supervisor cancels the caller.
         if served.await.is_err() {
             std::future::pending().await
@@ -124,7 +124,7 @@ impl Group {
 
     /// Whether this group can commit a write alone.
     pub(crate) fn serves_alone(&self, request: &WriteRequest) -> bool {
-        let ownership = self.group().with_state(|state| state.ownership.clone());
+        let ownership = self.handle().with_state(|state| state.ownership.clone());
         ownership.serves_all()
             || (ownership.serves(KeySet::Writes(&request.mutations))
                 && request.reads.iter().all(|reads| ownership.serves(KeySet::Reads(reads)))

@@ -128,7 +128,7 @@ impl ClusterClock {
         for id in groups {
             by_leader.entry(self.router.likely_leader(*id)).or_default().push(*id);
         }
-        let timeout = self.router.groups().control().group().config().election_timeout;
+        let timeout = self.router.groups().control().handle().config().election_timeout;
         let ask = |(leader, ids): (Option<_>, Vec<GroupId>)| async move {
             let request = (ids, to);
             if let Some(leader) = leader

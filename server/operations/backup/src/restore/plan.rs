@@ -308,7 +308,7 @@ impl Backups {
             && leader.catalog().placement.is_none()
             && self.store().members().len() > replicas.into()
         {
-            let election_timeout = self.store().groups().control().group().config().election_timeout;
+            let election_timeout = self.store().groups().control().handle().config().election_timeout;
             let dead_after_ms = dead_after_ms.max(elastickv_types::millis(election_timeout));
             let settings = PlacementSettings { replicas, range_bytes, dead_after_ms, paused: false };
             leader.configure(settings, false).await.map_err(unavailable)?;

@@ -86,7 +86,7 @@ impl BackupState {
 
     /// Also returns the log index of the last change, if there was one.
     pub(crate) fn with_index(store: &Store) -> (Option<LogIndex>, Result<Self>) {
-        match store.groups().control().group().with_state(|state| state.backups.clone()) {
+        match store.groups().control().handle().with_state(|state| state.backups.clone()) {
             Some((index, stored)) => (Some(index), Self::decode(&stored)),
             None => (None, Ok(Self::default())),
         }

@@ -115,7 +115,7 @@ fn records<T: DeserializeOwned>(
 
 impl TaskRunner<'_> {
     async fn lead(&self) {
-        let worker = self.home.group.group().worker("DynamoDB tables");
+        let worker = self.home.group.handle().worker("DynamoDB tables");
         let (mut started, mut running) = (HashSet::new(), FuturesUnordered::new());
         let (mut next_search, mut pause) = (Instant::now(), CHECK_INTERVAL);
         // A stale read never writes to the Raft log, so a cluster without tables stays idle.
@@ -148,7 +148,7 @@ impl TaskRunner<'_> {
     }
 
     async fn perform(&self, task: Task) -> Task {
-        let worker = self.home.group.group().worker("DynamoDB tasks");
+        let worker = self.home.group.handle().worker("DynamoDB tasks");
         let mut pause = CHECK_INTERVAL;
         while let Err(error) = self.attempt(&task, &worker).await {
             let is_interrupted = error.is_temporary() || self.operations.store.is_stopping();

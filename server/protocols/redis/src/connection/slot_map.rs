@@ -140,7 +140,7 @@ impl SlotDirectory {
 
     fn report(&self, router: &Router) -> PortReport {
         let groups = router.groups().all();
-        let led = groups.iter().filter_map(|group| Some((group.id(), group.group().leading_term()?)));
+        let led = groups.iter().filter_map(|group| Some((group.id(), group.handle().leading_term()?)));
         (
             self.own_address.as_ref().map(ToString::to_string).unwrap_or_default(),
             led.collect(),

@@ -39,7 +39,7 @@ pub async fn report_expiries(executor: Executor, shared: Arc<SharedState>, group
     // Unlike `ReadAt::Newest`, this needs no other group.
     let now = || ReadAt::Timestamp(group.clock().now());
     let (mut setting, mut after) = (shared.notifications.subscribe(), now());
-    let worker = group.group().worker("Redis expiries");
+    let worker = group.handle().worker("Redis expiries");
     loop {
         while !is_wanted(setting.borrow_and_update().0) {
             drop(setting.changed().await);

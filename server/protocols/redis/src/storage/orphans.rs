@@ -24,8 +24,8 @@ const COMMIT_TIME_LIMIT: Duration = Duration::from_secs(5);
 /// Runs while this node leads the group. Pauses only after a check that has found nothing, so that it keeps up with the
 /// clients.
 pub async fn collect_orphans(executor: Executor, group: Arc<Group>) {
-    let last_commit = || group.group().timestamps().last_commit_ts;
-    let worker = group.group().worker("Redis orphans");
+    let last_commit = || group.handle().timestamps().last_commit_ts;
+    let worker = group.handle().worker("Redis orphans");
     loop {
         let commit_before = last_commit();
         let mut is_idle = true;

@@ -112,11 +112,11 @@ impl GroupHandle {
         // On a slow disk, the rival may have won but not yet sent a message. Another election would depose it.
         let members = self.status().membership.members;
         let Some(member) = rival.voted_for.and_then(|id| members.get(&id)) else { return };
-        let answer = self.inner.transport.pre_vote(self.group(), member, candidacy, delay).await;
+        let answer = self.inner.transport.pre_vote(self.id(), member, candidacy, delay).await;
         let is_undecided =
             answer.is_ok_and(|answer| answer.vote == rival) && self.current_vote() == candidacy.vote;
         if is_undecided && self.is_electable() {
-            tracing::info!(group = self.group().get(), "the vote is split; starting another election");
+            tracing::info!(group = self.id().get(), "the vote is split; starting another election");
             // The pre-vote protects a leader that this node does not know yet.
             let pre_vote = true;
             // The call fails only if the group has stopped.

@@ -137,7 +137,7 @@ pub(crate) fn not_leader(forward: &ForwardToLeader<TypeConfig>) -> GroupError {
 }
 
 impl GroupHandle {
-    pub fn group(&self) -> GroupId {
+    pub fn id(&self) -> GroupId {
         self.inner.group
     }
 

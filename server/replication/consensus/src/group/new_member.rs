@@ -61,7 +61,7 @@ impl GroupHandle {
             loop {
                 wanted.notified().await;
                 if let Err(error) = handle.snapshot_and_purge(0, SnapshotContent::Rows).await {
-                    let group = handle.group().get();
+                    let group = handle.id().get();
                     tracing::warn!(group, %error, "cannot take a snapshot; trying again later");
                     // Another leader may have an intact store, or more space.
                     if handle.inner.snapshots.current().is_some_and(|current| !current.has_rows()) {

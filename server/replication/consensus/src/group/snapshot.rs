@@ -241,7 +241,7 @@ impl GroupHandle {
         keep: u64,
         content: SnapshotContent,
     ) -> Result<(), TakeSnapshotError> {
-        let group = self.group().get();
+        let group = self.id().get();
         let taken = self.build_snapshot(self.inner.snapshots.reserve, content).await?;
         let (last, bytes) = (taken.last.index, self.log_limit());
         // Keep the entries that slow members need, as long as these entries are smaller than the store.

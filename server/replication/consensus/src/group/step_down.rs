@@ -66,7 +66,7 @@ impl GroupHandle {
     }
 
     async fn step_down(&self, successors: &mut Vec<FullNodeId>, reason: &str) {
-        let group = self.group().get();
+        let group = self.id().get();
         let mut candidates = self.transfer_candidates();
         candidates.sort_by_key(|id| successors.iter().position(|before| before == id));
         match self.transfer_to_first(&candidates).await {

@@ -174,7 +174,7 @@ impl Coordinator {
         part: ValidatedPart,
     ) -> Result<CommittedWrite, TransactionStepError> {
         let staging = Some((transaction.term, participants));
-        self.prepare_parallel(deadline, transaction.id, self.group.group(), part, staging).await
+        self.prepare_parallel(deadline, transaction.id, self.group.id(), part, staging).await
     }
 
     async fn prepare_parallel(

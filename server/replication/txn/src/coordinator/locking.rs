@@ -81,7 +81,7 @@ impl Coordinator {
         step: TransactionStep,
     ) -> Result<StepOutcome, TransactionStepError> {
         self.check_admission(step.disk_use()).map_err(WriteError::from)?;
-        if let Some(start_ts) = step.start_ts().filter(|_| self.group.group() != GroupId::CONTROL) {
+        if let Some(start_ts) = step.start_ts().filter(|_| self.group.id() != GroupId::CONTROL) {
             // The start timestamp comes from another clock. If it is far ahead, the state machine rejects the step.
             drop(self.reads.order_writes_after(start_ts).await);
         }

@@ -158,7 +158,7 @@ impl Coordinator {
         }
     }
 
-    pub fn group(&self) -> &GroupHandle {
+    pub fn handle(&self) -> &GroupHandle {
         &self.group
     }
 

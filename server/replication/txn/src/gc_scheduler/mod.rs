@@ -141,7 +141,7 @@ impl Compaction {
 ///
 /// The compaction itself needs disk space. It stops early enough to leave space for applying log entries.
 async fn reclaim(group: &GroupHandle, admission: &AdmissionCheck) -> bool {
-    let id = group.group().get();
+    let id = group.id().get();
     let admission = admission.clone();
     let has_space = move || admission(DiskUse::Reclaims) != Err(AdmissionError::StorageFull);
     match group.reclaim_store(has_space).await {
@@ -172,7 +172,7 @@ async fn step(
             is_transient: matches!(error, RowError::Engine(EngineError::Full { .. })),
         })?;
     if step.undecryptable > 0 {
-        let group = group.group().get();
+        let group = group.id().get();
         tracing::warn!(group, rows = step.undecryptable, "old versions cannot be decrypted and are kept");
     }
     let mut total = stats.lock();

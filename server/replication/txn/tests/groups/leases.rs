@@ -21,7 +21,7 @@ use crate::support::*;
 async fn start<const N: usize>(read_lease: Duration) -> (InProcessCluster, [GroupHandle; N]) {
     let settings = CoordinatorSettings { read_lease, ..Default::default() };
     let cluster = InProcessCluster::start(u8::try_from(N).unwrap(), settings).await;
-    let groups: [GroupHandle; N] = std::array::from_fn(|n| cluster.nodes[n].coordinator.group().clone());
+    let groups: [GroupHandle; N] = std::array::from_fn(|n| cluster.nodes[n].coordinator.handle().clone());
     newest(cluster.coordinator(), "k").await;
     until(|| groups.iter().all(|group| group.status().last_log == groups[0].status().last_log)).await;
     // Start a new lease, so that the test has its full length.
@@ -77,7 +77,7 @@ async fn a_restarted_node_does_not_vote_before_a_lease_has_ended() {
     cluster.cut_all();
     let vote = Vote { term: Term::new(100), voted_for: Some(candidate.me()), committed: false };
     let call = VoteCall { vote, last_log: leader.status().last_log, transfer_from: None };
-    let restarted = cluster.nodes[2].coordinator.group();
+    let restarted = cluster.nodes[2].coordinator.handle();
     // With this vote and its own, the candidate would have a majority.
     let mut refusals = 0;
     while serves_reads(&leader).await {

@@ -34,7 +34,7 @@ async fn a_restarted_leader_starts_above_the_inherited_ceiling() {
     let before = cluster.coordinator().write(put("k", "1")).await.unwrap();
     let allocated = cluster.coordinator().allocate_timestamps(count(200_000)).await.unwrap();
     assert!(allocated.first > before.commit_ts);
-    let ceiling = cluster.coordinator().group().timestamps().ceiling;
+    let ceiling = cluster.coordinator().handle().timestamps().ceiling;
     assert!(ceiling >= allocated.last && ceiling >= ms(START_MS + 400));
     cluster.restart_at(START_MS - 3_600_000).await;
     let after = cluster.coordinator().allocate_timestamps(count(1)).await.unwrap();
@@ -100,14 +100,14 @@ async fn an_idle_group_proposes_nothing_and_reads_only_renew_the_ceiling() {
         assert_eq!(newest(coordinator, "k").await, None);
     }
     assert_eq!(cluster.last_index(), before + 1, "one ceiling for all of them");
-    assert!(coordinator.group().timestamps().ceiling >= coordinator.clock().now());
+    assert!(coordinator.handle().timestamps().ceiling >= coordinator.clock().now());
     cluster.advance(Duration::from_millis(200));
     newest(coordinator, "k").await;
     assert_eq!(cluster.last_index(), before + 1);
     cluster.advance(Duration::from_millis(200));
     newest(coordinator, "k").await;
     // The ceiling is reached, so the read has raised it in the background.
-    until(|| coordinator.group().timestamps().ceiling > coordinator.clock().now()).await;
+    until(|| coordinator.handle().timestamps().ceiling > coordinator.clock().now()).await;
     assert_eq!(cluster.last_index(), before + 2);
 }
 
@@ -237,7 +237,7 @@ async fn a_stale_scan_returns_a_timestamp_below_all_later_writes() {
     leader.coordinator.write(put("a", "1")).await.unwrap();
     let me = leader.member.id();
     let follower = cluster.nodes.iter().find(|node| node.member.id() != me).unwrap();
-    until(|| follower.coordinator.group().timestamps() == leader.coordinator.group().timestamps()).await;
+    until(|| follower.coordinator.handle().timestamps() == leader.coordinator.handle().timestamps()).await;
     follower.clock.advance(Duration::from_secs(5));
     let page = follower.coordinator.scan(full_scan(ReadAt::Newest), Consistency::Stale).await.unwrap().found;
     let written = leader.coordinator.write(put("b", "1")).await.unwrap();
@@ -253,7 +253,7 @@ async fn stale_reads_work_after_a_long_idle_time() {
     coordinator.write(put("k", "2")).await.unwrap();
     cluster.advance(Duration::from_secs(60));
     until(|| {
-        let times = coordinator.group().timestamps();
+        let times = coordinator.handle().timestamps();
         times.oldest > times.ceiling
     })
     .await;
@@ -387,7 +387,7 @@ async fn timestamps_increase_across_twenty_leaders_with_clocks_set_back() {
         let node = &cluster.nodes[next];
         node.clock.jump_to_unix_ms(START_MS - 3_600_000);
         cluster.advance(Duration::from_millis(300));
-        let term = node.coordinator.group().leading_term().map_or(0, |term| term.get());
+        let term = node.coordinator.handle().leading_term().map_or(0, |term| term.get());
         assert!(term > terms);
         terms = term;
         for _ in 0..3 {
@@ -399,7 +399,7 @@ async fn timestamps_increase_across_twenty_leaders_with_clocks_set_back() {
             assert!(written.commit_ts > snapshot);
             above = written.commit_ts;
         }
-        let times = node.coordinator.group().timestamps();
+        let times = node.coordinator.handle().timestamps();
         assert!(times.ceiling >= above);
         assert_eq!(newest(&node.coordinator, "k").await, Some(change.to_string()));
     }
@@ -417,9 +417,9 @@ async fn a_former_leader_redirects_writes_while_its_entries_are_in_flight() {
         tokio::spawn(async move { coordinator.write(put("k", &number.to_string())).await })
     };
     for number in 1..=4 {
-        let before = old.coordinator.group().status().last_log;
+        let before = old.coordinator.handle().status().last_log;
         start_write(number);
-        until(|| old.coordinator.group().status().last_log > before).await;
+        until(|| old.coordinator.handle().status().last_log > before).await;
     }
     let waits = start_write(5);
     let next = cluster.nodes.iter().find(|node| node.member.id() != old.member.id()).unwrap().member.id();
@@ -432,7 +432,7 @@ async fn a_former_leader_redirects_writes_while_its_entries_are_in_flight() {
         entries: Vec::new(),
         committed: None,
     };
-    old.coordinator.group().handle_append(append).await.unwrap();
+    old.coordinator.handle().handle_append(append).await.unwrap();
     let refused =
         tokio::time::timeout(TIMEOUT, waits).await.expect("it still waits for an entry in flight").unwrap();
     assert_eq!(refused, Err(WriteError::Group(GroupError::NotLeader { leader: Some(next) })));

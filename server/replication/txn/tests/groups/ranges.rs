@@ -140,7 +140,7 @@ async fn versions_older_than_the_retention_are_unreadable_and_collected() {
     until(|| coordinator.gc_stats().deleted >= 4).await;
     let refused = get(coordinator, "k", ReadAt::Timestamp(timestamps[0])).await.unwrap_err();
     let ReadFailure::Compacted { asked, oldest } = refused else { panic!("{refused}") };
-    assert_eq!((asked, oldest), (timestamps[0], coordinator.group().timestamps().oldest));
+    assert_eq!((asked, oldest), (timestamps[0], coordinator.handle().timestamps().oldest));
     assert_eq!(newest(coordinator, "k").await.as_deref(), Some("4"));
     // The read has begun to renew the ceiling in the background.
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -226,9 +226,9 @@ async fn digests_are_equal_despite_different_garbage_collection() {
     for value in 5..10 {
         write(value).await;
     }
-    let collected = leader.group().replica().gc_step(&ReadPins::new(first.oldest), GC_BUDGET).unwrap();
+    let collected = leader.handle().replica().gc_step(&ReadPins::new(first.oldest), GC_BUDGET).unwrap();
     assert!(collected.deleted > 0);
-    let follower = cluster.nodes.iter().find(|node| !node.coordinator.group().is_leader()).unwrap();
+    let follower = cluster.nodes.iter().find(|node| !node.coordinator.handle().is_leader()).unwrap();
     for expected in [first, leader.digest(None).await.unwrap()] {
         let at = DigestPosition { index: expected.index, ts: expected.ts, oldest: Some(expected.oldest) };
         let theirs = follower.coordinator.digest(Some(at)).await.unwrap();

@@ -200,7 +200,7 @@ impl InProcessCluster {
             cluster.start_node(member, dir, engine, START_MS).await;
         }
         let members = cluster.nodes.iter().map(|node| node.member.clone()).collect();
-        cluster.coordinator().group().initialize(members).await.unwrap();
+        cluster.coordinator().handle().initialize(members).await.unwrap();
         cluster.leader().await;
         cluster
     }
@@ -251,7 +251,7 @@ impl InProcessCluster {
     pub async fn leader(&self) -> &InProcessNode {
         let found = async {
             loop {
-                let leads = |node: &&InProcessNode| node.coordinator.group().is_leader();
+                let leads = |node: &&InProcessNode| node.coordinator.handle().is_leader();
                 if let Some(node) = self.nodes.iter().find(leads) {
                     return node;
                 }
@@ -263,10 +263,10 @@ impl InProcessCluster {
 
     pub async fn transfer_leadership_to(&self, number: usize) {
         let next = &self.nodes[number];
-        while !next.coordinator.group().is_leader() {
+        while !next.coordinator.handle().is_leader() {
             let leader = self.leader().await;
             if leader.member.id() != next.member.id() {
-                drop(leader.coordinator.group().transfer_leadership_to(next.member.id()).await);
+                drop(leader.coordinator.handle().transfer_leadership_to(next.member.id()).await);
             }
         }
     }
@@ -313,7 +313,7 @@ impl InProcessCluster {
     /// Restarts the last node. Afterwards, all other nodes are unreachable.
     pub async fn restart_last_node(&mut self, unix_ms: u64) {
         let InProcessNode { member, coordinator, engine, dir, .. } = self.nodes.pop().unwrap();
-        coordinator.group().shutdown().await.unwrap();
+        coordinator.handle().shutdown().await.unwrap();
         drop(coordinator);
         self.cut_all();
         self.start_node(member, dir, engine, unix_ms).await;
@@ -324,7 +324,7 @@ impl InProcessCluster {
         let node = self.nodes.first().unwrap();
         let engine = node.engine.clone();
         let unix_ms = node.clock.unix_ms();
-        node.coordinator.group().shutdown().await.unwrap();
+        node.coordinator.handle().shutdown().await.unwrap();
         let keyspaces = GroupKeyspaces::new(GroupId::CONTROL);
         let mut applied = read_applied(&*engine.view().unwrap(), &keyspaces).unwrap();
         applied.state.horizon = Some(UnixMillis::new(horizon_ms));
@@ -339,7 +339,7 @@ impl InProcessCluster {
     }
 
     pub fn last_index(&self) -> u64 {
-        self.coordinator().group().status().last_log.map_or(0, |id| id.index.get())
+        self.coordinator().handle().status().last_log.map_or(0, |id| id.index.get())
     }
 }
 

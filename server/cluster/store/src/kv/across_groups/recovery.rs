@@ -111,7 +111,7 @@ async fn recover_transactions(committer: CrossGroupCommitter, group: Arc<Group>)
 
 /// The transactions that have been prepared for a while, and the records that no running task will settle.
 fn unfinished(group: &Group) -> Vec<TransactionId> {
-    let transactions = group.group().with_state(|state| state.transactions.clone());
+    let transactions = group.handle().with_state(|state| state.transactions.clone());
     let recent = group.clock().now().saturating_sub_ms(millis(INTERVAL));
     let prepared =
         transactions.prepared.iter().filter(|(_, prepared)| prepared.at < recent).map(|(id, _)| id);
@@ -122,7 +122,7 @@ fn unfinished(group: &Group) -> Vec<TransactionId> {
 
 /// After a failure, the next check starts this task again.
 async fn finish(committer: CrossGroupCommitter, group: Arc<Group>, id: TransactionId) {
-    let transactions = group.group().with_state(|state| state.transactions.clone());
+    let transactions = group.handle().with_state(|state| state.transactions.clone());
     if let Some(record) =
         transactions.records.get(&id).filter(|_| !SafetyRule::TransactionRecord.is_disabled())
     {

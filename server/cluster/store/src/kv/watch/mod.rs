@@ -94,7 +94,7 @@ impl KeyValues {
     /// Waits until this node has applied all entries of the control group up to a timestamp. Returns that timestamp.
     async fn catch_up(&self, request_id: &str, at: ReadAt) -> Result<Timestamp, StoreError> {
         let read = self.get_many(Requester { request_id, ..Requester::INTERNAL }, &[], at).await?;
-        let applied = self.router.groups().control().group().wait_applied(read.index);
+        let applied = self.router.groups().control().handle().wait_applied(read.index);
         let applied = timeout(self.router.request_timeout(), applied).await;
         applied.map_err(|_| StoreError::Lagging)?.map_err(ReadFailure::from)?;
         Ok(read.at)

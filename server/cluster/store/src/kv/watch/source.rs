@@ -100,7 +100,7 @@ impl LocalFeed {
             } else if let Some(until) = until.filter(|until| *until > self.closed) {
                 self.close(kv, group, request_id, ReadAt::Timestamp(until)).await?;
             } else {
-                let next_entry = group.group().wait_applied(read.index.next());
+                let next_entry = group.handle().wait_applied(read.index.next());
                 if let Ok((applied, ())) = timeout_at(heartbeat, join(next_entry, sleep(MIN_IDLE_TIME))).await
                 {
                     applied.map_err(ReadFailure::from)?;

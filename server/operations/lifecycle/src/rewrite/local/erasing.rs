@@ -146,7 +146,7 @@ impl LocalRewriter {
                     Ok(()) => {
                         tracing::info!(
                             job = %job.id(),
-                            group = self.group.group().get(), log_encrypted,
+                            group = self.group.id().get(), log_encrypted,
                             "this node has completed its part of the rewrite"
                         );
                         Duration::ZERO

@@ -271,7 +271,7 @@ impl GroupHandle {
         // voter from becoming a learner.
         let no_voters = ChangeMembers::AddVoterIds(BTreeSet::new());
         let finished = self.inner.raft.change_membership_if(no_voters, false, [unchanged]);
-        let group = self.group().get();
+        let group = self.id().get();
         match tokio::time::timeout(self.config().longest_election_timeout(), finished).await {
             Ok(Ok(done)) => tracing::info!(group, index = done.log_id.index, "completed a membership change"),
             Ok(Err(error)) => tracing::info!(group, %error, "a membership change will be completed later"),
