@@ -15,6 +15,14 @@ pub struct ReasonView {
     pub message: String,
 }
 
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct FailingWorker {
+    pub name: String,
+    /// `None` if the worker belongs to the node.
+    pub group: Option<u64>,
+    pub last_error: String,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
 pub struct BuildView {
     pub version: String,
@@ -55,6 +63,8 @@ impl From<v1::DescribeResponse> for NodeDescription {
     fn from(wire: v1::DescribeResponse) -> Self {
         let v1::Build { version, sha, oldest_cluster_version, newest_cluster_version } =
             wire.build.unwrap_or_default();
+        let worker =
+            |v1::FailingWorker { name, group, last_error }| FailingWorker { name, group, last_error };
         let reason = |reason: v1::Reason| ReasonView { name: reason.name, message: reason.message };
         let files =
             [("access file", wire.access_file_rejected), ("certificates", wire.certificates_rejected)];
@@ -79,7 +89,7 @@ impl From<v1::DescribeResponse> for NodeDescription {
             }),
             unix_ms: wire.unix_ms,
             unreachable_members: wire.unreachable_members,
-            failing_workers: wire.failing_workers,
+            failing_workers: wire.failing_workers.into_iter().map(worker).collect(),
             cluster_time_ms: Some(wire.cluster_time_ms).filter(|ms| *ms > 0),
             certificate_ends_ms: Some(wire.certificate_ends_ms).filter(|at| *at > 0),
             rejected_files: files.iter().filter(|(_, rejected)| *rejected).map(|(file, _)| *file).collect(),

@@ -25,7 +25,7 @@ use elastickv_types::{PeerAddress, RequestId, Timestamp};
 
 pub use call::{CallPlan, CallTarget, NodeResponse, TimeLimit};
 pub use credentials::ClientCredentials;
-pub use describe::{BuildView, DiskView, LogView, ReasonView};
+pub use describe::{BuildView, DiskView, FailingWorker, LogView, ReasonView};
 pub use discovery::no_leader;
 pub use facts::{CommandFacts, MemberRow, role_name};
 pub use failure::RpcFailure;

@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use elastickv_proto::v1::FailingWorker;
 pub use elastickv_proto::v1::Role as GroupRole;
 use elastickv_types::{GroupId, PeerAddress};
 
-use super::{BuildView, DiskView, LogView, ReasonView, RpcFailure};
+use super::{BuildView, DiskView, FailingWorker, LogView, ReasonView, RpcFailure};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeDescription {

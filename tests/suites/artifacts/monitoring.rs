@@ -33,10 +33,10 @@ fn page(name: &str) -> Result<String> {
 #[test]
 fn alerts_and_dashboard_use_existing_metrics() -> Result<()> {
     let files = [
-        "metrics.rs",
+        "metrics/mod.rs",
         "metrics/encryption.rs",
         "metrics/redis.rs",
-        "recorder.rs",
+        "recorder/mod.rs",
         "recorder/aws.rs",
         "metrics/sqs.rs",
         "metrics/s3.rs",

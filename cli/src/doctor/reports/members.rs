@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use elastickv_proto::v1::FailingWorker;
-
 use super::{Finding, Severity};
-use crate::client::{Survey, SurveyedMember};
+use crate::client::{FailingWorker, Survey, SurveyedMember};
 use crate::cluster::reports::status_warnings;
 use crate::error::Code;
 use crate::output::amounts::{Millis, duration_text};

@@ -3,6 +3,7 @@
 use super::*;
 use crate::operations::activation::LOST_AFTER;
 use crate::operations::key_usage::rotation_due;
+use elastickv_sys::clock::Clock;
 
 #[tokio::test(start_paused = true)]
 async fn the_new_key_becomes_active_once_all_reachable_members_have_it() {
