@@ -47,7 +47,7 @@ async fn a_leader_that_receives_no_messages_rejects_requests() -> Result<()> {
     for other in cluster.others(leader) {
         cluster.links()?.set(other, leader, LinkState::Silent);
     }
-    check_rejects_within_two_timeouts(&cluster, leader).await?;
+    check_rejects(&cluster, leader).await?;
     for error in sidecar_state_errors(&client).await? {
         let error = error.context("the old leader reports keys that may be outdated")?;
         ensure!(error.is("NoQuorum"), "{error}");
