@@ -49,7 +49,10 @@ async fn commands(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     operator.record_text("backup create people", 0)?;
     operator.record_json("backup create programs", 0)?;
     operator.record(&format!("backup verify people --kek {kek}"), 0)?;
-    let dir = cluster.scratch().join("backups");
+    // The path is short, because `doctor` would break a path that is longer than a line.
+    let target = tempfile::tempdir_in("/tmp")?;
+    operator.add_placeholder(target.path().display(), "/var/lib/elastickv");
+    let dir = target.path().join("backups");
     operator.run_successfully(&format!("backup schedule file://{} --every 1s", dir.display()))?;
     wait_until_covered(cluster).await?;
     wait_until_covered(cluster).await?;
