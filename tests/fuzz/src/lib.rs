@@ -19,7 +19,7 @@
 //! The fuzz tests need only stable Rust and run with the other tests:
 //!
 //! ```text
-//! cargo test -p elastickv-fuzz                                   100,000 inputs per decoder
+//! cargo test -p elastickv-fuzz                                   10,000 inputs per decoder
 //! ELASTICKV_INPUTS=5000000 cargo test --release -p elastickv-fuzz
 //! tests/fuzz/coverage/run [TARGET [RUNS]]                        coverage-guided, a million runs per decoder
 //! ```

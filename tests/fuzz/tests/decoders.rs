@@ -1,4 +1,4 @@
-//! Runs each decoder with 100,000 inputs.
+//! Runs each decoder with 10,000 inputs, or 100,000 in the release tier.
 
 use elastickv_fuzz::drive::{PeakUsage, drive};
 use elastickv_fuzz::meter::{self, Allocator};
@@ -7,8 +7,6 @@ use elastickv_fuzz::{ALLOCATION_SLACK, TARGETS};
 #[global_allocator]
 static MEMORY: Allocator = meter::allocator();
 
-const INPUTS: u64 = 100_000;
-
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
@@ -16,7 +14,8 @@ fn setting(name: &str) -> Option<u64> {
 /// All cases are in one test. Separate tests would run in parallel and disturb each other's memory measurements.
 #[test]
 fn decoders_never_panic_or_exceed_their_memory_limits() {
-    let inputs = setting("ELASTICKV_INPUTS").unwrap_or(INPUTS);
+    let is_full = std::env::var("ELASTICKV_SCALE").is_ok_and(|scale| scale == "full");
+    let inputs = setting("ELASTICKV_INPUTS").unwrap_or(if is_full { 100_000 } else { 10_000 });
     let seed = setting("ELASTICKV_SEED").unwrap_or(1);
     let mut failed = Vec::new();
     for target in TARGETS {
