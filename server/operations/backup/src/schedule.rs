@@ -222,6 +222,10 @@ impl Backups {
         let known_kind =
             self.state().map(|mut state| work.problem(&mut state).as_ref().map(|error| error.kind));
         if known_kind != Ok(problem.map(|error| error.kind)) {
+            // The worker does not warn about the loss of a backup, because the next round begins a new one.
+            if let Some(error) = problem {
+                tracing::warn!(%error, "a scheduled backup has failed");
+            }
             // If this fails, the next attempt records its result.
             drop(self.save(|state| *work.problem(state) = problem.cloned()).await);
         }

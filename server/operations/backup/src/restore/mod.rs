@@ -104,6 +104,7 @@ impl Backups {
     pub(crate) async fn run_restores(self: Arc<Self>) {
         self.wait_until_ready().await;
         let worker = self.worker("restore");
+        let mut was_stuck = false;
         let mut changes = self.changes.subscribe();
         loop {
             changes.mark_unchanged();
@@ -120,6 +121,10 @@ impl Backups {
                 () = self.wait_for_state(has_changed) => Ok(()),
             };
             job.set_obstacle(advanced.as_ref().err());
+            if !was_stuck && let Err(error) = &advanced {
+                tracing::warn!(%error, "a restore cannot continue yet; its keys stay unavailable");
+            }
+            was_stuck = advanced.is_err();
             if worker.record_round(advanced).is_none() {
                 sleep(MAX_RETRY_PAUSE).await;
             }

@@ -13,6 +13,7 @@ use elastickv_store::{
     AtomicWrite, Call, Consistency, Expiry, KeyUpdate, Procedure, ReadAt, Requester, Store, StoreError,
 };
 use elastickv_sys::periodic;
+use elastickv_sys::worker::WorkerError;
 use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -117,9 +118,15 @@ impl Notifications {
             let read =
                 store.kv().get(Requester::INTERNAL, &EVENTS_KEY, ReadAt::Newest, Consistency::Stale).await;
             let pause = if read.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL };
-            if let Some(row) = worker.record_round(read).and_then(|read| read.found) {
-                self.adopt((EventFlags::parse(&row.value).unwrap_or_default(), row.commit_ts));
+            if let Some(row) = worker.record_step(read).and_then(|read| read.found) {
+                let flags = EventFlags::parse(&row.value).ok_or_else(|| WorkerError {
+                    message: "the stored setting is damaged; run CONFIG SET notify-keyspace-events"
+                        .to_owned(),
+                    is_transient: false,
+                });
+                worker.record_step(flags.map(|flags| self.adopt((flags, row.commit_ts))));
             }
+            worker.end_round();
             periodic::sleep(pause).await;
         }
     }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use elastickv_sys::task;
 use elastickv_sys::worker::WorkerError;
+use elastickv_sys::{periodic, task};
 use elastickv_types::{LogId, LogIndex};
 use openraft::async_runtime::WatchReceiver;
 
@@ -173,11 +173,17 @@ impl GroupHandle {
     }
 
     pub(super) fn start_periodic_snapshots(&self) {
-        self.supervisor().repeat("snapshots", CHECK_INTERVAL, self.clone(), |group| async move {
-            if group.config().snapshot_entries.is_some_and(|entries| group.is_snapshot_due(entries)) {
-                group.snapshot_and_purge(group.config().keep_log_entries, group.usual_content()).await?;
+        let group = self.clone();
+        let worker = self.worker("snapshots");
+        self.supervisor().start("snapshots", async move {
+            loop {
+                periodic::sleep(CHECK_INTERVAL).await;
+                // Only an attempt is a round. In a quiet group, the checks between two failures would hide them.
+                if group.config().snapshot_entries.is_some_and(|entries| group.is_snapshot_due(entries)) {
+                    let keep = group.config().keep_log_entries;
+                    worker.record_round(group.snapshot_and_purge(keep, group.usual_content()).await);
+                }
             }
-            Ok(())
         });
     }
 

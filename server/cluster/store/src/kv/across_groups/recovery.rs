@@ -13,7 +13,7 @@ use elastickv_sys::task::JoinHandle;
 use elastickv_sys::{periodic, task};
 use elastickv_txn::{ReadFailure, TransactionStatus};
 use elastickv_types::{GroupId, TransactionId, millis};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::CrossGroupCommitter;
 use crate::calls::{Call, Procedure};
@@ -94,10 +94,18 @@ pub(super) fn start(committer: &CrossGroupCommitter) {
 /// Runs while this node leads the group.
 async fn recover_transactions(committer: CrossGroupCommitter, group: Arc<Group>) {
     // One task for each transaction. So a group without a leader delays only its own transactions.
-    let mut tasks = HashMap::<TransactionId, JoinHandle<()>>::new();
+    let mut tasks = HashMap::<TransactionId, JoinHandle<Result<(), StoreError>>>::new();
+    let worker = group.handle().worker("transaction recovery");
     loop {
         periodic::sleep(INTERVAL).await;
-        tasks.retain(|_, task| !task.is_finished());
+        let finished: Vec<_> = tasks.extract_if(|_, task| task.is_finished()).map(|(_, task)| task).collect();
+        // While all tasks still run, nothing shows whether they succeed.
+        if !finished.is_empty() || tasks.is_empty() {
+            for result in join_all(finished).await.into_iter().flatten() {
+                worker.record_step(result);
+            }
+            worker.end_round();
+        }
         for id in unfinished(&group) {
             tasks.entry(id).or_insert_with(|| task::spawn(finish(committer.clone(), group.clone(), id)));
         }
@@ -121,7 +129,11 @@ fn unfinished(group: &Group) -> Vec<TransactionId> {
 }
 
 /// After a failure, the next check starts this task again.
-async fn finish(committer: CrossGroupCommitter, group: Arc<Group>, id: TransactionId) {
+async fn finish(
+    committer: CrossGroupCommitter,
+    group: Arc<Group>,
+    id: TransactionId,
+) -> Result<(), StoreError> {
     let transactions = group.handle().with_state(|state| state.transactions.clone());
     if let Some(record) =
         transactions.records.get(&id).filter(|_| !SafetyRule::TransactionRecord.is_disabled())
@@ -130,17 +142,16 @@ async fn finish(committer: CrossGroupCommitter, group: Arc<Group>, id: Transacti
     }
     if let Some(prepared) = transactions.prepared.get(&id) {
         let status = match transactions.staged.get(&id) {
-            Some(_) if group.is_coordinating(id) => return,
+            Some(_) if group.is_coordinating(id) => return Ok(()),
             Some(staged) => committer.collect_final_votes(id, staged, prepared.earliest_commit()).await,
             None => committer.ask_status(prepared.coordinator, id).await,
         };
-        let commit_ts = match status {
-            Ok(TransactionStatus::Committed(commit_ts)) => Some(commit_ts),
-            Ok(TransactionStatus::Aborted) => None,
-            Ok(TransactionStatus::Running) | Err(_) => return,
+        let commit_ts = match status? {
+            TransactionStatus::Committed(commit_ts) => Some(commit_ts),
+            TransactionStatus::Aborted => None,
+            TransactionStatus::Running => return Ok(()),
         };
-        if let Err(error) = group.settle(id, commit_ts).await {
-            tracing::debug!(group = group.id().get(), %error, "cannot settle a transaction yet");
-        }
+        group.settle(id, commit_ts).await?;
     }
+    Ok(())
 }
