@@ -88,10 +88,10 @@ impl Backups {
     ///
     /// Removing the schedule also discards a state that cannot be decoded.
     pub async fn set_schedule(self: &Arc<Self>, schedule: Option<Schedule>) -> Result<bool> {
-        if schedule.is_none() && self.discard_undecodable_state().await? {
-            // The discarded state may have had a running restore, whose keys would stay unavailable.
+        if schedule.is_none() && self.newest_state().await?.1.is_err() {
+            // The state may have a running restore. The discard comes last, so that a repeated command finishes the work.
             self.end_forgotten_restores().await?;
-            return Ok(true);
+            return self.discard_undecodable_state().await;
         }
         schedule.as_ref().map(Schedule::check).transpose()?;
         let target = |schedule: &Option<Schedule>| schedule.as_ref().map(|schedule| schedule.target.clone());
@@ -119,6 +119,8 @@ impl Backups {
 
     /// Makes the schedule begin a new backup. After a recovery, the current one may have writes that the cluster lacks.
     pub async fn start_over(&self) -> Result<()> {
+        // A damaged state must not prevent a recovery.
+        self.discard_undecodable_state().await?;
         self.save(|state| {
             state.current = None;
             state.next = None;

@@ -134,7 +134,7 @@ impl Backups {
     }
 
     /// Like [`BackupState::with_index`], but includes all acknowledged changes.
-    async fn newest_state(&self) -> Result<(Option<LogIndex>, Result<BackupState>)> {
+    pub(crate) async fn newest_state(&self) -> Result<(Option<LogIndex>, Result<BackupState>)> {
         self.store().groups().control().handle().wait_for_acknowledged_writes().await.map_err(unavailable)?;
         Ok(BackupState::with_index(self.store()))
     }

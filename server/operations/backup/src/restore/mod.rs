@@ -89,7 +89,8 @@ impl Backups {
     pub async fn end_forgotten_restores(&self) -> Result<()> {
         let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
         let groups = leader.ownership_of_groups().await.map_err(unavailable)?;
-        let running = self.state()?.restore.map(|restore| restore.id);
+        // The restore in a state that cannot be decoded will never continue.
+        let running = self.state().ok().and_then(|state| state.restore).map(|restore| restore.id);
         for (group, ownership) in groups {
             if let Some(restore) = ownership.restore
                 && Some(restore.id) != running
