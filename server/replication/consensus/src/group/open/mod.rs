@@ -14,6 +14,7 @@ use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex};
+use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{Notify, watch};
 
@@ -236,7 +237,13 @@ impl PreparedGroup {
     }
 
     /// Starts the group. Returns after it has applied all entries that are known to be committed.
-    pub async fn start(self) -> Result<GroupHandle, OpenGroupError> {
+    ///
+    /// The future is boxed, because otherwise each crate that awaits it would compile the Raft library again.
+    pub fn start(self) -> BoxFuture<'static, Result<GroupHandle, OpenGroupError>> {
+        Box::pin(self.start_raft())
+    }
+
+    async fn start_raft(self) -> Result<GroupHandle, OpenGroupError> {
         let Self { parts, replica, snapshots, raft_config } = self;
         let GroupParts { group, me, dir, log, files, transport, config, .. } = parts;
         let quorum = Arc::new(Quorum::new(&config));
