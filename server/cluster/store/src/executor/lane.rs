@@ -58,7 +58,6 @@ struct LaneJobs {
 }
 
 /// How the execution of a batch has ended.
-#[expect(clippy::large_enum_variant, reason = "the value is never stored")]
 enum BatchEnd {
     Commit(FinishedTransaction),
     NeedsSettledSnapshot,
