@@ -217,7 +217,8 @@ impl Target<'_> {
             let reply = attacker.receive().await?;
             ensure!(reply.is_error("ERR Script killed"), "{script:.80}: {reply:?}");
         }
-        // The replacements of the C functions have the same results.
+        // The replacements of the C functions have the same results. On a busy machine, this takes several seconds.
+        attacker.run("CONFIG SET busy-reply-threshold 3600000").await?;
         let script = "local t, u = {}, setmetatable({}, {__index = error, __newindex = error})
             for i = 1, 3000 do table.insert(t, 1, i) table.insert(u, '1', i) end
             for i = 1, 500 do assert(table.remove(t, 2) == 3000 - i and table.remove(u, 2.5) == 3000 - i) end
