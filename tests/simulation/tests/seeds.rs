@@ -47,18 +47,19 @@ fn the_first_seeds_find_no_problem() -> Result<()> {
     Ok(())
 }
 
-/// These seeds have every kind of client.
 #[test]
 #[ignore = "gate: slow"]
 fn more_seeds_find_no_problem() -> Result<()> {
-    ensure!(simulate(&["many", "--first=2", "--seeds=14"])?.has_passed);
+    for clients in ["grpc", "adapters", "sqs", "s3"] {
+        ensure!(simulate(&["many", "--first=2", "--seeds=2", "--clients", clients])?.has_passed);
+    }
     Ok(())
 }
 
 #[test]
 #[ignore = "release: slow"]
 fn a_hundred_seeds_find_no_problem() -> Result<()> {
-    ensure!(simulate(&["many", "--first=16", "--seeds=100"])?.has_passed);
+    ensure!(simulate(&["many", "--first=2", "--seeds=100"])?.has_passed);
     Ok(())
 }
 

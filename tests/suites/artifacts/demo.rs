@@ -107,7 +107,7 @@ async fn a_demo_with_pauses_waits_for_the_enter_key() -> Result<()> {
 
 /// If the server does not work, the demo reports the failed stage, an error code and an exit status.
 #[tokio::test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn a_failed_stage_of_the_demo_is_reported() -> Result<()> {
     let (scratch, home) = (Scratch::new("demo-failed")?, Scratch::new("demo-operator")?);
     let temporary = scratch.path().display().to_string();

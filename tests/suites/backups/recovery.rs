@@ -246,7 +246,7 @@ async fn recover_while_serving(cluster: &Cluster, line: &str) -> Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn two_of_three_replicas_are_lost() -> Result<()> {
     let (cluster, _slot) =
         start(ClusterConfig::for_ranges("lost-replicas"), 6, &[ALL_THREE, LEARNERS]).await?;
@@ -278,7 +278,7 @@ async fn two_of_three_replicas_are_lost() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn all_replicas_are_lost_and_their_ranges_come_from_the_backup() -> Result<()> {
     let config = ClusterConfig::for_ranges("lost-group").with_redis();
     let (cluster, _slot) = start(config, 6, &[ALL_THREE, LEARNERS]).await?;
@@ -338,7 +338,7 @@ async fn a_range_that_the_survivor_lacks_is_reported_as_lost_entirely() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn the_target_of_a_frozen_move_is_lost_and_its_other_range_is_declared_empty() -> Result<()> {
     let config = ClusterConfig::for_ranges("lost-target").with_fault_points().setting("worker-threads", 4);
     let (cluster, _slot) = start(config, 6, &[ALL_THREE, LEARNERS]).await?;

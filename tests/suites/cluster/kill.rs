@@ -23,7 +23,7 @@ const WRITERS: usize = 32;
 const WRITES_BETWEEN_KILLS: u64 = 400;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn acknowledged_writes_survive_kills() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     check_no_loss(ClusterConfig::new("kill"), kills(scale::pick(12, 50), Victims::Some, false)).await

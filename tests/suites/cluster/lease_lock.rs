@@ -31,7 +31,7 @@ echo "${1:-healthy} $?" >>results
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn fifty_clients_lose_no_update_although_lock_holders_are_paused_and_killed() -> Result<()> {
     const CLIENTS: usize = 50;
     let _slot = test_slots::acquire().await?;

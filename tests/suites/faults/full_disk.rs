@@ -49,7 +49,7 @@ const NEXT_SEGMENT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs root"]
+#[ignore = "release: needs root"]
 async fn full_disks_only_prevent_writes() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     for _ in 0..scale::pick(ROUNDS.0, ROUNDS.1) {

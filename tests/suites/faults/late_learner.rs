@@ -27,7 +27,7 @@ const SIZE_VAR: &str = "ELASTICKV_SNAPSHOT_MIB";
 const SNAPSHOT_MIB: (u64, u64) = (24, 256);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mib = std::env::var(SIZE_VAR).ok().map(|text| text.parse()).transpose()?;

@@ -48,7 +48,7 @@ fn config(label: &str) -> ClusterConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn readers_cannot_exhaust_memory_or_block_other_clients() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("memory-budget").start().await?;

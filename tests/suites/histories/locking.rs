@@ -14,7 +14,7 @@ use crate::histories::run::{HistoryRun, SEED};
 const CLIENTS: usize = 12;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn locking_transfers_preserve_the_total_while_leaders_are_killed() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let run = run_with_kills(ClusterConfig::new("locking").encrypted(), scale::pick(4, 20)).await?;

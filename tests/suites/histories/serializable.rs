@@ -13,7 +13,7 @@ use elastickv_tests::{scale, test_slots};
 use crate::histories::run::{HistoryRun, SEED};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let run =

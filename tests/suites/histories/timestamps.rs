@@ -68,7 +68,7 @@ fn batch(client: u32, begun: Duration, ended: Duration, first: u64, count: u32) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn timestamps_are_monotonic_across_leader_changes_and_clock_jumps() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (cluster, findings) = change_leaders(ClusterConfig::new("rising")).await?;

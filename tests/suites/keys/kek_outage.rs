@@ -160,7 +160,7 @@ async fn test_every_call(operation: EncryptionOperation, calls: usize) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn keys_are_created_despite_a_kek_outage_at_any_call() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // The preflight checks run twice, and each run wraps and unwraps a test key. Between the two runs, the operation
@@ -169,7 +169,7 @@ async fn keys_are_created_despite_a_kek_outage_at_any_call() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn keys_are_rotated_and_rewrapped_despite_a_kek_outage_at_any_call() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // Each operation makes two KEK calls in its preflight checks. A rotation makes two more calls for its new key. A
@@ -182,7 +182,7 @@ async fn keys_are_rotated_and_rewrapped_despite_a_kek_outage_at_any_call() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // `hang 1` blocks the second KEK call, in which a follower unwraps its first key. `hang 3` blocks the fourth call:

@@ -102,7 +102,7 @@ async fn check_same_keys(cluster: &Cluster, index: NodeIndex) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn new_members_of_an_encrypted_cluster_never_store_plaintext() -> Result<()> {
     let mut cluster = ClusterConfig::on_tmpfs("join-stages").encrypted().start().await?;
     let clear = WrittenValues::new(&cluster, "clear").await?;
@@ -202,7 +202,7 @@ async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn a_member_that_missed_rotations_and_a_purge_catches_up_with_a_snapshot() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("slept").encrypted().start().await?;
     encrypt(&cluster).await?;

@@ -100,7 +100,7 @@ async fn a_lost_encrypted_store_is_rebuilt_from_the_log() -> Result<()> {
 /// A rotation does not need a node that is down. When the node is back, it receives the new key through the log. It
 /// registers as a writer before it encrypts with the key.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn a_node_registers_for_keys_that_were_created_while_it_was_down() -> Result<()> {
     let cluster = encrypted_cluster("late-key").await?;
     let index = any_follower(&cluster).await?;

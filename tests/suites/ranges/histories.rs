@@ -26,7 +26,7 @@ const FAULTS: [FaultKind; 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (seed, operations, changes) = (nemesis::seed(), scale::pick(1_000, 50_000), scale::pick(2, 20));

@@ -18,7 +18,7 @@ const PLACES: [(&str, &[&str]); 3] =
     [("first", &["n3", "n4", "n5"]), ("second", &["n1", "n4", "n5"]), ("third", &[])];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn keys_of_healthy_groups_work_while_other_groups_are_down_or_links_are_cut() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (cluster, groups) = start(ClusterConfig::for_ranges("isolation")).await?;

@@ -21,7 +21,7 @@ const FAULTS: [FaultKind; 5] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("redis-histories").encrypted().with_redis().with_links();

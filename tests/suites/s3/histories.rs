@@ -13,7 +13,7 @@ const DATA_GROUPS: [[&str; 3]; 2] = [["n1", "n2", "n4"], ["n2", "n3", "n4"]];
 
 /// With `ELASTICKV_SCALE=full`, the run has 24 faults.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn conditional_writes_deletes_and_listings_are_linearizable_during_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("s3-histories").setting("gc-retention", "10s");

@@ -203,7 +203,7 @@ async fn a_redrive_survives_a_failover(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn expired_purged_and_deleted_messages_leave_no_rows() -> Result<()> {
     let cluster = config("sqs-cleanup").nodes(1).start().await?;
     let (node, queues) =

@@ -13,7 +13,7 @@ const DATA_GROUPS: [[&str; 3]; 2] = [["n1", "n2", "n4"], ["n2", "n3", "n4"]];
 
 /// With `ELASTICKV_SCALE=full`, the run has 24 faults.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn no_message_is_lost_repeated_early_or_out_of_order_during_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("sqs-histories").encrypted().with_sqs().with_links();

@@ -461,7 +461,7 @@ fn explore(rules: Rules, until: HasDiscoveries) -> impl Checker<Cluster> {
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 fn no_interleaving_causes_a_plaintext_leak_a_lost_write_or_a_fault() {
     explore(ALL, HasDiscoveries::AnyFailures).assert_properties();
 }

@@ -15,7 +15,7 @@ use super::stopped_store::{RowId, while_stopped};
 use super::{YES, finish, run_until_successful};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
     let config = ClusterConfig::new("forged").encrypted().election_timeout(Duration::from_secs(3));
     // This test needs a membership change that cannot be committed.

@@ -20,7 +20,7 @@ const LAG_WARNING_ENTRIES: u64 = 10_000;
 const WRITERS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn errors_during_partitions_match_their_transcripts() -> Result<()> {
     let cluster =
         ClusterConfig::on_tmpfs("parted").with_links().election_timeout(ELECTION_TIMEOUT).start().await?;

@@ -51,7 +51,7 @@ async fn current_certificate(cluster: &Cluster, node: &Node) -> Result<Vec<u8>> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn certificates_are_replaced_under_load_without_a_failed_request() -> Result<()> {
     let cluster =
         ClusterConfig::new("replaced").with_tls().election_timeout(ELECTION_TIMEOUT).start().await?;

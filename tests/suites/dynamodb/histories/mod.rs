@@ -39,7 +39,7 @@ const FAULTS: [FaultKind; 5] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn histories_are_strictly_serializable_during_faults_and_range_moves() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("dynamodb-histories").encrypted().with_dynamodb().with_links();

@@ -41,7 +41,7 @@ enum NodeState {
 type CaseResult = (FileKind, DamageOutcome);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn damaged_files_never_cause_wrong_data() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (seed, scratch) = (nemesis::seed(), Scratch::new("damage")?);

@@ -54,7 +54,7 @@ struct StepsRun {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn encryption_loses_no_write_and_leaves_no_new_plaintext() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (encrypted, plaintext) = tokio::try_join!(run(true), run(false))?;

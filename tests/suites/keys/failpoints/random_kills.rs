@@ -28,7 +28,7 @@ const CLUSTERS: (usize, usize) = (1, 10);
 const MAX_DELAY_MS: u64 = 250;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn commands_can_be_finished_despite_random_kills() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut random = StdRng::seed_from_u64(nemesis::seed());

@@ -63,7 +63,7 @@ const SAMPLE: Range<u64> = 0..50;
 const REWRITE_DEADLINE: &str = "1800s";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn a_rewrite_during_failures_keeps_all_data_and_erases_old_bytes() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let size = DataSize { keys: scale::pick(KEYS.0, KEYS.1), canaries: scale::pick(CANARIES.0, CANARIES.1) };

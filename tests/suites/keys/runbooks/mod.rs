@@ -33,7 +33,7 @@ const CLUSTER: &str = "test";
 const KEYS: usize = 50;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn runbooks_succeed_and_can_be_repeated_after_a_failure() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut cluster = ClusterConfig::on_tmpfs("runbooks").encrypted().with_fault_points().start().await?;

@@ -43,7 +43,7 @@ async fn histories(client: &Client) -> Result<Vec<Vec<v1::Version>>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn versions_and_request_results_move_there_and_back_and_leave_no_rows_behind() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::for_ranges("move-contents").encrypted().start_with_learners(4).await?;

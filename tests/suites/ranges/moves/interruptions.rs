@@ -25,7 +25,7 @@ const PREFIXES: [&[&str]; 6] = [&["b"], &["a"], &["b", "c"], &["b"], &["c"], &["
 type Change = (u64, Bytes, Option<Bytes>);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn a_watch_sees_each_write_once_and_in_order_while_moves_succeed_and_are_interrupted() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("move-faults").election_timeout(Duration::from_secs(1));

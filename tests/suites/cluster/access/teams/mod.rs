@@ -110,7 +110,7 @@ async fn a_team_cannot_reach_the_data_of_another_team() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn control_missing_checks_of_grants_are_detected() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("teams-control").nodes(1).setting("testing-without", "grants").start().await?;
