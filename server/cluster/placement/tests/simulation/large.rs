@@ -128,7 +128,7 @@ fn simulate(mut world: World, steps: usize) -> Result<(), Violation> {
 }
 
 #[test]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 fn a_hundred_nodes_converge_with_few_moves_while_nodes_join_leave_and_die() {
     let (ranges, steps) = if crate::is_full_scale() { (100_000, 10_000) } else { (10_000, 2000) };
     assert_eq!(simulate(spread_cluster(100, ranges), steps), Ok(()));
