@@ -70,7 +70,7 @@ async fn an_interrupted_or_killed_demo_leaves_no_processes() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn the_quick_demo_matches_its_transcript() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let scratch = Scratch::new("demo-reported")?;

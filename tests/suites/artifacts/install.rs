@@ -143,7 +143,7 @@ async fn check_start(prefix: &Path, scratch: &Path) -> Result<()> {
 }
 
 #[test]
-#[ignore = "gate: needs man and systemd"]
+#[ignore = "release: needs man and systemd"]
 fn man_pages_are_shown_without_warnings() -> Result<()> {
     debian::require("man", "man-db")?;
     debian::require("groff", "groff-base")?;

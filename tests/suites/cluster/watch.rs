@@ -29,7 +29,7 @@ const MIB: u64 = 1 << 20;
 /// The test interrupts the stream of one client with every kind of fault, and restarts this client between faults.
 /// Afterwards, a second client reads all changes from nodes that have lost their index of recent changes.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn each_change_is_printed_once_and_in_order_despite_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (rounds, changes) = scale::pick((5, 10_000), (25, 100_000));

@@ -33,7 +33,7 @@ const CANARIES: (usize, usize) = (300, 3_000);
 const MIN_FOUND_PERCENT: f64 = 99.0;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn the_lifecycle_leaves_no_plaintext_while_ranges_split_and_move() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (nodes, canaries) = (scale::pick(NODES.0, NODES.1), scale::pick(CANARIES.0, CANARIES.1));

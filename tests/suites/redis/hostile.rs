@@ -14,7 +14,7 @@ const MAX_CLIENTS: u64 = 10_000;
 const MIB: u64 = 1 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn hostile_clients_get_errors_and_bounded_memory() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // The server inherits this limit. It uses at most half of its files for Redis clients.

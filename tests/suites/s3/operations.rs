@@ -11,7 +11,7 @@ use elastickv_types::key_spaces::S3_CHUNKS;
 use super::{ENABLE_VERSIONING, config, divide_buckets, random_bytes, upload_parts};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn operators_list_buckets_and_restore_one() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("s3-operations").setting("gc-retention", "2s").encrypted().start().await?;

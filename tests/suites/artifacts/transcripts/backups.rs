@@ -19,7 +19,7 @@ use crate::backups::wait_until_covered;
 const FIRST: NodeIndex = NodeIndex(0);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn backup_commands_and_errors_match_their_transcripts() -> Result<()> {
     // The output contains the leader's name. A long timeout prevents unwanted elections on a busy machine.
     let cluster = ClusterConfig::on_tmpfs("backups")

@@ -32,7 +32,7 @@ const NONCES_LEFT: u32 = 20;
 const SMALL_RESERVE: u64 = 16 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn errors_of_an_old_cluster_match_their_transcripts() -> Result<()> {
     let config = ClusterConfig::new("past").nodes(1).encrypted().with_fault_points().with_adjustable_clocks();
     let mut cluster =
