@@ -8,17 +8,25 @@ use anyhow::{Context, Result, ensure};
 use elastickv_tests::{conda, workspace};
 
 const PROGRAMS: [&str; 6] = ["-p", "elastickv", "-p", "elastickv-admin", "--features", "pkcs11"];
+/// Replaces the C compiler, so only Rust code is checked. The C libraries need headers from Apple's SDK, and `cargo check`
+/// does not read their objects.
+const EMPTY_OBJECTS: &str = r#"#!/bin/sh
+while [ $# -gt 0 ]; do
+    if [ "$1" = -o ]; then : >"$2"; fi
+    shift
+done
+"#;
 
 #[test]
 #[ignore = "release: calls cargo"]
 fn the_programs_and_the_tests_compile_for_macos() -> Result<()> {
-    run(cross_check("aarch64-apple-darwin", "aarch64-macos", "1.96.0")?.args(["--workspace", "--tests"]))
+    run(cross_check("aarch64-apple-darwin", "1.96.0")?.args(["--workspace", "--tests"]))
 }
 
 #[test]
 #[ignore = "release: calls cargo"]
 fn the_programs_compile_for_linux_on_arm() -> Result<()> {
-    run(cross_check("aarch64-unknown-linux-gnu", "aarch64-linux-gnu", "1.94.0")?.args(PROGRAMS))
+    run(cross_check("aarch64-unknown-linux-gnu", "1.94.0")?.args(PROGRAMS))
 }
 
 #[test]
@@ -41,18 +49,11 @@ fn the_packages_install_and_run() -> Result<()> {
     run(Command::new(workspace::root().join("packaging/verify")).env("PATH", path))
 }
 
-/// `cargo check` for another platform. `rust` is a version for which conda-forge has that standard library. Zig compiles
-/// the C libraries, because it includes the headers of each platform.
-fn cross_check(target: &str, zig_target: &str, rust: &str) -> Result<Command> {
+/// `cargo check` for another platform. `rust` is a version for which conda-forge has that standard library.
+fn cross_check(target: &str, rust: &str) -> Result<Command> {
     let toolchain = conda::install(&format!("rust={rust} rust-std-{target}={rust}"))?;
-    let zig = conda::install("zig=0.15.2")?.join("zig");
-    // Build scripts pass the name that Rust has for the target, which Zig does not know.
-    let script = format!(
-        "#!/bin/bash\nexec '{}' cc \"${{@/#--target=*/-w}}\" -target {zig_target} -O0 -fno-sanitize=all\n",
-        zig.display()
-    );
     let compiler = toolchain.join("cross-cc");
-    fs::write(&compiler, script)?;
+    fs::write(&compiler, EMPTY_OBJECTS)?;
     fs::set_permissions(&compiler, fs::Permissions::from_mode(0o755))?;
 
     let mut cargo = Command::new(toolchain.join("cargo"));
