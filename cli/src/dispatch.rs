@@ -13,7 +13,7 @@ use crate::runner::watch::watch;
 use crate::ui::Ui;
 use crate::{backup, certs, console, context, demo, doctor, support_bundle, tools, users};
 
-pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &Ui) -> ExitStatus {
+pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &Ui) -> ExitStatus {
     let runner = CommandRunner::new(cli, settings, session, ui);
     match &cli.command {
         AdminCommand::Cluster(command) => cluster::run(runner, command).await,

@@ -29,7 +29,7 @@ const CONNECTION_WINDOW: u32 = 8 << 20;
 pub const MAX_STREAMS: u32 = 1024;
 
 /// Binds the port. Connections wait until they are accepted.
-pub async fn listen(address: SocketAddr) -> Result<Arc<TcpListener>, StopReason> {
+pub(crate) async fn listen(address: SocketAddr) -> Result<Arc<TcpListener>, StopReason> {
     TcpListener::bind(address).await.map(Arc::new).map_err(|error| {
         let what = format!("cannot listen on {address}: {error}");
         StopReason::refused("AddressInUse", what, "stop the process that uses it, or choose another address")

@@ -35,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const DEADLINES: Deadlines =
     Deadlines { call: None, command: Duration::from_secs(120), all_data: Duration::from_secs(30 * 86_400) };
 
-pub async fn run(session: &Session, args: &DrillArgs) -> CommandResult<DrillReport> {
+pub(crate) async fn run(session: &Session, args: &DrillArgs) -> CommandResult<DrillReport> {
     let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;
     let kek = open_kek(&args.keks)?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);

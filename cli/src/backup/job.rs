@@ -112,7 +112,7 @@ impl<'a> LeaderJob<'a> {
     }
 
     /// Starts the job on each new leader, until it ends.
-    pub async fn run<M: Clone>(
+    pub(crate) async fn run<M: Clone>(
         &self,
         activity: &str,
         request: &M,
@@ -128,7 +128,7 @@ impl<'a> LeaderJob<'a> {
     }
 
     /// Waits for the end of the job. Returns `None` if the leader does not know it.
-    pub async fn follow(&self, activity: &str) -> Result<Option<Outcome>, CliError> {
+    pub(crate) async fn follow(&self, activity: &str) -> Result<Option<Outcome>, CliError> {
         let began = Instant::now();
         let mut request = v1::FollowJobRequest { job_id: self.id(), replies: Vec::new() };
         self.progress.say(activity);

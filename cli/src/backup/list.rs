@@ -11,7 +11,7 @@ use crate::report::CommandOutput;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::{CommandResult, warn_all};
 
-pub async fn run(session: &Session, args: &ListArgs) -> CommandResult<BackupsReport> {
+pub(crate) async fn run(session: &Session, args: &ListArgs) -> CommandResult<BackupsReport> {
     let Some(target) = &args.target else {
         let survey = find_leader(session, None).await?;
         return Ok(CommandOutput::read(report(session, &known(session, &survey).await?)));
@@ -31,13 +31,13 @@ pub(super) fn report(session: &Session, known: &v1::KnownBackups) -> BackupsRepo
     report
 }
 
-pub async fn known(session: &Session, survey: &Survey) -> Result<v1::KnownBackups, CliError> {
+pub(crate) async fn known(session: &Session, survey: &Survey) -> Result<v1::KnownBackups, CliError> {
     let plan = CallPlan::read(leader_target(survey));
     Ok(session.call(plan, &v1::ListBackupsRequest {}, backup_rpc::list_backups).await?.message)
 }
 
 /// The KEKs that the backups of the cluster need. If the leader does not answer, this only warns.
-pub async fn kek_needs(session: &Session, survey: &Survey) -> Option<Vec<KekNeed>> {
+pub(crate) async fn kek_needs(session: &Session, survey: &Survey) -> Option<Vec<KekNeed>> {
     let known = session.with_call_time_limit(known(session, survey)).await.inspect_err(|error| {
         let text = format!("could not check which KEKs the backups need: {}", error.message());
         session.warn(Warning::new(Code::NotLookedAt, text));

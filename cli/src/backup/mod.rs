@@ -35,7 +35,7 @@ const DEFAULT_SCHEDULE: v1::BackupSchedule = v1::BackupSchedule {
     max_hold_ms: 4 * HOUR_MS,
 };
 
-pub async fn run(runner: CommandRunner<'_>, command: &BackupCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &BackupCommand) -> ExitStatus {
     let CommandRunner { session, ui, .. } = runner;
     match command {
         BackupCommand::Schedule(args) => runner.show(schedule(session, args)).await,

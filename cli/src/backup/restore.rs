@@ -23,7 +23,7 @@ use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::{begin_change, find_leader, leader_target};
 use crate::ui::Ui;
 
-pub async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
+pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
     let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;
     let scope = scope(args)?;
     let expected = args.change.expect.expect_cluster.as_deref();
@@ -70,7 +70,7 @@ pub async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResul
     Ok(CommandOutput::changed(report(&restored), true))
 }
 
-pub async fn scheduled_target(session: &Session, survey: &Survey) -> Result<BackupTarget, CliError> {
+pub(crate) async fn scheduled_target(session: &Session, survey: &Survey) -> Result<BackupTarget, CliError> {
     let Some(schedule) = known(session, survey).await?.schedule else {
         return Err(CliError::new(Code::Usage, "the cluster has no schedule, so a target is required")
             .hint("{cli} backup list   # shows the targets that the cluster has used"));
@@ -90,7 +90,10 @@ fn request(session: &Session, target: &BackupTarget, source: &SourceArgs) -> v1:
     }
 }
 
-pub async fn perform(job: &LeaderJob<'_>, request: v1::RestoreRequest) -> Result<v1::Restored, CliError> {
+pub(crate) async fn perform(
+    job: &LeaderJob<'_>,
+    request: v1::RestoreRequest,
+) -> Result<v1::Restored, CliError> {
     let activity = if request.dry_run { "reading the manifests" } else { "restoring" };
     let request = v1::RestoreRequest { job_id: job.id(), ..request };
     restored(job.run(activity, &request, backup_rpc::restore).await.map_err(with_kek_hint)?)
@@ -168,7 +171,7 @@ pub fn describe(scope: Option<&Scope>) -> String {
     }
 }
 
-pub async fn cancel(session: &Session, args: &RestoreArgs) -> CommandResult<RestoreCancelReport> {
+pub(crate) async fn cancel(session: &Session, args: &RestoreArgs) -> CommandResult<RestoreCancelReport> {
     let survey = begin_change(session, &args.change).await?;
     session.set_unknown_outcome_hint("run the same command again");
     let was_restoring = known(session, &survey).await?.restoring;

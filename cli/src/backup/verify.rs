@@ -16,7 +16,7 @@ use crate::runner::offline::{open_kek, progress_text, rate_limiter};
 
 const CONCURRENT_OBJECTS: usize = 8;
 
-pub async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<VerifyReport> {
+pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<VerifyReport> {
     let target = BackupTarget::parse(&args.target)?;
     let kek = open_kek(&args.keks)?;
     let repository = target.open()?;

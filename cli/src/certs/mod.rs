@@ -21,7 +21,7 @@ use crate::local_files;
 use crate::report::CommandOutput;
 use crate::runner::{CommandRunner, file_error};
 
-pub async fn run(runner: CommandRunner<'_>, command: &CertsCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &CertsCommand) -> ExitStatus {
     let now_ms = SystemClock::shared().unix_ms();
     let created = async |create: &dyn Fn() -> Result<CredentialReport, CliError>| {
         runner.show(async { Ok(CommandOutput::changed(create()?, true)) }).await

@@ -73,7 +73,7 @@ pub struct NodeResponse<T> {
 
 impl Session {
     /// Repeats a call until it succeeds, fails permanently or reaches the deadline.
-    pub async fn call<M: Clone, T>(
+    pub(crate) async fn call<M: Clone, T>(
         &self,
         plan: CallPlan,
         message: &M,
@@ -139,7 +139,7 @@ impl Session {
 
     /// Like [`Self::call`], but also retries if all nodes are down or the outcome is unknown. The call must be
     /// idempotent.
-    pub async fn call_through_outages<M: Clone, T>(
+    pub(crate) async fn call_through_outages<M: Clone, T>(
         &self,
         plan: CallPlan,
         message: &M,
@@ -169,7 +169,7 @@ impl Session {
     }
 
     /// Calls one member, without retries.
-    pub async fn ask<M: Clone, T>(
+    pub(crate) async fn ask<M: Clone, T>(
         &self,
         address: &PeerAddress,
         time_limit: TimeLimit,
@@ -293,7 +293,7 @@ impl Session {
     }
 
     /// Sleeps, unless the deadline comes first. Returns whether it slept.
-    pub async fn sleep(&self, pause: Duration) -> bool {
+    pub(crate) async fn sleep(&self, pause: Duration) -> bool {
         if pause >= self.remaining() {
             return false;
         }

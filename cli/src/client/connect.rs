@@ -35,7 +35,11 @@ impl NodeConnections {
     }
 
     /// Returns a connection to a node. This method sends no request. If it fails, the caller can safely retry.
-    pub async fn to(&self, address: &PeerAddress, time_limit: Duration) -> Result<Channel, RpcFailure> {
+    pub(crate) async fn to(
+        &self,
+        address: &PeerAddress,
+        time_limit: Duration,
+    ) -> Result<Channel, RpcFailure> {
         if let Some(connection) = self.connections.borrow().get(address) {
             return Ok(connection.channel.clone());
         }

@@ -29,7 +29,7 @@ enum StopCondition {
 
 impl Session {
     /// Queries all members. Fails if no member answers, or if the endpoints belong to different clusters.
-    pub async fn survey(&self) -> Result<Survey, CliError> {
+    pub(crate) async fn survey(&self) -> Result<Survey, CliError> {
         let survey = self.discover(StopCondition::AllAnswered).boxed_local().await;
         self.check_answers(&survey)?;
         Ok(survey)
@@ -37,12 +37,12 @@ impl Session {
 
     /// Queries members until a leader with a quorum answers. Retries until the deadline. Members that are slower than the
     /// leader are missing from the result.
-    pub async fn survey_with_leader(&self) -> Result<Survey, CliError> {
+    pub(crate) async fn survey_with_leader(&self) -> Result<Survey, CliError> {
         self.wait_for_leader(StopCondition::LeaderAnswered).await
     }
 
     /// Like [`Self::survey_with_leader`], but also waits for members that are slower than the leader.
-    pub async fn survey_all_with_leader(&self) -> Result<Survey, CliError> {
+    pub(crate) async fn survey_all_with_leader(&self) -> Result<Survey, CliError> {
         self.wait_for_leader(StopCondition::AllAnswered).await
     }
 

@@ -215,7 +215,7 @@ impl Session {
 
     /// Runs optional work with the short time limit of a single call. If the leader has lost its quorum, the work then
     /// fails quickly, instead of delaying the command until its deadline.
-    pub async fn with_call_time_limit<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn with_call_time_limit<T>(&self, work: impl Future<Output = T>) -> T {
         let deadline = self.step_deadline.replace(self.clock.now().after(self.time_limit(TimeLimit::Write)));
         let result = work.await;
         self.step_deadline.set(deadline);

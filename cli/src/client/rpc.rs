@@ -24,7 +24,7 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 macro_rules! calls {
     ($($name:ident: $client:ident($request:ty) -> $response:ty;)+) => {
-        $(pub async fn $name(channel: Channel, request: Request<$request>) -> Result<Response<$response>, Status> {
+        $(pub(crate) async fn $name(channel: Channel, request: Request<$request>) -> Result<Response<$response>, Status> {
             $client::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).$name(request).await
         })+
     };

@@ -22,7 +22,7 @@ const MAX_LAG: u64 = 100;
 const MIN_VOTERS: usize = 3;
 const RESUME: &str = "run the same command again; it continues";
 
-pub async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<AddNodeReport> {
+pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<AddNodeReport> {
     let survey = begin_change(session, &args.change).await?;
     let (node, member) = (&args.new_node, survey.member(args.new_node.name.as_str()));
     if let Some(member) = member.filter(|member| !is_at(node, &member.entry.address)) {

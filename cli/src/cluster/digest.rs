@@ -25,7 +25,7 @@ use crate::runner::leader::{ask_member, find_leader};
 const MAX_ATTEMPTS: usize = 5;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-pub async fn run(session: &Session, args: &DigestArgs) -> CommandResult<DigestReport> {
+pub(crate) async fn run(session: &Session, args: &DigestArgs) -> CommandResult<DigestReport> {
     find_leader(session, None).await?;
     let mut survey = session.survey().await?;
     let first = args.group.group.unwrap_or(GroupId::CONTROL.get());

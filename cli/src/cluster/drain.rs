@@ -14,7 +14,7 @@ use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::leader::query_members;
 
-pub async fn drain(session: &Session, args: &DrainArgs) -> CommandResult<DrainReport> {
+pub(crate) async fn drain(session: &Session, args: &DrainArgs) -> CommandResult<DrainReport> {
     let (survey, member, address) = find(session, &args.node).await?;
     let moves_replicas = survey.uses_catalog() && !args.leaders_only;
     if moves_replicas {
@@ -36,7 +36,7 @@ pub async fn drain(session: &Session, args: &DrainArgs) -> CommandResult<DrainRe
     Ok(CommandOutput::changed(report, !unchanged).with_problem(problem))
 }
 
-pub async fn undrain(session: &Session, args: &ClusterNodeArgs) -> CommandResult<UndrainReport> {
+pub(crate) async fn undrain(session: &Session, args: &ClusterNodeArgs) -> CommandResult<UndrainReport> {
     let (survey, member, address) = find(session, args).await?;
     let plan = CallPlan::write(CallTarget::Only(address.clone()));
     let mut unchanged = session.call(plan, &UndrainRequest {}, rpc::undrain).await?.message.unchanged;

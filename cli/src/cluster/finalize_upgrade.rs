@@ -11,7 +11,11 @@ use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::{begin_change, leader_target, query_members};
 use crate::ui::Ui;
 
-pub async fn run(session: &Session, ui: &Ui, args: &FinalizeUpgradeArgs) -> CommandResult<UpgradeReport> {
+pub(crate) async fn run(
+    session: &Session,
+    ui: &Ui,
+    args: &FinalizeUpgradeArgs,
+) -> CommandResult<UpgradeReport> {
     begin_change(session, &args.change).await?;
     let survey = query_members(session).await?;
     let (cluster_name, active) = (&survey.cluster_name, survey.cluster_version().unwrap_or_default());

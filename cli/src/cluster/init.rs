@@ -30,7 +30,7 @@ certificates:
   - { name: operator, roles: [read, write, monitor, operate, admin] }
 ";
 
-pub async fn run(session: &Session, args: &InitArgs) -> CommandResult<InitReport> {
+pub(crate) async fn run(session: &Session, args: &InitArgs) -> CommandResult<InitReport> {
     let dir = args.dir.clone().unwrap_or_else(|| args.name.to_string().into());
     let context: ContextName =
         args.name.to_string().parse().map_err(|text| CliError::new(Code::BadName, text))?;

@@ -16,7 +16,7 @@ use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::leader::query_members;
 
-pub async fn run(session: &Session, args: &LogLevelArgs) -> CommandResult<LogLevelReport> {
+pub(crate) async fn run(session: &Session, args: &LogLevelArgs) -> CommandResult<LogLevelReport> {
     let survey = query_members(session).await?;
     session.expect_cluster(&survey, args.expect.expect_cluster.as_deref())?;
     let selected: Vec<&SurveyedMember> = match &args.node {

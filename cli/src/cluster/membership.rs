@@ -18,7 +18,10 @@ use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::{begin_change, leader_target, query_members};
 use crate::ui::Ui;
 
-pub async fn add_learner(session: &Session, args: &AddLearnerArgs) -> CommandResult<MembershipChangeReport> {
+pub(crate) async fn add_learner(
+    session: &Session,
+    args: &AddLearnerArgs,
+) -> CommandResult<MembershipChangeReport> {
     let survey = begin_change(session, &args.change).await?;
     let (name, address) = (args.name.as_str(), args.address.to_string());
     if let Some(member) = survey.member(name) {
@@ -39,7 +42,7 @@ pub async fn add_learner(session: &Session, args: &AddLearnerArgs) -> CommandRes
     Ok(changed(MembershipStep::AddLearner, &survey, (name, &address), &response.message))
 }
 
-pub async fn promote(session: &Session, args: &PromoteArgs) -> CommandResult<MembershipChangeReport> {
+pub(crate) async fn promote(session: &Session, args: &PromoteArgs) -> CommandResult<MembershipChangeReport> {
     let survey = begin_change(session, &args.change).await?;
     let member = survey.resolve(&args.member)?;
     let entry = &member.entry;
@@ -63,7 +66,11 @@ pub async fn promote(session: &Session, args: &PromoteArgs) -> CommandResult<Mem
     Ok(changed(MembershipStep::Promote, &survey, (&entry.name, &entry.address), &response.message))
 }
 
-pub async fn remove(session: &Session, ui: &Ui, args: &RemoveArgs) -> CommandResult<MembershipChangeReport> {
+pub(crate) async fn remove(
+    session: &Session,
+    ui: &Ui,
+    args: &RemoveArgs,
+) -> CommandResult<MembershipChangeReport> {
     begin_change(session, &args.change).await?;
     // Query all members, so that the confirmation prompt can show which voters remain.
     let survey = query_members(session).await?;

@@ -24,7 +24,7 @@ use crate::error::ExitStatus;
 use crate::runner::CommandRunner;
 use crate::runner::watch::watch;
 
-pub async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> ExitStatus {
     let CommandRunner { session, ui, .. } = runner;
     match command {
         ClusterCommand::Status(args) => watch(runner, &args.watching, || status::run(session)).await,

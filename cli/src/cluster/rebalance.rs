@@ -18,7 +18,7 @@ use crate::ui::Ui;
 
 const WAIT_AGAIN: &str = "{cli} cluster rebalance   # waits again";
 
-pub async fn run(session: &Session, ui: &Ui, args: &RebalanceArgs) -> CommandResult<RebalanceReport> {
+pub(crate) async fn run(session: &Session, ui: &Ui, args: &RebalanceArgs) -> CommandResult<RebalanceReport> {
     let survey = find_leader(session, args.change.expect.expect_cluster.as_deref()).await?;
     let report = |status: &v1::PlacementStatus| RebalanceReport {
         cluster_name: survey.cluster_name.clone(),

@@ -15,7 +15,7 @@ use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 
-pub async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult<SnapshotReport> {
+pub(crate) async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult<SnapshotReport> {
     session.begin_change();
     let only_leader = !args.all && args.member.is_empty();
     let survey = if only_leader { session.survey_with_leader().await? } else { session.survey().await? };

@@ -8,7 +8,7 @@ use crate::report::CommandOutput;
 use crate::runner::leader::query_members;
 use crate::runner::{CommandResult, warn_all};
 
-pub async fn run(session: &Session) -> CommandResult<StatusReport> {
+pub(crate) async fn run(session: &Session) -> CommandResult<StatusReport> {
     let survey = query_members(session).await?;
     warn_all(session, status_warnings(&survey));
     let answer = placement::query(session, &survey).await;
@@ -19,7 +19,7 @@ pub async fn run(session: &Session) -> CommandResult<StatusReport> {
     Ok(CommandOutput::read(report).with_problem(problem))
 }
 
-pub async fn members(session: &Session) -> CommandResult<MembersReport> {
+pub(crate) async fn members(session: &Session) -> CommandResult<MembersReport> {
     let survey = query_members(session).await?;
     if survey.working_leader().is_none() {
         let text = "there is no leader to confirm this list; it is the newest that any member knows";

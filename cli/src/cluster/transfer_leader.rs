@@ -15,7 +15,7 @@ use crate::runner::leader::{begin_change, leader_target};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub async fn run(session: &Session, args: &TransferLeaderArgs) -> CommandResult<LeaderTransferReport> {
+pub(crate) async fn run(session: &Session, args: &TransferLeaderArgs) -> CommandResult<LeaderTransferReport> {
     let survey = begin_change(session, &args.change).await?;
     let from = survey.leader().map(|leader| leader.entry.name.clone()).unwrap_or_default();
     let target = args.member.as_deref().map(|typed| survey.resolve(typed)).transpose()?;

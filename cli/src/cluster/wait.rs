@@ -14,7 +14,7 @@ use crate::runner::CommandResult;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub async fn run(session: &Session, args: &WaitArgs) -> CommandResult<WaitReport> {
+pub(crate) async fn run(session: &Session, args: &WaitArgs) -> CommandResult<WaitReport> {
     session.progress().say("querying all members");
     loop {
         let missing = match session.survey().await {

@@ -44,7 +44,7 @@ struct Console<'a> {
     steps: StepRuns,
 }
 
-pub async fn run(runner: CommandRunner<'_>, global: &GlobalArgs, args: &ConsoleArgs) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, global: &GlobalArgs, args: &ConsoleArgs) -> ExitStatus {
     match run_interruptibly(runner.session, runner.ui, serve(runner, global, args)).await {
         // An interrupted step has printed its own error.
         Err(error) if error.code() == Code::Terminated => error.exit(),

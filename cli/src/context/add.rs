@@ -12,7 +12,7 @@ use crate::error::{CliError, Code};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 
-pub async fn run(
+pub(crate) async fn run(
     session: &Session,
     settings: &ContextSettings,
     environment: &Environment,

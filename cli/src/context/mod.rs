@@ -18,7 +18,11 @@ use crate::report::CommandOutput;
 use crate::runner::leader::query_members;
 use crate::runner::{CommandResult, CommandRunner};
 
-pub async fn run(runner: CommandRunner<'_>, global: &GlobalArgs, command: &ContextCommand) -> ExitStatus {
+pub(crate) async fn run(
+    runner: CommandRunner<'_>,
+    global: &GlobalArgs,
+    command: &ContextCommand,
+) -> ExitStatus {
     let environment = Environment::of_process();
     let CommandRunner { session, settings, .. } = runner;
     match command {

@@ -22,14 +22,14 @@ impl DemoRun<'_> {
         self.sandbox.path("backup")
     }
 
-    pub async fn back_up(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn back_up(&mut self) -> Result<String, CliError> {
         self.writes_before_backup = self.traffic.acknowledged();
         let output = self.done(&["backup", "create", &self.backup().to_string_lossy()]).await?;
         ensure(text(&output, "/kek") != "-", || "the backup is not encrypted".to_owned())?;
         Ok(format!("{}, encrypted as a whole", bytes_text(number(&output, "/full_bytes"))))
     }
 
-    pub async fn verify_backup(&self) -> Result<String, CliError> {
+    pub(crate) async fn verify_backup(&self) -> Result<String, CliError> {
         let (backup, kek) = (self.backup(), self.sandbox.kek_uri());
         let backup = backup.to_string_lossy();
         let line = ["backup", "verify", &backup, "--kek", &kek];
@@ -37,7 +37,7 @@ impl DemoRun<'_> {
         Ok(format!("all {} values are intact and authentic", text(&output, "/backups/0/rows")))
     }
 
-    pub async fn restore(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn restore(&mut self) -> Result<String, CliError> {
         let mut node = DemoNode::new(&self.sandbox, RESTORED_NODE)?;
         node.start(&self.sandbox, RESTORED_CLUSTER, &["--bootstrap".into(), "--require-encryption".into()])?;
         let endpoints = [node.address];
@@ -60,7 +60,7 @@ impl DemoRun<'_> {
         Ok(active.map(|key| number(key, "/key_id")).collect())
     }
 
-    pub async fn read_back(&self) -> Result<String, CliError> {
+    pub(crate) async fn read_back(&self) -> Result<String, CliError> {
         self.traffic.stop().await;
         let all = self.traffic.acknowledged();
         self.traffic.check_all_present(&all, &self.pairs(&self.endpoints()).await?)?;
@@ -77,14 +77,14 @@ impl DemoRun<'_> {
         Ok(list(&output, "/pairs").iter().map(pair).collect())
     }
 
-    pub async fn compare(&self) -> Result<String, CliError> {
+    pub(crate) async fn compare(&self) -> Result<String, CliError> {
         let output = self.done(&["cluster", "digest"]).await?;
         ensure(text(&output, "/equal") == "true", || "members have different data".to_owned())?;
         let (members, index) = (list(&output, "/members").len(), text(&output, "/index"));
         Ok(format!("{members} members have the same data at index {index}"))
     }
 
-    pub async fn last_leak_scan(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn last_leak_scan(&mut self) -> Result<String, CliError> {
         let nodes = self.nodes.iter_mut().chain(&mut self.restored_node);
         try_join_all(nodes.map(DemoNode::stop)).await?;
         let mut dirs: Vec<PathBuf> = self.nodes.iter().map(|node| node.data_dir.clone()).collect();

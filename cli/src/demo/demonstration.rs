@@ -40,17 +40,17 @@ impl DemoRun<'_> {
     }
 
     /// Runs a command of this program on the cluster.
-    pub async fn admin(&self, line: &[&str]) -> Result<AdminOutput, CliError> {
+    pub(crate) async fn admin(&self, line: &[&str]) -> Result<AdminOutput, CliError> {
         self.sandbox.admin(&self.endpoints(), line).await
     }
 
     /// Like [`Self::admin`], but fails if the command fails.
-    pub async fn done(&self, line: &[&str]) -> Result<Value, CliError> {
+    pub(crate) async fn done(&self, line: &[&str]) -> Result<Value, CliError> {
         self.admin(line).await?.data()
     }
 
     /// Like [`Self::admin`], but retries after the given exit statuses. Runs the command at most `attempts` times.
-    pub async fn retry(
+    pub(crate) async fn retry(
         &self,
         line: &[&str],
         statuses: &[ExitStatus],
@@ -68,7 +68,7 @@ impl DemoRun<'_> {
     }
 
     /// Waits until a condition holds. Fails if a node ends meanwhile.
-    pub async fn wait(&mut self, condition: &str) -> Result<(), CliError> {
+    pub(crate) async fn wait(&mut self, condition: &str) -> Result<(), CliError> {
         let endpoints = self.endpoints();
         let line = ["cluster", "wait", "--for", condition];
         let waiting = self.sandbox.admin(&endpoints, &line);
@@ -78,7 +78,7 @@ impl DemoRun<'_> {
         }
     }
 
-    pub async fn leader(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn leader(&mut self) -> Result<String, CliError> {
         self.wait("leader").await?;
         // Ignore the exit status, because some members may be down.
         let output = self.admin(&["cluster", "status"]).await?;
@@ -96,13 +96,13 @@ impl DemoRun<'_> {
     }
 
     /// The index in `nodes` of a node that is not the leader.
-    pub async fn follower(&mut self) -> Result<usize, CliError> {
+    pub(crate) async fn follower(&mut self) -> Result<usize, CliError> {
         let leader = self.leader().await?;
         let index = self.nodes.iter().position(|node| node.name != leader);
         index.ok_or_else(|| stage_error("there is no follower"))
     }
 
-    pub async fn check_sidecars_in_sync(&self) -> Result<(), CliError> {
+    pub(crate) async fn check_sidecars_in_sync(&self) -> Result<(), CliError> {
         for member in list(&self.done(&["encryption", "status"]).await?, "/members") {
             let (name, sidecar) = (text(member, "/name"), text(member, "/sidecar"));
             ensure(sidecar == "in-sync", || format!("the sidecar of {name} is {sidecar}"))?;

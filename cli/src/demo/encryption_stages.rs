@@ -19,7 +19,7 @@ const TRANSIENT: [ExitStatus; 3] =
     [ExitStatus::NotConnected, ExitStatus::Conflict, ExitStatus::OutcomeUnknown];
 
 impl DemoRun<'_> {
-    pub async fn create_cluster(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn create_cluster(&mut self) -> Result<String, CliError> {
         for name in NAMES {
             self.nodes.push(DemoNode::new(&self.sandbox, name)?);
         }
@@ -35,7 +35,7 @@ impl DemoRun<'_> {
         Ok(format!("{} are ready; Redis port: {}", NAMES.join(", "), self.node(0)?.redis_address))
     }
 
-    pub async fn join(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn join(&mut self) -> Result<String, CliError> {
         let mut learner = DemoNode::new(&self.sandbox, LEARNER)?;
         learner.start(&self.sandbox, CLUSTER, &["--join".into()])?;
         let address = learner.address.to_string();
@@ -48,7 +48,7 @@ impl DemoRun<'_> {
     }
 
     /// Shows that the leak scan can find plaintext. At the end of the demo, the same scan must find nothing.
-    pub async fn first_leak_scan(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn first_leak_scan(&mut self) -> Result<String, CliError> {
         let index = self.follower().await?;
         let node = self.node(index)?;
         node.stop().await?;
@@ -61,25 +61,25 @@ impl DemoRun<'_> {
         Ok(format!("{canaries} of {all} canaries FOUND on {name}, {} times", text(&found, "/findings_total")))
     }
 
-    pub async fn search(&self, dir: &Path) -> Result<AdminOutput, CliError> {
+    pub(crate) async fn search(&self, dir: &Path) -> Result<AdminOutput, CliError> {
         let (dir, file) = (dir.to_string_lossy(), self.sandbox.path("canaries"));
         let file = file.to_string_lossy();
         let line = ["scan", "leak", "--data-dir", &dir, "--canary-file", &file];
         self.sandbox.admin(&[], &line).await
     }
 
-    pub async fn bootstrap(&self) -> Result<String, CliError> {
+    pub(crate) async fn bootstrap(&self) -> Result<String, CliError> {
         let done = self.step("bootstrap").await?;
         Ok(format!("DEKs created at index {}; nothing is encrypted yet", text(&done, "/first_index")))
     }
 
-    pub async fn encrypt_values(&self) -> Result<String, CliError> {
+    pub(crate) async fn encrypt_values(&self) -> Result<String, CliError> {
         let done = self.step("enable-storage-envelope").await?;
         let members = self.nodes.len();
         Ok(format!("{members} members encrypt values from index {} on", text(&done, "/first_index")))
     }
 
-    pub async fn encrypt_log(&self) -> Result<String, CliError> {
+    pub(crate) async fn encrypt_log(&self) -> Result<String, CliError> {
         self.step("enable-raft-envelope").await.map(|done| format!("the log is encrypted {}", since(&done)))
     }
 
@@ -89,7 +89,7 @@ impl DemoRun<'_> {
 
     /// Requests log encryption, and kills the leader as soon as it has accepted the request. The next leader may refuse
     /// the operation, because a member is down. In that case, this stage repeats the request.
-    pub async fn encrypt_log_with_failover(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn encrypt_log_with_failover(&mut self) -> Result<String, CliError> {
         let leader = self.leader().await?;
         let index = self.nodes.iter().position(|node| node.name == leader);
         let index = index.ok_or_else(|| stage_error("the leader is not one of the nodes"))?;

@@ -13,7 +13,7 @@ const REFUSED_EXIT_CODE: i32 = 3;
 const MAX_SIDECAR_BYTES: u64 = 1 << 20;
 
 impl DemoRun<'_> {
-    pub async fn rotate(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn rotate(&mut self) -> Result<String, CliError> {
         let before = self.active_key().await?;
         let done = self.done(&["encryption", "rotate-dek", "--purpose", "storage"]).await?;
         let now = self.active_key().await?;
@@ -29,7 +29,7 @@ impl DemoRun<'_> {
         active.map(|key| number(key, "/key_id")).ok_or_else(|| stage_error("no storage DEK is active"))
     }
 
-    pub async fn rewrite(&self) -> Result<String, CliError> {
+    pub(crate) async fn rewrite(&self) -> Result<String, CliError> {
         let output = self.done(&["encryption", "rewrite"]).await?;
         let members = list(&output, "/job/members");
         let rows: u64 = members.iter().map(|member| number(member, "/rows")).sum();
@@ -39,7 +39,7 @@ impl DemoRun<'_> {
         Ok(format!("{rows} values on {} members encrypted again, old data erased", members.len()))
     }
 
-    pub async fn count(&self) -> Result<String, CliError> {
+    pub(crate) async fn count(&self) -> Result<String, CliError> {
         let output = self.done(&["encryption", "status", "--verify"]).await?;
         let members = list(&output, "/verification/members");
         let rows: u64 = members.iter().map(|member| number(member, "/rows")).sum();
@@ -48,7 +48,7 @@ impl DemoRun<'_> {
         Ok(format!("{rows} values on {} members counted, none in plaintext", members.len()))
     }
 
-    pub async fn retire(&self) -> Result<String, CliError> {
+    pub(crate) async fn retire(&self) -> Result<String, CliError> {
         let key = self.replaced_key.ok_or_else(|| stage_error("no DEK was replaced"))?;
         let (id, active) = (key.to_string(), self.active_key().await?.to_string());
         // The active key cannot be retired.
@@ -62,7 +62,7 @@ impl DemoRun<'_> {
         Ok(format!("DEK {key:#010x} closed and removed from all nodes"))
     }
 
-    pub async fn damage(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn damage(&mut self) -> Result<String, CliError> {
         let index = self.follower().await?;
         self.node(index)?.stop().await?;
         let file = self.node(index)?.data_dir.join("encryption/keys.json");
@@ -80,7 +80,7 @@ impl DemoRun<'_> {
         Ok(format!("{name} refuses to start: {REFUSAL}; the others continue"))
     }
 
-    pub async fn resync(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn resync(&mut self) -> Result<String, CliError> {
         let index = self.damaged_node.ok_or_else(|| stage_error("nothing was damaged"))?;
         let data_dir = self.node(index)?.data_dir.to_string_lossy().into_owned();
         let output = self.done(&["encryption", "resync-sidecar", "--data-dir", &data_dir]).await?;

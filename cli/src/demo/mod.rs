@@ -38,7 +38,7 @@ use crate::runner::{CommandResult, CommandRunner, file_error};
 const MIN_WRITES: u64 = 100;
 const MAX_WRITE_GAP: Duration = Duration::from_secs(30);
 
-pub async fn run(runner: CommandRunner<'_>, command: &DemoCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &DemoCommand) -> ExitStatus {
     match command {
         DemoCommand::Quick(args) => runner.show(demonstrate(runner, args, &stages::QUICK)).await,
         DemoCommand::Walk(args) => runner.show(demonstrate(runner, args, &stages::walk())).await,

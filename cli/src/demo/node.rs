@@ -87,7 +87,7 @@ impl DemoNode {
     }
 
     /// Asks the process to end, and waits for it.
-    pub async fn stop(&mut self) -> Result<(), CliError> {
+    pub(crate) async fn stop(&mut self) -> Result<(), CliError> {
         let Some(child) = &self.child else { return Ok(()) };
         process::terminate(child.id()).map_err(file_error(&self.name))?;
         let status = self.wait_for_exit().await?;
@@ -95,7 +95,7 @@ impl DemoNode {
         if status.success() { Ok(()) } else { Err(stage_error(format!("{name} ended with {status}"))) }
     }
 
-    pub async fn wait_for_exit(&mut self) -> Result<ExitStatus, CliError> {
+    pub(crate) async fn wait_for_exit(&mut self) -> Result<ExitStatus, CliError> {
         let started = Instant::now();
         while started.elapsed() < EXIT_TIMEOUT {
             if let Some(status) = self.exit_status()? {

@@ -17,7 +17,7 @@ const VALUE: &str = "hello";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl DemoRun<'_> {
-    pub async fn redis(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn redis(&mut self) -> Result<String, CliError> {
         let (first, second) = (self.node(0)?.redis_address, self.node(1)?.redis_address);
         call(first, &[b"SET", KEY.as_bytes(), VALUE.as_bytes()]).await?;
         let value = call(second, &[b"GET", KEY.as_bytes()]).await?;
@@ -27,7 +27,7 @@ impl DemoRun<'_> {
         Ok(format!("SET on n1, GET on n2; try redis-cli -p {} get {KEY}", first.port()))
     }
 
-    pub async fn dynamodb(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn dynamodb(&mut self) -> Result<String, CliError> {
         let (first, second) = (self.node(0)?.dynamodb_address, self.node(1)?.dynamodb_address);
         let table = json!({
             "TableName": KEY,
@@ -42,7 +42,7 @@ impl DemoRun<'_> {
         shown(post(second, "DynamoDB_20120810.GetItem", get).await?, "PutItem on n1, GetItem on n2", first)
     }
 
-    pub async fn sqs(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn sqs(&mut self) -> Result<String, CliError> {
         let (first, second) = (self.node(0)?.sqs_address, self.node(1)?.sqs_address);
         let url = format!("http://{first}/123456789012/{KEY}");
         post(first, "AmazonSQS.CreateQueue", json!({"QueueName": KEY})).await?;
@@ -52,7 +52,7 @@ impl DemoRun<'_> {
         shown(received.await?, "sent on n1, received on n2", first)
     }
 
-    pub async fn s3(&mut self) -> Result<String, CliError> {
+    pub(crate) async fn s3(&mut self) -> Result<String, CliError> {
         let (first, second) = (self.node(0)?.s3_address, self.node(1)?.s3_address);
         request(first, &format!("PUT /{KEY}"), "", "").await?;
         request(first, &format!("PUT /{KEY}/first.txt"), "", VALUE).await?;

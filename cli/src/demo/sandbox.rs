@@ -101,7 +101,11 @@ impl Sandbox {
         Some(address)
     }
 
-    pub async fn admin(&self, endpoints: &[SocketAddr], line: &[&str]) -> Result<AdminOutput, CliError> {
+    pub(crate) async fn admin(
+        &self,
+        endpoints: &[SocketAddr],
+        line: &[&str],
+    ) -> Result<AdminOutput, CliError> {
         let program = std::env::current_exe().map_err(file_error("this program"))?;
         let mut child = attached(&program).map_err(file_error("this program"))?;
         child.args(line).args(["-o", "json", "--progress", "off", "--deadline", DEADLINE]);

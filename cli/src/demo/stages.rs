@@ -31,7 +31,7 @@ macro_rules! stages {
                 }
             }
 
-            pub async fn execute(self, demo: &mut DemoRun<'_>) -> Result<String, CliError> {
+            pub(crate) async fn execute(self, demo: &mut DemoRun<'_>) -> Result<String, CliError> {
                 match self {
                     $(DemoStage::$stage => demo.$method().await,)+
                 }

@@ -64,7 +64,7 @@ impl DemoTraffic {
     }
 
     /// Writes until the future is dropped. Runs concurrently with the stages.
-    pub async fn run(&self) {
+    pub(crate) async fn run(&self) {
         join_all((0..WRITERS).map(|_| self.write_all())).await;
         std::future::pending().await
     }
@@ -131,7 +131,7 @@ impl DemoTraffic {
         format!("{number} {}", self.canaries.get(index).map_or("", String::as_str))
     }
 
-    pub async fn wait_for_writes(&self, writes: usize) -> Result<(), CliError> {
+    pub(crate) async fn wait_for_writes(&self, writes: usize) -> Result<(), CliError> {
         let (started, expected) = (Instant::now(), self.acknowledged.borrow().len() + writes);
         while self.acknowledged.borrow().len() < expected {
             ensure(started.elapsed() < PROGRESS_TIMEOUT, || "no write was acknowledged".to_owned())?;
@@ -141,7 +141,7 @@ impl DemoTraffic {
     }
 
     /// Stops writing, and waits for the writes in flight.
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         self.stopping.set(true);
         while self.active_writers.get() > 0 {
             tokio::time::sleep(PAUSE).await;

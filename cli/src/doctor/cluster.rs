@@ -21,7 +21,7 @@ const BACKUP_CHECK: &str = "backups";
 const JOB_CHECK: &str = "jobs";
 const RANGE_CHECK: &str = "ranges, replicas, moves";
 
-pub async fn run(session: &Session, cli: &str) -> CommandResult<DoctorReport> {
+pub(crate) async fn run(session: &Session, cli: &str) -> CommandResult<DoctorReport> {
     let survey = query_members(session).await?;
     let mut examination = Examination::default();
     let members = "members, leader, majority, lag, disks, clocks, certificates, builds";

@@ -23,7 +23,12 @@ use crate::runner::offline::{lock_data_dir, open_kek, with_progress};
 const LOW_DISK_SPACE: u64 = 512 << 20;
 const UNWRAP_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn run(session: &Session, dir: &Path, keks: &KekArgs, cli: &str) -> CommandResult<DoctorReport> {
+pub(crate) async fn run(
+    session: &Session,
+    dir: &Path,
+    keks: &KekArgs,
+    cli: &str,
+) -> CommandResult<DoctorReport> {
     let kek = open_kek(keks)?;
     let mut examination = Examination::default();
     let shown = dir.display().to_string();

@@ -10,7 +10,7 @@ use crate::report::CommandOutput;
 use crate::runner::leader::find_leader;
 use crate::runner::{CommandResult, warn_all};
 
-pub async fn run(
+pub(crate) async fn run(
     session: &Session,
     step: EncryptionStep,
     expected: Option<&str>,

@@ -30,7 +30,7 @@ const CONSEQUENCES: [&str; 3] = [
     "this cannot be undone",
 ];
 
-pub async fn run(
+pub(crate) async fn run(
     session: &Session,
     ui: &Ui,
     args: &EnableArgs,

@@ -17,7 +17,7 @@ use crate::runner::{CommandResult, file_error, warn_all};
 const MAX_OPERATIONS: u32 = 10_000;
 const MAX_DOCUMENT_BYTES: u64 = 64 << 20;
 
-pub async fn run(session: &Session, args: &ReportArgs) -> CommandResult<EvidenceReport> {
+pub(crate) async fn run(session: &Session, args: &ReportArgs) -> CommandResult<EvidenceReport> {
     let leak_scans = args.leak_scan.iter().map(|file| leak_scan(file)).collect::<Result<_, _>>()?;
     let survey = query_members(session).await?;
     let status = status::of(session, &survey).await;

@@ -28,7 +28,7 @@ enum WorkState {
 }
 
 /// Returns the last known state of the operation.
-pub async fn follow_operation(session: &Session, initial: v1::Operation) -> v1::Operation {
+pub(crate) async fn follow_operation(session: &Session, initial: v1::Operation) -> v1::Operation {
     let request = v1::WatchOperationRequest { operation_id: initial.operation_id.clone() };
     let show = |operation: &v1::Operation| {
         let view = OperationView::from(operation);
@@ -43,7 +43,7 @@ pub async fn follow_operation(session: &Session, initial: v1::Operation) -> v1::
 }
 
 /// Returns the last known state of the rewrite.
-pub async fn follow_rewrite(session: &Session, initial: v1::Job) -> v1::Job {
+pub(crate) async fn follow_rewrite(session: &Session, initial: v1::Job) -> v1::Job {
     let request = v1::WatchJobRequest { job_id: initial.job_id.clone() };
     let show = |job: &v1::Job| {
         let view = JobView::from(job);

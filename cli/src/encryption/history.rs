@@ -13,13 +13,13 @@ use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::leader::leader_target;
 
-pub async fn run(session: &Session, limit: u32) -> CommandResult<OperationHistoryReport> {
+pub(crate) async fn run(session: &Session, limit: u32) -> CommandResult<OperationHistoryReport> {
     let survey = query_members(session).await?;
     Ok(CommandOutput::read(read_pages(session, &survey, limit).await?))
 }
 
 /// Reads the newest operations, page by page.
-pub async fn read_pages(
+pub(crate) async fn read_pages(
     session: &Session,
     survey: &Survey,
     limit: u32,
@@ -52,7 +52,7 @@ pub async fn read_pages(
     Ok(OperationHistoryReport { cluster_name, applied_index, operations, more })
 }
 
-pub async fn show(session: &Session, id: OperationId) -> CommandResult<OperationReport> {
+pub(crate) async fn show(session: &Session, id: OperationId) -> CommandResult<OperationReport> {
     let survey = query_members(session).await?;
     let request = v1::GetOperationRequest { operation_id: Bytes::copy_from_slice(id.as_bytes()) };
     let plan = CallPlan::read(leader_target(&survey));

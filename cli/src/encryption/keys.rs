@@ -16,7 +16,7 @@ use crate::runner::leader::leader_target;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-pub async fn list(session: &Session, args: &KeysListArgs) -> CommandResult<KeysReport> {
+pub(crate) async fn list(session: &Session, args: &KeysListArgs) -> CommandResult<KeysReport> {
     let survey = query_members(session).await?;
     let response = table(session, &survey, args.all).await?;
     let keys = response.keys.iter().map(KeyView::from).collect();
@@ -24,7 +24,7 @@ pub async fn list(session: &Session, args: &KeysListArgs) -> CommandResult<KeysR
     Ok(CommandOutput::read(KeysReport { cluster_name: survey.cluster_name, applied_index, keys }))
 }
 
-pub async fn show(session: &Session, args: &KeysShowArgs) -> CommandResult<KeyReport> {
+pub(crate) async fn show(session: &Session, args: &KeysShowArgs) -> CommandResult<KeyReport> {
     let survey = query_members(session).await?;
     let response = table(session, &survey, true).await?;
     let key = KeyView::from(resolve(&args.key, &response.keys)?);
@@ -34,7 +34,7 @@ pub async fn show(session: &Session, args: &KeysShowArgs) -> CommandResult<KeyRe
 
 /// The keys that are not retired, from a member that has applied the log up to `index`. The leader in `survey` may have
 /// been replaced, and may lag behind.
-pub async fn table_since(
+pub(crate) async fn table_since(
     session: &Session,
     survey: &Survey,
     index: u64,
@@ -50,7 +50,7 @@ pub async fn table_since(
 }
 
 /// Returns all keys. If there is a leader, they are read from the leader.
-pub async fn table(
+pub(crate) async fn table(
     session: &Session,
     survey: &Survey,
     include_retired: bool,

@@ -37,7 +37,7 @@ use crate::report::CommandOutput;
 use crate::runner::watch::watch;
 use crate::runner::{CommandRunner, leader, warn_all};
 
-pub async fn run(runner: CommandRunner<'_>, command: &EncryptionCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &EncryptionCommand) -> ExitStatus {
     let CommandRunner { session, .. } = runner;
     match command {
         EncryptionCommand::Status(args) => watch(runner, &args.watching, || status::run(session, args)).await,

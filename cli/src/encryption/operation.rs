@@ -108,7 +108,7 @@ impl EncryptionStep {
     }
 }
 
-pub async fn query_stage(session: &Session, survey: &Survey) -> Result<v1::EncryptionStage, CliError> {
+pub(crate) async fn query_stage(session: &Session, survey: &Survey) -> Result<v1::EncryptionStage, CliError> {
     session.progress().say("querying the encryption stage");
     let (plan, request) = (CallPlan::read(leader_target(survey)), v1::EncryptionStatusRequest {});
     let response = session.call(plan, &request, encryption_rpc::status).await?.message;
@@ -116,7 +116,7 @@ pub async fn query_stage(session: &Session, survey: &Survey) -> Result<v1::Encry
 }
 
 /// Makes the leader run the preflight checks.
-pub async fn run_preflight_checks(
+pub(crate) async fn run_preflight_checks(
     session: &Session,
     survey: &Survey,
     step: EncryptionStep,
@@ -140,7 +140,7 @@ pub struct OperationRun<'a> {
     resume_command: String,
 }
 
-pub async fn run(
+pub(crate) async fn run(
     session: &Session,
     ui: &Ui,
     step: EncryptionStep,
@@ -177,7 +177,11 @@ pub async fn run(
 }
 
 /// Adds the KEKs that backups need to an operation that has succeeded.
-pub async fn with_backups(session: &Session, survey: &Survey, mut view: OperationView) -> OperationView {
+pub(crate) async fn with_backups(
+    session: &Session,
+    survey: &Survey,
+    mut view: OperationView,
+) -> OperationView {
     if view.is_fulfilled() {
         view.backup_keks = kek_needs(session, survey).await;
     }
@@ -196,7 +200,7 @@ impl<'a> OperationRun<'a> {
     }
 
     /// Whether the cluster already knows the operation id that the operator gave.
-    pub async fn is_known(&self, survey: &Survey) -> Result<bool, CliError> {
+    pub(crate) async fn is_known(&self, survey: &Survey) -> Result<bool, CliError> {
         if self.args.change.op_id.is_none() {
             return Ok(false);
         }
@@ -238,7 +242,7 @@ impl<'a> OperationRun<'a> {
     }
 
     /// Starts the operation, and follows it until it has ended.
-    pub async fn perform(&self, survey: &Survey) -> Result<v1::Operation, CliError> {
+    pub(crate) async fn perform(&self, survey: &Survey) -> Result<v1::Operation, CliError> {
         let started = self.begin(survey).await?;
         self.session.continue_in_background(Code::OperationGoesOn, &self.resume_command);
         Ok(if self.args.no_wait { started } else { follow_operation(self.session, started).await })

@@ -33,7 +33,7 @@ struct KeyOperations<'a> {
     done: Vec<CommandOutput<OperationReport>>,
 }
 
-pub async fn run(
+pub(crate) async fn run(
     session: &Session,
     ui: &Ui,
     args: &ReplaceArgs,
@@ -47,7 +47,7 @@ pub async fn run(
     Ok(operations.report(result.err()).await)
 }
 
-pub async fn retire_all(
+pub(crate) async fn retire_all(
     session: &Session,
     ui: &Ui,
     args: &RetireArgs,

@@ -29,7 +29,7 @@ use crate::runner::offline::{lock_data_dir, with_progress};
 type LeaderKeyState = (ReplicatedKeyTable, BTreeMap<KeyId, LocalEpoch>);
 
 /// `named` is true if the operator gave the endpoints of the cluster.
-pub async fn run(session: &Session, args: &ResyncArgs, named: bool) -> CommandResult<ResyncReport> {
+pub(crate) async fn run(session: &Session, args: &ResyncArgs, named: bool) -> CommandResult<ResyncReport> {
     let dir = lock_data_dir(session, &args.data_dir)?;
     let reading = "reading the state of the node";
     let (local_state, dir) =

@@ -24,7 +24,7 @@ use crate::runner::leader::find_leader;
 use crate::runner::{CommandResult, warn_all};
 use crate::ui::Ui;
 
-pub async fn find_key(
+pub(crate) async fn find_key(
     session: &Session,
     typed: &str,
     expected_cluster: Option<&str>,
@@ -35,13 +35,13 @@ pub async fn find_key(
     Ok((survey, key))
 }
 
-pub async fn dry_run(session: &Session, args: &RetireArgs) -> CommandResult<CheckReport> {
+pub(crate) async fn dry_run(session: &Session, args: &RetireArgs) -> CommandResult<CheckReport> {
     let expected = args.step.change.expect.expect_cluster.as_deref();
     let (_, key) = find_key(session, args.key(), expected).await?;
     check::run(session, EncryptionStep::Retire(key), expected).await
 }
 
-pub async fn run(
+pub(crate) async fn run(
     session: &Session,
     ui: &Ui,
     args: &RetireArgs,
@@ -81,7 +81,7 @@ pub fn is_resolved_by_prepare(ended: &v1::Operation) -> bool {
 
 /// Re-encrypts the values that use closed keys, erases the old ciphertext, and counts all values. If this work is
 /// interrupted, the operator can resume it with `command`.
-pub async fn prepare(
+pub(crate) async fn prepare(
     session: &Session,
     survey: &Survey,
     command: &str,
@@ -126,7 +126,7 @@ async fn count(session: &Session, survey: &Survey) -> Result<(), CliError> {
 }
 
 /// Starts a rewrite, or finds the running rewrite. The returned flag is true if the rewrite is new.
-pub async fn start_or_find_rewrite(
+pub(crate) async fn start_or_find_rewrite(
     session: &Session,
     survey: &Survey,
     rate: RateLimit,
@@ -144,7 +144,7 @@ pub async fn start_or_find_rewrite(
     }
 }
 
-pub async fn simulate(session: &Session, args: &RetireArgs) -> CommandResult<SimulationReport> {
+pub(crate) async fn simulate(session: &Session, args: &RetireArgs) -> CommandResult<SimulationReport> {
     let expected = args.step.change.expect.expect_cluster.as_deref();
     let (survey, key) = find_key(session, args.key(), expected).await?;
     let backups = kek_needs(session, &survey).await;

@@ -21,7 +21,11 @@ use crate::runner::{CommandResult, warn_all};
 
 const WATCH_COMMAND: &str = "{cli} encryption rewrite status --watch";
 
-pub async fn start(session: &Session, args: &StartArgs, default_rate: RateLimit) -> CommandResult<JobReport> {
+pub(crate) async fn start(
+    session: &Session,
+    args: &StartArgs,
+    default_rate: RateLimit,
+) -> CommandResult<JobReport> {
     let survey = begin_change(session, &args.change).await?;
     let (reason, rate) = (args.change.expect.reason.clone(), args.rate.unwrap_or(default_rate));
     let (job, changed) = begin(session, &survey, session.change_id(), reason, rate).await?;
@@ -32,7 +36,7 @@ pub async fn start(session: &Session, args: &StartArgs, default_rate: RateLimit)
 }
 
 /// Starts a rewrite. The returned flag is false if an earlier request with this id has already started the rewrite.
-pub async fn begin(
+pub(crate) async fn begin(
     session: &Session,
     survey: &Survey,
     id: RequestId,
@@ -51,7 +55,7 @@ pub async fn begin(
     Ok((job, !response.was_running))
 }
 
-pub async fn status(session: &Session, args: &JobStatusArgs) -> CommandResult<JobReport> {
+pub(crate) async fn status(session: &Session, args: &JobStatusArgs) -> CommandResult<JobReport> {
     let survey = find_leader(session, None).await?;
     match get(session, &survey).await? {
         Some(job) if args.watch => {
@@ -63,7 +67,11 @@ pub async fn status(session: &Session, args: &JobStatusArgs) -> CommandResult<Jo
     }
 }
 
-pub async fn change(session: &Session, expect: &ExpectArgs, change: Change) -> CommandResult<JobReport> {
+pub(crate) async fn change(
+    session: &Session,
+    expect: &ExpectArgs,
+    change: Change,
+) -> CommandResult<JobReport> {
     let survey = find_leader(session, expect.expect_cluster.as_deref()).await?;
     let job = get(session, &survey).await?.ok_or_else(|| {
         let none = CliError::new(Code::NoSuchJob, "no rewrite was ever started");
@@ -77,7 +85,7 @@ pub async fn change(session: &Session, expect: &ExpectArgs, change: Change) -> C
 }
 
 /// The current job. If no job is running, the most recent job.
-pub async fn get(session: &Session, survey: &Survey) -> Result<Option<v1::Job>, CliError> {
+pub(crate) async fn get(session: &Session, survey: &Survey) -> Result<Option<v1::Job>, CliError> {
     let plan = CallPlan { time_limit: TimeLimit::Write, ..CallPlan::read(leader_target(survey)) };
     Ok(session.call(plan, &v1::GetJobRequest {}, jobs_rpc::get).await?.message.job)
 }

@@ -13,7 +13,10 @@ use crate::report::CommandOutput;
 use crate::runner::leader::query_members;
 use crate::runner::{CommandResult, warn_all};
 
-pub async fn run(session: &Session, args: &EncryptionStatusArgs) -> CommandResult<EncryptionStatusReport> {
+pub(crate) async fn run(
+    session: &Session,
+    args: &EncryptionStatusArgs,
+) -> CommandResult<EncryptionStatusReport> {
     let survey = query_members(session).await?;
     let mut report = of(session, &survey).await;
     if args.verify {
@@ -33,7 +36,7 @@ pub async fn run(session: &Session, args: &EncryptionStatusArgs) -> CommandResul
 }
 
 /// Queries all reachable members concurrently, and combines their responses.
-pub async fn of(session: &Session, survey: &Survey) -> EncryptionStatusReport {
+pub(crate) async fn of(session: &Session, survey: &Survey) -> EncryptionStatusReport {
     let reachable = survey.members.iter().filter(|member| member.facts().is_some());
     let queries = reachable.filter_map(|member| {
         let address = member.address()?;
@@ -43,7 +46,7 @@ pub async fn of(session: &Session, survey: &Survey) -> EncryptionStatusReport {
     EncryptionStatusReport::of(survey, &replies, session.unix_ms())
 }
 
-pub async fn query(
+pub(crate) async fn query(
     session: &Session,
     address: PeerAddress,
 ) -> Result<v1::EncryptionStatusResponse, RpcFailure> {
@@ -56,7 +59,7 @@ pub async fn query(
     Ok(response)
 }
 
-pub async fn forecast(session: &Session, args: &ForecastArgs) -> CommandResult<ForecastReport> {
+pub(crate) async fn forecast(session: &Session, args: &ForecastArgs) -> CommandResult<ForecastReport> {
     let survey = super::query_members(session).await?;
     let status = of(session, &survey).await;
     let given = GivenRates {

@@ -10,7 +10,7 @@ use super::reports::MemberCounts;
 use crate::client::{Session, Survey, SurveyedMember, TimeLimit, jobs_rpc};
 use crate::progress::MemberProgressBar;
 
-pub async fn count(session: &Session, survey: &Survey, rate: u64) -> MemberCounts {
+pub(crate) async fn count(session: &Session, survey: &Survey, rate: u64) -> MemberCounts {
     let counted: RefCell<BTreeMap<String, u64>> = RefCell::default();
     let show_progress = |name: &str, rows: u64| {
         counted.borrow_mut().insert(name.to_owned(), rows);

@@ -14,7 +14,7 @@ use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::leader::{begin_change, expected_cluster_id, leader_target, query_members};
 
-pub async fn register(session: &Session, args: &RegisterArgs) -> CommandResult<RegisteredReport> {
+pub(crate) async fn register(session: &Session, args: &RegisterArgs) -> CommandResult<RegisteredReport> {
     let survey = begin_change(session, &args.change).await?;
     let dek_id = match &args.key_id {
         Some(typed) => keys::resolve(typed, &keys::table(session, &survey, false).await?.keys)?.key_id,
@@ -47,7 +47,7 @@ pub async fn register(session: &Session, args: &RegisterArgs) -> CommandResult<R
     Ok(CommandOutput::changed(report, changed))
 }
 
-pub async fn probe_node_id(session: &Session, args: &ProbeNodeIdArgs) -> CommandResult<NodeIdsReport> {
+pub(crate) async fn probe_node_id(session: &Session, args: &ProbeNodeIdArgs) -> CommandResult<NodeIdsReport> {
     let mut members: Vec<NodeName> = Vec::new();
     if args.members {
         let survey = query_members(session).await?;

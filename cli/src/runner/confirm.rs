@@ -31,7 +31,7 @@ fn consent(yes: bool, expected: bool, can_ask: bool) -> Consent {
 }
 
 /// Waits for the operator's confirmation. The caller must first compare `step.expected` with the cluster's name.
-pub async fn confirm(session: &Session, ui: &Ui, step: &IrreversibleStep<'_>) -> Result<(), CliError> {
+pub(crate) async fn confirm(session: &Session, ui: &Ui, step: &IrreversibleStep<'_>) -> Result<(), CliError> {
     match consent(step.yes, step.expected.is_some(), ui.can_ask()) {
         Consent::Given => Ok(()),
         Consent::Missing => Err(not_confirmed(step)),
@@ -51,7 +51,7 @@ fn not_confirmed(step: &IrreversibleStep<'_>) -> CliError {
 }
 
 /// Shows `lines`, and asks the operator to type the cluster's name.
-pub async fn ask_for_name(
+pub(crate) async fn ask_for_name(
     session: &Session,
     ui: &Ui,
     lines: &str,

@@ -9,13 +9,16 @@ use crate::args::ChangeArgs;
 use crate::client::{CallTarget, Session, Survey, SurveyedMember, TimeLimit};
 use crate::error::CliError;
 
-pub async fn query_members(session: &Session) -> Result<Survey, CliError> {
+pub(crate) async fn query_members(session: &Session) -> Result<Survey, CliError> {
     session.progress().say("querying all members");
     session.survey().await
 }
 
 /// Fails if the operator expects another cluster.
-pub async fn find_leader(session: &Session, expected_cluster: Option<&str>) -> Result<Survey, CliError> {
+pub(crate) async fn find_leader(
+    session: &Session,
+    expected_cluster: Option<&str>,
+) -> Result<Survey, CliError> {
     session.progress().say("looking for the leader");
     let survey = session.survey_with_leader().await?;
     session.expect_cluster(&survey, expected_cluster)?;
@@ -23,7 +26,7 @@ pub async fn find_leader(session: &Session, expected_cluster: Option<&str>) -> R
 }
 
 /// Like [`find_leader`], for a command that changes something.
-pub async fn begin_change(session: &Session, change: &ChangeArgs) -> Result<Survey, CliError> {
+pub(crate) async fn begin_change(session: &Session, change: &ChangeArgs) -> Result<Survey, CliError> {
     session.begin_change();
     find_leader(session, change.expect.expect_cluster.as_deref()).await
 }
@@ -41,7 +44,7 @@ pub fn expected_cluster_id(survey: &Survey) -> Bytes {
 }
 
 /// Calls one member. Skips a member that did not answer the initial status query, to avoid a second timeout.
-pub async fn ask_member<M: Clone, T>(
+pub(crate) async fn ask_member<M: Clone, T>(
     session: &Session,
     member: &SurveyedMember,
     time_limit: TimeLimit,

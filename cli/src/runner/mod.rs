@@ -63,7 +63,7 @@ impl<'a> CommandRunner<'a> {
     }
 
     /// Runs `work` until it ends or a signal interrupts it. `kind` is the `Report::KIND` of the command.
-    pub async fn perform<T>(
+    pub(crate) async fn perform<T>(
         self,
         kind: &str,
         work: impl Future<Output = Result<T, CliError>>,
@@ -105,7 +105,7 @@ impl<'a> CommandRunner<'a> {
 }
 
 /// The next message. `None` at the end of the stream, after an error, or after the time limit.
-pub async fn next_message<M>(stream: &mut Streaming<M>, time_limit: Duration) -> Option<M> {
+pub(crate) async fn next_message<M>(stream: &mut Streaming<M>, time_limit: Duration) -> Option<M> {
     tokio::time::timeout(time_limit, stream.message()).await.ok()?.ok()?
 }
 

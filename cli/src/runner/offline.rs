@@ -45,7 +45,7 @@ pub fn rate_limiter(rate: Option<NonZeroU64>) -> RateLimiter {
 
 /// Runs the work on a separate thread, and shows its progress. If the command is interrupted, the thread ends with the
 /// process.
-pub async fn with_progress<T: Send + 'static>(
+pub(crate) async fn with_progress<T: Send + 'static>(
     session: &Session,
     activity: &str,
     work: impl FnOnce(&ProgressCounter) -> T + Send + 'static,

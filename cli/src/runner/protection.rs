@@ -32,7 +32,7 @@ impl<'a> ProtectionCheck<'a> {
         Some(Self { context: context.as_str(), safety: safety? })
     }
 
-    pub async fn enforce(&self, session: &Session, ui: &Ui) -> Result<(), CliError> {
+    pub(crate) async fn enforce(&self, session: &Session, ui: &Ui) -> Result<(), CliError> {
         match self.missing_requirement(ui.can_ask()) {
             Requirement::Nothing => Ok(()),
             Requirement::Ask => {

@@ -9,7 +9,7 @@ use crate::error::{CliError, Code, ExitStatus};
 use crate::report::{CommandOutput, FinishedCommand, Report};
 
 /// Runs the query once, or repeatedly if `--watch` was given.
-pub async fn watch<R: Report>(
+pub(crate) async fn watch<R: Report>(
     runner: CommandRunner<'_>,
     args: &WatchArgs,
     query: impl AsyncFn() -> CommandResult<R>,

@@ -28,7 +28,7 @@ use crate::runner::leader::{ask_member, query_members};
 use crate::runner::{CommandResult, file_error};
 use crate::{cluster, doctor, encryption, local_files, tools};
 
-pub async fn run(session: &Session, args: &SupportArgs, cli: &str) -> CommandResult<SupportReport> {
+pub(crate) async fn run(session: &Session, args: &SupportArgs, cli: &str) -> CommandResult<SupportReport> {
     let mut bundle = Bundle::new();
     let versions = serde_json::to_string_pretty(&tools::version().report);
     bundle.put("versions.json", versions.map_or_else(|error| error.to_string(), |text| text + "\n"));

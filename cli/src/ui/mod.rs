@@ -217,7 +217,7 @@ impl Ui {
     }
 
     /// Asks a question on the terminal. Returns `None` at the end of the input.
-    pub async fn ask(&self, question: &str) -> Option<String> {
+    pub(crate) async fn ask(&self, question: &str) -> Option<String> {
         if let Some(capture) = &self.capture {
             return capture.ask(question).await;
         }

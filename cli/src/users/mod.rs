@@ -16,7 +16,7 @@ use crate::report::CommandOutput;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::{CommandResult, CommandRunner};
 
-pub async fn run(runner: CommandRunner<'_>, command: &UserCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &UserCommand) -> ExitStatus {
     let session = runner.session;
     let privileges = |args: &PrivilegeArgs| Privileges { privileges: args.privileges.clone() };
     let (user, step, request) = match command {

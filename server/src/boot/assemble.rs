@@ -110,7 +110,10 @@ async fn start(prepared: PreparedGroup, startup: &Startup) -> Result<GroupHandle
 }
 
 /// Creates a node with a running group.
-pub async fn assemble(environment: Environment, startup: Arc<Startup>) -> Result<Arc<Node>, StopReason> {
+pub(crate) async fn assemble(
+    environment: Environment,
+    startup: Arc<Startup>,
+) -> Result<Arc<Node>, StopReason> {
     let Environment { files, clock, random, machine } = environment.clone();
     let config = startup.config.clone();
     let dir = config.data_dir.clone();

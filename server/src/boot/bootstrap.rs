@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LOG_EVERY_N_ATTEMPTS: u32 = 50;
 
 /// Returns when the node belongs to a cluster. Depending on its settings, the node creates the cluster or waits.
-pub async fn create_or_join_cluster(node: &Node) -> Result<(), StopReason> {
+pub(crate) async fn create_or_join_cluster(node: &Node) -> Result<(), StopReason> {
     let initialized = node.control_group().is_initialized().await;
     let has_cluster = node.identity.cluster().is_some();
     match &node.config.cluster_setup {

@@ -86,7 +86,7 @@ pub struct KeyStartup<'a> {
 
 impl KeyStartup<'_> {
     /// Prepares the keys for use, if the node was started with encryption. Called once per process.
-    pub async fn start(&self) -> Result<Option<StartedKeys>, StopReason> {
+    pub(crate) async fn start(&self) -> Result<Option<StartedKeys>, StopReason> {
         let BootContext { config, files, identity, .. } = *self.context;
         let owner = SidecarOwner { node: config.node_name.clone(), cluster: identity.cluster_id() };
         let file = SidecarFile::of(files.clone(), &config.data_dir, owner);

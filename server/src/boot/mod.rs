@@ -19,8 +19,8 @@ use crate::hosting::GroupOpener;
 use crate::identity::LocalIdentity;
 use crate::peers::Peers;
 
-pub use assemble::{assemble, lock_data_dir};
-pub use bootstrap::create_or_join_cluster;
+pub(crate) use assemble::{assemble, lock_data_dir};
+pub(crate) use bootstrap::create_or_join_cluster;
 pub use config_check::check_files;
 pub use startup::{StartInfo, StartingNode, Startup};
 

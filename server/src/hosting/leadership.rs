@@ -84,7 +84,10 @@ impl Hosting {
     }
 
     /// The most severe obstacle of a member.
-    pub async fn obstacle_of(&self, node: FullNodeId) -> Result<Option<LeadershipObstacle>, StoreError> {
+    pub(crate) async fn obstacle_of(
+        &self,
+        node: FullNodeId,
+    ) -> Result<Option<LeadershipObstacle>, StoreError> {
         self.store.call_member(&*self.obstacles, node, &(), ANSWER_TIMEOUT).await
     }
 

@@ -163,7 +163,7 @@ impl Hosting {
 
     /// Starts draining, and hands over the leadership of all groups in parallel. Returns the result for each group that
     /// this node led. A data group with a single voter is skipped, because only the balancer can give it a successor.
-    pub async fn drain(&self) -> Vec<(GroupHandle, Result<FullNodeId, LeaderTransferError>)> {
+    pub(crate) async fn drain(&self) -> Vec<(GroupHandle, Result<FullNodeId, LeaderTransferError>)> {
         self.set_obstacle(LeadershipObstacle::Draining, true);
         let transfer = |replica: Arc<HostedReplica>| async move {
             let (group, is_control) = (replica.handle(), replica.id.is_none());
@@ -180,7 +180,7 @@ impl Hosting {
     }
 
     /// Stops all running groups and persists their stores.
-    pub async fn shut_down(&self) -> Result<(), String> {
+    pub(crate) async fn shut_down(&self) -> Result<(), String> {
         let replicas = self.replicas();
         let results = join_all(replicas.iter().map(|replica| replica.handle().shutdown())).await;
         // A copy that was taken while this process ran must not match the marks.

@@ -95,7 +95,12 @@ impl GroupOpener {
     }
 
     /// Returns when one of the members has sent its rows. `node_of` finds the node of a member.
-    pub async fn repair(&self, group: GroupId, lost: LostStore, node_of: impl Fn(&Member) -> Option<Member>) {
+    pub(crate) async fn repair(
+        &self,
+        group: GroupId,
+        lost: LostStore,
+        node_of: impl Fn(&Member) -> Option<Member>,
+    ) {
         let mut delay = FIRST_RETRY_DELAY;
         loop {
             let others = lost.members.iter().filter(|member| member.name != self.config.node_name);

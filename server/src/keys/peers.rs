@@ -50,7 +50,7 @@ impl KeyPeers {
 
     /// Asks the leader to register this running node. The request omits the id of the last log entry, because the log
     /// keeps growing. The leader would see an outdated id, and wrongly conclude that this node has lost entries.
-    pub async fn register(&self, rows: &[WriterRegistration]) -> Option<RegistrationResult> {
+    pub(crate) async fn register(&self, rows: &[WriterRegistration]) -> Option<RegistrationResult> {
         let group = self.group.get()?;
         let leader = group.leader().and_then(|leader| group.member(leader))?;
         self.send_registration(vec![leader], registration(rows), &mut BTreeSet::new()).await
@@ -58,7 +58,7 @@ impl KeyPeers {
 
     /// Registers this node before its group runs. All members are asked, because the leader may be unknown.
     /// Members that respond are added to `responders`.
-    pub async fn register_with_all(
+    pub(crate) async fn register_with_all(
         &self,
         rows: &[WriterRegistration],
         last_log: Option<LogId>,
@@ -78,7 +78,7 @@ impl KeyPeers {
     }
 
     /// Asks all members whether they object to the start of this node. Nothing is registered.
-    pub async fn find_objection(
+    pub(crate) async fn find_objection(
         &self,
         rows: &[WriterRegistration],
         last_log: Option<LogId>,
@@ -120,7 +120,7 @@ impl KeyPeers {
 
     /// Returns the purposes (storage, raft) for which another member has a newer key. "Newer" means that this node has
     /// never activated the key.
-    pub async fn purposes_of_newer_keys(&self, known: &BTreeMap<KeyId, SidecarKey>) -> Vec<Purpose> {
+    pub(crate) async fn purposes_of_newer_keys(&self, known: &BTreeMap<KeyId, SidecarKey>) -> Vec<Purpose> {
         let members = self.other_members();
         let responses =
             join_all(members.iter().map(|member| self.peers.key_wraps(member, &[], PEER_TIMEOUT))).await;
@@ -136,7 +136,7 @@ impl KeyPeers {
     ///
     /// The local copy is outdated if a later log entry has wrapped the key with a new KEK. The node cannot simply apply
     /// that entry first, because it may need the key to apply earlier entries.
-    pub async fn unwrap(
+    pub(crate) async fn unwrap(
         &self,
         keks: &Keks,
         context: WrapContext,

@@ -48,7 +48,7 @@ impl KeyUnwrapper {
         self.failures.lock().get(&key).cloned()
     }
 
-    pub async fn run(self: Arc<Self>, random: SharedRandom) {
+    pub(crate) async fn run(self: Arc<Self>, random: SharedRandom) {
         let mut changes = self.store.changes();
         let mut backoff = MIN_RETRY_DELAY;
         loop {

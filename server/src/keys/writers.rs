@@ -54,7 +54,7 @@ impl WriterRegistrar {
     /// If the store was lost, the node must rebuild it and encrypt all rows again. Without the old store, the node
     /// cannot check which epochs it has used. So it waits until a leader accepts the registration. If there is no
     /// leader, it is enough that a quorum responds and no member objects.
-    pub async fn register_before_start(
+    pub(crate) async fn register_before_start(
         &self,
         last_log: Option<LogId>,
         rebuilds: bool,

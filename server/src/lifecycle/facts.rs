@@ -22,7 +22,7 @@ use crate::node::Node;
 /// How long the KEK provider may take to unwrap the leader's test key (the probe).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub async fn capability(node: &Node, probe: Option<v1::KekProbe>) -> v1::CapabilityResponse {
+pub(crate) async fn capability(node: &Node, probe: Option<v1::KekProbe>) -> v1::CapabilityResponse {
     let probe = match &probe {
         None => None,
         Some(probe) => Some(run_probe(node, probe).await),

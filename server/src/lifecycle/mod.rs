@@ -14,8 +14,8 @@ use elastickv_lifecycle::{Operations, OperationsParts};
 
 use crate::node::Node;
 
-pub use facts::{capability, key_wraps, member_facts};
-pub use replicas::{count_rows, last_row_count, rewrite_part};
+pub(crate) use facts::{capability, key_wraps, member_facts};
+pub(crate) use replicas::{count_rows, last_row_count, rewrite_part};
 pub use sidecars::sidecar_state;
 
 /// Starts the task that runs encryption operations while this node is the leader. `started_ms` is the start time of the

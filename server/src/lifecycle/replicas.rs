@@ -121,7 +121,7 @@ pub fn last_row_count(node: &Node) -> Option<RowCount> {
 }
 
 /// Counts the rows of one replica after the other. Passes the number of rows counted so far to `on_progress`.
-pub async fn count_rows(
+pub(crate) async fn count_rows(
     node: &Node,
     rate: Option<NonZeroU64>,
     on_progress: impl Fn(u64) + Send + Sync,

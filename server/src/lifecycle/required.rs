@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Ends when the cluster has begun its first rewrite. That job removes older plaintext, or confirms that there is none.
-pub async fn enable_encryption(node: Arc<Node>, operations: Arc<Operations>) {
+pub(crate) async fn enable_encryption(node: Arc<Node>, operations: Arc<Operations>) {
     loop {
         let is_encrypted = node.store.encrypts_new_data();
         node.serving_state.set_awaits_encryption(!is_encrypted);

@@ -28,4 +28,4 @@ pub use call_memory::CallMemory;
 pub use caller::Caller;
 pub use connection::{ClientStream, ConnectionInfo};
 pub use connection_limit::ConnectionLimit;
-pub use reload::reload_changed_files;
+pub(crate) use reload::reload_changed_files;

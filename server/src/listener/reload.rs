@@ -50,7 +50,7 @@ impl InvalidFile {
 }
 
 /// Checks the files until it is cancelled.
-pub async fn reload_changed_files(authorizer: Arc<Authorizer>) {
+pub(crate) async fn reload_changed_files(authorizer: Arc<Authorizer>) {
     let mut state = ReloadState::default();
     while authorizer.authentication.is_some() {
         let authorizer = authorizer.clone();

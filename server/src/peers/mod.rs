@@ -34,7 +34,7 @@ use crate::net::Channel;
 
 pub use connections::PeerConnections;
 use connections::{AppendStream, client};
-pub use request_stream::{STREAM_LIFETIME, answer_stream};
+pub(crate) use request_stream::{STREAM_LIFETIME, answer_stream};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a capability request. The member may have to call its KEK provider before it answers.
@@ -72,7 +72,7 @@ fn unreachable(member: &str, address: &PeerAddress, reason: impl ToString) -> Pe
 
 impl Peers {
     /// Asks the node at an address for its identity.
-    pub async fn identify(
+    pub(crate) async fn identify(
         &self,
         node: &NodeName,
         address: &PeerAddress,
@@ -84,7 +84,7 @@ impl Peers {
         response.map(Response::into_inner).map_err(|status| failed(status.message().to_owned()))
     }
 
-    pub async fn invite(
+    pub(crate) async fn invite(
         &self,
         to: &Member,
         cluster: &ClusterIdentity,
@@ -108,7 +108,7 @@ impl Peers {
     }
 
     /// Asks a member for the information that the preflight checks of encryption operations need.
-    pub async fn capability(
+    pub(crate) async fn capability(
         &self,
         to: &Member,
         probe: Option<v1::KekProbe>,
@@ -118,7 +118,7 @@ impl Peers {
     }
 
     /// Asks a member to register this node as a writer. Returns `None` if the member is not the leader.
-    pub async fn register_writers(
+    pub(crate) async fn register_writers(
         &self,
         to: &Member,
         request: v1::RegisterWritersRequest,
@@ -146,7 +146,7 @@ impl Peers {
     }
 
     /// Asks a member for the wrapped form of some keys, or of all keys.
-    pub async fn key_wraps(
+    pub(crate) async fn key_wraps(
         &self,
         to: &Member,
         keys: &[KeyId],

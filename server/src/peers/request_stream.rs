@@ -31,7 +31,7 @@ pub struct RequestStream<Q, R> {
 
 impl<Q, R: Send + 'static> RequestStream<Q, R> {
     /// Opens a stream with its first request. `start` starts the RPC.
-    pub async fn open<F>(
+    pub(crate) async fn open<F>(
         first: Q,
         start: impl FnOnce(UnboundedReceiverStream<Q>) -> F,
     ) -> Result<(Self, R), Status>
@@ -46,7 +46,7 @@ impl<Q, R: Send + 'static> RequestStream<Q, R> {
     }
 
     /// Returns `None` if the stream has ended and the receiver has certainly not executed the request.
-    pub async fn send(mut self, request: Q) -> Option<Result<(Self, R), Status>> {
+    pub(crate) async fn send(mut self, request: Q) -> Option<Result<(Self, R), Status>> {
         if Instant::now() >= self.usable_until || self.responses.message().now_or_never().is_some() {
             self.close();
             return None;
@@ -72,7 +72,7 @@ impl<Q, R: Send + 'static> RequestStream<Q, R> {
 }
 
 /// Answers the requests of a stream in order, until `expired` is ready. A request that has begun is still answered.
-pub async fn answer_stream<Q, R, F>(
+pub(crate) async fn answer_stream<Q, R, F>(
     mut requests: Streaming<Q>,
     expired: impl Future<Output = ()> + Send + 'static,
     answer: impl Fn(Q) -> F + Send + 'static,

@@ -58,7 +58,7 @@ impl AwsServer {
     }
 
     /// Closes the ports, and then each connection after its running request.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.acceptors.iter().for_each(JoinHandle::abort);
         let ports = [self.dynamodb.port(), self.sqs.port(), self.s3.port()];
         let closed = join_all(ports.map(|port| port.close_connections()));

@@ -25,7 +25,7 @@ use crate::metrics;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 
-pub async fn serve(listener: Listener, startup: Arc<Startup>) {
+pub(crate) async fn serve(listener: Listener, startup: Arc<Startup>) {
     let pages = Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))

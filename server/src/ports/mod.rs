@@ -26,7 +26,7 @@ pub use redis::RedisServer;
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Binds the port, if there is one, and writes the actual address into the configuration.
-pub async fn bind(port: &mut Option<PortConfig>) -> Result<Option<Arc<TcpListener>>, StopReason> {
+pub(crate) async fn bind(port: &mut Option<PortConfig>) -> Result<Option<Arc<TcpListener>>, StopReason> {
     let Some(port) = port else { return Ok(None) };
     let socket = match net::listen(port.listen).await {
         Err(_) if port.may_change_port => net::listen(SocketAddr::new(port.listen.ip(), 0)).await,

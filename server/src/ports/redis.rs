@@ -71,7 +71,7 @@ impl RedisServer {
     }
 
     /// Closes the port, and then each connection after its running request.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.acceptors.iter().for_each(JoinHandle::abort);
         drop(tokio::time::timeout(CLOSE_TIMEOUT, self.service.close_connections()).await);
     }

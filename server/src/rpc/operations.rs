@@ -103,7 +103,7 @@ impl OperationRunner {
         Err(ErrorResponse::precondition(ErrorReason::ForeignCluster, text))
     }
 
-    pub async fn cluster_view(&self) -> Result<ClusterView, ErrorResponse> {
+    pub(crate) async fn cluster_view(&self) -> Result<ClusterView, ErrorResponse> {
         self.operations.cluster_view().await.map_err(|error| self.not_proposed(error))
     }
 
@@ -128,7 +128,7 @@ impl OperationRunner {
 
     /// Executes an operation. If the cluster is already in the requested state, `reached` returns the log index at
     /// which it entered that state.
-    pub async fn perform(
+    pub(crate) async fn perform(
         &self,
         kind: OperationKind,
         purpose: Option<Purpose>,
@@ -283,7 +283,10 @@ impl OperationRunner {
 
     /// Like [`Self::find`], but also lists the members that have not applied the operation yet. Only the leader can
     /// provide this list.
-    pub async fn find_with_waiting(&self, operation: OperationId) -> Result<v1::Operation, ErrorResponse> {
+    pub(crate) async fn find_with_waiting(
+        &self,
+        operation: OperationId,
+    ) -> Result<v1::Operation, ErrorResponse> {
         let mut found = self.find(operation)?;
         let Some(done) = &found.done else {
             found.settled = found.state() == v1::OperationState::Refused;

@@ -19,7 +19,7 @@ use crate::node::Node;
 /// The timeout of the call that checks whether a second process of a member is running.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(300);
 
-pub async fn register(
+pub(crate) async fn register(
     node: &Node,
     operations: &Operations,
     from: &NodeName,

@@ -28,7 +28,7 @@ macro_rules! write_responses {
 }
 write_responses!(RawPutResponse, RawDeleteResponse, PutResponse, DeleteResponse);
 
-pub async fn write<T: WriteResponse>(
+pub(crate) async fn write<T: WriteResponse>(
     node: &Node,
     caller: &Caller,
     request_id: &[u8],

@@ -182,7 +182,7 @@ async fn refused_as_writer(node: &Node) -> StopReason {
     std::future::pending().await
 }
 
-pub async fn run_until_failure(node: &Arc<Node>) -> StopReason {
+pub(crate) async fn run_until_failure(node: &Arc<Node>) -> StopReason {
     let remedy = "correct the cause, then start the node again; acknowledged writes are on the other members";
     tokio::select! {
         Err(stop) = become_ready(node) => stop,

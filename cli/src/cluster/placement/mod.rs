@@ -19,7 +19,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_BARS: usize = 10;
 
 /// Asks the leader once. Returns `None`, without a call, if the cluster does not use the range catalog.
-pub async fn query(session: &Session, survey: &Survey) -> Option<Result<v1::PlacementStatus, String>> {
+pub(crate) async fn query(session: &Session, survey: &Survey) -> Option<Result<v1::PlacementStatus, String>> {
     if !survey.uses_catalog() {
         return None;
     }
@@ -41,7 +41,7 @@ pub fn warnings(answer: &Result<v1::PlacementStatus, String>) -> Vec<Warning> {
 }
 
 /// Asks for confirmation if there are `consequences`.
-pub async fn confirm_change(
+pub(crate) async fn confirm_change(
     session: &Session,
     ui: &Ui,
     survey: &Survey,
@@ -58,7 +58,7 @@ pub async fn confirm_change(
 }
 
 /// Shows the moves until `is_done` returns true or the deadline passes. Returns the last known status.
-pub async fn follow(
+pub(crate) async fn follow(
     session: &Session,
     survey: &Survey,
     title: &str,

@@ -21,7 +21,7 @@ use crate::runner::CommandResult;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::ui::Ui;
 
-pub async fn split(session: &Session, args: &SplitArgs) -> CommandResult<RangeChangeReport> {
+pub(crate) async fn split(session: &Session, args: &SplitArgs) -> CommandResult<RangeChangeReport> {
     let keys = args.split_keys.iter().map(|typed| typed_bytes(typed, args.keys, "key").map(Into::into));
     let request = v1::SplitRangesRequest { keys: keys.collect::<Result<_, _>>()? };
     let survey = begin(session, &args.expect).await?;
@@ -35,7 +35,7 @@ pub async fn split(session: &Session, args: &SplitArgs) -> CommandResult<RangeCh
     Ok(output(summary, response.catalog_version, &response.ranges, args.keys, response.created == 0))
 }
 
-pub async fn merge(session: &Session, args: &MergeArgs) -> CommandResult<RangeChangeReport> {
+pub(crate) async fn merge(session: &Session, args: &MergeArgs) -> CommandResult<RangeChangeReport> {
     let key = args.key.as_ref().map(|typed| typed_bytes(typed, args.keys, "key")).transpose()?;
     let survey = begin(session, &args.expect).await?;
     let (mut left, mut right) = args.left_range_id.zip(args.right_range_id).unwrap_or_default();
@@ -60,7 +60,11 @@ pub async fn merge(session: &Session, args: &MergeArgs) -> CommandResult<RangeCh
     Ok(output(summary, response.catalog_version, response.range.as_slice(), args.keys, false))
 }
 
-pub async fn move_range(session: &Session, ui: &Ui, args: &MoveArgs) -> CommandResult<RangeChangeReport> {
+pub(crate) async fn move_range(
+    session: &Session,
+    ui: &Ui,
+    args: &MoveArgs,
+) -> CommandResult<RangeChangeReport> {
     let survey = begin(session, &args.change.expect).await?;
     let nodes = args.to.iter().map(|typed| survey.resolve(typed).map(|member| member.entry.name.clone()));
     let nodes: Vec<String> = nodes.collect::<Result<_, _>>()?;

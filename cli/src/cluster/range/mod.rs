@@ -16,7 +16,7 @@ use crate::report::CommandOutput;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::{CommandResult, CommandRunner};
 
-pub async fn run(runner: CommandRunner<'_>, command: &RangeCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &RangeCommand) -> ExitStatus {
     let CommandRunner { session, ui, .. } = runner;
     match command {
         RangeCommand::List(args) => runner.show(list(session, args)).await,

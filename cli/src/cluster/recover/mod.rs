@@ -22,7 +22,7 @@ use crate::ui::Ui;
 const UNFINISHED: &str = "the recovery may be partly done; no further data is lost";
 const AGAIN: &str = "correct the cause, and run the same command again";
 
-pub async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> CommandResult<RecoverReport> {
+pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> CommandResult<RecoverReport> {
     let backup = args.backup.as_deref().map(BackupTarget::parse).transpose()?;
     let survey = query_members(session).await?;
     let expected = args.expect.expect_cluster.as_deref();

@@ -61,7 +61,7 @@ fn tolerated_failures(status: &StatusReport) -> usize {
 }
 
 /// The badge on every page.
-pub async fn health(view: &View<'_>) -> Markup {
+pub(crate) async fn health(view: &View<'_>) -> Markup {
     let run = view.console.query(CommandLine::new("cluster status")).await;
     let Cell { text, tone } = run.report().map_or(Cell::new(Tone::Bad, "No member answers"), verdict);
     view.state.replace(text.clone());

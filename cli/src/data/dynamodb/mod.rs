@@ -14,7 +14,7 @@ use crate::report::CommandOutput;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::{CommandResult, CommandRunner};
 
-pub async fn run(runner: CommandRunner<'_>, command: &DynamodbCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &DynamodbCommand) -> ExitStatus {
     let session = runner.session;
     match command {
         DynamodbCommand::Tables => runner.show(tables(session)).await,

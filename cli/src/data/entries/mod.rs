@@ -14,7 +14,7 @@ use crate::error::{CliError, Code};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 
-pub async fn list(
+pub(crate) async fn list(
     session: &Session,
     protocol: Protocol,
     container: impl ToString,
@@ -33,7 +33,7 @@ pub async fn list(
     Ok(CommandOutput::read(EntriesReport::of(response.map_err(with_hint(protocol))?.message, page.keys)))
 }
 
-pub async fn show(
+pub(crate) async fn show(
     session: &Session,
     protocol: Protocol,
     container: impl ToString,

@@ -12,7 +12,7 @@ use crate::error::{Code, Warning};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 
-pub async fn run(session: &Session, args: &HotKeysArgs) -> CommandResult<HotKeysReport> {
+pub(crate) async fn run(session: &Session, args: &HotKeysArgs) -> CommandResult<HotKeysReport> {
     session.progress().say("asking all members for their load");
     let request = v1::GetHotKeysRequest { limit: args.limit };
     let response = session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::get_hot_keys).await?;

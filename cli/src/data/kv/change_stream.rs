@@ -35,7 +35,7 @@ impl<'a> ChangeStream<'a> {
     }
 
     /// Waits for the next response. The result contains only complete transactions, and may be empty.
-    pub async fn next(&mut self) -> Result<v1::WatchResponse, CliError> {
+    pub(crate) async fn next(&mut self) -> Result<v1::WatchResponse, CliError> {
         if self.has_advanced {
             self.session.begin_step();
         }

@@ -12,14 +12,14 @@ use crate::error::{CliError, Code, ExitStatus};
 use crate::runner::leader::{find_leader, leader_target};
 
 /// Finds the leader first, so that the write goes to a live node.
-pub async fn begin(session: &Session, expected_cluster: Option<&str>) -> Result<CallPlan, CliError> {
+pub(crate) async fn begin(session: &Session, expected_cluster: Option<&str>) -> Result<CallPlan, CliError> {
     session.begin_writes();
     let survey = find_leader(session, expected_cluster).await?;
     Ok(CallPlan::idempotent_write(leader_target(&survey)))
 }
 
 /// Writes one key, optionally with a condition.
-pub async fn write_key(
+pub(crate) async fn write_key(
     session: &Session,
     change: &ChangeArgs,
     expected: Option<Expected>,

@@ -12,7 +12,7 @@ use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 
-pub async fn run(session: &Session, args: &DeleteArgs) -> CommandResult<DeleteReport> {
+pub(crate) async fn run(session: &Session, args: &DeleteArgs) -> CommandResult<DeleteReport> {
     let key = key(&args.key, args.keys)?;
     let given = commit::expected(&args.condition);
     // The default condition is "the key exists". The response then shows whether the key had a value.

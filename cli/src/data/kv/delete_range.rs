@@ -15,7 +15,10 @@ use crate::runner::{CommandResult, CommandRunner};
 
 const AGAIN: &str = "run it again to delete the remaining keys";
 
-pub async fn run(runner: CommandRunner<'_>, args: &DeleteRangeArgs) -> CommandResult<DeleteRangeReport> {
+pub(crate) async fn run(
+    runner: CommandRunner<'_>,
+    args: &DeleteRangeArgs,
+) -> CommandResult<DeleteRangeReport> {
     let session = runner.session;
     let range = KeyBounds::of(&args.range, args.keys)?;
     if range.is_everything() && !args.all {

@@ -23,7 +23,7 @@ use crate::runner::{CommandResult, CommandRunner};
 /// the hold. Pages are small, so the hold is renewed in time even if the output is slow.
 const PAGE_PAIRS: u32 = 1000;
 
-pub async fn run(runner: CommandRunner<'_>, args: &ExportArgs) -> CommandResult<ExportReport> {
+pub(crate) async fn run(runner: CommandRunner<'_>, args: &ExportArgs) -> CommandResult<ExportReport> {
     match &args.file {
         Some(path) if args.resume => resume(runner.session, path).await,
         Some(path) if local_files::exists(path) => Err(already_exists_error(path)),

@@ -13,7 +13,7 @@ use crate::output::notation::Notation;
 use crate::report::CommandOutput;
 use crate::runner::{CommandResult, CommandRunner};
 
-pub async fn run(runner: CommandRunner<'_>, args: &GetArgs) -> CommandResult<GetReport> {
+pub(crate) async fn run(runner: CommandRunner<'_>, args: &GetArgs) -> CommandResult<GetReport> {
     if args.raw {
         runner.refuse_for_machines("--raw")?;
     }

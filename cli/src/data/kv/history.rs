@@ -15,7 +15,7 @@ use crate::runner::CommandResult;
 /// The number of versions that one call requests.
 const PAGE: u32 = 1000;
 
-pub async fn run(session: &Session, args: &KeyHistoryArgs) -> CommandResult<KeyHistoryReport> {
+pub(crate) async fn run(session: &Session, args: &KeyHistoryArgs) -> CommandResult<KeyHistoryReport> {
     let key = key(&args.key, args.notation.keys)?;
     let mut versions: Vec<VersionRow> = Vec::new();
     let mut from = session.timestamp_of(args.from);

@@ -13,7 +13,7 @@ use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 
-pub async fn run(session: &Session, args: &ImportArgs) -> CommandResult<ImportReport> {
+pub(crate) async fn run(session: &Session, args: &ImportArgs) -> CommandResult<ImportReport> {
     let path = args.path.as_deref().or(args.file.as_deref()).filter(|path| path.as_os_str() != "-");
     let mut source = match path {
         Some(path) => ExportReader::file(path)?,

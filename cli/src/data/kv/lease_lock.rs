@@ -47,7 +47,7 @@ impl LeaseLock<'_> {
         format!("{}/lease", self.name)
     }
 
-    pub async fn acquire(&self, max_wait: Option<Duration>) -> Result<Lease, CliError> {
+    pub(crate) async fn acquire(&self, max_wait: Option<Duration>) -> Result<Lease, CliError> {
         let began = Instant::now();
         loop {
             if let Some(lease) = self.try_acquire().await? {
@@ -117,7 +117,7 @@ impl LeaseLock<'_> {
     }
 
     /// Renews the lease again and again. Returns only if the lock is lost.
-    pub async fn keep_alive(&self, lease: Lease) -> CliError {
+    pub(crate) async fn keep_alive(&self, lease: Lease) -> CliError {
         let mut renewed = lease.requested;
         loop {
             sleep_until(renewed + self.ttl / 3).await;
@@ -133,7 +133,7 @@ impl LeaseLock<'_> {
     }
 
     /// Fails with [`Code::LockLost`] if another client has taken the lock.
-    pub async fn release(&self, lease: Lease) -> Result<(), CliError> {
+    pub(crate) async fn release(&self, lease: Lease) -> Result<(), CliError> {
         let keys = [self.holder_key(), self.lease_key()];
         let release = self.commit_as_holder(lease, keys.map(|key| commit::delete(key.into())).into());
         timeout(self.ttl, release).await.unwrap_or(Ok(()))

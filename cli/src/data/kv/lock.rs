@@ -18,7 +18,7 @@ use crate::report::{CommandOutput, Report};
 use crate::runner::signals::listen;
 use crate::runner::{CommandResult, CommandRunner};
 
-pub async fn run(runner: CommandRunner<'_>, args: &LockArgs) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, args: &LockArgs) -> ExitStatus {
     let mut finished = runner.finished(run_with_lock(runner, args).await);
     if let Ok(CommandOutput { report, problem: None, .. }) = &finished.result
         && report.command_exit_code != 0

@@ -32,7 +32,7 @@ use crate::local_files;
 use crate::output::notation::Notation;
 use crate::runner::CommandRunner;
 
-pub async fn run(runner: CommandRunner<'_>, command: &KvCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &KvCommand) -> ExitStatus {
     match command {
         KvCommand::Get(args) => runner.show(get::run(runner, args)).await,
         KvCommand::Put(args) => runner.show(put::run(runner.session, args)).await,

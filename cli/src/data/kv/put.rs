@@ -14,7 +14,7 @@ use crate::output::amounts::{Decimal, Millis};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 
-pub async fn run(session: &Session, args: &PutArgs) -> CommandResult<PutReport> {
+pub(crate) async fn run(session: &Session, args: &PutArgs) -> CommandResult<PutReport> {
     let key = typed_bytes(&args.key, args.notation.keys, "key")?;
     let value = match (&args.value, &args.value_file) {
         (_, Some(path)) => from_file(path)?,

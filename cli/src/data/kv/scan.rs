@@ -16,7 +16,7 @@ use crate::runner::{CommandResult, CommandRunner};
 /// The default limit, so that a careless scan does not fill the terminal.
 const USUAL_LIMIT: u64 = 1000;
 
-pub async fn run(runner: CommandRunner<'_>, args: &ScanArgs) -> CommandResult<ScanReport> {
+pub(crate) async fn run(runner: CommandRunner<'_>, args: &ScanArgs) -> CommandResult<ScanReport> {
     let range = KeyBounds::of(&args.range.or_prefix(args.key_prefix.as_ref()), args.notation.keys)?;
     let mut report = ScanReport {
         pairs: Vec::new(),

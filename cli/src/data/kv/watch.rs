@@ -14,7 +14,7 @@ use crate::report::{CommandOutput, Report};
 use crate::runner::CommandRunner;
 use crate::runner::leader::find_leader;
 
-pub async fn run(runner: CommandRunner<'_>, args: &KeyWatchArgs) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, args: &KeyWatchArgs) -> ExitStatus {
     let mut report = KeyWatchReport { changes: Vec::new(), count: Decimal(0), resolved_ts: None };
     let error = runner.perform(KeyWatchReport::KIND, follow(runner, args, &mut report)).await.err();
     let result = match (error, report.resolved_ts) {

@@ -51,7 +51,7 @@ pub struct RespConnection<'a> {
 }
 
 impl RedisEndpoint {
-    pub async fn connect(&self) -> Result<RespConnection<'_>, CliError> {
+    pub(crate) async fn connect(&self) -> Result<RespConnection<'_>, CliError> {
         let socket =
             timeout(CONNECT_TIME, self.dial()).await.unwrap_or_else(|_| Err(timed_out(CONNECT_TIME)));
         let socket = BufReader::new(socket.map_err(|error| self.io_error(&error))?);
@@ -96,7 +96,7 @@ impl RespConnection<'_> {
     }
 
     /// Returns the next reply, which may be an error reply.
-    pub async fn receive(&mut self) -> Result<RespReply, CliError> {
+    pub(crate) async fn receive(&mut self) -> Result<RespReply, CliError> {
         let server = self.server;
         let exchange = async {
             self.socket.write_all(&std::mem::take(&mut self.unsent)).await?;
@@ -109,7 +109,7 @@ impl RespConnection<'_> {
     }
 
     /// Runs one command. An error reply becomes an error.
-    pub async fn call(&mut self, words: &[&[u8]]) -> Result<RespReply, CliError> {
+    pub(crate) async fn call(&mut self, words: &[&[u8]]) -> Result<RespReply, CliError> {
         self.queue(words);
         match self.receive().await? {
             reply @ RespReply::Error(_) => Err(self.unexpected(&reply)),
@@ -117,12 +117,12 @@ impl RespConnection<'_> {
         }
     }
 
-    pub async fn select(&mut self, database: u32) -> Result<(), CliError> {
+    pub(crate) async fn select(&mut self, database: u32) -> Result<(), CliError> {
         self.call(&[b"SELECT", database.to_string().as_bytes()]).await.map(drop)
     }
 
     /// Returns the keys of one step, and the next cursor. The cursor is `None` at the start and at the end of a scan.
-    pub async fn scan(
+    pub(crate) async fn scan(
         &mut self,
         cursor: Option<&[u8]>,
         pattern: &str,
@@ -138,7 +138,7 @@ impl RespConnection<'_> {
     }
 
     /// The lines of a section of `INFO`, as names and values.
-    pub async fn info(&mut self, section: &str) -> Result<Vec<(String, String)>, CliError> {
+    pub(crate) async fn info(&mut self, section: &str) -> Result<Vec<(String, String)>, CliError> {
         let reply = self.call(&[b"INFO", section.as_bytes()]).await?;
         let RespReply::String(text) = &reply else { return Err(self.unexpected(&reply)) };
         let text = String::from_utf8_lossy(text);

@@ -50,13 +50,13 @@ struct QueuedWrite<'k> {
 }
 
 impl Copier<'_> {
-    pub async fn select(&mut self, database: u32) -> Result<(), CliError> {
+    pub(crate) async fn select(&mut self, database: u32) -> Result<(), CliError> {
         self.source.select(database).await?;
         self.target.select(database).await
     }
 
     /// Gives these keys the same state as on the source. The database must be selected.
-    pub async fn copy(&mut self, database: u32, keys: &[Vec<u8>]) -> Result<(), CliError> {
+    pub(crate) async fn copy(&mut self, database: u32, keys: &[Vec<u8>]) -> Result<(), CliError> {
         for key in keys {
             self.source.queue(&[b"DUMP", key]);
             self.source.queue(&[b"PTTL", key]);

@@ -26,7 +26,7 @@ pub struct Import<'a> {
 
 impl<'a> Import<'a> {
     /// Tracking starts before the scan, so that no change is missed.
-    pub async fn connect(
+    pub(crate) async fn connect(
         runner: CommandRunner<'a>,
         args: &'a RedisImportArgs,
         (source, target): (&'a RedisEndpoint, &'a RedisEndpoint),
@@ -40,7 +40,7 @@ impl<'a> Import<'a> {
         Ok(Self { runner, args, copier, tracker, databases: BTreeSet::new() })
     }
 
-    pub async fn run(mut self) -> Result<(), CliError> {
+    pub(crate) async fn run(mut self) -> Result<(), CliError> {
         self.check_cluster_name().await?;
         for (database, size) in self.find_databases().await? {
             self.copy_database(database, size).await?;

@@ -28,7 +28,7 @@ use crate::runner::{CommandResult, CommandRunner};
 
 const MAX_PASSWORD_BYTES: u64 = 4096;
 
-pub async fn run(runner: CommandRunner<'_>, command: &RedisCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &RedisCommand) -> ExitStatus {
     let session = runner.session;
     match command {
         RedisCommand::Keys { db, pattern, page } => {

@@ -12,7 +12,7 @@ pub struct ChangeTracker<'a> {
 }
 
 impl<'a> ChangeTracker<'a> {
-    pub async fn start(source: &'a RedisEndpoint, prefix: &str) -> Result<Self, CliError> {
+    pub(crate) async fn start(source: &'a RedisEndpoint, prefix: &str) -> Result<Self, CliError> {
         let mut connection = source.connect().await?;
         let id = match connection.call(&[b"CLIENT", b"ID"]).await? {
             RespReply::Integer(id) => id.to_string(),
@@ -26,7 +26,7 @@ impl<'a> ChangeTracker<'a> {
 
     /// Collects all changes that the source has acknowledged so far. If this method is not called often enough, the
     /// source closes the connection.
-    pub async fn poll(&mut self) -> Result<(), CliError> {
+    pub(crate) async fn poll(&mut self) -> Result<(), CliError> {
         self.connection.queue(&[b"PING"]);
         loop {
             let reply = self.connection.receive().await?;

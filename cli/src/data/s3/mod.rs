@@ -15,7 +15,7 @@ use crate::report::CommandOutput;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::{CommandResult, CommandRunner};
 
-pub async fn run(runner: CommandRunner<'_>, command: &S3Command) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &S3Command) -> ExitStatus {
     let session = runner.session;
     match command {
         S3Command::Buckets(args) => runner.show(buckets(session, args)).await,

@@ -21,7 +21,7 @@ use crate::ui::Ui;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RUNNING: &str = "RUNNING";
 
-pub async fn run(runner: CommandRunner<'_>, command: &SqsCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &SqsCommand) -> ExitStatus {
     let (session, ui) = (runner.session, runner.ui);
     match command {
         SqsCommand::Queues(args) => runner.show(queues(session, args)).await,

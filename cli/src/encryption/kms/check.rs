@@ -20,7 +20,7 @@ use crate::runner::CommandResult;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn run(session: &Session, args: &KekCheckArgs) -> CommandResult<KekCheckReport> {
+pub(crate) async fn run(session: &Session, args: &KekCheckArgs) -> CommandResult<KekCheckReport> {
     let uri: KekUri = args.uri.parse()?;
     if let KekUri::Environment(name) = &uri {
         let text = format!("everyone who can inspect the process can read {name}");

@@ -15,7 +15,7 @@ use crate::error::{CliError, Code, ExitStatus};
 use crate::report::CommandOutput;
 use crate::runner::{CommandResult, CommandRunner};
 
-pub async fn run(runner: CommandRunner<'_>, command: &KmsCommand) -> ExitStatus {
+pub(crate) async fn run(runner: CommandRunner<'_>, command: &KmsCommand) -> ExitStatus {
     match command {
         KmsCommand::Generate(args) => runner.show(async { generate(args) }).await,
         KmsCommand::Check(args) => runner.show(check::run(runner.session, args)).await,

@@ -15,7 +15,7 @@ use crate::report::CommandOutput;
 use crate::runner::offline::{rate_limiter, with_progress};
 use crate::runner::{CommandResult, file_error};
 
-pub async fn run(session: &Session, args: &LeakArgs) -> CommandResult<LeakReport> {
+pub(crate) async fn run(session: &Session, args: &LeakArgs) -> CommandResult<LeakReport> {
     let file = args.canary_file.display();
     let text =
         local_files::read_at_most(&args.canary_file, MAX_CANARY_FILE_BYTES).map_err(file_error(&file))?;

@@ -120,7 +120,7 @@ impl S3Request<'_> {
     }
 
     /// Checks a request without a signature. It learns nothing about a private bucket, not even that it exists.
-    pub async fn authorize_anyone(&self) -> Result<()> {
+    pub(crate) async fn authorize_anyone(&self) -> Result<()> {
         let (action, key) = match self.operation.name {
             "GetObject" | "HeadObject" if self.parameter("versionId").is_some() => {
                 ("s3:GetObjectVersion", Some(&self.key))
@@ -146,7 +146,7 @@ impl S3Request<'_> {
     }
 
     /// Reads the object of the request. If only its ACL can allow that, the same read checks the ACL.
-    pub async fn find_object(&self, with_content: bool) -> Result<FoundObject> {
+    pub(crate) async fn find_object(&self, with_content: bool) -> Result<FoundObject> {
         let get = GetObject { object: self.object(), version: self.version()?, with_content };
         let found = self.service.commands.run(get, Mode::Read).await?;
         if self.needs_public_object.swap(false, Relaxed) && !found.object.attributes.is_public {

@@ -164,7 +164,7 @@ impl Chunks {
     }
 
     /// Stores and hashes a body. Returns the highest timestamp of its chunks.
-    pub async fn write(
+    pub(crate) async fn write(
         self: &Arc<Self>,
         payload: &mut Payload,
         hashers: &mut Hashers,

@@ -230,7 +230,7 @@ impl S3Request<'_> {
 
     /// The last step before an authorized request runs. It refuses unsupported headers, and sets the id of the
     /// bucket.
-    pub async fn prepare(&mut self) -> Result<()> {
+    pub(crate) async fn prepare(&mut self) -> Result<()> {
         for name in self.headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with("x-amz-")) {
             if let Some((_, feature)) =
                 UNSUPPORTED_HEADERS.iter().find(|(prefix, _)| name.starts_with(prefix))

@@ -250,7 +250,7 @@ impl Payload {
     }
 
     /// Reads the fields of a form up to its file, whose name replaces `${filename}`. The names are in lower case.
-    pub async fn read_form(&mut self, content_type: &str) -> Result<BTreeMap<String, String>> {
+    pub(crate) async fn read_form(&mut self, content_type: &str) -> Result<BTreeMap<String, String>> {
         let boundary =
             content_type.strip_prefix("multipart/form-data").and_then(|rest| parameter(rest, "boundary"));
         let boundary =
@@ -292,7 +292,7 @@ impl Payload {
     }
 
     /// Returns some decoded bytes, or `None` after all of them.
-    pub async fn next(&mut self) -> Result<Option<Bytes>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>> {
         let data = match &mut self.framing {
             Framing::Ended => return Ok(None),
             Framing::Plain => self.input.take(u64::MAX).await?,
@@ -370,7 +370,7 @@ impl Payload {
     }
 
     /// Reads and drops the rest of the request.
-    pub async fn discard(&mut self) {
+    pub(crate) async fn discard(&mut self) {
         while !self.is_copy && matches!(self.input.take(u64::MAX).await, Ok(Some(_))) {}
     }
 }

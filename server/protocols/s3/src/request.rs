@@ -152,17 +152,17 @@ impl S3Request<'_> {
     }
 
     /// Runs a command that sees all acknowledged writes.
-    pub async fn read<C: LeaderCommand<Error>>(&self, command: C) -> Result<C::Output> {
+    pub(crate) async fn read<C: LeaderCommand<Error>>(&self, command: C) -> Result<C::Output> {
         self.service.commands.run(command, Mode::Read).await
     }
 
     /// Runs a command at most once, even if the call to the leader is retried.
-    pub async fn write<C: LeaderCommand<Error>>(&self, command: C) -> Result<C::Output> {
+    pub(crate) async fn write<C: LeaderCommand<Error>>(&self, command: C) -> Result<C::Output> {
         self.service.commands.run(command, Mode::Write(self.connection.next_number())).await
     }
 
     /// Reads and verifies a small body.
-    pub async fn read_body(&mut self, limit: usize) -> Result<Vec<u8>> {
+    pub(crate) async fn read_body(&mut self, limit: usize) -> Result<Vec<u8>> {
         let mut body = Vec::new();
         while let Some(more) = self.payload.next().await? {
             if body.len() + more.len() > limit {
@@ -178,7 +178,7 @@ impl S3Request<'_> {
     }
 
     /// Returns `None` for an empty body.
-    pub async fn read_optional_xml(&mut self, root: &str, limit: usize) -> Result<Option<Element>> {
+    pub(crate) async fn read_optional_xml(&mut self, root: &str, limit: usize) -> Result<Option<Element>> {
         let body = self.read_body(limit).await?;
         self.charge.grow(xml::parsed_size(&body))?;
         if body.is_empty() {
@@ -187,7 +187,7 @@ impl S3Request<'_> {
         compute(&body, || Element::parse(&body, root)).map(Some)
     }
 
-    pub async fn read_xml(&mut self, root: &str, limit: usize) -> Result<Element> {
+    pub(crate) async fn read_xml(&mut self, root: &str, limit: usize) -> Result<Element> {
         self.read_optional_xml(root, limit).await?.ok_or_else(xml::malformed)
     }
 }

@@ -41,17 +41,17 @@ impl Calls {
     }
 
     /// Computes the id for a name. The queue need not exist.
-    pub async fn queue(&self, name: &str) -> Result<QueueName> {
+    pub(crate) async fn queue(&self, name: &str) -> Result<QueueName> {
         let hasher = self.store.names().hasher().await?;
         Ok(QueueName::new(|name| hasher.hash(name), name))
     }
 
-    pub async fn run<C: LeaderCommand<Error>>(&self, command: C, mode: Mode) -> Result<C::Output> {
+    pub(crate) async fn run<C: LeaderCommand<Error>>(&self, command: C, mode: Mode) -> Result<C::Output> {
         self.commands.run(command, mode).await
     }
 
     /// Claims and reads messages in one call. There are fewer messages than claims if a claim ends before the read.
-    pub async fn receive(
+    pub(crate) async fn receive(
         self: &Arc<Self>,
         receive: Receive,
         number: RequestNumber,
@@ -98,7 +98,7 @@ impl Calls {
     }
 
     /// Counts the messages of a queue. Each group counts at its own time, so the sum is approximate.
-    pub async fn measure(&self, queue: QueueId) -> Result<Depth> {
+    pub(crate) async fn measure(&self, queue: QueueId) -> Result<Depth> {
         let parts = self
             .shards_by_group(queue, SHARDS)
             .into_iter()

@@ -111,7 +111,7 @@ impl Polls {
     /// Returns an empty list if no message arrives within `wait_seconds`, or within the default wait of the queue.
     ///
     /// `interruption` ends the wait. A running attempt is never interrupted, because it may have claimed messages.
-    pub async fn receive(
+    pub(crate) async fn receive(
         &self,
         calls: &Arc<Calls>,
         request: &Receive,

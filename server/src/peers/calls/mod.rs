@@ -50,7 +50,7 @@ impl CallConnections {
     }
 
     /// The member executes the request at most once.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         request: v1::CallRequest,
         memory: &MemoryBudget,

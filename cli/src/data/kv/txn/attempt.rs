@@ -27,7 +27,7 @@ type Read = BTreeMap<Vec<u8>, v1::ReadResult>;
 type Written = BTreeMap<Vec<u8>, v1::Mutation>;
 
 impl TxnAttempt<'_> {
-    pub async fn run(&self) -> Result<TxnReport, CliError> {
+    pub(crate) async fn run(&self) -> Result<TxnReport, CliError> {
         self.session.progress().say("reading");
         let begun = self
             .session

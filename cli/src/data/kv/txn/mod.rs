@@ -21,7 +21,7 @@ use crate::runner::CommandResult;
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-pub async fn run(session: &Session, args: &TxnArgs) -> CommandResult<TxnReport> {
+pub(crate) async fn run(session: &Session, args: &TxnArgs) -> CommandResult<TxnReport> {
     let steps = script::read(&from_file(&args.script)?, &args.notation)?;
     session.begin_change();
     let plan = commit::begin(session, args.change.expect.expect_cluster.as_deref()).await?;

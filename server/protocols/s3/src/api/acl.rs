@@ -36,7 +36,7 @@ pub fn is_public(request: &S3Request<'_>) -> Result<bool> {
 }
 
 /// Only a user that may manage and read an object may publish it.
-pub async fn check_publication(request: &S3Request<'_>) -> Result<()> {
+pub(crate) async fn check_publication(request: &S3Request<'_>) -> Result<()> {
     request.check_object(Action::Manage, &request.key)?;
     request.check_object(Action::Read, &request.key)?;
     request.find_bucket().await?.check_public_acl()
@@ -71,11 +71,11 @@ fn reply(is_public: bool) -> S3Reply {
     S3Reply::xml(&element("AccessControlPolicy").child(owner("Owner")).child(list))
 }
 
-pub async fn get_of_bucket(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn get_of_bucket(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(reply(request.find_bucket().await?.is_listable))
 }
 
-pub async fn put_of_bucket(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn put_of_bucket(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let is_public = asks_for_public_reads(request).await?;
     if is_public {
         request.caller()?.check(Action::Read, &request.bucket)?;
@@ -83,12 +83,12 @@ pub async fn put_of_bucket(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.change_bucket(BucketChange::Listable(is_public), 200).await
 }
 
-pub async fn get_of_object(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn get_of_object(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let found = request.find_object(false).await?;
     Ok(reply(found.object.attributes.is_public).version(found.version))
 }
 
-pub async fn put_of_object(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn put_of_object(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let is_public = asks_for_public_reads(request).await?;
     if is_public {
         check_publication(request).await?;

@@ -27,7 +27,7 @@ impl S3Request<'_> {
     }
 }
 
-pub async fn list(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn list(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let limit = request.count("max-buckets")?.unwrap_or(MAX_LISTED_BUCKETS).clamp(1, MAX_LISTED_BUCKETS);
     let list = ListBuckets {
         permissions: request.caller()?.identity.permissions().clone(),
@@ -53,7 +53,7 @@ pub async fn list(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(S3Reply::xml(&result))
 }
 
-pub async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
     if request
         .header("x-amz-bucket-object-lock-enabled")
         .is_some_and(|value| value.eq_ignore_ascii_case("true"))
@@ -101,24 +101,24 @@ fn add_setting(bucket: &mut Bucket, setting: Setting, content: Element) -> Resul
     Ok(())
 }
 
-pub async fn head(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn head(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(S3Reply::new(200)
         .header("content-type", "application/xml")
         .header("x-amz-bucket-region", request.find_bucket().await?.region()))
 }
 
-pub async fn delete(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn delete(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.change_bucket(BucketChange::Delete, 204).await
 }
 
-pub async fn get_location(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn get_location(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(S3Reply::xml(&Element {
         text: request.find_bucket().await?.location,
         ..element("LocationConstraint")
     }))
 }
 
-pub async fn get_versioning(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn get_versioning(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let status = match request.find_bucket().await?.versioning {
         Versioning::Off => None,
         Versioning::Enabled => Some("Enabled"),
@@ -127,7 +127,7 @@ pub async fn get_versioning(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(S3Reply::xml(&element("VersioningConfiguration").with_some("Status", status)))
 }
 
-pub async fn put_versioning(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn put_versioning(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let document = request.read_xml("VersioningConfiguration", SETTING_BYTES).await?;
     if document.text_of("MfaDelete") == Some("Enabled") {
         return Err(Error::unsupported("MFA"));
@@ -140,29 +140,29 @@ pub async fn put_versioning(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.change_bucket(BucketChange::Versioning(versioning), 200).await
 }
 
-pub async fn get_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn get_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let policy = request.find_bucket().await?.policy.ok_or(Code::NoSuchBucketPolicy)?;
     Ok(S3Reply::new(200).with_body("application/json", policy.text))
 }
 
 /// Each accepted policy allows something for everyone, so it is public.
-pub async fn get_policy_status(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn get_policy_status(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.find_bucket().await?.policy.ok_or(Code::NoSuchBucketPolicy)?;
     Ok(S3Reply::xml(&element("PolicyStatus").with("IsPublic", true)))
 }
 
-pub async fn put_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn put_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     // Otherwise, the caller could publish what it may not read.
     request.caller()?.check(Action::Read, &request.bucket)?;
     let policy = Policy::parse(&request.read_body(SETTING_BYTES).await?, &request.bucket)?;
     request.change_bucket(BucketChange::Policy(Some(policy)), 204).await
 }
 
-pub async fn delete_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn delete_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.change_bucket(BucketChange::Policy(None), 204).await
 }
 
-pub async fn get_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
+pub(crate) async fn get_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
     let default = (setting == Setting::Encryption && request.store().encrypts_new_data()).then(|| {
         let cipher = element("ApplyServerSideEncryptionByDefault").with("SSEAlgorithm", "AES256");
         element(setting.root()).child(element("Rule").child(cipher).with("BucketKeyEnabled", false))
@@ -184,7 +184,7 @@ fn check_grants(request: &S3Request<'_>, setting: Setting, is_removal: bool) -> 
     }
 }
 
-pub async fn put_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
+pub(crate) async fn put_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
     check_grants(request, setting, false)?;
     if setting == Setting::Encryption {
         writes::require_encryption(request)?;
@@ -197,29 +197,29 @@ pub async fn put_setting(request: &mut S3Request<'_>, setting: Setting) -> Resul
     Ok(reply.header_if(name, (setting == Setting::Lifecycle).then_some(value)))
 }
 
-pub async fn delete_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
+pub(crate) async fn delete_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
     check_grants(request, setting, true)?;
     request.change_bucket(BucketChange::Document(setting, None), 204).await
 }
 
 /// For an unsupported setting whose default on AWS is an empty document.
-pub async fn get_empty(request: &mut S3Request<'_>, root: &'static str) -> Result<S3Reply> {
+pub(crate) async fn get_empty(request: &mut S3Request<'_>, root: &'static str) -> Result<S3Reply> {
     request.find_bucket().await?;
     Ok(S3Reply::xml(&element(root)))
 }
 
-pub async fn get_payer(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn get_payer(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.find_bucket().await?;
     Ok(S3Reply::xml(&element("RequestPaymentConfiguration").with("Payer", "BucketOwner")))
 }
 
 /// For an unsupported setting whose default on AWS is an error.
-pub async fn get_absent(request: &mut S3Request<'_>, code: Code) -> Result<S3Reply> {
+pub(crate) async fn get_absent(request: &mut S3Request<'_>, code: Code) -> Result<S3Reply> {
     request.find_bucket().await?;
     Err(code.into())
 }
 
-pub async fn delete_absent(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn delete_absent(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.find_bucket().await?;
     Ok(S3Reply::new(204))
 }

@@ -38,7 +38,7 @@ async fn run(request: &S3Request<'_>, deletions: Vec<Deletion>) -> Result<Vec<Re
         .await
 }
 
-pub async fn delete(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn delete(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let deletion = check(request, &request.key, request.parameter("versionId"), request.header("if-match"))?;
     let version = deletion.version;
     let Deleted { marker } = run(request, vec![deletion]).await?.pop().ok_or(Code::InternalError)??;
@@ -46,7 +46,7 @@ pub async fn delete(request: &mut S3Request<'_>) -> Result<S3Reply> {
 }
 
 /// Each group gets one command, so a group that is down fails only its own keys.
-pub async fn delete_many(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn delete_many(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let document = request.read_xml("Delete", LIST_BYTES).await?;
     let request = &*request;
     let objects = Vec::from_iter(document.all("Object"));

@@ -27,7 +27,7 @@ const FREE_FIELDS: [&str; 5] = ["awsaccesskeyid", "bucket", "policy", "signature
 /// The names are in lower case.
 type FormFields = BTreeMap<String, String>;
 
-pub async fn post(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn post(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let content_type = request.header("content-type").ok_or(Code::MalformedPOSTRequest)?.to_owned();
     let mut fields = request.payload.read_form(&content_type).await?;
     request.key = fields

@@ -34,7 +34,7 @@ struct Listing<'a> {
     is_encoded: bool,
 }
 
-pub async fn list(request: &mut S3Request<'_>, kind: ListKind) -> Result<S3Reply> {
+pub(crate) async fn list(request: &mut S3Request<'_>, kind: ListKind) -> Result<S3Reply> {
     let is_encoded = match request.parameter("encoding-type") {
         None => false,
         Some("url") => true,

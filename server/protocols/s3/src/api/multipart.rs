@@ -33,7 +33,7 @@ fn upload_id(request: &S3Request<'_>) -> Result<Id> {
     parse_upload_id(request.parameter("uploadId").ok_or(Code::NoSuchUpload)?)
 }
 
-pub async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let algorithm = request.header("x-amz-checksum-algorithm").map(Algorithm::parse).transpose()?;
     let may_compose = algorithm.is_some_and(|algorithm| algorithm != Algorithm::Crc64nvme);
     let is_composite = match request.header("x-amz-checksum-type") {
@@ -77,7 +77,7 @@ fn part_etag(part: &Part) -> Result<String> {
     part.checksums.get(Algorithm::Md5).map(quoted_etag)
 }
 
-pub async fn put_part(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn put_part(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let (part, checksum) = store_part(request).await?;
     let mut reply =
         S3Reply::new(200).header("etag", part_etag(&part)?).encryption(request.store().encrypts_new_data());
@@ -87,7 +87,7 @@ pub async fn put_part(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(reply)
 }
 
-pub async fn copy_part(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn copy_part(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let CopySource { key: source, found, .. } = writes::find_source(request).await?;
     let source_version = found.version;
     let size = found.object.size;
@@ -113,13 +113,13 @@ pub async fn copy_part(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(S3Reply::xml(&result).header_if("x-amz-copy-source-version-id", source_version))
 }
 
-pub async fn abort(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn abort(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let upload = upload_id(request)?;
     request.write(AbortUpload { object: request.object(), upload, grace_ms: request.grace_ms() }).await?;
     Ok(S3Reply::new(204))
 }
 
-pub async fn list_parts(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn list_parts(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let after = request.count("part-number-marker")?.unwrap_or(0).try_into().unwrap_or(MAX_PARTS);
     let limit = request.count("max-parts")?.unwrap_or(MAX_LISTED_PARTS).min(MAX_LISTED_PARTS);
     let list = ListParts { object: request.object(), upload: upload_id(request)?, after, limit };
@@ -149,7 +149,7 @@ pub async fn list_parts(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(S3Reply::xml(&result))
 }
 
-pub async fn complete(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn complete(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let document = request.read_xml("CompleteMultipartUpload", LIST_BYTES).await?;
     let id = upload_id(request)?;
     let stored = match complete_upload(request, id, &document).await {

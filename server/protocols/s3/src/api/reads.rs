@@ -182,7 +182,7 @@ fn stored_headers(request: &S3Request<'_>, found: &FoundObject, mut reply: S3Rep
     Ok(reply)
 }
 
-pub async fn get(request: &mut S3Request<'_>, with_body: bool) -> Result<S3Reply> {
+pub(crate) async fn get(request: &mut S3Request<'_>, with_body: bool) -> Result<S3Reply> {
     let found = request.find_object(with_body || request.parameter("partNumber").is_some()).await?;
     let object = &found.object;
     let reply = S3Reply::new(200)
@@ -232,12 +232,12 @@ async fn download(request: &S3Request<'_>, found: FoundObject, range: Range<u64>
     Ok(ReplyBody::Stream(Box::pin(stream::iter([Ok(first)]).chain(rest))))
 }
 
-pub async fn get_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn get_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let found = request.find_object(false).await?;
     Ok(S3Reply::xml(&tags_document(&found.object.attributes.tags)).version(found.version))
 }
 
-pub async fn get_attributes(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn get_attributes(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let lists =
         request.headers.get_all("x-amz-object-attributes").into_iter().filter_map(|list| list.to_str().ok());
     let wanted = Vec::from_iter(lists.flat_map(|list| list.split(',')).map(str::trim));

@@ -54,7 +54,7 @@ pub fn require_encryption(request: &S3Request<'_>) -> Result<()> {
 }
 
 /// What the headers of a request say about a new object.
-pub async fn attributes(request: &S3Request<'_>) -> Result<Attributes> {
+pub(crate) async fn attributes(request: &S3Request<'_>) -> Result<Attributes> {
     if let Some(cipher) = request.header("x-amz-server-side-encryption") {
         check_cipher(cipher)?;
         require_encryption(request)?;
@@ -136,7 +136,7 @@ fn verify(request: &S3Request<'_>, hashers: Hashers) -> Result<Checksums> {
 
 /// Stores the body as a blob, and then runs the command that adopts the blob. Also returns the chosen checksum algorithm.
 /// After any failure, the record of the blob remains, and the sweep deletes the chunks.
-pub async fn store_blob<C: LeaderCommand<Error>>(
+pub(crate) async fn store_blob<C: LeaderCommand<Error>>(
     request: &mut S3Request<'_>,
     upload: Option<Id>,
     algorithm: Option<Algorithm>,
@@ -237,7 +237,7 @@ async fn store_object(
     request.write(command(request.payload.position, &checksums, content)?).await
 }
 
-pub async fn put_body(request: &mut S3Request<'_>) -> Result<FoundObject> {
+pub(crate) async fn put_body(request: &mut S3Request<'_>) -> Result<FoundObject> {
     let attributes = attributes(request).await?;
     store_object(request, attributes, request.payload.algorithm).await
 }
@@ -252,7 +252,7 @@ pub fn describe(reply: S3Reply, stored: &FoundObject) -> S3Reply {
         .encryption(attributes.is_encrypted)
 }
 
-pub async fn put(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn put(request: &mut S3Request<'_>) -> Result<S3Reply> {
     if request.parameter("versionId").or(request.parameter("partNumber")).is_some() {
         return Err(
             Code::InvalidArgument.with("This operation does not accept a version-id or a part number.")
@@ -270,7 +270,7 @@ pub struct CopySource {
 }
 
 /// Reads the object that the header `x-amz-copy-source` names. Checks the grant and the conditions for that object.
-pub async fn find_source(request: &S3Request<'_>) -> Result<CopySource> {
+pub(crate) async fn find_source(request: &S3Request<'_>) -> Result<CopySource> {
     let header = request.header("x-amz-copy-source").ok_or(Code::InvalidArgument)?;
     let invalid = || Error::argument("x-amz-copy-source", header, "Invalid copy source object key");
     let (path, version) =
@@ -304,7 +304,7 @@ pub async fn find_source(request: &S3Request<'_>) -> Result<CopySource> {
 }
 
 /// Makes a range of the source the body of the request.
-pub async fn read_from(
+pub(crate) async fn read_from(
     request: &mut S3Request<'_>,
     source: &ObjectKey,
     found: FoundObject,
@@ -326,7 +326,7 @@ fn replaces(request: &S3Request<'_>, directive: &str) -> Result<bool> {
 }
 
 /// A copy has its own chunks, so no chunk needs a reference count.
-pub async fn copy(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn copy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let mut attributes = attributes(request).await?;
     let replaces_metadata = replaces(request, "x-amz-metadata-directive")?;
     let CopySource { key: source, found, names_version } = find_source(request).await?;
@@ -378,11 +378,11 @@ async fn set_tags(request: &S3Request<'_>, tags: Vec<(String, String)>, status: 
     Ok(S3Reply::new(status).version(request.write(change).await?))
 }
 
-pub async fn put_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn put_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let tags = parse_tags(&request.read_xml("Tagging", SETTING_BYTES).await?, MAX_OBJECT_TAGS)?;
     set_tags(request, tags, 200).await
 }
 
-pub async fn delete_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
+pub(crate) async fn delete_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
     set_tags(request, Vec::new(), 204).await
 }

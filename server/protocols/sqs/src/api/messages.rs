@@ -278,13 +278,13 @@ fn visibility_timeout(parameters: &SqsParameters) -> Result<Option<u32>> {
     in_range("VisibilityTimeout", parameters.visibility_timeout, 0..=MAX_VISIBILITY_SECONDS, reason)
 }
 
-pub async fn send(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn send(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let entry = new_message(parameters, is_fifo(&queue.name))?;
     single_result(client.send(&queue, vec![Ok(entry)]).await?)
 }
 
-pub async fn send_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn send_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let ids = check_batch("SendMessage", &parameters.entries)?;
     let is_fifo = is_fifo(&queue.name);
@@ -302,30 +302,30 @@ pub async fn send_batch(client: Client<'_>, parameters: SqsParameters) -> Result
     Ok(batch_result(ids, client.send(&queue, entries).await?))
 }
 
-pub async fn delete(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn delete(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     single_result(client.update(queue.id, &[parameters], UpdateKind::Delete).await?)
 }
 
-pub async fn delete_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn delete_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let ids = check_batch("DeleteMessage", &parameters.entries)?;
     Ok(batch_result(ids, client.update(queue.id, &parameters.entries, UpdateKind::Delete).await?))
 }
 
-pub async fn change_visibility(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn change_visibility(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     single_result(client.update(queue.id, &[parameters], UpdateKind::ChangeVisibility).await?)
 }
 
-pub async fn change_visibility_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn change_visibility_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let ids = check_batch("ChangeMessageVisibility", &parameters.entries)?;
     Ok(batch_result(ids, client.update(queue.id, &parameters.entries, UpdateKind::ChangeVisibility).await?))
 }
 
 /// A receive hides messages from other consumers, so it needs the grant `write`.
-pub async fn receive(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn receive(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Write).await?;
     let count = parameters.max_number_of_messages;
     let wait = parameters.wait_time_seconds;

@@ -16,7 +16,7 @@ fn source(parameters: &SqsParameters) -> Result<&str> {
     queue("SourceArn", parameters.source_arn.as_deref().ok_or_else(|| Error::missing("SourceArn"))?)
 }
 
-pub async fn start(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn start(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let destination = parameters.destination_arn.as_deref().filter(|arn| !arn.is_empty());
     let source = source(&parameters)?;
     let destination = destination.map(|arn| queue("DestinationArn", arn)).transpose()?;
@@ -25,7 +25,7 @@ pub async fn start(client: Client<'_>, parameters: SqsParameters) -> Result<Json
     Ok(json!({"TaskHandle": encode_token(&(task.id, source))}))
 }
 
-pub async fn list(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn list(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let limit =
         in_range("MaxResults", parameters.max_results, 1..=10, "Must be between 1 and 10.")?.unwrap_or(1);
     let source = source(&parameters)?;
@@ -46,7 +46,7 @@ pub async fn list(client: Client<'_>, parameters: SqsParameters) -> Result<Json>
     Ok(json!({"Results": Json::from_iter(tasks.map(describe))}))
 }
 
-pub async fn cancel(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn cancel(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let handle = parameters.task_handle.as_deref().and_then(decode_token::<([u8; 16], String)>);
     let (id, source) = handle
         .ok_or_else(|| Code::InvalidParameterValue.with("Value for parameter TaskHandle is invalid."))?;

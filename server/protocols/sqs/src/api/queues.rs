@@ -98,7 +98,7 @@ fn check_tags(tags: &BTreeMap<String, String>) -> Result<()> {
     tags.keys().try_for_each(|key| check_tag_key(key))
 }
 
-pub async fn create(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn create(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let SqsParameters { queue_name, attributes: given, tags, .. } = parameters;
     let name = queue_name.ok_or_else(|| Error::missing("QueueName"))?;
     let wants_fifo = given.get(FIFO).is_some_and(|value| value.eq_ignore_ascii_case("true"));
@@ -121,23 +121,23 @@ pub async fn create(client: Client<'_>, parameters: SqsParameters) -> Result<Jso
     Ok(json!({"QueueUrl": client.url(&name)}))
 }
 
-pub async fn delete(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn delete(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     client.change(&parameters, Action::Drop, QueueChange::Delete).await
 }
 
-pub async fn purge(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn purge(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     client.admin.purge(parameters.queue()?, true).await?;
     Ok(Json::Null)
 }
 
-pub async fn get_url(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn get_url(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let name = parameters.queue_name.ok_or_else(|| Error::missing("QueueName"))?;
     let queue = client.admin.queue(&name, Action::Read).await?;
     client.calls().run(GetQueue(queue.id), Mode::Read).await?;
     Ok(json!({"QueueUrl": client.url(&name)}))
 }
 
-pub async fn get_attributes(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn get_attributes(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let name = client.queue(&parameters, Action::Read).await?;
     let is_wanted =
         |name: &str| parameters.attribute_names.iter().any(|wanted| wanted == "All" || wanted == name);
@@ -162,7 +162,7 @@ pub async fn get_attributes(client: Client<'_>, parameters: SqsParameters) -> Re
     Ok(without_empty(json!({"Attributes": all})))
 }
 
-pub async fn set_attributes(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn set_attributes(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
     let given = std::mem::take(&mut parameters.attributes);
     if given.is_empty() {
         return Err(Error::missing("Attribute.Name"));
@@ -171,12 +171,12 @@ pub async fn set_attributes(client: Client<'_>, mut parameters: SqsParameters) -
     client.change(&parameters, Action::Manage, QueueChange::Attributes(change)).await
 }
 
-pub async fn list(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn list(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let (urls, token) = client.list(parameters, None).await?;
     Ok(without_empty(json!({"QueueUrls": urls, "NextToken": token})))
 }
 
-pub async fn list_sources(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn list_sources(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let queue = client.queue(&parameters, Action::Read).await?;
     client.calls().run(GetQueue(queue.id), Mode::Read).await?;
     let (urls, token) = client.list(parameters, Some(queue.name)).await?;
@@ -187,13 +187,13 @@ pub async fn list_sources(client: Client<'_>, parameters: SqsParameters) -> Resu
     })
 }
 
-pub async fn list_tags(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn list_tags(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let name = client.queue(&parameters, Action::Read).await?;
     let queue = client.calls().run(GetQueue(name.id), Mode::Read).await?;
     Ok(without_empty(json!({"Tags": queue.tags})))
 }
 
-pub async fn tag(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn tag(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
     let tags = std::mem::take(&mut parameters.tags);
     if tags.is_empty() {
         return Err(Error::missing("Tags"));
@@ -202,7 +202,7 @@ pub async fn tag(client: Client<'_>, mut parameters: SqsParameters) -> Result<Js
     client.change(&parameters, Action::Manage, QueueChange::Tag(tags)).await
 }
 
-pub async fn untag(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn untag(client: Client<'_>, mut parameters: SqsParameters) -> Result<Json> {
     let keys = std::mem::take(&mut parameters.tag_keys);
     check_tag_key(keys.first().map_or("", String::as_str))?;
     client.change(&parameters, Action::Manage, QueueChange::Untag(keys)).await
@@ -215,7 +215,7 @@ fn label(parameters: &SqsParameters) -> Result<String> {
 }
 
 /// The statement is stored for tools that read it. Only grants decide what a client may do.
-pub async fn add_permission(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn add_permission(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let SqsParameters { actions, account_ids, .. } = &parameters;
     let label = label(&parameters)?;
     if actions.is_empty() {
@@ -247,7 +247,7 @@ pub async fn add_permission(client: Client<'_>, parameters: SqsParameters) -> Re
     client.change(&parameters, Action::Manage, change).await
 }
 
-pub async fn remove_permission(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
+pub(crate) async fn remove_permission(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let change = QueueChange::RemovePermission { label: label(&parameters)? };
     client.change(&parameters, Action::Manage, change).await
 }
