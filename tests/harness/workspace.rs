@@ -38,9 +38,12 @@ pub fn install_once(name: &str, version: &str, install: impl FnOnce(&Path) -> Re
     Ok(dir)
 }
 
-/// The profile of the running test or benchmark: `debug` or `release`.
+/// The profile of the programs that the running test or benchmark builds: `release` if it has that profile itself, and
+/// `debug` otherwise.
 pub fn profile() -> &'static str {
-    if cfg!(debug_assertions) { "debug" } else { "release" }
+    let executable = std::env::current_exe().unwrap_or_default();
+    let directory = executable.ancestors().skip(1).find(|directory| !directory.ends_with("deps"));
+    if directory.is_some_and(|directory| directory.ends_with("release")) { "release" } else { "debug" }
 }
 
 /// The server with the feature `testing`.

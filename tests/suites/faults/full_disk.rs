@@ -5,7 +5,7 @@
 //! While a disk is full, only writes are rejected. All nodes must keep running and serve reads, and no acknowledged
 //! write may be lost. After the large file is deleted, writes must succeed again without a restart.
 //!
-//! `ELASTICKV_SCALE=full` with `--release` fills the disks eighty times instead of ten times.
+//! The release tier fills the disks eighty times instead of ten times.
 
 use std::collections::BTreeMap;
 use std::fs;

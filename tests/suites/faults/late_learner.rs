@@ -2,7 +2,7 @@
 //! twice: it kills first the sender and then the receiver. Then the new node becomes a voter and the leader, and
 //! another member is permanently removed.
 //!
-//! `ELASTICKV_SCALE=full` with `--release` transfers 256 MiB. `ELASTICKV_SNAPSHOT_MIB` sets any other size.
+//! The release tier transfers 256 MiB. `ELASTICKV_SNAPSHOT_MIB` sets any other size.
 
 use std::fs;
 use std::time::Instant;

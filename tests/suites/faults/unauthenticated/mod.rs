@@ -3,7 +3,7 @@
 //! The node's memory and log must stay within their limits, and the node must serve other callers. A control run
 //! disables the node's protections and must exceed the memory limit.
 //!
-//! `ELASTICKV_SCALE=full` with `--release` runs for ten minutes with TLS and ten minutes without. It needs an idle
+//! The release tier runs for ten minutes with TLS and ten minutes without. It needs an idle
 //! machine, because it also checks the latency of other callers.
 
 mod attacks;
