@@ -228,6 +228,8 @@ pub fn name_of(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::Backup;
+    use crate::storage::testing::assert_format;
 
     const STORED: &str = r#"{
         "name": "orders", "revision": 3, "dataset": "0001020304050607",
@@ -256,8 +258,13 @@ mod tests {
     }"#;
 
     #[test]
-    fn a_stored_definition_is_read_and_written_without_loss() {
-        let table: Table = serde_json::from_str(STORED).unwrap();
-        assert_eq!(serde_json::to_value(table).unwrap(), serde_json::from_str::<Json>(STORED).unwrap());
+    fn a_definition_keeps_its_stored_format() {
+        assert_format::<Table>(STORED);
+    }
+
+    #[test]
+    fn a_backup_keeps_its_stored_format() {
+        let fields = r#""name": "monday", "dataset": "1011121314151617", "created_ms": 6000"#;
+        assert_format::<Backup>(&format!(r#"{{{fields}, "source": {STORED}}}"#));
     }
 }

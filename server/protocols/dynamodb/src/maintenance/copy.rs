@@ -208,3 +208,17 @@ impl Job {
         db.save_record(RecordKind::Copy, &self.target.to_string(), self, None)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::testing::assert_format;
+
+    #[test]
+    fn a_job_keeps_its_stored_format() {
+        assert_format::<Job>(
+            r#"{"source": "0001020304050607", "at": 9, "target": "1011121314151617",
+                "owner": {"Table": "orders"}, "next": "ff00"}"#,
+        );
+    }
+}

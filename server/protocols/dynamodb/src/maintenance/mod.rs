@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::{Error, Result};
 use crate::executor::{RunOperation, lost_response};
-use crate::storage::{Database, DatasetId, RecordKind};
+use crate::storage::{Database, DatasetId, DroppedDataset, RecordKind};
 use crate::table::Table;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -89,8 +89,8 @@ fn find_tasks(db: &Database<'_>) -> Result<Vec<Result<Task>>> {
     for job in records(db, RecordKind::Copy) {
         tasks.push(job?.map(|copy::Job { target, .. }| Task::Copy { target }));
     }
-    for dataset in records(db, RecordKind::DroppedDataset).take(MAX_CLEANUPS) {
-        tasks.push(dataset?.map(Task::Cleanup));
+    for dropped in records(db, RecordKind::DroppedDataset).take(MAX_CLEANUPS) {
+        tasks.push(dropped?.map(|DroppedDataset { dataset }| Task::Cleanup(dataset)));
     }
     Ok(tasks)
 }

@@ -274,3 +274,14 @@ pub fn write_once(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::testing::assert_format;
+
+    #[test]
+    fn a_request_token_keeps_its_stored_format() {
+        assert_format::<TokenRecord>(r#"{"parameters": "hash", "items": [["orders", 17]]}"#);
+    }
+}

@@ -5,6 +5,8 @@ mod definitions;
 mod items;
 mod layout;
 mod streams;
+#[cfg(test)]
+pub mod testing;
 mod usage;
 
 use std::num::NonZeroUsize;
@@ -18,8 +20,8 @@ use elastickv_store::{
     Action, Direction, Permissions, Resource, ResourceKind, Row, Transaction, UNRESTRICTED,
 };
 use elastickv_sys::random::SharedRandom;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 pub use backups::Backup;
@@ -59,6 +61,12 @@ pub struct Database<'a> {
     deadline: Deadline,
     /// The definition in the home of the request.
     copy: Option<Arc<Table>>,
+}
+
+/// The record of a dataset whose rows must still be deleted. Its name is the id as text.
+#[derive(Serialize, Deserialize)]
+pub struct DroppedDataset {
+    pub dataset: DatasetId,
 }
 
 /// After this time, every read of an item fails.
@@ -140,17 +148,17 @@ impl<'a> Database<'a> {
         self.rows.savepoint(work)
     }
 
-    /// Adds a record of the kind `DroppedDataset`. Its content is the id, and its name is the id as text.
+    /// The rows are deleted in the background.
     pub fn drop_dataset(&self, dataset: DatasetId) -> Result<()> {
         self.delete_record(RecordKind::Copy, &dataset.to_string())?;
-        self.save_record(RecordKind::DroppedDataset, &dataset.to_string(), &dataset, None)
+        self.save_record(RecordKind::DroppedDataset, &dataset.to_string(), &DroppedDataset { dataset }, None)
     }
 
     /// Deletes some rows of a dropped dataset, and its record with the last of them. Returns where to continue. The
     /// transaction reads the record, because a restore can bring the dataset back.
     pub fn delete_dropped_rows(&self, dataset: DatasetId, start: &Bytes) -> Result<Option<Bytes>> {
         let name = dataset.to_string();
-        if self.record::<DatasetId>(RecordKind::DroppedDataset, &name)?.is_none() {
+        if self.record::<DroppedDataset>(RecordKind::DroppedDataset, &name)?.is_none() {
             return Ok(None);
         }
         let page = self.rows.scan_unvalidated(start, &dataset.rows().end, DELETED_ROWS_PER_STEP)?;
@@ -276,4 +284,15 @@ fn split_record(value: &[u8]) -> Option<(&[u8], &[u8])> {
 pub fn parse_record<T: DeserializeOwned>(value: &[u8]) -> Result<T> {
     let record = split_record(value).and_then(|(_, json)| serde_json::from_slice(json).ok());
     record.ok_or_else(|| Error::damaged("a record"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::testing::assert_format;
+
+    #[test]
+    fn a_dropped_dataset_keeps_its_stored_format() {
+        assert_format::<DroppedDataset>(r#"{"dataset": "0001020304050607"}"#);
+    }
 }

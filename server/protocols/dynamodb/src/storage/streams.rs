@@ -190,3 +190,17 @@ impl Database<'_> {
         Ok(self.rows.put(key, Row { value: change.encode_to_vec().into(), expire_at })?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::testing::assert_format;
+
+    #[test]
+    fn a_stream_keeps_its_stored_format() {
+        assert_format::<StreamDescription>(
+            r#"{"table_name": "orders", "key": {"partition": [{"name": "id", "kind": "S"}], "sort": []},
+                "stream": {"dataset": "0001020304050607", "created_ms": 1, "view_type": "KEYS_ONLY", "last_change": 2}}"#,
+        );
+    }
+}
