@@ -16,6 +16,7 @@ use elastickv_log::LogSpace;
 use elastickv_sys::files::{DiskSpace, SharedFiles};
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::worker::WorkerError;
 use elastickv_txn::DiskUse;
 use elastickv_types::key_spaces;
 
@@ -81,17 +82,18 @@ impl DiskSpaceMonitor {
     /// Checks the space periodically until the node stops.
     pub fn start(self: &Arc<Self>, hosting: &Arc<Hosting>) {
         let (monitor, supervisor, hosting) = (self.clone(), hosting.store.supervisor(), hosting.clone());
+        let worker = supervisor.worker("disk space");
         supervisor.start("disk space", async move {
             loop {
                 let is_ample = monitor.space().free.saturating_sub(monitor.reserve) >= AMPLE_BYTES;
                 let sleep = if is_ample { periodic::sleep } else { tokio::time::sleep };
                 sleep(POLL_INTERVAL).await;
                 let mut replicas = hosting.replicas().into_iter();
-                match monitor
-                    .update(replicas.all(|replica| replica.handle().log_space() == LogSpace::Available))
-                {
-                    Ok(false) => {}
-                    Ok(true) if monitor.is_full() => {
+                let has_log_space =
+                    replicas.all(|replica| replica.handle().log_space() == LogSpace::Available);
+                match worker.record_round(monitor.update(has_log_space).map_err(WorkerError::permanent)) {
+                    None | Some(false) => {}
+                    Some(true) if monitor.is_full() => {
                         tracing::warn!(
                             free = monitor.space().free,
                             reserve = monitor.reserve,
@@ -99,8 +101,7 @@ impl DiskSpaceMonitor {
                             "the disk is nearly full: puts are rejected, deletes still work"
                         );
                     }
-                    Ok(true) => tracing::info!(free = monitor.space().free, "writes are accepted again"),
-                    Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
+                    Some(true) => tracing::info!(free = monitor.space().free, "writes are accepted again"),
                 }
                 let steps_down = monitor.is_full() && !SafetyRule::FullDiskStepDown.is_disabled();
                 hosting.set_obstacle(LeadershipObstacle::FullDisk, steps_down);

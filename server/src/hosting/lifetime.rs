@@ -21,6 +21,7 @@ use elastickv_fsm::ReplicaState;
 use elastickv_store::replica_store_id;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
+use elastickv_sys::worker::WorkerError;
 use elastickv_types::{GroupId, LoadToken, LogIndex, ReplicaId};
 
 use super::directory::ReplicaDirectory;
@@ -31,8 +32,8 @@ use crate::refusal;
 
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A directory that cannot be deleted is reported about once a minute.
-const LOG_EVERY_N_ATTEMPTS: u64 = 600;
+/// The first attempts often fail, because a request still uses the store.
+const DELETE_ATTEMPTS_PER_ROUND: u64 = 200;
 
 impl Hosting {
     pub(super) async fn host(self: Arc<Self>, group: GroupId) {
@@ -185,13 +186,11 @@ impl Hosting {
         if let Err(error) = self.control.handle().persist().await {
             tracing::warn!(%group, error, "cannot persist the catalog before a replica is deleted");
         }
+        let worker = self.store.supervisor().worker("replica deletion");
         for attempt in 1_u64.. {
-            match in_place(|| dir.delete(&*self.opener.environment.machine)) {
-                Ok(()) => break,
-                Err(error) if attempt % LOG_EVERY_N_ATTEMPTS == 0 => {
-                    tracing::warn!(%group, %error, "cannot delete a removed replica yet")
-                }
-                Err(_) => {}
+            let Err(error) = in_place(|| dir.delete(&*self.opener.environment.machine)) else { break };
+            if attempt % DELETE_ATTEMPTS_PER_ROUND == 0 {
+                worker.record_round::<()>(Err(WorkerError::permanent(error).context(dir.path.display())));
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }

@@ -30,6 +30,10 @@ pub struct WorkerError {
 }
 
 impl WorkerError {
+    pub fn permanent(cause: impl std::fmt::Display) -> Self {
+        Self { message: cause.to_string(), is_transient: false }
+    }
+
     /// Names the thing that the step has worked on.
     pub fn context(self, subject: impl std::fmt::Display) -> Self {
         Self { message: format!("{subject}: {}", self.message), ..self }
@@ -157,7 +161,7 @@ mod tests {
     use crate::supervisor::Supervisor;
 
     fn permanent(message: &str) -> Result<(), WorkerError> {
-        Err(WorkerError { message: message.to_owned(), is_transient: false })
+        Err(WorkerError::permanent(message))
     }
 
     fn transient() -> Result<(), WorkerError> {

@@ -166,7 +166,7 @@ async fn step(
     let step_pins = pins.clone();
     let step = elastickv_sys::task::blocking(move || step_group.replica().gc_step(&step_pins, STEP_BUDGET))
         .await
-        .map_err(|_| WorkerError { message: "a step has panicked".to_owned(), is_transient: false })?
+        .map_err(|_| WorkerError::permanent("a step has panicked"))?
         .map_err(|error| WorkerError {
             message: error.to_string(),
             is_transient: matches!(error, RowError::Engine(EngineError::Full { .. })),
