@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use elastickv_tests::{conda, workspace};
 
 const PROGRAMS: [&str; 6] = ["-p", "elastickv", "-p", "elastickv-admin", "--features", "pkcs11"];
+const CROSS_TOOLCHAIN: &str = "rust=1.96.0 rust-src=1.96.0 rust-std-aarch64-apple-darwin=1.96.0";
 /// Replaces the C compiler, so only Rust code is checked. The C libraries need headers from Apple's SDK, and `cargo check`
 /// does not read their objects.
 const EMPTY_OBJECTS: &str = r#"#!/bin/sh
@@ -20,13 +21,15 @@ done
 #[test]
 #[ignore = "release: calls cargo"]
 fn the_programs_and_the_tests_compile_for_macos() -> Result<()> {
-    run(cross_check("aarch64-apple-darwin", "1.96.0")?.args(["--workspace", "--tests"]))
+    run(cross_check("aarch64-apple-darwin")?.args(["--workspace", "--tests"]))
 }
 
 #[test]
 #[ignore = "release: calls cargo"]
 fn the_programs_compile_for_linux_on_arm() -> Result<()> {
-    run(cross_check("aarch64-unknown-linux-gnu", "1.94.0")?.args(PROGRAMS))
+    // conda-forge has no recent standard library for this platform, so cargo checks it from its source.
+    let mut cargo = cross_check("aarch64-unknown-linux-gnu")?;
+    run(cargo.env("RUSTC_BOOTSTRAP", "1").arg("-Zbuild-std").args(PROGRAMS))
 }
 
 #[test]
@@ -49,17 +52,17 @@ fn the_packages_install_and_run() -> Result<()> {
     run(Command::new(workspace::root().join("packaging/verify")).env("PATH", path))
 }
 
-/// `cargo check` for another platform. `rust` is a version for which conda-forge has that standard library.
-fn cross_check(target: &str, rust: &str) -> Result<Command> {
-    let toolchain = conda::install(&format!("rust={rust} rust-std-{target}={rust}"))?;
+/// `cargo check` for another platform.
+fn cross_check(target: &str) -> Result<Command> {
+    let toolchain = conda::install(CROSS_TOOLCHAIN)?;
     let compiler = toolchain.join("cross-cc");
     fs::write(&compiler, EMPTY_OBJECTS)?;
     fs::set_permissions(&compiler, fs::Permissions::from_mode(0o755))?;
 
     let mut cargo = Command::new(toolchain.join("cargo"));
-    cargo.args(["check", "--locked", "--ignore-rust-version", "--target", target]);
+    cargo.args(["check", "--locked", "--target", target]);
     cargo.env("RUSTC", toolchain.join("rustc")).env("TARGET_CC", compiler).env("TARGET_AR", "ar");
-    cargo.env("CARGO_TARGET_DIR", workspace::target_dir().join("platforms").join(target));
+    cargo.env("CARGO_TARGET_DIR", workspace::target_dir().join("platforms"));
     Ok(cargo)
 }
 
