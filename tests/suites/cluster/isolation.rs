@@ -37,6 +37,11 @@ async fn a_leader_whose_connections_are_reset_rejects_requests() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: real processes"]
 async fn a_leader_that_receives_no_messages_rejects_requests() -> Result<()> {
+    drop_incoming_messages().await.map(drop)
+}
+
+/// Returns the longest wait for a rejection.
+async fn drop_incoming_messages() -> Result<Duration> {
     let config = ClusterConfig::new("deaf").encrypted().with_links();
     let cluster = config.election_timeout(ELECTION_TIMEOUT).start().await?;
     let leader = cluster.leader(TIMEOUT).await?;
@@ -47,7 +52,7 @@ async fn a_leader_that_receives_no_messages_rejects_requests() -> Result<()> {
     for other in cluster.others(leader) {
         cluster.links()?.set(other, leader, LinkState::Silent);
     }
-    check_rejects(&cluster, leader).await?;
+    let took = check_rejects(&cluster, leader).await?;
     for error in sidecar_state_errors(&client).await? {
         let error = error.context("the old leader reports keys that may be outdated")?;
         ensure!(error.is("NoQuorum"), "{error}");
@@ -55,7 +60,8 @@ async fn a_leader_that_receives_no_messages_rejects_requests() -> Result<()> {
     ensure!(cluster.links()?.stats().held > 0, "the partition had no effect");
     cluster.links()?.heal();
     cluster.check_digests().await?;
-    cluster.finish().await
+    cluster.finish().await?;
+    Ok(took)
 }
 
 /// Request the data for a new sidecar, with both RPCs that return this data. An old leader must not answer. Its data
@@ -79,6 +85,8 @@ async fn an_isolated_leader_rejects_requests_within_two_election_timeouts() -> R
         let took = partition_and_heal("isolation-time", state).await?;
         ensure!(took <= 2 * ELECTION_TIMEOUT + GRACE, "{state:?}: a rejection came only after {took:?}");
     }
+    let took = drop_incoming_messages().await?;
+    ensure!(took <= 2 * ELECTION_TIMEOUT + GRACE, "without incoming messages, a rejection took {took:?}");
     Ok(())
 }
 
