@@ -74,7 +74,8 @@ def run_django():
         assert cache.incr("jobs") == number + 1, "an increment was lost or repeated"
         stored.put(f"job:{number}")
 
-    cache.set("jobs", 0)
+    # By default, an entry expires after five minutes.
+    cache.set("jobs", 0, timeout=None)
     start_producer(store)
     for key in iter(stored.get, None):
         work(cache.get_many([key])[key]["number"])

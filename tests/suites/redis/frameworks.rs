@@ -92,7 +92,8 @@ impl Framework {
     /// The numbers of all events of one kind.
     pub fn events(&self, kind: &str) -> Result<BTreeSet<u64>> {
         if let Some(status) = self.process.ended() {
-            return Err(PermanentError(format!("{} ended with {}", self.name, describe_exit(status))).into());
+            let ended = format!("{} ended with {}", self.name, describe_exit(status));
+            return Err(PermanentError(format!("{ended}\n{}", self.process.log_tail())).into());
         }
         let text = fs::read_to_string(&self.event_file)?;
         let number = |line: &str| line.strip_prefix(kind)?.strip_suffix('\n')?.trim().parse().ok();
