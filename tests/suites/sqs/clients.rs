@@ -59,8 +59,9 @@ async fn applications_lose_no_job_when_the_leader_is_killed_and_queues_move() ->
         start("sqs-consumer", &node.program, "node/sqs/application.js", node.environment())?,
     ];
     let wait_for_jobs = async |phase: &str| {
-        for application in &applications {
-            let goal = application.jobs("finished").len() + scale::pick(20, 500);
+        let goal_of = |application: &Application| application.jobs("finished").len() + scale::pick(20, 500);
+        let goals = applications.each_ref().map(goal_of);
+        for (application, goal) in applications.iter().zip(goals) {
             application.wait(phase, || application.jobs("finished").len() >= goal).await?;
         }
         anyhow::Ok(())
