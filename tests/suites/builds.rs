@@ -12,6 +12,8 @@ const CROSS_TOOLCHAIN: &str = "rust=1.96.0 rust-src=1.96.0 rust-std-aarch64-appl
 /// Replaces the C compiler, so only Rust code is checked. The C libraries need headers from Apple's SDK, and `cargo check`
 /// does not read their objects.
 const EMPTY_OBJECTS: &str = r#"#!/bin/sh
+# A compiler that accepts this flag is taken for that of Microsoft.
+if [ "$1" = '-?' ]; then exit 1; fi
 while [ $# -gt 0 ]; do
     if [ "$1" = -o ]; then : >"$2"; fi
     shift
