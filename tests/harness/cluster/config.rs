@@ -77,10 +77,14 @@ impl ClusterConfig {
 
     /// Like [`Self::new`], but the directories are on a tmpfs if possible, so that the test does not wait for the disk.
     pub fn on_tmpfs(label: &str) -> Self {
+        #[cfg(target_os = "linux")]
+        const NO_PROGRAMS: StatVfsMountFlags = StatVfsMountFlags::NOEXEC;
+        #[cfg(not(target_os = "linux"))]
+        const NO_PROGRAMS: StatVfsMountFlags = StatVfsMountFlags::empty();
         // In containers, this file system is often too small, or programs cannot be run from it.
         let is_usable = statvfs(SYSTEM_TMPFS).is_ok_and(|tmpfs| {
             let free_bytes = tmpfs.f_bavail * tmpfs.f_frsize;
-            free_bytes > MIN_TMPFS_BYTES && !tmpfs.f_flag.contains(StatVfsMountFlags::NOEXEC)
+            free_bytes > MIN_TMPFS_BYTES && !tmpfs.f_flag.intersects(NO_PROGRAMS)
         });
         if is_usable { Self::new(label).below(SYSTEM_TMPFS.into()) } else { Self::new(label) }
     }
