@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a build script writes what it generates")]
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const FILES: [&str; 19] = [
     "raw_kv.proto",
@@ -38,5 +38,15 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .skip_debug(["."])
         .enum_attribute(".elastickv.v1.Role", "#[derive(Debug)]")
         .compile_fds(descriptors)?;
+    for package in ["_.rs", "elastickv.v1.rs"] {
+        use_native_async_methods(&out.join(package))?;
+    }
     Ok(())
+}
+
+/// `async_trait` gives each method lifetime bounds. With these, the compiler cannot use its cache, and proves again in
+/// each method that the whole state of a node is `Sync` (rust-lang/rust#87012).
+fn use_native_async_methods(generated: &Path) -> std::io::Result<()> {
+    let code = std::fs::read_to_string(generated)?;
+    std::fs::write(generated, code.replace("#[async_trait]", "#[trait_variant::make(Send)]"))
 }

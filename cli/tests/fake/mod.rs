@@ -156,7 +156,6 @@ fn unused<T>() -> RpcResult<T> {
     Err(Status::unimplemented("no test uses this RPC"))
 }
 
-#[tonic::async_trait]
 impl Cluster for FakeService {
     async fn describe(&self, _: Request<v1::DescribeRequest>) -> RpcResult<v1::DescribeResponse> {
         let address = self.address.clone();
@@ -213,7 +212,6 @@ impl Cluster for FakeService {
     }
 }
 
-#[tonic::async_trait]
 impl Encryption for FakeService {
     async fn status(
         &self,
@@ -313,7 +311,6 @@ impl Encryption for FakeService {
     }
 }
 
-#[tonic::async_trait]
 impl Backup for FakeService {
     async fn list_backups(&self, _: Request<v1::ListBackupsRequest>) -> RpcResult<v1::KnownBackups> {
         Ok(Response::new(v1::KnownBackups::default()))
@@ -353,7 +350,6 @@ impl Backup for FakeService {
     }
 }
 
-#[tonic::async_trait]
 impl EncryptionAdmin for FakeService {
     async fn get_capability(&self, _: Request<wire::Empty>) -> RpcResult<wire::CapabilityReport> {
         unused()

@@ -12,7 +12,6 @@ use super::RpcResult;
 use crate::convert::{index, millis};
 use crate::node::Node;
 
-#[tonic::async_trait]
 impl Admin for Node {
     async fn get_cluster_overview(
         &self,

@@ -168,7 +168,6 @@ impl BackupService {
     }
 }
 
-#[tonic::async_trait]
 impl Backup for BackupService {
     async fn create_backup(&self, request: Request<v1::CreateBackupRequest>) -> RpcResult<v1::StartedJob> {
         let (caller, request) = self.begin(request).await?;

@@ -98,7 +98,6 @@ fn failing_worker(WorkerStatus { name, group, last_error }: WorkerStatus) -> Opt
     Some(v1::FailingWorker { name: name.to_owned(), group, last_error: last_error? })
 }
 
-#[tonic::async_trait]
 impl Cluster for ClusterService {
     async fn describe(&self, _request: Request<v1::DescribeRequest>) -> RpcResult<v1::DescribeResponse> {
         let node = &self.node;

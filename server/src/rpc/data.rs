@@ -94,7 +94,6 @@ impl DataService {
     }
 }
 
-#[tonic::async_trait]
 impl Data for DataService {
     async fn list_entries(
         &self,

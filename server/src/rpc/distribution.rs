@@ -85,7 +85,6 @@ impl Node {
     }
 }
 
-#[tonic::async_trait]
 impl Distribution for Node {
     async fn get_route(&self, request: Request<GetRouteRequest>) -> RpcResult<GetRouteResponse> {
         let (caller, request) = Caller::with_message(request);

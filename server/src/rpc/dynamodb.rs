@@ -9,7 +9,6 @@ use super::RpcResult;
 use super::data::{DataService, refusal};
 use crate::listener::Caller;
 
-#[tonic::async_trait]
 impl Dynamodb for DataService {
     async fn list_tables(
         &self,

@@ -60,7 +60,6 @@ impl OperationRunner {
     }
 }
 
-#[tonic::async_trait]
 impl Encryption for OperationRunner {
     async fn status(
         &self,

@@ -85,7 +85,6 @@ fn writer_epochs(control: &ControlState, node: FullNodeId) -> HashMap<u32, u32> 
     own.map(|(key, writer)| (key.get(), u32::from(writer.epoch.get()))).collect()
 }
 
-#[tonic::async_trait]
 impl EncryptionAdmin for OperationRunner {
     async fn get_capability(&self, _request: Request<Empty>) -> RpcResult<CapabilityReport> {
         let node = &self.node;

@@ -52,7 +52,6 @@ fn unknown(job: OperationId) -> ErrorResponse {
     ErrorResponse::new(Code::NotFound, ErrorReason::UnknownJob, format!("unknown job {job}"))
 }
 
-#[tonic::async_trait]
 impl Jobs for OperationRunner {
     async fn start_rewrite(
         &self,

@@ -252,7 +252,6 @@ impl PeerService {
     }
 }
 
-#[tonic::async_trait]
 impl Peer for PeerService {
     async fn identify(&self, _request: Request<v1::IdentifyRequest>) -> RpcResult<v1::IdentifyResponse> {
         let encryption = self.node.config.encryption.enabled;

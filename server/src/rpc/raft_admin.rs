@@ -350,7 +350,6 @@ impl RaftAdminService {
     }
 }
 
-#[tonic::async_trait]
 impl RaftAdmin for RaftAdminService {
     async fn status(&self, request: Request<RaftAdminStatusRequest>) -> RpcResult<RaftAdminStatusResponse> {
         let status = wire::group(&self.node, request.into_inner().group_id)?.handle().status();

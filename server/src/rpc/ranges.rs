@@ -168,7 +168,6 @@ fn move_target(request: &v1::MoveRangeRequest) -> Result<MoveTarget, ErrorRespon
     }
 }
 
-#[tonic::async_trait]
 impl Ranges for Node {
     async fn list_ranges(
         &self,

@@ -26,7 +26,6 @@ fn consistency(raw: i32) -> Result<Consistency, ErrorResponse> {
     }
 }
 
-#[tonic::async_trait]
 impl RawKv for Node {
     async fn raw_put(&self, request: Request<RawPutRequest>) -> RpcResult<RawPutResponse> {
         let (caller, RawPutRequest { key, value, request_id, ttl_ms }) = Caller::with_message(request);

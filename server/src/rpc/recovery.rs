@@ -45,7 +45,6 @@ impl RecoveryService {
     }
 }
 
-#[tonic::async_trait]
 impl Recovery for RecoveryService {
     async fn recover(&self, request: Request<RecoverRequest>) -> RpcResult<RecoverResponse> {
         let (caller, RecoverRequest { lost_nodes, dry_run, declare_empty }) = Caller::with_message(request);

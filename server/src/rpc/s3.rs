@@ -9,7 +9,6 @@ use super::RpcResult;
 use super::data::{DataService, refusal};
 use crate::listener::Caller;
 
-#[tonic::async_trait]
 impl S3 for DataService {
     async fn list_buckets(
         &self,

@@ -24,7 +24,6 @@ impl DataService {
     }
 }
 
-#[tonic::async_trait]
 impl Sqs for DataService {
     async fn list_queues(
         &self,

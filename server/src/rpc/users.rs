@@ -80,7 +80,6 @@ impl Node {
     }
 }
 
-#[tonic::async_trait]
 impl Users for Node {
     async fn list_users(&self, request: Request<v1::ListUsersRequest>) -> RpcResult<v1::ListUsersResponse> {
         let v1::ListUsersRequest { name, after } = request.into_inner();

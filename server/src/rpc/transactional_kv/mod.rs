@@ -19,7 +19,6 @@ use super::{RpcResult, single_write, wire};
 use crate::listener::Caller;
 use crate::node::Node;
 
-#[tonic::async_trait]
 impl TransactionalKv for Node {
     async fn put(&self, request: Request<PutRequest>) -> RpcResult<PutResponse> {
         let (caller, PutRequest { key, value, request_id }) = Caller::with_message(request);

@@ -27,7 +27,6 @@ pub struct TxnService {
     pub node: Arc<Node>,
 }
 
-#[tonic::async_trait]
 impl Txn for TxnService {
     async fn begin(&self, request: Request<BeginRequest>) -> RpcResult<BeginResponse> {
         let (caller, message) = Caller::with_message(request);

@@ -54,7 +54,6 @@ pub async fn start(node: &Node, answers: usize) -> Result<Arc<LossyProxy>> {
     Ok(proxy)
 }
 
-#[tonic::async_trait]
 impl Txn for LossyProxy {
     async fn begin(&self, request: Request<BeginRequest>) -> Answer<BeginResponse> {
         TxnClient::new(self.real.clone()).begin(request.into_inner()).await
@@ -94,7 +93,6 @@ impl Txn for LossyProxy {
 }
 
 /// In responses, the proxy replaces the node's address with its own address, so that clients keep using the proxy.
-#[tonic::async_trait]
 impl Cluster for LossyProxy {
     async fn describe(&self, _request: Request<DescribeRequest>) -> Answer<DescribeResponse> {
         let mut told = ClusterClient::new(self.real.clone()).describe(DescribeRequest {}).await?.into_inner();
