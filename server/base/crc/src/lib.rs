@@ -1,7 +1,7 @@
-//! The checksums of our own formats, and those of Redis and DynamoDB.
+//! The checksums of our own formats, and those of the protocols.
 //!
-//! The functions of `crc-fast` are inlined into their caller, and are very slow without optimization. This crate is
-//! that caller, and every Cargo profile optimizes it.
+//! The functions of `crc-fast` and `md-5` are inlined into their caller, and are very slow without optimization. This
+//! crate is that caller, and every Cargo profile optimizes it.
 
 use crc_fast::{CrcAlgorithm, Digest};
 
@@ -31,6 +31,18 @@ pub fn crc16_xmodem(bytes: &[u8]) -> u16 {
 /// The checksum of the payloads of `DUMP` and `RESTORE`.
 pub fn crc64_redis(bytes: &[u8]) -> u64 {
     crc_fast::checksum(CrcAlgorithm::Crc64Redis, bytes)
+}
+
+/// Adds bytes to a CRC of an S3 object.
+#[inline(never)]
+pub fn update_crc(digest: &mut Digest, bytes: &[u8]) {
+    digest.update(bytes);
+}
+
+/// Adds bytes to the ETag of an S3 object.
+#[inline(never)]
+pub fn update_md5(digest: &mut md5::Md5, bytes: &[u8]) {
+    md5::Digest::update(digest, bytes);
 }
 
 #[cfg(test)]

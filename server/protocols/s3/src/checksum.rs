@@ -181,9 +181,9 @@ impl fmt::Display for Checksum {
 impl Hasher {
     fn update(&mut self, bytes: &[u8]) {
         match self {
-            Self::Crc(hasher) => crc_fast::Digest::update(hasher, bytes),
+            Self::Crc(hasher) => elastickv_crc::update_crc(hasher, bytes),
             Self::Sha(hasher) => digest::Context::update(hasher, bytes),
-            Self::Md5(hasher) => hasher.update(bytes),
+            Self::Md5(hasher) => elastickv_crc::update_md5(hasher, bytes),
             Self::Xxh64(hasher) => hasher.update(bytes),
             Self::Xxh3(hasher) => hasher.update(bytes),
         }
