@@ -9,7 +9,8 @@ pub const SHA: &str = env!("ELASTICKV_BUILD_SHA");
 pub fn own(versions: SupportedVersions) -> v1::Build {
     v1::Build {
         version: VERSION.to_owned(),
-        sha: SHA.to_owned(),
+        // A test replaces this text in the executable, so the optimizer must leave it in one piece.
+        sha: std::hint::black_box(SHA).to_owned(),
         oldest_cluster_version: versions.oldest.0,
         newest_cluster_version: versions.newest.0,
     }
