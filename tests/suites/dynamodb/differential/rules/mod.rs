@@ -67,6 +67,9 @@ fn explain_error(Comparison { request, ours, theirs, original, .. }: &Comparison
 }
 
 fn summary(answer: &Json) -> String {
+    if let Some(error) = answer.get("later page") {
+        return format!("on a later page: {}", message(error).unwrap_or_default());
+    }
     match answer["status"].as_u64() {
         Some(200) => "Success".to_owned(),
         _ => format!(

@@ -288,6 +288,10 @@ fn untrimmed_set_elements(Comparison { request, ours, theirs, .. }: &mut Compari
     ours.as_object()?.iter().find(|(name, item)| name.starts_with("stored ") && **item != theirs[name])?;
     remove(ours, "ConsumedCapacity");
     remove(theirs, "ConsumedCapacity");
+    // A set without elements is removed, and an answer without attributes omits them.
+    for answer in [&mut *ours, &mut *theirs] {
+        answer.as_object_mut()?.entry("Attributes").or_insert_with(|| json!({}));
+    }
     zip(ours, theirs, &|ours, theirs| {
         if ours.get("ns") != theirs.get("ns") {
             remove(ours, "ns");
