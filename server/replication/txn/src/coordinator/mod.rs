@@ -319,11 +319,14 @@ impl Coordinator {
         };
         // The check runs as late as possible, because an earlier lookup in the queue may find the first large value.
         let unless_large = move || Ok(if is_large() { Err(lookup) } else { Ok(lookup()?) });
-        let (_charge, output) = match self.look_up(unless_large).await? {
-            Ok(charged) => charged,
-            Err(lookup) => Box::pin(self.read_pool.read_page(lookup)).await?,
-        };
-        Ok(output)
+        match self.look_up(unless_large).await? {
+            Ok((_charge, output)) => Ok(output),
+            Err(lookup) => {
+                let (charge, output) = Box::pin(self.read_pool.read_page(lookup)).await?;
+                return_to_runtime(charge).await;
+                Ok(output)
+            }
+        }
     }
 
     pub async fn scan(
@@ -354,7 +357,8 @@ impl Coordinator {
         let read_page = || read_output(read, |read| Ok(scan.page(read, max_pairs, limit, gaps)?));
         let mut output = self.read_pool.read_page(read_page).await?;
         let page = &mut output.found;
-        charge_result(&self.memory, page.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum())?;
+        let bytes = page.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+        let charge = charge_result(&self.memory, bytes)?;
         if page.truncated && !scan.resumes {
             return Err(ReadFailure::ScanTooLarge { pairs: page.pairs.len() });
         }
@@ -366,6 +370,7 @@ impl Coordinator {
                 None => self.holds.release(hold),
             }
         }
+        return_to_runtime(charge).await;
         Ok(output)
     }
 
@@ -384,7 +389,8 @@ impl Coordinator {
         let limit = PageLimit { pairs, bytes: self.limits.page_bytes, visited: MAX_VISITED_ROWS };
         let read_page = || read_output(read, |read| Ok(read.rows().history(key, read.at, limit)?));
         let output = self.read_pool.read_page(read_page).await?;
-        charge_result(&self.memory, output.found.versions.iter().map(|version| version.value.len()).sum())?;
+        let bytes = output.found.versions.iter().map(|version| version.value.len()).sum();
+        return_to_runtime(charge_result(&self.memory, bytes)?).await;
         Ok(output)
     }
 
@@ -470,6 +476,14 @@ fn value_bytes(found: &Option<ReadValue>) -> usize {
 /// Fails if the memory budget has no room for a result of this size.
 fn charge_result(memory: &MemoryBudget, bytes: usize) -> Result<Option<MemoryCharge>, ReadFailure> {
     Ok((bytes >= MEMORY_UNIT_BYTES).then(|| memory.new_account().reserve(bytes)).transpose()?)
+}
+
+/// While a thread reads a page, the runtime replaces it with another thread. If the task continued on the old one, any
+/// number of threads could encode responses at once, and the memory budget does not count these copies.
+async fn return_to_runtime(charge: Option<MemoryCharge>) {
+    if charge.is_some() {
+        tokio::task::yield_now().await;
+    }
 }
 
 fn read_output<T>(
