@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use elastickv_consensus::{GroupRole, GroupWaitReason};
-use elastickv_keyring::KeyLookupError;
+use elastickv_keyring::{KeyLookupError, KeyState, KeyStatus};
 use elastickv_types::Purpose;
 
 use super::Node;
@@ -66,7 +66,7 @@ impl Node {
         let lag = index(group.committed).saturating_sub(index(group.applied));
         if let Some(waiting) = group.waiting {
             reasons.push(NotReadyReason::waiting(waiting, self.keys.as_ref()));
-        } else if let Some(key) = self.missing_key() {
+        } else if let Some(key) = self.missing_key().or_else(|| self.missing_older_key()) {
             reasons.push(NotReadyReason::new("Waiting", key));
         } else if state.awaits_encryption() {
             let text = "require-encryption is set, and the cluster is still enabling encryption; \
@@ -116,5 +116,16 @@ impl Node {
             }
             None => format!("waiting for a key: this node may not encrypt under any {purpose} key yet"),
         })
+    }
+
+    /// Stored values can still need a key that was replaced. Without that key, their reads fail.
+    fn missing_older_key(&self) -> Option<String> {
+        // `status` can wait for the disk, so only a starting node calls it. It keeps the keys that it has unwrapped.
+        let keys = self.keys.as_ref().filter(|_| !self.serving_state.serving.load(Ordering::SeqCst))?;
+        let is_missing =
+            |it: &KeyStatus| it.purpose == Purpose::Storage && it.state > KeyState::Active && !it.unwrapped;
+        let KeyStatus { key, .. } = keys.store.status().into_iter().find(is_missing)?;
+        let reason = keys.unwrapper.last_error(key).unwrap_or_else(|| "unwrapping is in progress".to_owned());
+        Some(format!("waiting for a key: the older storage key {key} is not unwrapped: {reason}"))
     }
 }

@@ -21,6 +21,7 @@ use elastickv_tests::{scale, test_slots};
 use elastickv_types::FullNodeId;
 use futures_util::future::try_join_all;
 
+use crate::keys::admin::{encryption, only_key};
 use crate::keys::common::{all_clients, check_value, encrypt, leader_client, put, stop, stop_all};
 use crate::keys::data_directory::DataDirectory;
 
@@ -292,5 +293,34 @@ async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<
         put(&cluster, fault, "value").await?;
     }
     cluster.check_digests().await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: slow"]
+async fn a_node_is_not_ready_until_it_can_read_values_with_an_older_key() -> Result<()> {
+    let cluster = ClusterConfig::on_tmpfs("older-key").nodes(1).encrypted().start().await?;
+    encrypt(&cluster).await?;
+    put(&cluster, "kept", "value").await?;
+    encryption(&cluster, "rotate-dek --purpose storage", 0).await?;
+    let old = only_key(&cluster, "storage", "retiring").await?;
+    // The attempt fails, but it closes the key. A starting node unwraps a closed key after the two active ones.
+    encryption(&cluster, &format!("retire-dek --key-id {old} --yes --expect-cluster test"), 3).await?;
+    ensure!(only_key(&cluster, "storage", "closed").await? == old);
+
+    stop_all(&cluster).await?;
+    set_kek_faults(&cluster, Some("fail 2"))?;
+    cluster.start_all()?;
+    wait::until("the node to name the key", TIMEOUT, || async {
+        let page = cluster.nodes()[0].http("/readyz").await?;
+        ensure!(page.status != 200, wait::PermanentError("the node is ready without the key".to_owned()));
+        ensure!(page.body.contains(&format!("the older storage key {old}")), "{}", page.body);
+        Ok(())
+    })
+    .await?;
+
+    set_kek_faults(&cluster, None)?;
+    cluster.settle(TIMEOUT).await?;
+    check_value(&cluster, "kept", "value").await?;
     cluster.finish().await
 }
