@@ -145,7 +145,9 @@ impl Cluster {
         let status = self.ranges().wait_until_idle(TIMEOUT).await?;
         let mut digests = BTreeMap::from([(CONTROL_GROUP, self.check_digests().await?)]);
         for group in status.groups.iter().filter(|group| group.group_id != CONTROL_GROUP) {
-            let digest = self.check_digests_of(group).await;
+            // A node that has just started may not have opened its replica yet. And if garbage collection advances
+            // between two digests, the comparison must begin again, as in `cluster digest`.
+            let digest = wait::until("the digests", TIMEOUT, || self.check_digests_of(group)).await;
             digests.insert(group.group_id, digest.with_context(|| format!("in group {}", group.group_id))?);
         }
         Ok(digests)
@@ -162,19 +164,14 @@ impl Cluster {
             if node.index == leader.index || !node.is_running() {
                 continue;
             }
-            // A node that has just started may not have opened its replica yet.
-            let what = format!("the digest of {}", node.name);
-            let other =
-                wait::until(&what, TIMEOUT, || async { Ok(node.client().group_digest(request).await?) });
-            let other = other.await?;
+            let other = node.client().group_digest(request).await;
+            let other = other.with_context(|| format!("cannot get the digest of {}", node.name))?;
             ensure!(
                 (&other.digest, other.keys) == (&first.digest, first.keys),
-                "at index {}, {} has other data than {} ({} and {} keys)",
-                first.index,
-                node.name,
-                leader.name,
-                other.keys,
-                first.keys
+                wait::PermanentError(format!(
+                    "at index {}, {} has other data than {} ({} and {} keys)",
+                    first.index, node.name, leader.name, other.keys, first.keys
+                ))
             );
         }
         Ok(first)
