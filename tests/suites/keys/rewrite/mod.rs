@@ -246,7 +246,8 @@ impl RewriteTest {
     }
 
     async fn wait_for_rewritten_rows(&self) -> Result<()> {
-        wait::until("all members to rewrite rows", TIMEOUT, || async {
+        // Each member first counts all its rows.
+        wait::until("all members to rewrite rows", scale::pick(TIMEOUT, TIMEOUT * 10), || async {
             let status = self.run("rewrite status").await?;
             for member in members(&status)? {
                 ensure!(number(&member["rows"])? > 0, "{member}");
