@@ -18,6 +18,9 @@ use crate::args::credentials::quoted;
 use crate::error::{Blocker, CliError, Code};
 use crate::output::notation::Notation;
 
+/// A retry with less time would often get no answer, and so turn a clear refusal into an unknown outcome.
+const MIN_RETRY_TIME: Duration = Duration::from_millis(250);
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -116,7 +119,8 @@ impl Session {
                 RetryDecision::Elsewhere => {}
                 RetryDecision::Pause(retry_after) => {
                     self.progress().say(format!("{address}: {}; retrying", failure.brief()));
-                    if !self.sleep(route.backoff().max(retry_after.unwrap_or_default())).await {
+                    let pause = route.backoff().max(retry_after.unwrap_or_default());
+                    if self.remaining().saturating_sub(pause) < MIN_RETRY_TIME || !self.sleep(pause).await {
                         break self.error_of(&plan, &failure, &[]);
                     }
                     route.preferred = Some(address);
