@@ -12,7 +12,7 @@ use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::{Operator, tls_flags};
 use elastickv_tests::wait::TIMEOUT;
 
-use super::{run_until_successful, terminals, values, wait_for_json};
+use super::{SHORT_DEADLINE, run_until_successful, terminals, values, wait_for_json};
 
 const UNUSED_ADDRESS: &str = "127.0.0.1:1";
 
@@ -154,7 +154,8 @@ async fn rejected_commands(operator: &mut Operator) -> Result<()> {
         11,
     )?;
     operator.expect_error("EK-1208", "cluster add-learner n1 n1.example:50051", 3)?;
-    operator.expect_error("EK-1601", "cluster wait --for member=n9:voter --deadline 1s", 8)?;
+    let wait = format!("cluster wait --for member=n9:voter {SHORT_DEADLINE}");
+    operator.expect_error_concurrently("EK-1601", &wait, 8)?;
     operator.record("cluster transfer-leader n1 --detailed-exit-code", 10).map(drop)
 }
 
@@ -188,7 +189,8 @@ async fn slow_rewrite(operator: &mut Operator) -> Result<()> {
     operator.run_successfully("kv put large --value-file mebibyte")?;
     operator.run_successfully("encryption rotate-dek --purpose storage")?;
     terminals::start_and_interrupt(operator, "encryption rewrite --rate 1KiB/s").await?;
-    operator.expect_error_concurrently("EK-1604", "encryption rewrite status --watch --deadline 1s", 8)?;
+    let watch = format!("encryption rewrite status --watch {SHORT_DEADLINE}");
+    operator.expect_error_concurrently("EK-1604", &watch, 8)?;
     operator.expect_error("EK-1606", "encryption rewrite", 11)?;
     operator.record_text("encryption rewrite set-rate 2KiB/s", 0)?;
     operator.record_json("encryption rewrite set-rate 1KiB/s", 0)?;
@@ -292,7 +294,7 @@ async fn blocked_leader(operator: &mut Operator, cluster: &Cluster) -> Result<()
     let mut rotation = operator.command(&format!("{rotate} --op-id {id}"), &[]).spawn()?;
     leader.fault_points.wait_for_pause("step-due", 1, TIMEOUT).await?;
     operator.expect_error("EK-1240", rotate, 11)?;
-    operator.expect_error_concurrently("EK-1603", &format!("{rotate} --op-id {id} --deadline 1s"), 8)?;
+    operator.expect_error_concurrently("EK-1603", &format!("{rotate} --op-id {id} {SHORT_DEADLINE}"), 8)?;
     terminals::interrupt_operation(operator, &format!("{rotate} --op-id {id}")).await?;
     leader.fault_points.release("step-due")?;
     ensure!(rotation.wait()?.success(), "the rotation failed");

@@ -29,6 +29,8 @@ use elastickv_tests::workspace;
 use serde_json::Value;
 
 const YES: &str = "--yes --expect-cluster test";
+/// For commands that wait in vain. The time must suffice for their first calls, even on a busy machine.
+const SHORT_DEADLINE: &str = "--deadline 8s";
 
 #[test]
 fn every_command_and_error_has_its_transcript() -> Result<()> {

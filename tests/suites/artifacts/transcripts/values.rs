@@ -10,6 +10,8 @@ use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
 
+use super::SHORT_DEADLINE;
+
 /// The default limit of a scan.
 const SCAN_LIMIT: usize = 1000;
 /// The number of pairs that an import writes in one batch.
@@ -84,7 +86,7 @@ async fn locked_key(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     let kv = pb::Kv { key: "locked".into(), value: "1".into(), ..pb::Kv::default() };
     let errors = client.lock(start, 600_000, vec![kv]).await?;
     ensure!(errors.is_empty(), "{} keys could not be locked", errors.len());
-    operator.expect_error_concurrently("EK-1924", "kv put locked 2 --deadline 1s", 11)?;
+    operator.expect_error_concurrently("EK-1924", &format!("kv put locked 2 {SHORT_DEADLINE}"), 11)?;
     client.roll_back(start).await?;
     Ok(())
 }
