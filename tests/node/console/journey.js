@@ -15,6 +15,8 @@ const { chromium } = require("playwright-core");
 const [link, scale, screenshots] = process.argv.slice(2);
 const FAILURE_SHOWN_MS = 5000;
 const LOOKS = [["light", 1360], ...(scale === "full" ? [["dark", 390], ["dark", 1360], ["light", 390]] : [])];
+// An inspection takes seconds, so the bounded journey only opens the other pages.
+const ALWAYS_INSPECTED = ["confirmation", "full-overview"];
 const PAGES = {
   overview: "",
   encryption: "encryption",
@@ -48,6 +50,7 @@ async function open(path) {
 
 // Checks the current page in each look, and saves its screenshots.
 async function inspect(name) {
+  if (scale !== "full" && !ALWAYS_INSPECTED.includes(name)) return;
   for (const [colorScheme, width] of LOOKS) {
     await page.emulateMedia({ colorScheme });
     await page.setViewportSize({ width, height: 860 });
@@ -97,13 +100,18 @@ async function runStep(title, typedName) {
   await press("Confirm");
 }
 
-async function encryptAndReplaceKeys() {
+async function encrypt() {
   await runStep("Encrypt the cluster", "another");
   await see('you typed "another"');
   await open("encryption");
   await see("A stolen disk would reveal everything");
   await runStep("Encrypt the cluster", "test");
   await see(/^finished$/);
+  await open("encryption");
+  await see("TICKET-17", "#timeline");
+}
+
+async function replaceKeys() {
   await runStep("Replace the DEKs", "test");
   await see(/^finished$/);
   await inspect("result");
@@ -111,7 +119,6 @@ async function encryptAndReplaceKeys() {
   await see("A stolen disk would reveal no values");
   const states = await page.locator("#timeline .badge").allInnerTexts();
   assert.deepEqual(states, ["active", "active", "retired", "retired"]);
-  await see("TICKET-17", "#timeline");
 }
 
 // A server on another port of the same host knows the secret path, and still gets nothing.
@@ -193,7 +200,8 @@ async function journey(context) {
   if (scale === "full") await inspectAllPages("empty");
 
   await ask("start the load");
-  await encryptAndReplaceKeys();
+  await encrypt();
+  if (scale === "full") await replaceKeys();
   await ask("check the writes");
   await attackFromAnotherPort(context);
   await showHostileValues();
@@ -209,7 +217,7 @@ async function journey(context) {
   await open("ranges");
   await see("flash-sale", "#heat");
   await ask("find the hot key");
-  await see(/of 1000\d ranges/, "#list");
+  await see(scale === "full" ? /of 1000\d ranges/ : /of 100\d ranges/, "#list");
   await inspectAllPages("full");
   await ask("stop the load");
   if (scale === "full") await compareTimes();

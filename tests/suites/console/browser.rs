@@ -1,8 +1,8 @@
 //! An operator uses the console in Chromium. `tests/node/console/journey.js` describes the journey.
 //!
-//! The script prints `do: TASK` if it needs a change of the cluster, and waits for a line on its input. It saves a
-//! screenshot of every page in `target/console-screenshots`. With `ELASTICKV_SCALE=full`, it takes them in all four
-//! combinations of color and width, and compares the time of each page with that of its command.
+//! The script prints `do: TASK` if it needs a change of the cluster, and waits for a line on its input. It saves
+//! screenshots in `target/console-screenshots`. With `ELASTICKV_SCALE=full`, it also replaces the keys, inspects every
+//! page in all four combinations of color and width, and compares the time of each page with that of its command.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -22,7 +22,6 @@ use tokio::task::JoinSet;
 
 use super::{Console, config, fill};
 
-const RANGES: usize = 10_000;
 const HOT_KEY: &str = "flash-sale";
 const READ_PAUSE: Duration = Duration::from_millis(50);
 
@@ -72,7 +71,7 @@ async fn an_operator_encrypts_and_watches_a_cluster_in_a_browser() -> Result<()>
                 ensure!(report["data"]["keys"][0]["key"]["text"] == HOT_KEY, "{report}");
             }
             "split" => {
-                let keys = Vec::from_iter((0..RANGES).map(|number| format!("user/{number:05}")));
+                let keys = Vec::from_iter((0..range_count()).map(|number| format!("user/{number:05}")));
                 for part in keys.chunks(1000) {
                     cluster.ranges().split(part).await?;
                 }
@@ -99,6 +98,10 @@ async fn an_operator_encrypts_and_watches_a_cluster_in_a_browser() -> Result<()>
     Ok(())
 }
 
+fn range_count() -> usize {
+    scale::pick(1_000, 10_000)
+}
+
 /// One Redis key gets most of the reads. The others go to many ranges.
 async fn plant(cluster: &Cluster, readers: &mut JoinSet<Result<()>>) -> Result<()> {
     let (mut redis, client) = (cluster.nodes()[0].redis().await?, cluster.nodes()[1].client());
@@ -109,7 +112,7 @@ async fn plant(cluster: &Cluster, readers: &mut JoinSet<Result<()>>) -> Result<(
             ticks.tick().await;
             redis.pipeline(&[["GET", HOT_KEY]; 40]).await?;
             for _ in 0..10 {
-                let number = rand::random_range(0.0..1.0_f64).powi(4) * RANGES as f64;
+                let number = rand::random_range(0.0..1.0_f64).powi(4) * range_count() as f64;
                 client.get(format!("user/{:05}", number as usize).into(), Consistency::Linearizable).await?;
             }
         }
