@@ -72,6 +72,7 @@ fn new_seeds_find_no_problem() -> Result<()> {
 }
 
 #[test]
+#[ignore = "release: slow"]
 fn a_seed_repeats_its_trace_with_and_without_logs() -> Result<()> {
     let trace = |arguments: &[&str]| {
         let text = simulate(arguments)?.text;
@@ -92,6 +93,7 @@ fn a_parallel_commit_is_faster_over_slow_links() -> Result<()> {
 }
 
 #[test]
+#[ignore = "release: slow control"]
 fn control_with_a_long_ceiling_values_expire_early() -> Result<()> {
     control("short-ceiling", "crash,leadership-transfer", &["early expiry"])
 }

@@ -65,7 +65,7 @@ async fn control_a_backup_that_ignores_prepared_transactions_has_half_of_one() -
 
 /// A move copies a range in rounds. A restore between two rounds writes below the timestamp of the second one.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn a_move_loses_no_restored_values() -> Result<()> {
     let cluster = ClusterConfig::for_ranges("moving-restores").encrypted().start().await?;
     cluster.encrypt().await?;

@@ -41,7 +41,7 @@ async fn wait_until_restoring(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn backups_and_restores_survive_the_loss_of_their_command_and_of_the_leader() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start_with_data_group(ClusterConfig::for_ranges("interrupted-backup")).await?;

@@ -119,7 +119,7 @@ fn lock_data_dir(files: &SharedFiles, dir: &Path) -> Result<DataDir> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn an_interrupted_resync_succeeds_when_it_is_repeated() -> Result<()> {
     let (cluster, index) = encrypted_cluster("killed-resync").await?;
     let node = cluster.node(index);

@@ -318,7 +318,7 @@ async fn all_replicas_are_lost_and_their_ranges_come_from_the_backup() -> Result
 
 /// The catalog names a group whose only survivor has never received the range.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn a_range_that_the_survivor_lacks_is_reported_as_lost_entirely() -> Result<()> {
     let (cluster, _slot) =
         start(ClusterConfig::for_ranges("lagging-target"), 6, &[ALL_THREE, LEARNERS]).await?;

@@ -140,7 +140,7 @@ async fn is_collected(cluster: &Cluster, at: u64) -> Result<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn garbage_collection_waits_for_a_target_that_is_down_only_up_to_a_limit() -> Result<()> {
     let cluster = start_with_data_group(one_node("target-down").setting("gc-retention", "1s")).await?;
     let (mount, aside) = (cluster.scratch().join("mount"), cluster.scratch().join("aside"));

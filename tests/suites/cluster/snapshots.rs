@@ -13,7 +13,7 @@ const CONCURRENT_REQUESTS: usize = 6;
 const DATA_MIB: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn concurrent_snapshots_leave_no_gap_between_snapshot_and_log() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::new("snapshots").nodes(1).setting("snapshot-entries", 0).start().await?;

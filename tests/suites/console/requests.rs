@@ -104,7 +104,7 @@ impl Visitor {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn the_console_answers_only_its_operator_and_shows_values_only_on_request() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("console").start().await?;

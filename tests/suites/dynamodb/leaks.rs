@@ -17,7 +17,7 @@ use crate::dynamodb::common::steady_config;
 use crate::ranges::back_up_with_small_ranges;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn only_sort_keys_stay_readable_after_encryption_is_enabled() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = steady_config("dynamodb-leaks").encrypted().start().await?;

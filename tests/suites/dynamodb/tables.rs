@@ -22,7 +22,7 @@ const SECONDS_PER_YEAR: i64 = 365 * 24 * 3600;
 type Items = BTreeMap<String, Json>;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn background_work_survives_the_leader_and_leaves_nothing_behind() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = steady_config("dynamodb-tables").start().await?;

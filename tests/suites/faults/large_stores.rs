@@ -77,7 +77,7 @@ async fn start(label: &str) -> Result<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn value_files_are_encrypted_erased_and_backed_up() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start("value-files").await?;
@@ -107,7 +107,7 @@ async fn value_files_are_encrypted_erased_and_backed_up() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn a_member_catches_up_and_a_damaged_store_is_repaired_from_another() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start("repair").await?;

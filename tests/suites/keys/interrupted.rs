@@ -25,7 +25,7 @@ async fn rotate(cluster: &Cluster, request: &RotateDekRequest) -> Result<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn a_rotation_with_a_killed_leader_creates_one_key() -> Result<()> {
     let cluster = ClusterConfig::new("killed-rotation").encrypted().start().await?;
     encrypt(&cluster).await?;

@@ -260,7 +260,7 @@ async fn wait_until_waiting_for_key(cluster: &Cluster, index: NodeIndex) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::on_tmpfs("away-start").encrypted().start().await?;

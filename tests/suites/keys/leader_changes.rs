@@ -54,7 +54,7 @@ const CANARIES: usize = 24;
 const PLAINTEXT_ENTRIES: usize = 5;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn cutovers_and_rotations_survive_a_leader_change_at_every_point() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let seed = nemesis::seed();

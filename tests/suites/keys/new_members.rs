@@ -169,7 +169,7 @@ async fn check_new_members(
 /// When a node joins, the leader may offer the whole log or an old snapshot. In both cases, the new node requests a new
 /// snapshot instead. In the control run, this rule is disabled, and the node accepts the leader's offer.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<()> {
     let mut cluster = ClusterConfig::on_tmpfs("first-snapshot").encrypted().start().await?;
     let clear = WrittenValues::new(&cluster, "clear").await?;

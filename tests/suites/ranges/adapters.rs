@@ -14,7 +14,7 @@ use serde_json::json;
 const CLIENTS_PER_NODE: usize = 10;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn delayed_commits_lose_nothing_and_requests_fail_while_a_data_group_is_down() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::on_tmpfs("adapters")

@@ -122,7 +122,7 @@ impl HostedGroup {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn replicas_leave_return_and_are_replaced_if_their_directory_is_lost() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut group = HostedGroup::start().await?;

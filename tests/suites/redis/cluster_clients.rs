@@ -15,7 +15,7 @@ use crate::redis::frameworks::Framework;
 const KEYS: usize = 200;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn each_node_serves_and_lists_the_slots_that_it_leads() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (cluster, addresses) = start("redis-slots").await?;

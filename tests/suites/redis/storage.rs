@@ -21,7 +21,7 @@ use crate::redis::reserved_keys;
 const LARGE: usize = 200;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn collections_are_encrypted_and_leave_nothing_behind() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = steady_config("redis-storage").encrypted().start().await?;

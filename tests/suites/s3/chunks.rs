@@ -87,7 +87,7 @@ async fn stalled_upload(cluster: &Cluster) -> Result<Response> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn slow_transfers_keep_their_chunks_and_failed_ones_leave_none() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start("s3-chunks", "").await?;

@@ -12,7 +12,7 @@ use super::{ENABLE_VERSIONING, config, divide_buckets, random_bytes, upload_part
 use crate::dynamodb::leaks::stop_all;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn nothing_stays_readable_after_encryption_is_enabled() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("s3-leaks").encrypted().start().await?;

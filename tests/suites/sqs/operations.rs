@@ -11,7 +11,7 @@ use super::{config, divide_queues};
 const YES: &str = "--yes --expect-cluster test";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn operators_inspect_redrive_purge_and_restore_queues() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("sqs-operations").encrypted().start().await?;

@@ -130,7 +130,7 @@ impl Trial {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn a_new_cluster_gets_users_nodes_and_new_certificates() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut trial = Trial::new("setup")?;

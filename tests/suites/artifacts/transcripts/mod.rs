@@ -51,7 +51,7 @@ fn every_exit_status_occurs_in_a_transcript() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn all_commands_match_their_transcripts() -> Result<()> {
     let config = ClusterConfig::new("transcripts")
         .nodes(3)

@@ -15,7 +15,7 @@ const FIRST: NodeIndex = NodeIndex(0);
 const THIRD: NodeIndex = NodeIndex(2);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn range_commands_and_errors_match_their_transcripts() -> Result<()> {
     // The output contains the leader's name. A long timeout prevents unwanted elections on a busy machine.
     let config =

@@ -20,7 +20,7 @@ use crate::cluster::common::{put, rejected, tls_client, wait_for_log};
 use crate::cluster::diagnostics::reports::unpack;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn callers_need_valid_credentials_and_the_right_role() -> Result<()> {
     let cluster = ClusterConfig::new("credentials").with_tls().encrypted().start().await?;
     tokio::try_join!(check_certificates(&cluster), check_slow_handshake(&cluster))?;

@@ -11,7 +11,7 @@ use anyhow::Result;
 use elastickv_tests::cluster::ClusterConfig;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn diagnostic_commands_work_during_failures() -> Result<()> {
     // With this setting, every request counts as slow.
     let cluster =

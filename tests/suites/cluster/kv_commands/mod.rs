@@ -219,7 +219,7 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
 
 /// The output of an export is read slowly, and the exported keys are overwritten meanwhile.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn the_timestamp_of_a_slow_export_remains_readable() -> Result<()> {
     const PAGES: usize = 20;
     const PAIRS: usize = PAGES * EXPORT_PAGE;

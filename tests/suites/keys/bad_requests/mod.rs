@@ -30,7 +30,7 @@ use checks::{check_progress, check_rejected, key_count};
 const CONCURRENCY: usize = 50;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn invalid_requests_are_rejected_without_side_effects() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::on_tmpfs("bad-requests").encrypted().with_fault_points().start().await?;

@@ -103,7 +103,7 @@ async fn write_and_snapshot(cluster: &Cluster, index: NodeIndex, key: &str) -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn a_node_with_a_partly_restored_directory_serves_correct_data_or_refuses_to_start() -> Result<()> {
     let cluster = encrypted_cluster("parts").await?;
     let index = any_follower(&cluster).await?;

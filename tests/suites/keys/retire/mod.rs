@@ -219,7 +219,7 @@ fn pair(number: usize) -> (Bytes, Bytes) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn a_key_can_be_retired_only_when_nothing_needs_it() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut test = RetirementTest::start_encrypted(ClusterConfig::on_tmpfs("retire")).await?;

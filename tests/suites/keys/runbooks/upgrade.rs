@@ -20,7 +20,7 @@ const REFUSED: &str = "ClusterVersionUnsupported";
 const THIRD: NodeIndex = NodeIndex(2);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn an_upgrade_can_be_rolled_back_until_it_is_finalized() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut cluster = ClusterConfig::on_tmpfs("upgrade").encrypted().start().await?;

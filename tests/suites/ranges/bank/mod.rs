@@ -23,7 +23,7 @@ const RANGES: usize = ACCOUNTS / ACCOUNTS_PER_RANGE;
 const DESTINATIONS: [[&str; 3]; 3] = [["n1", "n2", "n4"], ["n2", "n3", "n4"], ["n1", "n3", "n4"]];
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn the_total_is_constant_at_every_timestamp() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::for_ranges("bank").encrypted().start_with_learners(4).await?;

@@ -80,7 +80,7 @@ fn config(label: &str) -> ClusterConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn a_team_cannot_reach_the_data_of_another_team() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = config("teams").encrypted().start().await?;
