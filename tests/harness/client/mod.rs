@@ -37,6 +37,8 @@ pub use ranges::RangeAdmin;
 
 /// This deadline is longer than the request timeout of any test server, so the server always responds first.
 const DEADLINE: Duration = Duration::from_secs(20);
+/// A digest reads all rows of a group, so the server gives it no time limit.
+const DIGEST_DEADLINE: Duration = Duration::from_secs(300);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// The id of the control group, which every cluster has.
@@ -185,7 +187,8 @@ impl Client {
     }
 
     pub async fn group_digest(&self, request: v1::DigestRequest) -> CallResult<v1::DigestResponse> {
-        self.call(self.cluster().digest(self.request(request)).boxed()).await
+        let client = self.with_deadline(DIGEST_DEADLINE);
+        client.call(client.cluster().digest(client.request(request)).boxed()).await
     }
 
     pub async fn snapshot(&self, purge: bool) -> CallResult<v1::SnapshotResponse> {
