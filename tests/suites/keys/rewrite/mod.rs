@@ -83,8 +83,9 @@ async fn a_rewrite_during_failures_keeps_all_data_and_erases_old_bytes() -> Resu
     let after = test.cluster.check_digests_at(before.ts).await?;
     let is_same = (&before.digest, before.keys, before.ts) == (&after.digest, after.keys, after.ts);
     ensure!(is_same, "the data at {} has changed", before.ts);
-    drop(hold);
+    // The scan of all rows can take longer than the retention, so it needs the hold too.
     test.verify().await?;
+    drop(hold);
     let newest = test.active_key().await?;
     let row_counts = RowCounts::all(&test.cluster).await?;
     ensure!(row_counts.len() == test.cluster.nodes().len(), "{} members counted", row_counts.len());
