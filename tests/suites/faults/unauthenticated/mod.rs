@@ -71,12 +71,12 @@ async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
     let (memory, log) = (node.process.resident_bytes()?, node.process.log().len());
     println!("before the attacks: {} MiB, p99 {:.1?}", memory / MIB, p99(&before));
     println!("memory is locked: {}", node.process.log().contains("memory=locked"));
-    let limit = memory + MAX_MEMORY_GROWTH;
+    let usual_memory = || twin.nodes()[0].process.resident_bytes();
     let mut p99_under_attack = Duration::ZERO;
     for (pause, duration) in [(ROUND_TRIP, ATTACK_SECONDS), (Duration::ZERO, FLOOD_SECONDS)] {
-        let (peak, p99) = run_attacks(cluster, pause, seconds(duration), limit).await?;
-        println!("pauses of {pause:?}: up to {} MiB, p99 {p99:.1?}", peak / MIB);
-        ensure!(peak < limit, "memory grew by {} MiB", (peak - memory) / MIB);
+        let (growth, p99) = run_attacks(cluster, pause, seconds(duration), usual_memory).await?;
+        println!("pauses of {pause:?}: up to {} MiB more than the twin, p99 {p99:.1?}", growth / MIB);
+        ensure!(growth < MAX_MEMORY_GROWTH, "the attacks took too much memory");
         if pause == ROUND_TRIP {
             p99_under_attack = p99;
         }
@@ -108,10 +108,10 @@ async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
 async fn control_without_limits_unauthenticated_callers_exhaust_memory() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     let cluster = config().setting("testing-without", "request-limits").start().await?;
-    let limit = cluster.nodes()[0].process.resident_bytes()? + MAX_MEMORY_GROWTH;
-    let (peak, p99) = run_attacks(&cluster, ROUND_TRIP, CONTROL_TIMEOUT, limit).await?;
-    println!("without the limits: {} MiB, p99 {p99:.1?}", peak / MIB);
-    ensure!(peak >= limit, "memory stayed {} MiB below the limit", (limit - peak) / MIB);
+    let before = cluster.nodes()[0].process.resident_bytes()?;
+    let (growth, p99) = run_attacks(&cluster, ROUND_TRIP, CONTROL_TIMEOUT, || Ok(before)).await?;
+    println!("without the limits: {} MiB more, p99 {p99:.1?}", growth / MIB);
+    ensure!(growth >= MAX_MEMORY_GROWTH, "memory stayed below the limit");
     cluster.finish().await
 }
 
@@ -124,13 +124,13 @@ fn seconds((short, full): (u64, u64)) -> Duration {
     Duration::from_secs(scale::pick(short, full))
 }
 
-/// Runs all attacks for `duration`, or until the node's memory reaches the limit. Returns its peak memory, and the
-/// p99 latency of a regular client.
+/// Runs all attacks for `duration`, or until the node's memory reaches the limit. Returns its largest growth beyond
+/// the peak of `usual_memory`, and the p99 latency of a regular client.
 async fn run_attacks(
     cluster: &Cluster,
     pause: Duration,
     duration: Duration,
-    memory_limit: u64,
+    usual_memory: impl Fn() -> Result<u64>,
 ) -> Result<(u64, Duration)> {
     let node = &cluster.nodes()[0];
     let config = cluster.authority().ok().map(|authority| authority.http_client_config(None)).transpose()?;
@@ -138,22 +138,23 @@ async fn run_attacks(
     let running = Arc::new(AtomicBool::new(true));
     let attackers = start_attackers(&target, pause, &running);
     let watch = async {
-        let (started_at, mut peak) = (Instant::now(), 0);
-        while started_at.elapsed() < duration && peak < memory_limit {
+        let (started_at, mut usual, mut growth) = (Instant::now(), 0, 0);
+        while started_at.elapsed() < duration && growth < MAX_MEMORY_GROWTH {
             tokio::time::sleep(SAMPLING_INTERVAL).await;
-            peak = peak.max(node.process.resident_bytes()?);
+            usual = usual.max(usual_memory()?);
+            growth = growth.max(node.process.resident_bytes()?.saturating_sub(usual));
         }
-        anyhow::Ok(peak)
+        anyhow::Ok(growth)
     };
-    let mut peak = Ok(0);
-    let latencies = latencies_during(&node.client(), async { peak = watch.await }).await;
+    let mut growth = Ok(0);
+    let latencies = latencies_during(&node.client(), async { growth = watch.await }).await;
     running.store(false, Ordering::Relaxed);
     for AttackCounts { attack, runs, terminated } in attackers.await?? {
         ensure!(runs > 0, "{attack:?} never ran");
         println!("  {attack:?}: ran {runs} times, {terminated} of them terminated by the node");
     }
     wait::until("the node to serve unauthenticated callers again", TIMEOUT, || target.check_health()).await?;
-    Ok((peak?, p99(&latencies?)))
+    Ok((growth?, p99(&latencies?)))
 }
 
 /// Real attackers use the CPUs of another machine. To simulate this, the attackers get their own thread, which runs
