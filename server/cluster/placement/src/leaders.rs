@@ -1,5 +1,6 @@
 //! Spreads the leaders of the groups over the nodes.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use elastickv_types::{FullNodeId, GroupId};
@@ -36,7 +37,15 @@ impl Projection<'_> {
         let mut counts = self.leader_counts();
         // Each group that is still to be filled will add a leader somewhere.
         let may_balance = !self.settings.repair_only && !self.has_ranges(GroupId::CONTROL);
-        for (&id, group) in &self.cluster.groups {
+        // The largest differences come first. Otherwise, a node could give away a group that it must soon take back.
+        let mut groups = Vec::from_iter(&self.cluster.groups);
+        groups.sort_by_cached_key(|(id, group)| {
+            let count = |node: Option<FullNodeId>| {
+                node.and_then(|node| counts.get(&node).copied()).unwrap_or_default()
+            };
+            Reverse(count(group.leader).saturating_sub(count(self.best_leader(**id, &counts))))
+        });
+        for (&id, group) in groups {
             let (Some(from), Some(to)) = (group.leader, self.best_leader(id, &counts)) else { continue };
             let count = |node| counts.get(&node).copied().unwrap_or_default();
             // A difference of one is even. A transfer would only swap the roles of the two nodes.
