@@ -51,9 +51,9 @@ struct Outage {
 #[ignore = "release: needs key management services"]
 async fn startups_and_operations_survive_each_kind_of_failure_at_each_kms_call() -> Result<()> {
     let services = scale::pick(&[Aws, Pkcs11][..], &KmsService::ALL);
-    let servers = KmsServers::start(services).await?;
     // One Python process serves all clusters. Beside another heavy test, even its calls without faults time out.
     let _slots = test_slots::acquire_all().await?;
+    let servers = KmsServers::start(services).await?;
     let all_outages = async {
         let outages = stream::iter(list_outages(&servers, services).await?).map(Ok);
         // The cases spend most of their time waiting, so many cases can run at the same time.
