@@ -34,8 +34,9 @@ const ROUND_TRIP: Duration = Duration::from_millis(10);
 /// Time limit of the control run. The run ends earlier if the node exceeds the memory limit.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
 const MIB: u64 = 1 << 20;
-/// A call takes more memory in a debug build.
-const MAX_MEMORY_GROWTH: u64 = if cfg!(debug_assertions) { 130 * MIB } else { 100 * MIB };
+const MAX_GROWTH_WITH_TLS: u64 = 100 * MIB;
+/// Without TLS, the node admits the calls of [`Attack::RefusedCalls`]. Two overlapping runs of it send 31 MiB.
+const MAX_MEMORY_GROWTH: u64 = 130 * MIB;
 /// The memtables of two nodes can differ by 32 MiB, and the allocator keeps some freed memory for later use.
 const MAX_MEMORY_KEPT: u64 = 41 * MIB;
 const MAX_SLOWDOWN: f64 = 2.0;
@@ -47,18 +48,25 @@ const CLIENT_PAUSE: Duration = Duration::from_millis(5);
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: measures time"]
 async fn unauthenticated_callers_cannot_exhaust_memory_or_fill_the_log() -> Result<()> {
+    attack_beside_a_twin(config().with_tls()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: measures time"]
+async fn the_limits_also_hold_without_tls() -> Result<()> {
+    attack_beside_a_twin(config()).await
+}
+
+async fn attack_beside_a_twin(config: ClusterConfig) -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
-    for (label, config) in [("with TLS", config().with_tls()), ("without TLS", config())] {
-        println!("{label}:");
-        let (attacked, twin) = (config.clone().start().await?, config.start().await?);
-        let twin_client = twin.nodes()[0].client();
-        let mut result = Ok(());
-        latencies_during(&twin_client, async { result = check_attacks(&attacked, &twin).await }).await?;
-        result?;
-        attacked.finish().await?;
-        twin.finish().await?;
-    }
-    Ok(())
+    let attacked = config.clone().start().await?;
+    let twin = config.start().await?;
+    let twin_client = twin.nodes()[0].client();
+    let mut result = Ok(());
+    latencies_during(&twin_client, async { result = check_attacks(&attacked, &twin).await }).await?;
+    result?;
+    attacked.finish().await?;
+    twin.finish().await
 }
 
 /// The regular client also increases the node's memory usage. To measure this increase, a second cluster (`twin`) gets
@@ -76,7 +84,8 @@ async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
     for (pause, duration) in [(ROUND_TRIP, ATTACK_SECONDS), (Duration::ZERO, FLOOD_SECONDS)] {
         let (growth, p99) = run_attacks(cluster, pause, seconds(duration), usual_memory).await?;
         println!("pauses of {pause:?}: up to {} MiB more than the twin, p99 {p99:.1?}", growth / MIB);
-        ensure!(growth < MAX_MEMORY_GROWTH, "the attacks took too much memory");
+        let limit = if cluster.authority().is_ok() { MAX_GROWTH_WITH_TLS } else { MAX_MEMORY_GROWTH };
+        ensure!(growth < limit, "the attacks took too much memory");
         if pause == ROUND_TRIP {
             p99_under_attack = p99;
         }
