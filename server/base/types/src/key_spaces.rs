@@ -52,6 +52,24 @@ pub fn partition_of(key: &[u8]) -> &[u8] {
     space.and_then(|(prefix, name_bytes)| key.get(..prefix.len() + name_bytes)).unwrap_or(key)
 }
 
+/// The common prefix of the rows that a restore selects together: a dataset, a queue, a bucket, a Redis database, or
+/// one kind of definitions. `None` for the keys of gRPC clients.
+pub fn container_of(key: &[u8]) -> Option<&[u8]> {
+    let space = key.get(..=RESERVED_PREFIX.len()).filter(|space| space.starts_with(RESERVED_PREFIX))?;
+    let name_bytes = match space {
+        S3_CHUNKS => 9,
+        DYNAMODB_DATASETS | S3_SHARDS | SQS_SHARDS => 8,
+        DYNAMODB_DEFINITIONS | S3_DIRECTORY | SQS_DIRECTORY | REDIS_KEYS => 1,
+        _ => 0,
+    };
+    Some(key.get(..space.len() + name_bytes).unwrap_or(key))
+}
+
+/// The partition with the definitions of tables, queues or buckets, if it contains the key.
+pub fn directory_of(key: &[u8]) -> Option<&'static [u8]> {
+    [DYNAMODB_DEFINITIONS, S3_DIRECTORY, SQS_DIRECTORY].into_iter().find(|prefix| key.starts_with(prefix))
+}
+
 /// The byte after the prefix of the partition. It tells the kind of the row.
 pub fn tag_of(key: &[u8]) -> Option<u8> {
     key.get(partition_of(key).len()).copied()

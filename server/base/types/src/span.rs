@@ -96,7 +96,18 @@ impl FromIterator<Span> for SpanSet {
     }
 }
 
+impl From<Span> for SpanSet {
+    fn from(span: Span) -> Self {
+        Self::from_iter([span])
+    }
+}
+
 impl SpanSet {
+    /// The keys that are in either set.
+    pub fn union(&self, other: &Self) -> Self {
+        self.iter().chain(other.iter()).cloned().collect()
+    }
+
     /// The keys that are in both sets.
     pub fn intersection(&self, other: &Self) -> Self {
         let common = other.iter().flat_map(|wanted| {
