@@ -28,6 +28,7 @@ mod kv;
 mod names;
 mod node;
 mod privilege;
+pub mod restore;
 mod store;
 mod users;
 
