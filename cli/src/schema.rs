@@ -112,6 +112,7 @@ kinds! {
     certs::reports::RenewReport,
     backup::reports::RestoreReport,
     backup::reports::RestoreCancelReport,
+    backup::reports::BackupDeleteReport,
     encryption::reports::SimulationReport,
     encryption::reports::JobReport,
     tools::reports::SchemaReport,

@@ -27,11 +27,14 @@ fn backup(id: &str, [from, until]: [u64; 2], kek: &str) -> v1::KnownBackup {
         from: hours_ago(from),
         until: hours_ago(until),
         increments: (from - until) * 240,
-        full_bytes: 3 << 30,
-        increment_bytes: (from - until) << 24,
+        full_bytes: Some(3 << 30),
+        increment_bytes: Some((from - until) << 24),
         kek: Some(v1::Kek { provider: "file".into(), key: "/etc/elastickv/kek".into(), version: kek.into() }),
         expires_ms: 0,
         managed: true,
+        verified_ms: NOW - 2 * HOUR_MS,
+        verified_until: hours_ago(until.max(2)),
+        ..Default::default()
     }
 }
 
@@ -49,12 +52,13 @@ pub fn backups() -> BackupsReport {
         full_every_ms: 24 * HOUR_MS,
         keep_ms: 168 * HOUR_MS,
         max_hold_ms: 4 * HOUR_MS,
+        verify_rate: 16 << 20,
     };
     let known = v1::KnownBackups {
         schedule: Some(schedule),
         backups: vec![
             v1::KnownBackup { expires_ms: NOW + 144 * HOUR_MS, ..older },
-            v1::KnownBackup { target: "/backup/prod".to_owned(), managed: false, ..by_hand },
+            v1::KnownBackup { target: "/backup/prod".to_owned(), managed: false, verified_ms: 0, ..by_hand },
             newest(),
         ],
         age_ms: HOUR_MS,
@@ -71,7 +75,15 @@ fn restored(what: &str) -> RestoreReport {
         commit_ts: hours_ago(0),
         bytes: 3 << 30,
         groups: 4,
-        users: false,
+        changes: Some(v1::KeyChanges {
+            added: 120,
+            changed: 7,
+            deleted: 3,
+            unchanged: 41_078,
+            kept_private: 0,
+            rows: 260,
+        }),
+        effects: Vec::new(),
     };
     RestoreReport::of(TARGET, what, &restored)
 }
@@ -86,7 +98,8 @@ fn backups_and_restores() {
         rows: Decimal(41_205),
     };
     check_report("backup-verify", VerifyReport { backups: vec![verified] });
-    check_report("backup-restore", restored("table orders"));
+    let effects = vec!["table orders: the setting TimeToLive is removed".to_owned()];
+    check_report("backup-restore", RestoreReport { effects, ..restored("table orders") });
     let drill = DrillReport {
         restore: restored("all data"),
         values: Decimal(41_205),
@@ -113,13 +126,23 @@ fn recoveries() {
                 end: "user/".into(),
                 group_id: 2,
                 complete_up_to: Some(hours_ago(0)),
+                newest: hours_ago(0),
+                data: Vec::new(),
             },
-            Range { start: "user/".into(), end: "".into(), group_id: 3, complete_up_to: None },
+            Range {
+                start: "user/".into(),
+                end: "".into(),
+                group_id: 3,
+                data: vec!["table orders".into(), "the users".into()],
+                ..Default::default()
+            },
         ],
         transactions: vec![Transaction { id: 7, prepared_at: hours_ago(0), keys: vec!["cart/17".into()] }],
+        newest_backup: Some(newest()),
+        ..Default::default()
     };
     let planned = RecoverReport::planned(&samples::healthy(), &request, &response);
     check_report("recover-dry-run", planned.clone());
-    let restored = Some(restored("the ranges without a replica"));
+    let restored = Some(restored("the damaged ranges"));
     check_report("recover", RecoverReport { recovered: true, restored, ..planned });
 }

@@ -59,6 +59,18 @@ groups:
         annotations:
           summary: "backups have failed for so long that garbage collection no longer waits for them"
           action: "See the cause: elastickv-admin backup list"
+      - alert: ElastickvBackupDamaged
+        expr: min by (job) (elastickv_backups_damaged) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "a backup has missing or damaged objects"
+          action: "See which: elastickv-admin backup list"
+      - alert: ElastickvBackupUnverified
+        expr: min by (job) (elastickv_backup_unverified_seconds) > 3 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "a backup has not been verified for {{ $value | humanizeDuration }}"
+          action: "See which: elastickv-admin backup list"
       - alert: ElastickvWorkerFailing
         expr: elastickv_failing_workers > 0
         for: 5m

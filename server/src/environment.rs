@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use elastickv_engine::{EngineError, LsmEngine, LsmOptions, SharedEngine};
+use elastickv_repository::{BackupError, Location, Repository};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::files::{SharedFiles, SystemFiles};
 use elastickv_sys::random::SharedRandom;
@@ -28,12 +29,17 @@ pub trait Machine: Debug + Send + Sync {
     fn connect(&self, address: &PeerAddress, dialer: Option<NodeDialer>) -> Result<Channel, String>;
     fn open_store(&self, dir: &Path, options: LsmOptions) -> Result<SharedEngine, EngineError>;
     fn is_store_in_use(&self, dir: &Path) -> io::Result<bool>;
+    fn open_backups(&self, location: &Location) -> Result<Repository, BackupError>;
 }
 
 #[derive(Debug)]
 pub struct RealMachine;
 
 impl Machine for RealMachine {
+    fn open_backups(&self, location: &Location) -> Result<Repository, BackupError> {
+        Repository::open(location)
+    }
+
     fn connect(&self, address: &PeerAddress, dialer: Option<NodeDialer>) -> Result<Channel, String> {
         net::channel(address, dialer)
     }

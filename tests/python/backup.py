@@ -3,6 +3,7 @@
     backup.py DIR KEK-FILE    print {key: newest value} of the newest backup in DIR as JSON, both in hex
 """
 
+import contextlib
 import hashlib
 import io
 import json
@@ -21,17 +22,18 @@ def document(path):
     return json.loads(line), bytes.fromhex(checksum.decode())
 
 
-def unwrap(header, kek):
-    wrapped = bytes.fromhex(header["key"]["wrapped"])
+def unwrap(backup, header, kek):
     aad = wrap_aad(bytes.fromhex(header["cluster_id"].replace("-", "")), header["key"]["id"], "storage")
-    try:
-        return AESGCM(kek).decrypt(wrapped[:12], wrapped[12:], aad)
-    except InvalidTag:
-        raise SystemExit(f"cannot unwrap the key: it was wrapped by another KEK, {header['key']['kek']}")
+    keys = [document(path)[0] for path in backup.glob("keys/*.json")]
+    for key in keys:
+        wrapped = bytes.fromhex(key["wrapped"])
+        with contextlib.suppress(InvalidTag):
+            return AESGCM(kek).decrypt(wrapped[:12], wrapped[12:], aad)
+    raise SystemExit(f"cannot unwrap the key: it was wrapped by another KEK, {[key['kek'] for key in keys]}")
 
 
 def unpack(stream):
-    """Read one MessagePack value. Rows need only nil, unsigned integers, byte strings and arrays."""
+    """Read one MessagePack value. Backups need only nil, unsigned integers, byte strings and arrays."""
 
     def number(size):
         return int.from_bytes(stream.read(size), "big")
@@ -51,32 +53,41 @@ def unpack(stream):
     return None
 
 
-def rows(content):
-    for key, _commit_ts, _expire_at, value in unpack(io.BytesIO(content)):
-        yield key, value
+def manifests(backup):
+    """The names of the manifests, from the newest to the oldest."""
+    summary = document(max(backup.glob("summaries/*.json")))[0]["summary"]
+    previous = dict(path.name.rsplit("-", 1) for path in backup.glob("manifests/*-*"))
+    token = f"{summary['token']:016x}"
+    for number in reversed(range(summary["manifests"])):
+        name = f"{number:08}-{token}"
+        token = previous[name]
+        yield f"manifests/{name}-{token}"
 
 
 def main(directory, kek_file):
     backup = max(Path(directory).iterdir())
     header, header_checksum = document(backup / "header.json")
-    key = unwrap(header, Path(kek_file).read_bytes())
+    key = unwrap(backup, header, Path(kek_file).read_bytes())
 
-    def read(name):
-        stored = (backup / name).read_bytes()
+    def decrypt(name, stored):
         cipher = AESGCM(derive(key, b"elastickv backup" + stored[1:33]))
         try:
             body = cipher.decrypt(bytes(12), stored[33:], header_checksum + stored[:33] + name.encode())
         except InvalidTag:
             raise SystemExit(f"{name} was modified")
-        return snappy_expand(body) if stored[0] == 1 else body
+        return unpack(io.BytesIO(snappy_expand(body) if stored[0] == 1 else body))
 
-    values = {}
-    # The first version of a key in this order is its newest one.
-    for number in reversed(range(document(backup / "summary.json")[0]["summary"]["manifests"])):
-        for entry in json.loads(read(f"manifests/{number:08}"))["objects"]:
-            for row_key, value in rows(read("data/" + entry["name"])) if entry["name"] else ():
-                values.setdefault(row_key, value)
-    json.dump({key.hex(): value.hex() for key, value in values.items() if value is not None}, sys.stdout)
+    newest = {}
+    for name in manifests(backup):
+        _after, _up_to, objects, *_ = decrypt(name, (backup / name).read_bytes())
+        for object_name, blocks, *_ in objects:
+            path = f"data/{object_name.hex()}"
+            stored = io.BytesIO((backup / path).read_bytes())
+            for size, *_ in blocks:
+                for row_key, commit_ts, _expire_at, value in decrypt(f"{path}@{stored.tell()}", stored.read(size)):
+                    if row_key not in newest or newest[row_key][0] < commit_ts:
+                        newest[row_key] = (commit_ts, value)
+    json.dump({key.hex(): value.hex() for key, (_, value) in newest.items() if value is not None}, sys.stdout)
 
 
 if __name__ == "__main__":

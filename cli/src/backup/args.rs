@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueHint};
@@ -39,6 +40,9 @@ The cluster writes a full copy, and then an increment with all changes at each
 interval. You can restore any time between the oldest full copy and the newest
 increment. The command fails if a node cannot use the target.
 
+The cluster also reads its backups back. It deletes an expired backup only after
+it has verified a newer one. A change that deletes backups earlier asks first.
+
 Examples:
   elastickv-admin backup schedule s3://backups/prod
   elastickv-admin backup schedule 's3://backups/prod?endpoint=https://s3.example.com'
@@ -68,23 +72,37 @@ Examples:
   elastickv-admin backup list -o json | jq .data.windows")]
     List(ListArgs),
 
-    /// Restore all data, a prefix, Redis databases or a table to a point in time
+    /// Restore all data, or a prefix, database, table, queue or bucket, to a point in time
     #[command(after_help = "\
-The command replaces the selected data with its earlier state. Keys that were
-written later are deleted. Clients cannot use the selected data until the
-restore ends. All other data stays in use. If the restore fails, it is undone.
+The command shows what it would add, change and delete, and asks. It then
+replaces the selected data with its earlier state, or with --as writes a copy
+beside it. Clients cannot use the replaced data while it is written. All other
+data stays in use. If the restore fails, it is undone.
+
+A restore makes no bucket public, and changes no existing user. A table gets a
+new stream.
 
 To restore into a new cluster of any size, create that cluster with the KEK of
-the backup, and run this command on it. Users are restored only if the cluster
-has none.
+the backup, and run this command on it. That also adds the users.
 
 Examples:
   elastickv-admin backup restore --redis-db 0 --at '10m ago'
   elastickv-admin backup restore --table orders --at 2026-11-21T08:15:00Z
+  elastickv-admin backup restore --table orders --as orders-old --at '1h ago'
   elastickv-admin backup restore --prefix config/ --at '2h ago' --dry-run
   elastickv-admin --context new backup restore s3://backups/prod
   elastickv-admin backup restore --cancel")]
     Restore(RestoreArgs),
+
+    /// Delete a backup
+    #[command(after_help = "\
+The schedule deletes its own backups when they expire. Use this command for the
+others, and for damaged ones.
+
+Examples:
+  elastickv-admin backup delete 20261121T081500.000Z-5f0c2a91
+  elastickv-admin backup delete 20261121T081500.000Z-5f0c2a91 --forget")]
+    Delete(DeleteArgs),
 
     /// Read and authenticate every object of the backups; exits with 9 if one is damaged or missing
     #[command(after_help = "\
@@ -101,7 +119,8 @@ The command starts a node in a temporary directory, and restores the backup into
 it. It then compares a digest of all restored values with the digest that the
 running cluster computes for the same time. It changes nothing in your cluster.
 The node uses TLS and encryption, and its directory is deleted at the end. The
-directory needs room for about twice the data.
+directory needs room for about twice the data. If the command has nothing to
+compare, it exits with 7.
 
 Examples:
   elastickv-admin backup drill --kek file:/etc/elastickv/kek
@@ -113,6 +132,7 @@ impl BackupCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             Self::Schedule(args) => Some(SafetyOptions::of_many(&args.expect)),
+            Self::Delete(args) => Some(SafetyOptions::of_many(&args.expect).asking()),
             Self::Restore(args) if args.cancel => Some(SafetyOptions::of_change(&args.change)),
             Self::Restore(args) => (!args.dry_run).then(|| SafetyOptions::of_change(&args.change).asking()),
             Self::Create(_) | Self::List(_) | Self::Verify(_) | Self::Drill(_) => None,
@@ -143,9 +163,32 @@ pub struct ScheduleArgs {
     /// While backups fail, garbage collection waits for them this long (default: unchanged, at first 4h)
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub max_gc_hold: Option<Duration>,
-    /// Stop creating and deleting backups
-    #[arg(long, conflicts_with_all = ["target", "every", "full_every", "keep", "max_gc_hold"])]
+    /// Speed at which the cluster reads its backups back (default: unchanged, at first 16MiB/s)
+    #[arg(long, value_name = "RATE", value_parser = rate)]
+    pub verify_rate: Option<NonZeroU64>,
+    /// Stop creating and deleting backups; the cluster remembers the settings
+    #[arg(long, conflicts_with_all = ["target", "every", "full_every", "keep", "max_gc_hold", "verify_rate"])]
     pub off: bool,
+    /// Do not ask for confirmation; requires --expect-cluster
+    #[arg(long, help_heading = "Safety")]
+    pub yes: bool,
+    #[command(flatten)]
+    pub expect: ExpectArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct DeleteArgs {
+    /// The id that `backup list` shows
+    pub id: String,
+    /// Where the backup is, if the cluster does not list it; uses the credentials of this machine
+    #[arg(long, value_name = "TARGET", value_hint = ValueHint::DirPath)]
+    pub from: Option<String>,
+    /// Only remove the backup from the list of the cluster
+    #[arg(long, conflicts_with = "from")]
+    pub forget: bool,
+    /// Do not ask for confirmation; requires --expect-cluster
+    #[arg(long, help_heading = "Safety")]
+    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }
@@ -180,12 +223,24 @@ pub struct SourceArgs {
     /// A URL, or a directory on this machine (default: the target of the schedule)
     #[arg(value_hint = ValueHint::DirPath)]
     pub target: Option<String>,
-    /// Time to restore: '10m ago', an RFC 3339 time or a commit timestamp (default: the newest)
+    /// Time to restore: '10m ago', an RFC 3339 time, a commit timestamp or `newest` (the default for all data)
     #[arg(long, value_name = "WHEN")]
-    pub at: Option<PointInTime>,
+    pub at: Option<RestoreTime>,
     /// Use this backup (default: the newest one that covers the time)
     #[arg(long)]
     pub id: Option<String>,
+}
+
+/// `None` means the newest time.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreTime(pub Option<PointInTime>);
+
+impl FromStr for RestoreTime {
+    type Err = <PointInTime as FromStr>::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        (text != "newest").then(|| text.parse()).transpose().map(Self)
+    }
 }
 
 #[derive(Args, Debug, Clone)]
@@ -195,7 +250,7 @@ pub struct RestoreArgs {
     /// Restore only the gRPC keys with this prefix
     #[arg(long, group = "scope", help_heading = "Selection")]
     pub prefix: Option<RedactedBytes>,
-    /// Notation of --prefix
+    /// Notation of --prefix and --as
     #[arg(long, value_enum, default_value_t = Notation::Text, help_heading = "Selection")]
     pub keys: Notation,
     /// Restore only these Redis databases: numbers separated by commas, or `all`
@@ -210,6 +265,9 @@ pub struct RestoreArgs {
     /// Restore only this S3 bucket, with its settings and all versions of its objects
     #[arg(long, value_name = "NAME", group = "scope", help_heading = "Selection")]
     pub bucket: Option<String>,
+    /// Restore the selection under this new prefix, database number or name, and leave the original alone
+    #[arg(long = "as", value_name = "NAME", requires = "scope", help_heading = "Selection")]
+    pub new_name: Option<RedactedBytes>,
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]
     pub rate: Option<NonZeroU64>,
@@ -232,7 +290,7 @@ pub struct RestoreArgs {
 #[derive(Clone, Debug)]
 pub struct RedisDatabases(pub Vec<u32>);
 
-fn databases(text: &str) -> Result<RedisDatabases, &'static str> {
+pub(super) fn databases(text: &str) -> Result<RedisDatabases, &'static str> {
     let all = 0..16;
     let number = |text: &str| text.parse().ok().filter(|number| all.contains(number));
     let numbers =

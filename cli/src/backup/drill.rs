@@ -46,7 +46,7 @@ pub(crate) async fn run(session: &Session, args: &DrillArgs) -> CommandResult<Dr
         None => scheduled_target(session, live.as_ref().map_err(CliError::clone)?).await?,
     };
     session.progress().say(format!("reading {target}"));
-    let moment = args.source.at.map_or(Moment::Newest, |at| match at {
+    let moment = args.source.at.and_then(|at| at.0).map_or(Moment::Newest, |at| match at {
         PointInTime::Timestamp(at) => Moment::Timestamp(at),
         time => Moment::Time(time.unix_ms(session.cluster_unix_ms())),
     });
@@ -66,6 +66,7 @@ pub(crate) async fn run(session: &Session, args: &DrillArgs) -> CommandResult<Dr
         target: Some(target.to_wire()),
         backup_id: header.id,
         moment: Some(v1::restore_request::Moment::Timestamp(contents.at.get())),
+        scope: Some(v1::restore_request::Scope::Verbatim(v1::restore_request::Verbatim {})),
         allow_unencrypted: header.key.is_none(),
         ..v1::RestoreRequest::default()
     };
@@ -194,7 +195,7 @@ fn expected_digest(
 ) -> Option<(DigestSource, String)> {
     match (of_cluster, contents.manifests.as_slice()) {
         (Ok(response), _) => Some((DigestSource::Cluster, response.digest)),
-        (Err(_), [full]) => Some((DigestSource::Manifest, full.digest.to_string())),
+        (Err(_), [full]) => Some((DigestSource::Manifest, full.digest?.to_string())),
         (Err(error), _) => {
             let text = format!("could not compare the digest with the cluster: {}", error.message());
             session.warn(Warning::new(Code::NotLookedAt, text));

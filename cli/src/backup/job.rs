@@ -129,16 +129,21 @@ impl<'a> LeaderJob<'a> {
 
     /// Waits for the end of the job. Returns `None` if the leader does not know it.
     pub(crate) async fn follow(&self, activity: &str) -> Result<Option<Outcome>, CliError> {
-        let began = Instant::now();
+        let mut began = Instant::now();
+        let mut activity = activity.to_owned();
         let mut request = v1::FollowJobRequest { job_id: self.id(), replies: Vec::new() };
-        self.progress.say(activity);
+        self.progress.say(activity.clone());
         loop {
             let status = self.call(&request, backup_rpc::follow_job).await?;
             if status.unknown || status.outcome.is_some() {
                 return Ok(status.outcome);
             }
+            if !status.activity.is_empty() && status.activity != activity {
+                activity = status.activity;
+                began = Instant::now();
+            }
             let activity = &*if status.obstacle.is_empty() {
-                activity.to_owned()
+                activity.clone()
             } else {
                 format!("waiting ({})", status.obstacle)
             };
@@ -174,7 +179,8 @@ impl<'a> LeaderJob<'a> {
         };
         let verb = match asked.verb() {
             object_request::Verb::Get => Verb::Get,
-            object_request::Verb::Put => Verb::Put,
+            object_request::Verb::GetRange => Verb::GetRange { start: asked.start, end: asked.end },
+            object_request::Verb::Create => Verb::Create,
             object_request::Verb::List => Verb::List,
             object_request::Verb::Delete => Verb::Delete,
         };

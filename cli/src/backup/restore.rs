@@ -26,6 +26,20 @@ use crate::ui::Ui;
 pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
     let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;
     let scope = scope(args)?;
+    if scope.is_some() && args.source.at.is_none() {
+        return Err(CliError::new(
+            Code::Usage,
+            "a partial restore needs --at, because the newest backup may already have the mistake",
+        )
+        .hint("add --at '10m ago' or another time from `backup list`, or --at newest"));
+    }
+    let new_name = args.new_name.as_ref().map(|name| typed_bytes(name, args.keys, "new name")).transpose()?;
+    if let (Some(databases), Some(name)) = (&args.redis_db, &new_name) {
+        let new = super::args::databases(&String::from_utf8_lossy(name));
+        if databases.0.len() != 1 || !new.is_ok_and(|new| new.0.len() == 1) {
+            return Err(CliError::new(Code::Usage, "--redis-db and --as each need one number from 0 to 15"));
+        }
+    }
     let expected = args.change.expect.expect_cluster.as_deref();
     let survey = find_leader(session, expected).await?;
     let target = match given {
@@ -33,7 +47,10 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
         None => scheduled_target(session, &survey).await?,
     };
     let what = describe(scope.as_ref());
-    let report = |restored: &v1::Restored| RestoreReport::of(&target.to_string(), &what, restored);
+    let report = |restored: &v1::Restored| RestoreReport {
+        new_name: new_name.as_ref().map(|name| Notation::Escaped.show(name)),
+        ..RestoreReport::of(&target.to_string(), &what, restored)
+    };
     let job = LeaderJob::reading(session, &survey, Some(&target))?;
     if let Some(id) = args.change.op_id.filter(|_| !args.dry_run) {
         let earlier = LeaderJob::reading(session, &survey, Some(&target))?.with_id(id);
@@ -44,6 +61,7 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
     let request = v1::RestoreRequest {
         rate: args.rate.map_or(0, NonZeroU64::get),
         scope,
+        new_name: new_name.clone().map(Into::into),
         allow_unencrypted: args.allow_unencrypted,
         ..request(session, &target, &args.source)
     };
@@ -61,13 +79,20 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
     .await?;
     // The operator has confirmed this time, even if a newer increment exists by now.
     let request = v1::RestoreRequest {
+        plan_id: job.id(),
         backup_id: planned.backup_id,
         moment: Some(Moment::Timestamp(planned.at)),
         ..request
     };
     let job = job.with_id(session.change_id());
-    let restored = while_restoring(session, &target, perform(&job, request)).await?;
-    Ok(CommandOutput::changed(report(&restored), true))
+    let mut restored = while_restoring(session, &target, perform(&job, request)).await?;
+    // A new leader does not know the effects.
+    if restored.effects.is_empty() {
+        restored.effects = planned.effects;
+    }
+    let report = report(&restored);
+    let has_changed = !report.changes_nothing();
+    Ok(CommandOutput::changed(report, has_changed))
 }
 
 pub(crate) async fn scheduled_target(session: &Session, survey: &Survey) -> Result<BackupTarget, CliError> {
@@ -82,7 +107,7 @@ fn request(session: &Session, target: &BackupTarget, source: &SourceArgs) -> v1:
     v1::RestoreRequest {
         target: Some(target.to_wire()),
         backup_id: source.id.clone().unwrap_or_default(),
-        moment: source.at.map(|at| match at {
+        moment: source.at.and_then(|at| at.0).map(|at| match at {
             PointInTime::Timestamp(at) => Moment::Timestamp(at.get()),
             time => Moment::UnixMs(time.unix_ms(session.cluster_unix_ms())),
         }),
@@ -156,7 +181,7 @@ fn scope(args: &RestoreArgs) -> Result<Option<Scope>, CliError> {
 
 pub fn describe(scope: Option<&Scope>) -> String {
     match scope {
-        None => "all data".to_owned(),
+        None | Some(Scope::Verbatim(_)) => "all data".to_owned(),
         Some(Scope::Prefix(prefix)) => {
             format!("the keys with the prefix \"{}\"", Notation::Escaped.show(prefix))
         }
@@ -167,7 +192,7 @@ pub fn describe(scope: Option<&Scope>) -> String {
         Some(Scope::Table(name)) => format!("table {name}"),
         Some(Scope::Queue(name)) => format!("queue {name}"),
         Some(Scope::Bucket(name)) => format!("bucket {name}"),
-        Some(Scope::LostRanges(_)) => "the ranges without a replica".to_owned(),
+        Some(Scope::LostRanges(_)) => "the damaged ranges".to_owned(),
     }
 }
 

@@ -1,7 +1,6 @@
 //! `backup verify`
 
-use elastickv_repository::{Backup, Digest, ErrorKind, Moment};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use elastickv_repository::{Backup, DataObject, Moment};
 use tokio::time::Instant;
 
 use super::BackupTarget;
@@ -13,8 +12,6 @@ use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::offline::{open_kek, progress_text, rate_limiter};
-
-const CONCURRENT_OBJECTS: usize = 8;
 
 pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<VerifyReport> {
     let target = BackupTarget::parse(&args.target)?;
@@ -55,34 +52,16 @@ async fn verify(
     view: BackupView,
 ) -> Result<VerifiedBackup, CliError> {
     let contents = backup.contents(Moment::Newest).await?;
-    let objects = || contents.objects().filter(|(_, object)| object.name.is_some());
-    let total = objects().map(|(_, object)| object.bytes).sum();
-    let reads = objects().map(async |(is_full, object)| {
-        let rows = backup.read_rows(object).await?;
-        Ok::<_, CliError>((
-            object.bytes,
-            rows.len() as u64,
-            if is_full { Digest::of(&rows) } else { Digest::default() },
-        ))
-    });
-    let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_OBJECTS);
+    let total = contents.objects().map(DataObject::bytes).sum();
+    let activity = format!("verifying {}", view.id);
     let mut limiter = rate_limiter(args.rate);
-    let (mut done, mut rows, mut digest) = (0, 0, Digest::default());
+    let mut done = 0;
     let began = Instant::now();
-    while let Some((its_bytes, its_rows, its_digest)) = reads.try_next().await? {
-        done += its_bytes;
-        rows += its_rows;
-        digest = digest.plus(its_digest);
-        session.progress().say(progress_text(
-            &format!("verifying {}", view.id),
-            (done, total),
-            began.elapsed(),
-        ));
-        tokio::time::sleep(limiter.delay_for(its_bytes)).await;
-    }
-    if contents.manifests.first().is_some_and(|full| full.digest != digest) {
-        let text = format!("the values of backup {} do not have the digest in its manifest", view.id);
-        return Err(ErrorKind::BackupAltered.with(text).into());
-    }
-    Ok(VerifiedBackup { backup: view, objects: Decimal(objects().count() as u64), rows: Decimal(rows) })
+    let pace = |bytes| {
+        done += bytes;
+        session.progress().say(progress_text(&activity, (done, total), began.elapsed()));
+        tokio::time::sleep(limiter.delay_for(bytes))
+    };
+    let rows = Decimal(backup.verify(&contents, pace).await?);
+    Ok(VerifiedBackup { backup: view, objects: Decimal(contents.objects().count() as u64), rows })
 }

@@ -78,6 +78,7 @@ pub mod backup_rpc {
         follow_job: BackupClient(v1::FollowJobRequest) -> v1::FollowJobResponse;
         cancel_restore: BackupClient(v1::CancelRestoreRequest) -> v1::CancelRestoreResponse;
         schedule_backups: BackupClient(v1::ScheduleBackupsRequest) -> v1::ScheduleBackupsResponse;
+        delete_backup: BackupClient(v1::DeleteBackupRequest) -> v1::DeleteBackupResponse;
         list_backups: BackupClient(v1::ListBackupsRequest) -> v1::KnownBackups;
         digest_values: BackupClient(v1::DigestValuesRequest) -> v1::DigestValuesResponse;
     }

@@ -95,12 +95,18 @@ async fn examine_leader(
 
 async fn examine_backups(session: &Session, survey: &Survey, examination: &mut Examination) {
     match session.with_call_time_limit(backup::known(session, survey)).await {
-        Ok(known) if known.schedule.is_none() && known.backups.is_empty() && !known.restoring => {
+        Ok(known)
+            if known.schedule.is_none()
+                && known.backups.is_empty()
+                && !known.restoring
+                && !known.recovering =>
+        {
             examination.not_named(BACKUP_CHECK, "there are none; see `backup schedule`")
         }
         Ok(known) => {
             let report = BackupsReport::of_cluster(&known, session.unix_ms());
             examination.examined(BACKUP_CHECK, reports::of_backups(&report));
+            examination.backups = report.backups;
         }
         Err(error) => examination.not_examined(BACKUP_CHECK, error.message()),
     }

@@ -101,6 +101,7 @@ impl From<ErrorReason> for Code {
             OutsideWindow => Code::OutsideWindow,
             RestoreRefused => Code::RestoreRefused,
             BackupCancelled => Code::BackupCancelled,
+            BackupInUse => Code::BackupInUse,
             RecoveryRefused => Code::RecoveryRefused,
             // This program should never receive these reasons. The user sees the server's own message.
             BadRequestId

@@ -146,6 +146,7 @@ mod tests {
 
     /// All other commands, with arguments.
     const CHANGES: &[&str] = &[
+        "backup delete ID",
         "backup restore",
         "backup schedule",
         "cluster add n4=a",

@@ -316,6 +316,13 @@ impl Backup for FakeService {
         Ok(Response::new(v1::KnownBackups::default()))
     }
 
+    async fn delete_backup(
+        &self,
+        _: Request<v1::DeleteBackupRequest>,
+    ) -> RpcResult<v1::DeleteBackupResponse> {
+        unused()
+    }
+
     async fn create_backup(&self, _: Request<v1::CreateBackupRequest>) -> RpcResult<v1::StartedJob> {
         unused()
     }

@@ -145,7 +145,7 @@ pub(crate) async fn assemble(
     });
     let opener = GroupOpener {
         config: config.clone(),
-        environment,
+        environment: environment.clone(),
         peers: peers.clone(),
         stopwatch: Stopwatch::new(clock.clone(), metrics.stages.clone()),
         caches: StoreCaches::new(config.memory.block_cache, config.memory.row_cache),
@@ -224,7 +224,7 @@ pub(crate) async fn assemble(
         peers,
         keys,
         store,
-
+        environment,
         hosting,
         space,
         metrics,

@@ -105,7 +105,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("elastickv.v1.Backup", AccessClass::Operate, "CreateBackup FollowJob"),
     // The difference of two digests lets the caller test guesses of a value.
     ("elastickv.v1.Backup", AccessClass::Read, "DigestValues"),
-    ("elastickv.v1.Backup", AccessClass::Admin, "ScheduleBackups Restore CancelRestore"),
+    ("elastickv.v1.Backup", AccessClass::Admin, "ScheduleBackups DeleteBackup Restore CancelRestore"),
     ("elastickv.v1.Recovery", AccessClass::Admin, "Recover"),
     ("elastickv.v1.Users", AccessClass::Admin, "ListUsers ChangeUser CheckAccess"),
     ("grpc.health.v1.Health", AccessClass::Open, "Check Watch List"),

@@ -155,6 +155,10 @@ impl MetricsPage {
         let help =
             "1 if scheduled backups have failed for so long that garbage collection no longer waits for them";
         self.gauge("backup_hold_expired", help, state.has_hold_expired(now));
+        let help = "Longest time for which a backup at a URL has not been read back";
+        self.gauge("backup_unverified_seconds", help, state.unverified_age(now).as_secs());
+        let damaged = state.backups.iter().filter(|backup| backup.is_damaged()).count();
+        self.gauge("backups_damaged", "Backups with missing or damaged objects", damaged as u64);
         self.gauge("restore_running", "1 while a restore makes some keys unavailable", state.is_restoring());
     }
 

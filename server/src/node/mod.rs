@@ -19,6 +19,7 @@ use elastickv_types::{FullNodeId, GroupId};
 use tonic::Status;
 
 use crate::config::Config;
+use crate::environment::Environment;
 use crate::error_response::ErrorResponse;
 use crate::hosting::Hosting;
 use crate::hosting::disk_space::DiskSpaceMonitor;
@@ -49,6 +50,7 @@ pub struct Node {
     /// `None` on a node without encryption.
     pub keys: Option<KeyManager>,
     pub store: Store,
+    pub environment: Environment,
     pub hosting: Arc<Hosting>,
     pub balancer: Arc<Balancer>,
     pub space: Arc<DiskSpaceMonitor>,

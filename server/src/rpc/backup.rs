@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_backup::{
-    BackupParts, BackupState, BackupTarget, Backups, JobId, JobOutcome, JobStatus, KnownBackup,
-    RestoreOutcome, RestoreRequest, RestoreScope, RowFormats, Schedule,
+    BackupParts, BackupState, BackupTarget, Backups, ContainerKind, JobId, JobOutcome, JobStatus, KeyChanges,
+    KnownBackup, RestoreOutcome, RestoreRequest, RestoreScope, Schedule,
 };
 use elastickv_crypto::Compression;
 use elastickv_proto::v1::backup_server::Backup;
@@ -15,15 +15,16 @@ use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::{self, backup_target, object_request, restore_request};
 use elastickv_repository::{BackupError, ErrorKind, Location, Moment, StorageReply, Verb};
 use elastickv_store::{ResourceKind, Role};
-use elastickv_types::{KekLabel, Timestamp, millis};
+use elastickv_types::{KekLabel, SpanSet, Timestamp, millis};
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
+use super::row_formats::ProtocolRows;
 use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
 use crate::node::Node;
 
-const REDIS_DATABASES: u32 = 16;
+pub(super) const REDIS_DATABASES: u8 = 16;
 const MAX_DIRECTORY_BYTES: usize = 1024;
 
 pub fn start(node: &Arc<Node>) -> Arc<Backups> {
@@ -32,6 +33,7 @@ pub fn start(node: &Arc<Node>) -> Arc<Backups> {
         None => keys.keks.current.clone(),
     });
     let identity = node.identity.clone();
+    let machine = node.environment.machine.clone();
     Backups::start(BackupParts {
         store: node.store.clone(),
         balancer: node.balancer.clone(),
@@ -39,13 +41,10 @@ pub fn start(node: &Arc<Node>) -> Arc<Backups> {
         cluster_id: Box::new(move || identity.cluster_id()),
         kek,
         compresses: node.config.encryption.compression != Compression::Never,
-        formats: RowFormats {
-            table_key: elastickv_dynamodb::table_key,
-            table_spans: elastickv_dynamodb::table_spans,
-            queue_spans: elastickv_sqs::queue_spans,
-            bucket_spans: elastickv_s3::bucket_spans,
-            referenced_row: elastickv_redis::referenced_row,
-        },
+        formats: Box::new(ProtocolRows),
+        open_repository: Box::new(move |location| machine.open_backups(location)),
+        files: node.environment.files.clone(),
+        data_dir: node.config.data_dir.clone(),
     })
 }
 
@@ -79,56 +78,80 @@ fn target(job: JobId, target: Option<v1::BackupTarget>) -> Result<BackupTarget, 
     }
 }
 
-fn scope(scope: Option<restore_request::Scope>) -> Result<RestoreScope, ErrorResponse> {
+fn redis_database(number: Option<u32>) -> Result<u8, ErrorResponse> {
+    let number =
+        number.and_then(|number| u8::try_from(number).ok()).filter(|number| *number < REDIS_DATABASES);
+    number.ok_or_else(|| ErrorResponse::malformed("the Redis databases have the numbers 0 to 15"))
+}
+
+fn scope(scope: Option<restore_request::Scope>, new: Option<Bytes>) -> Result<RestoreScope, ErrorResponse> {
     use restore_request::Scope as Wire;
+    let new_name = new.as_deref().map(|name| String::from_utf8_lossy(name).into_owned());
     Ok(match scope {
-        None => RestoreScope::All,
-        Some(Wire::Prefix(prefix)) => RestoreScope::Prefix(prefix),
-        Some(Wire::Table(name)) => RestoreScope::Table(name),
-        Some(Wire::Queue(name)) => RestoreScope::Queue(name),
-        Some(Wire::Bucket(name)) => RestoreScope::Bucket(name),
-        Some(Wire::LostRanges(_)) => RestoreScope::LostRanges,
-        Some(Wire::RedisDatabases(it))
-            if it.numbers.is_empty() || it.numbers.iter().any(|it| *it >= REDIS_DATABASES) =>
-        {
-            return Err(ErrorResponse::malformed("the Redis databases have the numbers 0 to 15"));
+        Some(Wire::Prefix(prefix)) => RestoreScope::Prefix { prefix, new_prefix: new },
+        Some(Wire::Table(name)) => RestoreScope::Container { kind: ContainerKind::Table, name, new_name },
+        Some(Wire::Queue(name)) => RestoreScope::Container { kind: ContainerKind::Queue, name, new_name },
+        Some(Wire::Bucket(name)) => RestoreScope::Container { kind: ContainerKind::Bucket, name, new_name },
+        Some(Wire::RedisDatabases(it)) if it.numbers.len() == 1 && new.is_some() => RestoreScope::RedisCopy {
+            database: redis_database(it.numbers.first().copied())?,
+            new_database: redis_database(new_name.and_then(|name| name.parse().ok()))?,
+        },
+        _ if new.is_some() => {
+            return Err(ErrorResponse::malformed(
+                "a new name needs one prefix, Redis database, table, queue or bucket",
+            ));
         }
         Some(Wire::RedisDatabases(it)) => {
-            RestoreScope::RedisDatabases(it.numbers.iter().map(|it| *it as u8).collect())
+            redis_database(it.numbers.first().copied())?;
+            RestoreScope::RedisDatabases(
+                it.numbers.into_iter().map(Some).map(redis_database).collect::<Result<_, _>>()?,
+            )
         }
+        Some(Wire::LostRanges(_)) => RestoreScope::LostRanges(SpanSet::default()),
+        Some(Wire::Verbatim(_)) => RestoreScope::Verbatim,
+        None => RestoreScope::All,
     })
 }
 
-fn known_backup(state: &BackupState, backup: &KnownBackup) -> v1::KnownBackup {
+pub(super) fn known_backup(state: &BackupState, backup: &KnownBackup) -> v1::KnownBackup {
     v1::KnownBackup {
         target: backup.target.clone(),
         id: backup.id.clone(),
         from: backup.from.get(),
         until: backup.summary.until.get(),
         increments: backup.summary.manifests.saturating_sub(1),
-        full_bytes: backup.summary.full_bytes,
-        increment_bytes: backup.summary.increment_bytes,
+        full_bytes: Some(backup.summary.full_bytes),
+        increment_bytes: Some(backup.summary.increment_bytes),
         kek: backup.kek.clone().map(|KekLabel { provider, key, version }| v1::Kek { provider, key, version }),
         expires_ms: state.expiry(backup).map_or(0, Timestamp::unix_ms),
         managed: state.is_managed(backup),
+        scheduled: backup.is_scheduled,
+        verified_ms: backup.check.verified.map_or(0, |verified| verified.at.unix_ms()),
+        verified_until: backup.check.verified.map_or(0, |verified| verified.until.get()),
+        failure: backup.check.failure.as_ref().map(|failure| failure.error.to_string()).unwrap_or_default(),
+        damaged: backup.is_damaged(),
+        deleting: backup.check.is_deleted,
     }
 }
 
-fn restored(
-    RestoreOutcome { backup_id, at, commit_ts, bytes, groups, restores_users }: RestoreOutcome,
-) -> v1::Restored {
+fn restored(outcome: RestoreOutcome, effects: Vec<String>) -> v1::Restored {
+    let RestoreOutcome { backup_id, at, commit_ts, bytes, groups, changes } = outcome;
     let commit_ts = commit_ts.map_or(0, Timestamp::get);
-    v1::Restored { backup_id, at: at.get(), commit_ts, bytes, groups, users: restores_users }
+    let changes = changes.map(|KeyChanges { added, changed, deleted, unchanged, kept_private, rows }| {
+        v1::KeyChanges { added, changed, deleted, unchanged, kept_private, rows }
+    });
+    v1::Restored { backup_id, at: at.get(), commit_ts, bytes, groups, changes, effects }
 }
 
 fn object_request((number, request): (u64, elastickv_repository::StorageRequest)) -> v1::ObjectRequest {
-    let verb = match request.verb {
-        Verb::Get => object_request::Verb::Get,
-        Verb::Put => object_request::Verb::Put,
-        Verb::List => object_request::Verb::List,
-        Verb::Delete => object_request::Verb::Delete,
+    let (verb, start, end) = match request.verb {
+        Verb::Get => (object_request::Verb::Get, 0, 0),
+        Verb::GetRange { start, end } => (object_request::Verb::GetRange, start, end),
+        Verb::Create => (object_request::Verb::Create, 0, 0),
+        Verb::List => (object_request::Verb::List, 0, 0),
+        Verb::Delete => (object_request::Verb::Delete, 0, 0),
     };
-    v1::ObjectRequest { number, verb: verb.into(), name: request.name, data: request.data }
+    v1::ObjectRequest { number, verb: verb.into(), name: request.name, data: request.data, start, end }
 }
 
 impl BackupService {
@@ -149,15 +172,20 @@ impl BackupService {
     fn known_backups(&self) -> Result<v1::KnownBackups, ErrorResponse> {
         let state = BackupState::of(&self.node.store).map_err(refusal)?;
         let now = self.node.store.groups().control().clock().wall_time();
-        let schedule = state.schedule.as_ref().map(|schedule| v1::BackupSchedule {
+        let schedule = |schedule: &Schedule| v1::BackupSchedule {
             url: schedule.target.clone(),
             every_ms: millis(schedule.every),
             full_every_ms: millis(schedule.full_every),
             keep_ms: millis(schedule.keep),
             max_hold_ms: millis(schedule.max_hold),
-        });
+            verify_rate: schedule.verify_rate.get(),
+        };
         Ok(v1::KnownBackups {
-            schedule,
+            schedule: state.schedule.as_ref().map(schedule),
+            stopped_schedule: state.stopped_schedule.as_ref().map(schedule),
+            retention_paused: state.is_retention_paused,
+            recovering: self.backups.is_recovering(),
+            unverified_ms: millis(state.unverified_age(now)),
             backups: state.backups.iter().map(|backup| known_backup(&state, backup)).collect(),
             age_ms: millis(state.age(now)),
             problems: state.problems().map(ToString::to_string).collect(),
@@ -193,7 +221,8 @@ impl Backup for BackupService {
             target: target(id, request.target)?,
             backup_id: Some(request.backup_id).filter(|id| !id.is_empty()),
             moment,
-            scope: scope(request.scope)?,
+            scope: scope(request.scope, request.new_name)?,
+            plan: (!request.plan_id.is_empty()).then(|| job_id(&request.plan_id)).transpose()?,
             rate: NonZeroU64::new(request.rate),
             allows_unencrypted: request.allow_unencrypted,
             is_dry_run: request.dry_run,
@@ -214,18 +243,19 @@ impl Backup for BackupService {
             .replies
             .into_iter()
             .map(|it| (it.number, StorageReply { data: it.data, names: it.names }));
-        let Some(JobStatus { done_bytes, total_bytes, obstacle, requests, outcome }) =
+        let Some(JobStatus { activity, done_bytes, total_bytes, obstacle, requests, outcome }) =
             self.backups.follow(id, replies.collect()).await
         else {
             return Ok(Response::new(v1::FollowJobResponse { unknown: true, ..Default::default() }));
         };
         let outcome = outcome.transpose().map_err(refusal)?.map(|outcome| match outcome {
             JobOutcome::Created(backup) => Outcome::Created(known_backup(&BackupState::default(), &backup)),
-            JobOutcome::Restored(outcome) => Outcome::Restored(restored(outcome)),
+            JobOutcome::Restored(outcome, effects) => Outcome::Restored(restored(outcome, effects)),
         });
         let requests = requests.into_iter().map(object_request).collect();
         Ok(Response::new(v1::FollowJobResponse {
             unknown: false,
+            activity: activity.map(|activity| activity.to_string()).unwrap_or_default(),
             obstacle: obstacle.unwrap_or_default(),
             done_bytes,
             total_bytes,
@@ -257,6 +287,7 @@ impl Backup for BackupService {
                 full_every: Duration::from_millis(schedule.full_every_ms),
                 keep: Duration::from_millis(schedule.keep_ms),
                 max_hold: Duration::from_millis(schedule.max_hold_ms),
+                verify_rate: NonZeroU64::new(schedule.verify_rate).unwrap_or(Schedule::DEFAULT_VERIFY_RATE),
             }),
             None => None,
         };
@@ -266,8 +297,25 @@ impl Backup for BackupService {
     }
 
     async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> RpcResult<v1::KnownBackups> {
-        self.begin(request).await?;
-        Ok(Response::new(self.known_backups()?))
+        let (caller, _) = self.begin(request).await?;
+        let mut known = self.known_backups()?;
+        if caller.actor.require(Role::Operate).is_err() {
+            for backup in &mut known.backups {
+                backup.full_bytes = None;
+                backup.increment_bytes = None;
+            }
+        }
+        Ok(Response::new(known))
+    }
+
+    async fn delete_backup(
+        &self,
+        request: Request<v1::DeleteBackupRequest>,
+    ) -> RpcResult<v1::DeleteBackupResponse> {
+        let (caller, request) = self.begin(request).await?;
+        caller.set_subject(request.id.clone());
+        self.backups.delete(&request.id, request.keep_objects).await.map_err(refusal)?;
+        Ok(Response::new(v1::DeleteBackupResponse {}))
     }
 
     async fn digest_values(

@@ -21,6 +21,7 @@ mod recovery;
 mod registration;
 mod revalidate;
 mod router;
+mod row_formats;
 mod s3;
 mod single_write;
 mod slow_requests;

@@ -3,19 +3,28 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use elastickv_backup::Backups;
+use elastickv_backup::{BackupState, Backups, ContainerKind};
 use elastickv_proto::v1::recover_response::{Group, Range, Transaction};
 use elastickv_proto::v1::recovery_server::Recovery;
 use elastickv_proto::v1::{RecoverRequest, RecoverResponse};
 use elastickv_ranges::{Assessment, LostWrites, RangesError};
 use elastickv_repository::BackupError;
-use elastickv_types::key_spaces::NAME_SECRET;
-use elastickv_types::{GroupId, NodeName, SpanSet, Timestamp};
+use elastickv_types::key_spaces::{
+    DYNAMODB_DEFINITIONS, NAME_SECRET, REDIS_CODE, REDIS_KEYS, S3_DIRECTORY, SQS_DIRECTORY, USERS,
+};
+use elastickv_types::{GroupId, NodeName, Span, SpanSet, Timestamp};
 use tonic::{Request, Response};
 
+use super::backup::{REDIS_DATABASES, known_backup};
 use super::{RpcResult, wire};
 use crate::listener::Caller;
 use crate::node::Node;
+
+const DIRECTORIES: [(ContainerKind, &[u8]); 3] = [
+    (ContainerKind::Table, DYNAMODB_DEFINITIONS),
+    (ContainerKind::Queue, SQS_DIRECTORY),
+    (ContainerKind::Bucket, S3_DIRECTORY),
+];
 
 #[derive(Debug)]
 pub struct RecoveryService {
@@ -24,64 +33,126 @@ pub struct RecoveryService {
 }
 
 impl RecoveryService {
-    /// Returns the keys that had no data left.
-    async fn run(&self, lost: &BTreeSet<NodeName>, declares_empty: bool) -> Result<SpanSet, RangesError> {
-        let (balancer, failed) =
-            (&self.node.balancer, |error: BackupError| RangesError::Failed(error.message));
+    async fn plan(
+        &self,
+        lost: &BTreeSet<NodeName>,
+        request: RecoverRequest,
+    ) -> Result<RecoverResponse, RangesError> {
+        // Without a leader of the control group, a node may be unable to open its other replicas.
+        let mut assessment = self.node.balancer.assess(lost).await?;
+        if !assessment.groups.contains_key(&GroupId::CONTROL) {
+            assessment = self.node.balancer.assess_completely(lost).await?;
+        }
+        let mut names = Vec::new();
+        for (kind, directory) in DIRECTORIES {
+            names.push(KnownNames { kind, directory, names: self.backups.surviving_names(kind).await });
+        }
+        let mut response = report(assessment, &names);
+        if let Some(url) = request.backup_url.filter(|_| !response.ranges.is_empty()) {
+            let [url, id] = [url, request.backup_id].map(|text| Some(text).filter(|text| !text.is_empty()));
+            let until = (request.backup_until > 0).then_some(Timestamp::from_u64(request.backup_until));
+            match self.backups.newest_backup(url, id.as_deref(), until).await {
+                Ok(newest) => {
+                    response.newest_backup = newest.map(|it| known_backup(&BackupState::default(), &it))
+                }
+                Err(error) => response.backup_problem = error.message,
+            }
+        }
+        Ok(response)
+    }
+
+    async fn run(
+        &self,
+        lost: &BTreeSet<NodeName>,
+        request: &RecoverRequest,
+    ) -> Result<RecoverResponse, RangesError> {
+        let balancer = &self.node.balancer;
+        let failed = |error: BackupError| RangesError::Failed(error.message);
         balancer.recover_control_group(lost).await?;
         let leader = balancer.leader().await?;
-        // No increment may mix the history of the backup with that of the survivors, even after an interruption.
-        self.backups.start_over().await.map_err(failed)?;
-        let unowned = balancer.recover_data_groups(lost).await?;
-        self.backups.end_forgotten_restores().await.map_err(failed)?;
-        if declares_empty && !unowned.is_empty() {
-            leader.assign(&unowned, leader.create_group_for_lost_keys().await?).await?;
+        let damaged = balancer.assess_completely(lost).await?.groups;
+        self.backups
+            .begin_recovery(damaged.values().any(|group| group.source.is_some()))
+            .await
+            .map_err(failed)?;
+        balancer.recover_data_groups(lost).await?;
+        self.backups.settle_restores().await.map_err(failed)?;
+        let mut unowned = leader.unowned_keys().await?;
+        leader.release_stale_keys(Timestamp::from_u64(request.backup_until)).await?;
+        if request.declare_empty && !unowned.is_empty() {
+            leader.assign(&std::mem::take(&mut unowned), leader.create_group_for_lost_keys().await?).await?;
         }
-        if declares_empty || !unowned.contains(NAME_SECRET) {
+        let waiting = unowned.union(&leader.stale_keys().await?);
+        if !waiting.contains(NAME_SECRET) {
             self.node.store.names().rescue().await?;
         }
-        self.backups.start_over().await.map_err(failed)?;
-        Ok(unowned)
+        if waiting.is_empty() {
+            self.backups.end_recovery().await.map_err(failed)?;
+        }
+        let ranges =
+            unowned.iter().cloned().map(|Span { start, end }| Range { start, end, ..Range::default() });
+        Ok(RecoverResponse {
+            ranges: ranges.collect(),
+            needs_restore: !waiting.is_empty(),
+            ..RecoverResponse::default()
+        })
     }
 }
 
 impl Recovery for RecoveryService {
     async fn recover(&self, request: Request<RecoverRequest>) -> RpcResult<RecoverResponse> {
-        let (caller, RecoverRequest { lost_nodes, dry_run, declare_empty }) = Caller::with_message(request);
-        caller.set_subject(format!(
-            "{}lost: {}",
-            if dry_run { "dry run, " } else { "" },
-            lost_nodes.join(",")
-        ));
-        let lost = lost_nodes.iter().map(|name| wire::node_name(name)).collect::<Result<_, _>>()?;
+        let (caller, request) = Caller::with_message(request);
+        let dry_run = if request.dry_run { "dry run, " } else { "" };
+        caller.set_subject(format!("{dry_run}lost: {}", request.lost_nodes.join(",")));
+        let lost = request.lost_nodes.iter().map(|name| wire::node_name(name)).collect::<Result<_, _>>()?;
         let refusal = |error| match error {
             RangesError::Failed(cause) => self.node.ranges_refusal(RangesError::RecoveryRefused(cause)),
             other => self.node.ranges_refusal(other),
         };
-        if dry_run {
-            // Without a leader of the control group, a node may be unable to open its other replicas.
-            let mut assessment = self.node.balancer.assess(&lost).await.map_err(refusal)?;
-            if !assessment.groups.contains_key(&GroupId::CONTROL) {
-                assessment = self.node.balancer.assess_completely(&lost).await.map_err(refusal)?;
-            }
-            return Ok(Response::new(report(assessment)));
-        }
-        let unowned = self.run(&lost, declare_empty).await.map_err(refusal)?;
-        let ranges = unowned.iter().map(|span| Range {
-            start: span.start.clone(),
-            end: span.end.clone(),
-            ..Range::default()
-        });
-        Ok(Response::new(RecoverResponse { ranges: ranges.collect(), ..RecoverResponse::default() }))
+        let response =
+            if request.dry_run { self.plan(&lost, request).await } else { self.run(&lost, &request).await };
+        Ok(Response::new(response.map_err(refusal)?))
     }
 }
 
-fn report(Assessment { groups, lost_writes, transactions, .. }: Assessment) -> RecoverResponse {
+struct KnownNames {
+    kind: ContainerKind,
+    directory: &'static [u8],
+    names: Vec<(String, SpanSet)>,
+}
+
+/// The keys of the adapters contain only hashes, so the bounds of a range tell an operator nothing.
+fn data_in(span: &Span, containers: &[KnownNames]) -> Vec<String> {
+    let has = |prefix: &[u8]| span.keys().overlaps(Span::with_prefix(prefix).keys());
+    let mut data = Vec::new();
+    let databases =
+        Vec::from_iter((0..REDIS_DATABASES).filter(|number| has(&[REDIS_KEYS, &[*number]].concat())));
+    match databases[..] {
+        [] => {}
+        [only] => data.push(format!("Redis database {only}")),
+        [first, .., last] => data.push(format!("Redis databases {first} to {last}")),
+    }
+    data.extend(has(REDIS_CODE).then(|| "Redis scripts and functions".to_owned()));
+    for KnownNames { kind, directory, names } in containers {
+        let inside = names.iter().filter(|(_, spans)| spans.overlaps(span.keys()));
+        data.extend(inside.map(|(name, _)| format!("{kind} {name}")));
+        data.extend(has(directory).then(|| format!("the list of {kind}s")));
+    }
+    data.extend(has(USERS).then(|| "the users".to_owned()));
+    data
+}
+
+fn report(
+    Assessment { groups, lost_writes, transactions, .. }: Assessment,
+    names: &[KnownNames],
+) -> RecoverResponse {
     let groups = groups.into_iter().map(|(id, damage)| Group {
         group_id: id.get(),
         source_node: damage.source.map(|name| name.to_string()).unwrap_or_default(),
     });
-    let ranges = lost_writes.into_iter().map(|LostWrites { span, group, complete_up_to }| Range {
+    let ranges = lost_writes.into_iter().map(|LostWrites { span, group, complete_up_to, newest }| Range {
+        data: data_in(&span, names),
+        newest: newest.get(),
         start: span.start,
         end: span.end,
         group_id: group.get(),
@@ -96,5 +167,6 @@ fn report(Assessment { groups, lost_writes, transactions, .. }: Assessment) -> R
         groups: groups.collect(),
         ranges: ranges.collect(),
         transactions: transactions.collect(),
+        ..RecoverResponse::default()
     }
 }

@@ -13,7 +13,9 @@ use std::{io, mem};
 use anyhow::{Context, Result, anyhow, bail};
 use elastickv::simulation::{self, Channel, ClientConnection, Environment, Machine};
 use elastickv_engine::{EngineError, LsmOptions, SharedEngine};
+use elastickv_kek::{Kek, KekUri};
 use elastickv_proto as pb;
+use elastickv_repository::{BackupError, Location, Repository};
 use elastickv_sys::clock::{Clock, MonotonicTime};
 use elastickv_test_support::random::SeededRandom;
 use elastickv_tests::client::{CallError, CallResult, Client, RangeAdmin};
@@ -34,6 +36,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::disk::Disk;
 use crate::network::{Host, Link, Network, Quality};
 use crate::process;
+use crate::target::Target;
 
 /// The first nodes are the voters of the control group. The others are learners.
 pub const VOTERS: usize = 3;
@@ -47,6 +50,7 @@ const TURNS_WITHOUT_TIME: usize = 4;
 pub struct Cluster {
     pub network: Network,
     pub nodes: Vec<Node>,
+    pub target: Target,
     settings: Vec<String>,
     random: Mutex<StdRng>,
     /// The KEK is the only real file.
@@ -64,6 +68,7 @@ pub struct Node {
 pub struct NodeState {
     disk: Arc<Disk>,
     process: Option<Process>,
+    is_destroyed: bool,
     /// While this is above zero, the node runs no code. Its clocks continue.
     pub pauses: u32,
     /// The monotonic clock advances only in every n-th step.
@@ -91,6 +96,7 @@ impl Cluster {
         Ok(Arc::new(Self {
             network: Network::new(StdRng::from_rng(&mut random), quality),
             nodes: (1..=nodes).map(|number| Node::new(Host(number))).collect::<io::Result<_>>()?,
+            target: Target::new(seed),
             settings,
             random: Mutex::new(random),
             kek_dir,
@@ -135,6 +141,9 @@ impl Cluster {
 
     pub fn start(&self, node: &Node) -> Result<()> {
         let mut state = node.state();
+        if state.is_destroyed {
+            return Ok(());
+        }
         let clock =
             Arc::new(NodeClock { uptime_ms: AtomicU64::new(0), wall_offset_ms: node.wall_offset_ms.clone() });
         let environment = Environment {
@@ -145,6 +154,7 @@ impl Cluster {
                 host: node.host,
                 network: self.network.clone(),
                 disk: state.disk.clone(),
+                target: self.target.clone(),
             }),
         };
         let runtime = new_runtime()?;
@@ -171,6 +181,20 @@ impl Cluster {
         Ok(true)
     }
 
+    /// The node never starts again.
+    pub fn destroy(&self, node: &Node) -> Result<()> {
+        node.state().is_destroyed = true;
+        self.crash(node).map(drop)
+    }
+
+    pub fn remaining_nodes(&self) -> Vec<&Node> {
+        self.nodes.iter().filter(|node| !node.state().is_destroyed).collect()
+    }
+
+    pub fn kek(&self) -> Result<Kek> {
+        Ok(Kek::open(&KekUri::File(self.kek_dir.path().join("kek")), SeededRandom::shared(0))?)
+    }
+
     /// Ends all nodes without running their destructors, which could wait for simulated time.
     pub fn abandon(&self) -> io::Result<()> {
         self.nodes.iter().for_each(|node| mem::forget(node.state().process.take()));
@@ -186,7 +210,7 @@ impl Cluster {
     }
 
     pub fn clients(&self) -> Vec<Client> {
-        self.nodes.iter().map(|node| self.client(node.host)).collect()
+        self.remaining_nodes().iter().map(|node| self.client(node.host)).collect()
     }
 
     /// The port of one protocol on each node. These connections have no faults, except that a crash closes them.
@@ -210,7 +234,10 @@ impl Cluster {
     {
         wait::until(what, TIMEOUT * 2, || async {
             let mut errors = Vec::new();
-            for client in self.clients().into_iter().take(VOTERS) {
+            let clients = self.clients();
+            // A recovery can make any node a voter.
+            let voters = if clients.len() < self.nodes.len() { clients.len() } else { VOTERS };
+            for client in clients.into_iter().take(voters) {
                 match call(client).await {
                     Ok(response) => return Ok(response),
                     Err(error) => errors.push(error.to_string()),
@@ -247,7 +274,13 @@ impl Cluster {
 
 impl Node {
     fn new(host: Host) -> io::Result<Self> {
-        let state = NodeState { disk: Arc::new(Disk::new()?), process: None, pauses: 0, slowdown: 1 };
+        let state = NodeState {
+            disk: Arc::new(Disk::new()?),
+            process: None,
+            is_destroyed: false,
+            pauses: 0,
+            slowdown: 1,
+        };
         Ok(Self { host, wall_offset_ms: Arc::default(), state: Mutex::new(state) })
     }
 
@@ -333,9 +366,14 @@ struct SimulatedMachine {
     host: Host,
     network: Network,
     disk: Arc<Disk>,
+    target: Target,
 }
 
 impl Machine for SimulatedMachine {
+    fn open_backups(&self, _: &Location) -> Result<Repository, BackupError> {
+        Ok(self.target.repository())
+    }
+
     fn connect(&self, address: &PeerAddress, _: Option<NodeDialer>) -> Result<Channel, String> {
         let port = address.to_string().rsplit(':').next().and_then(|port| port.parse().ok());
         Ok(self.network.channel(Link { from: self.host, to: Host(port.ok_or("the address has no port")?) }))

@@ -11,6 +11,7 @@
 
 mod adapters;
 mod atomicity;
+mod backups;
 mod campaign;
 mod cluster;
 mod commit_latency;
@@ -25,6 +26,7 @@ mod queues;
 mod read_order;
 mod report;
 mod scenario;
+mod target;
 
 use std::process::ExitCode;
 
@@ -45,6 +47,8 @@ enum Command {
     CommitLatency(RunOptions),
     /// Read two hot Redis keys of different groups, over a slow link.
     ReadOrder(RunOptions),
+    /// Measure what the restore of a small table reads from a backup.
+    RestoreCost { increments: u64 },
 }
 
 #[derive(Debug, Args)]
@@ -80,6 +84,8 @@ enum Clients {
     Adapters,
     Sqs,
     S3,
+    /// Backups, restores and recoveries.
+    Backups,
 }
 
 impl RunOptions {
@@ -103,6 +109,10 @@ fn main() -> Result<ExitCode> {
                 result.as_ref().map_or_else(|error| format!("{error:#}"), |()| "in order".to_owned())
             );
             result.is_ok()
+        }
+        Command::RestoreCost { increments } => {
+            println!("{}", process::simulate(0, None, || backups::cost::measure(increments))?);
+            true
         }
         Command::CommitLatency(run) => {
             let latency = process::simulate(0, None, || commit_latency::measure(&run))?;

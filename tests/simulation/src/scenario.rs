@@ -28,7 +28,7 @@ use crate::cluster::Cluster;
 use crate::faults::{self, Fault};
 use crate::network::Quality;
 use crate::report::{Counts, Report};
-use crate::{Clients, RunOptions, adapters, atomicity, expiry, keys, objects, process, queues};
+use crate::{Clients, RunOptions, adapters, atomicity, backups, expiry, keys, objects, process, queues};
 
 pub const FAULT_PERIOD: Duration = Duration::from_secs(10);
 /// A read lease is shorter than this.
@@ -111,6 +111,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
     let default = match seed % 16 {
         1 | 5 | 9 | 13 => Clients::Adapters,
         6 | 14 => Clients::Sqs,
+        7 | 15 => Clients::Backups,
         11 => Clients::S3,
         _ => Clients::Grpc,
     };
@@ -118,6 +119,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         Clients::Grpc => cluster.run(exercise(cluster.clone(), plan, random)),
         Clients::Adapters => cluster.run(adapters::exercise(cluster.clone(), plan, random)),
         Clients::Sqs => cluster.run(queues::exercise(cluster.clone(), plan, random)),
+        Clients::Backups => cluster.run(backups::exercise(cluster.clone(), plan, random)),
         Clients::S3 => cluster.run(objects::exercise(cluster.clone(), plan, random)),
     };
     let mut report =

@@ -50,7 +50,7 @@ fn the_first_seeds_find_no_problem() -> Result<()> {
 #[test]
 #[ignore = "gate: slow"]
 fn more_seeds_find_no_problem() -> Result<()> {
-    for clients in ["grpc", "adapters", "sqs", "s3"] {
+    for clients in ["grpc", "adapters", "sqs", "s3", "backups"] {
         ensure!(simulate(&["many", "--first=2", "--seeds=2", "--clients", clients])?.has_passed);
     }
     Ok(())
@@ -201,5 +201,21 @@ fn reads_across_groups_need_validation_and_turns() -> Result<()> {
     ensure!(simulate(&["read-order"])?.has_passed);
     ensure!(simulate(&["read-order", "--without=validated-reads"])?.text.contains("only the later write"));
     ensure!(simulate(&["read-order", "--without=turns"])?.text.contains("TRYAGAIN"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn controls_without_the_rules_of_backups_a_restorable_time_is_wrong() -> Result<()> {
+    ["new-backup-after-loss", "stale-keys", "deferred-backup-keys"]
+        .into_iter()
+        .try_for_each(|rule| control_with("--clients=backups", rule, "crash", &["wrong restore"]))
+}
+
+/// The long version has the increments of a day.
+#[test]
+#[ignore = "gate: slow"]
+fn the_restore_of_a_small_table_reads_a_small_part_of_the_backup() -> Result<()> {
+    ensure!(simulate(&["restore-cost", elastickv_tests::scale::pick("200", "5760")])?.has_passed);
     Ok(())
 }

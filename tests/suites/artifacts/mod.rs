@@ -7,5 +7,5 @@ mod monitoring;
 mod pitfalls;
 mod readme;
 mod released;
-mod setup;
+pub mod setup;
 mod transcripts;

@@ -75,7 +75,7 @@ async fn a_move_loses_no_restored_values() -> Result<()> {
     let target = format!("file://{}", cluster.scratch().join("backups").display());
     put(&cluster, "z", "backed up").await?;
     run_on(&cluster, &format!("backup create {target}")).await?;
-    let restore = format!("backup restore {target} --prefix z {YES}");
+    let restore = format!("backup restore {target} --prefix z --at newest {YES}");
     for node in ["n2", "n1"].into_iter().cycle().take(scale::pick(8, 100)) {
         put(&cluster, "z", "overwritten").await?;
         let (ranges, nodes) = (cluster.ranges(), [node]);

@@ -52,8 +52,11 @@ async fn backups_and_restores_survive_the_loss_of_their_command_and_of_the_leade
         (format!("backup create {}", dir.display()), format!("backup restore {} {YES}", dir.display()));
 
     let mut killed = spawn(&cluster, &format!("{create} {SLOW}"))?;
-    let has_checkpoint =
-        || async { objects(&dir).is_ok_and(|all| all.iter().any(|path| path.ends_with("checkpoint"))) };
+    let has_checkpoint = || async {
+        objects(&dir).is_ok_and(|all| {
+            all.iter().any(|path| path.parent().is_some_and(|dir| dir.ends_with("checkpoints")))
+        })
+    };
     wait::until_true("a checkpoint", TIMEOUT, has_checkpoint).await?;
     killed.kill().await?;
     let listed = admin(&format!("backup list {}", dir.display())).await?.expect_status(0)?["data"].take();

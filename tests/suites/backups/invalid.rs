@@ -29,7 +29,7 @@ fn damaged_forms(
     let mut flipped = intact.clone();
     flipped[intact.len() / 2] ^= 1;
     let kind = |path: &Path| {
-        if path.extension().is_some() { path.file_name() } else { path.parent()?.file_name() }
+        if path.ends_with("header.json") { path.file_name() } else { path.parent()?.file_name() }
             .map(ToOwned::to_owned)
     };
     let mut forms = vec![None, Some(intact[..intact.len() - 1].to_vec()), Some(flipped)];
@@ -42,8 +42,11 @@ fn damaged_forms(
 
 fn check_refusal(document: &Value, object: &Path) -> Result<()> {
     let (name, message) = (&document["error"]["name"], document["error"]["message"].to_string());
+    // The random part in the name of a missing object may be unknown.
+    let is_known = object.exists() || object.parent().is_some_and(|dir| dir.ends_with("data"));
+    let named = if is_known { object } else { object.parent().context("no directory")? };
     ensure!(
-        REFUSALS.iter().any(|refusal| name == refusal) && message.contains(&*object.to_string_lossy()),
+        REFUSALS.iter().any(|refusal| name == refusal) && message.contains(&*named.to_string_lossy()),
         "{document}"
     );
     Ok(())
@@ -88,7 +91,9 @@ async fn every_damaged_object_is_refused_by_name_and_no_object_reveals_data() ->
     put(&cluster, "z later write", "stays").await?;
     let before = content(&cluster).await?;
     let verify = format!("backup verify {} --kek {}", dir.display(), kek::uri(&cluster.kek_file()));
-    let restore = format!("backup restore file://{} {YES}", dir.display());
+    // With a rate below the size of the backup, the plan reads no data. So the restore itself meets the damage.
+    let rate = super::number(&run_on(&cluster, "backup list").await?["backups"][1]["full_bytes"])?;
+    let restore = format!("backup restore file://{} --rate {rate}B/s {YES}", dir.display());
     let (all, mut cases) = (objects(&dir)?, 0);
     for object in &all {
         let intact = fs::read(object)?;

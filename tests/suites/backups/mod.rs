@@ -2,6 +2,7 @@
 
 mod bank;
 mod consistency;
+mod copies;
 mod interrupted;
 mod interrupted_resync;
 mod invalid;
@@ -10,6 +11,7 @@ mod recovery;
 mod resync;
 mod schedule;
 mod undo;
+mod users;
 
 use std::path::{Path, PathBuf};
 
@@ -33,6 +35,14 @@ pub async fn run_on(cluster: &Cluster, line: &str) -> Result<Value> {
 
 fn number(value: &Value) -> Result<u64> {
     Ok(value.as_str().with_context(|| format!("{value} is not a number"))?.parse()?)
+}
+
+/// The keys that a restore has added, changed, deleted and left unchanged.
+fn counts(restore: &Value) -> Result<Vec<u64>> {
+    ["added", "changed", "deleted", "unchanged"]
+        .iter()
+        .map(|name| number(&restore["changes"][name]))
+        .collect()
 }
 
 fn items(value: &Value) -> &[Value] {

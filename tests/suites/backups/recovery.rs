@@ -294,11 +294,11 @@ async fn all_replicas_are_lost_and_their_ranges_come_from_the_backup() -> Result
     });
     let pairs = pairs.await?;
     let recover = advice_of_doctor(&cluster, &LEARNERS).await?;
-    admin_on_cluster(&cluster, &recover).await?.expect_error(2, "Usage")?;
-    // The other ranges are recovered even if the restore fails. `doctor` must then still report the lost range.
     admin_on_cluster(&cluster, &format!("{recover} --backup file:///nowhere"))
         .await?
-        .expect_error(2, "TargetMissing")?;
+        .expect_error(3, "RecoveryRefused")?;
+    // The other ranges can be recovered without the backup. `doctor` must then still report the lost range.
+    admin_on_cluster(&cluster, &format!("{recover} --no-backup")).await?.expect_error(2, "Usage")?;
     let doctor = admin_on_cluster(&cluster, "doctor").await?.expect_status(9)?;
     ensure!(doctor["error"]["try"].to_string().contains("recover --dry-run"), "{doctor}");
     let report =

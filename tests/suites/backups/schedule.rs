@@ -1,13 +1,17 @@
 //! The size of increments, retention, a target that is down, and a new KEK.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
+use elastickv_repository::{Backup, Location, Repository};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::operator::{admin, admin_on_cluster};
 use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_types::{ClusterId, Timestamp};
 use rand::Rng;
 use serde_json::Value;
 
@@ -62,38 +66,102 @@ fn ids(list: &Value) -> Vec<String> {
     items(&list["backups"]).iter().filter_map(|backup| Some(backup["id"].as_str()?.to_owned())).collect()
 }
 
+/// Truncates the newest backup, and lets the older ones expire. Returns whether the last good backup is then kept.
+async fn expire_behind_a_damaged_backup(cluster: &Cluster, dir: &Path) -> Result<bool> {
+    put(cluster, "z", "kept").await?;
+    run_on(cluster, &format!("backup create file://{}", dir.display())).await?;
+    schedule(cluster, dir, "--full-every 2s --keep 100s").await?;
+    wait_for_list(cluster, "two scheduled backups", |list| ids(list).len() >= 3).await?;
+    let list = run_on(cluster, "backup schedule --full-every 1h").await?;
+    ensure!(items(&list["windows"]).len() == 2, "only the backup by hand may stand apart: {list}");
+    let is_settled = |list: &Value| {
+        list["cluster"]["copying"] == false
+            && items(&list["backups"]).iter().all(|it| it["verified_at"].is_string())
+    };
+    let before = ids(&wait_for_list(cluster, "the last verification", is_settled).await?);
+    let [.., good, damaged] = &before[..] else { anyhow::bail!("{before:?}") };
+
+    // While the target has a backup of another cluster, the schedule cannot begin a new one.
+    let repository = Repository::open(&Location::Directory(dir.to_owned()))?;
+    let foreign =
+        Backup::create(repository.clone(), (ClusterId::from_bytes([1; 16]), Timestamp::ZERO, true), None)
+            .await?;
+    objects(&dir.join(damaged).join("data"))?.iter().try_for_each(|object| fs::write(object, ""))?;
+    let refusal = admin_on_cluster(cluster, "backup schedule --keep 1s").await?;
+    ensure!(refusal.status != 0 && refusal.document.to_string().contains("--yes"), "{}", refusal.document);
+    run_on(cluster, &format!("backup schedule --keep 1s {YES}")).await?;
+    let has = |list: &Value, id: &str, state: &str| {
+        items(&list["backups"]).iter().any(|it| it["id"] == id && it["state"] == state)
+    };
+    let list = wait_for_list(cluster, "the damage to be found", |list| has(list, damaged, "damaged")).await?;
+    let doctor = admin_on_cluster(cluster, "doctor").await?.expect_status(9)?;
+    ensure!(doctor.to_string().contains(&format!("backup {damaged} is damaged")), "{doctor}");
+    ensure!(cluster.sum_of_metric("elastickv_backups_damaged").await? == 1);
+    let is_kept = has(&list, good, "complete") && dir.join(good).join("summaries").exists();
+    repository.delete(&foreign.description().header.id).await?;
+    Ok(is_kept)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: real processes"]
 async fn retention_deletes_old_backups_but_never_the_last_good_one() -> Result<()> {
     let cluster = start_with_data_group(one_node("retention")).await?;
     let dir = cluster.scratch().join("backups");
-    put(&cluster, "z", "kept").await?;
-    let by_hand = run_on(&cluster, &format!("backup create file://{}", dir.display())).await?["id"].take();
-    schedule(&cluster, &dir, "--full-every 2s --keep 100s").await?;
-    wait_for_list(&cluster, "two scheduled backups", |list| ids(list).len() >= 3).await?;
-    run_on(&cluster, "backup schedule --full-every 1h").await?;
-    let list = run_on(&cluster, "backup list").await?;
-    ensure!(items(&list["windows"]).len() == 2, "only the backup by hand may stand apart: {list}");
-    let before =
-        ids(&wait_for_list(&cluster, "the last full copy", |list| list["cluster"]["copying"] == false)
-            .await?);
-    let [.., good, damaged] = &before[..] else { anyhow::bail!("{before:?}") };
-
-    // The older backups have expired, but they may be deleted only after the damaged one has been replaced.
-    fs::remove_dir_all(dir.join(damaged).join("data"))?;
-    run_on(&cluster, "backup schedule --keep 1s").await?;
-    wait::until_true("the good backup to be deleted", TIMEOUT, || async {
-        !dir.join(good).join("summary.json").exists()
-    })
-    .await?;
-    let newest = ids(&run_on(&cluster, "backup list").await?).pop().context("no backup is left")?;
-    ensure!(newest > *damaged, "the last good backup was deleted while {newest} was damaged");
-
+    ensure!(expire_behind_a_damaged_backup(&cluster, &dir).await?, "the last good backup was deleted");
     let left = ids(&wait_for_list(&cluster, "two backups to be left", |list| ids(list).len() == 2).await?);
-    ensure!(left[0] == by_hand && fs::read_dir(&dir)?.count() == 2, "{left:?}");
+    ensure!(fs::read_dir(&dir)?.count() == 2, "{left:?}");
     admin(&format!("backup verify {} --kek {}", dir.display(), kek::uri(&cluster.kek_file())))
         .await?
         .expect_status(0)?;
+
+    admin_on_cluster(&cluster, &format!("backup delete {} {YES}", left[1]))
+        .await?
+        .expect_error(3, "BackupInUse")?;
+    let deleted = run_on(&cluster, &format!("backup delete {} {YES}", left[0])).await?;
+    ensure!(deleted["backup"]["managed"] == false && !dir.join(&left[0]).exists(), "{deleted}");
+
+    let settings =
+        run_on(&cluster, "backup schedule --full-every 24h --keep 90d").await?["cluster"]["schedule"].take();
+    run_on(&cluster, "backup schedule --off").await?;
+    let resumed = run_on(&cluster, &format!("backup schedule file://{}", dir.display())).await?;
+    ensure!(resumed["cluster"]["schedule"] == settings, "{resumed}");
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow control"]
+async fn control_retention_without_verification_deletes_the_last_good_backup() -> Result<()> {
+    let cluster =
+        start_with_data_group(one_node("blind-retention").setting("testing-without", "verified-retention"))
+            .await?;
+    ensure!(!expire_behind_a_damaged_backup(&cluster, &cluster.scratch().join("backups")).await?);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
+async fn a_cluster_from_a_copy_of_its_disk_begins_a_new_backup() -> Result<()> {
+    let cluster = start_with_data_group(one_node("cloned")).await?;
+    let node = &cluster.nodes()[0];
+    let copy = cluster.scratch().join("copy");
+    schedule(&cluster, &cluster.scratch().join("backups"), "").await?;
+    wait_until_covered(&cluster).await?;
+    cluster.terminate(node.index).await?;
+    ensure!(Command::new("cp").arg("-a").args([&node.data_dir, &copy]).status()?.success());
+    cluster.start(node.index)?;
+    put(&cluster, "z", "only in the original").await?;
+    let at = wait_until_covered(&cluster).await?;
+
+    cluster.terminate(node.index).await?;
+    fs::remove_dir_all(&node.data_dir)?;
+    fs::rename(&copy, &node.data_dir)?;
+    cluster.start(node.index)?;
+    wait_until_covered(&cluster).await?;
+    ensure!(content(&cluster).await?.is_empty() && ids(&run_on(&cluster, "backup list").await?).len() == 2);
+    ensure!(run_on(&cluster, "backup list").await?["cluster"]["retention_paused"] == true);
+    ensure!(run_on(&cluster, "backup schedule").await?["cluster"]["retention_paused"] == false);
+    run_on(&cluster, &format!("backup restore --at {at} {YES}")).await?;
+    ensure!(content(&cluster).await? == [("z".into(), "only in the original".into())]);
     cluster.finish().await
 }
 
@@ -121,7 +189,7 @@ async fn a_failing_worker_is_reported_until_it_recovers() -> Result<()> {
     // A file in place of the directory makes each full copy fail at once.
     fs::remove_dir_all(&dir)?;
     fs::write(&dir, "")?;
-    run_on(&cluster, "backup schedule --every 1s --full-every 1s --keep 100s").await?;
+    run_on(&cluster, &format!("backup schedule --every 1s --full-every 1s --keep 100s {YES}")).await?;
     let doctor = wait_for_report(true).await?;
     ensure!(doctor.contains("keeps failing: cannot create"), "{doctor}");
 
@@ -231,7 +299,7 @@ async fn the_old_kek_is_needed_until_its_last_backup_is_deleted() -> Result<()> 
 
     restart(None).await?;
     admin_on_cluster(&cluster, &restore).await?.expect_error(12, "KekMismatch")?;
-    run_on(&cluster, "backup schedule --keep 1s").await?;
+    run_on(&cluster, &format!("backup schedule --keep 1s {YES}")).await?;
     wait_for_list(&cluster, "the old KEK to be free", |list| {
         items(&list["keks"]).iter().all(|need| need["kek"] != old_kek)
     })

@@ -94,7 +94,7 @@ async fn use_other_data(node: &Node, is_done: &Cell<bool>) -> Result<usize> {
     Ok(rounds)
 }
 
-async fn fill_redis(node: &Node) -> Result<()> {
+pub async fn fill_redis(node: &Node) -> Result<()> {
     let mut redis = node.redis().await?;
     let pairs = |count| Vec::from_iter((0..count).map(|number| format!("k{number} v{number}"))).join(" ");
     redis.run(&format!("MSET {}", pairs(KEYS))).await?;
@@ -129,7 +129,7 @@ fn order(number: usize) -> Value {
     json!({"TableName": "orders", "Item": {"pk": {"S": format!("o{number}")}, "customer": {"S": format!("c{}", number % 10)}}})
 }
 
-async fn fill_table(node: &Node) -> Result<()> {
+pub async fn fill_table(node: &Node) -> Result<()> {
     let (mut dynamodb, mut table) = (node.dynamodb(), simple_table("orders"));
     table["AttributeDefinitions"] = json!([{"AttributeName": "pk", "AttributeType": "S"}, {"AttributeName": "customer", "AttributeType": "S"}]);
     table["GlobalSecondaryIndexes"] = json!([{

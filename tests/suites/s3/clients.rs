@@ -149,7 +149,8 @@ impl Application {
             client.put(key.clone(), value.clone(), request_id()).await?;
             admin(format!("backup create {target}")).await?;
             client.delete(key.clone(), request_id()).await?;
-            admin(format!("backup restore {target} --prefix k --yes --expect-cluster test")).await?;
+            admin(format!("backup restore {target} --prefix k --at newest --yes --expect-cluster test"))
+                .await?;
             ensure!(
                 client.get(key.clone(), Linearizable).await? == Some(value),
                 "the restored value differs"

@@ -34,7 +34,9 @@ async fn operators_list_buckets_and_restore_one() -> Result<()> {
     }
     // The restore finds the chunks and the record of their deletion, or has to bring them back.
     for round in 0..2 {
-        operator.run_successfully("backup restore before --bucket photos --yes --expect-cluster test")?;
+        operator.run_successfully(
+            "backup restore before --at newest --bucket photos --yes --expect-cluster test",
+        )?;
         ensure!(check_chunks(&cluster.nodes()[0].client(), TIMEOUT).await? == 3, "round {round}");
         ensure!(client.run("GET /photos/cat.jpg", "").await?.body == photo, "the restored object differs");
         ensure!(client.run("GET /state/a", "").await?.body == b"2", "the restore has changed another bucket");
@@ -54,7 +56,8 @@ async fn operators_list_buckets_and_restore_one() -> Result<()> {
     operator.run_successfully("backup create during")?;
     upload.write(&photo[CHUNK_BYTES..]).await?;
     wait_for_chunks(3).await?;
-    operator.run_successfully("backup restore during --bucket photos --yes --expect-cluster test")?;
+    operator
+        .run_successfully("backup restore during --at newest --bucket photos --yes --expect-cluster test")?;
     upload.write(b"!").await?;
     upload.read_response().await?.expect_error("RequestTimeout")?;
     ensure!(check_chunks(&cluster.nodes()[0].client(), TIMEOUT).await? == 0);

@@ -47,7 +47,7 @@ async fn operators_inspect_redrive_purge_and_restore_queues() -> Result<()> {
     ensure!(client.depth("jobs-failed").await? == [0; 3]);
 
     client.run("DeleteQueue", "jobs-failed", json!({})).await?;
-    operator.run_successfully(&format!("backup restore before --queue jobs-failed {YES}"))?;
+    operator.run_successfully(&format!("backup restore before --at newest --queue jobs-failed {YES}"))?;
     ensure!(
         operator.run_json("sqs peek jobs-failed")?["data"] == peeked["data"],
         "the restored queue differs"

@@ -1,4 +1,4 @@
-//! Reports of `backup create`, `list`, `schedule` and `verify`.
+//! Reports of `backup create`, `delete`, `list`, `schedule` and `verify`.
 
 mod restore;
 
@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::encryption::reports::KekView;
 use crate::error::{Code, Warning};
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
-use crate::output::amounts::{Decimal, Millis, bytes_text, counted, utc};
+use crate::output::amounts::{Decimal, Millis, bytes_text, counted, non_empty, unix_ms, utc};
 use crate::output::{Cell, Grid, Table, Tone};
 use crate::report::Report;
 
@@ -24,24 +24,34 @@ const MAX_AGE: Duration = Duration::from_secs(7 * 86_400);
 /// With a schedule, it is old after this time and four intervals.
 const MAX_DELAY: Duration = Duration::from_secs(300);
 
+/// The cluster verifies each backup at least daily.
+const MAX_UNVERIFIED: Duration = Duration::from_secs(3 * 86_400);
+
 /// A full copy with its increments.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
 pub struct BackupView {
     pub target: String,
     pub id: String,
-    /// `complete`, `unfinished` or `damaged`.
+    /// `complete`, `unfinished`, `damaged` or `deleting`.
     pub state: &'static str,
     /// The times that can be restored; null unless the backup is complete.
     pub window: Option<Window>,
     pub increments: Decimal,
-    pub full_bytes: Decimal,
-    pub increment_bytes: Decimal,
+    /// The sizes are null without the role `operate`.
+    pub full_bytes: Option<Decimal>,
+    pub increment_bytes: Option<Decimal>,
     /// Null if the backup is not encrypted.
     pub kek: Option<KekView>,
     /// Whether the current schedule deletes the backup. Always false in the list of a target.
     pub managed: bool,
     /// When the schedule deletes the backup; null if that is not known yet.
     pub expires_at: Option<String>,
+    /// When the cluster has last read the backup back and found it intact; null if it has not.
+    pub verified_at: Option<String>,
+    /// The last time in the backup that this verification has covered.
+    pub verified_until: Option<String>,
+    /// Why the last verification has failed.
+    pub failure: Option<String>,
 }
 
 /// Every time from `from` to `until` can be restored.
@@ -62,14 +72,23 @@ impl Window {
 
 impl From<&v1::KnownBackup> for BackupView {
     fn from(backup: &v1::KnownBackup) -> Self {
+        let state = match (backup.deleting, backup.damaged) {
+            (true, _) => "deleting",
+            (_, true) => "damaged",
+            _ => "complete",
+        };
+        let is_verified = backup.verified_ms > 0;
         Self {
             target: backup.target.clone(),
             id: backup.id.clone(),
-            state: "complete",
-            window: Some(Window::new(backup.from, backup.until)),
+            state,
+            window: (state == "complete").then(|| Window::new(backup.from, backup.until)),
+            verified_at: is_verified.then(|| utc(backup.verified_ms)),
+            verified_until: is_verified.then(|| utc(Timestamp::from_u64(backup.verified_until).unix_ms())),
+            failure: non_empty(&backup.failure),
             increments: Decimal(backup.increments),
-            full_bytes: Decimal(backup.full_bytes),
-            increment_bytes: Decimal(backup.increment_bytes),
+            full_bytes: backup.full_bytes.map(Decimal),
+            increment_bytes: backup.increment_bytes.map(Decimal),
             kek: backup.kek.as_ref().map(KekView::from),
             managed: backup.managed,
             expires_at: (backup.expires_ms > 0).then(|| utc(backup.expires_ms)),
@@ -81,22 +100,35 @@ impl BackupView {
     pub fn listed(target: &str, Listed { id, description }: &Listed) -> Self {
         let named = Self { target: target.to_owned(), id: id.clone(), state: "damaged", ..Self::default() };
         let Ok(description @ Description { header, .. }) = description else { return named };
-        let label = header.key.as_ref().map(|key| key.kek.clone());
+        let label = description.kek().cloned();
         let kek = label.map(|KekLabel { provider, key, version }| KekView { provider, key, version });
         let Some(summary) = description.summary() else { return Self { state: "unfinished", kek, ..named } };
         Self {
             state: "complete",
             window: Some(Window::new(header.from.get(), summary.until.get())),
             increments: Decimal(summary.manifests.saturating_sub(1)),
-            full_bytes: Decimal(summary.full_bytes),
-            increment_bytes: Decimal(summary.increment_bytes),
+            full_bytes: Some(Decimal(summary.full_bytes)),
+            increment_bytes: Some(Decimal(summary.increment_bytes)),
             kek,
             ..named
         }
     }
 
     fn size(&self) -> String {
-        bytes_text(self.full_bytes.0 + self.increment_bytes.0)
+        let sizes = self.full_bytes.zip(self.increment_bytes);
+        sizes.map_or("-".to_owned(), |(full, increments)| bytes_text(full.0 + increments.0))
+    }
+
+    pub fn verification(&self, now_ms: u64) -> Cell {
+        // A backup that still grows is always ahead of its verification.
+        let has_ended = !self.managed || self.expires_at.is_some();
+        let is_partial = has_ended && self.verified_until.as_ref() < self.window.as_ref().map(|it| &it.until);
+        match self.verified_at.as_deref().and_then(unix_ms) {
+            _ if self.failure.is_some() => Cell::new(Tone::Bad, "failed"),
+            Some(_) if is_partial => Cell::new(Tone::Warn, "in part"),
+            Some(at_ms) => format!("{} ago", Millis(now_ms.saturating_sub(at_ms))).into(),
+            None => Cell::new(Tone::Warn, "never"),
+        }
     }
 
     fn protection(&self) -> Cell {
@@ -127,6 +159,27 @@ impl Report for BackupReport {
     }
 }
 
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct BackupDeleteReport {
+    pub backup: BackupView,
+    /// False with `--forget`.
+    pub objects_deleted: bool,
+}
+
+impl Report for BackupDeleteReport {
+    const KIND: &'static str = "BackupDelete";
+
+    fn table(&self) -> Table {
+        let BackupView { id, target, .. } = &self.backup;
+        let done = if self.objects_deleted { "deleted" } else { "the cluster no longer lists" };
+        Table::new().line(format!("{done} backup {id} in {target}"))
+    }
+
+    fn short(&self) -> String {
+        format!("{}\n", self.backup.id)
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
 pub struct BackupsReport {
     /// Null if the command has read a target instead of asking the cluster.
@@ -150,6 +203,14 @@ pub struct ClusterBackups {
     /// The schedule is writing a full copy.
     pub copying: bool,
     pub restoring: bool,
+    /// A recovery has not ended, so the schedule pauses.
+    pub recovering: bool,
+    /// The schedule deletes nothing until `backup schedule` confirms it.
+    pub retention_paused: bool,
+    /// The longest time for which a backup at a URL has not been verified.
+    pub unverified_ms: Millis,
+    #[serde(skip)]
+    pub now_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -159,6 +220,8 @@ pub struct ScheduleView {
     pub full_every_ms: Millis,
     pub keep_ms: Millis,
     pub max_gc_hold_ms: Millis,
+    /// Bytes per second.
+    pub verify_rate: Decimal,
 }
 
 /// The backups that can be restored only with one KEK.
@@ -171,7 +234,7 @@ pub struct KekNeed {
     pub needed_until: Option<String>,
     /// False while the schedule still extends one of them. `needed_until` is then the earliest possible time.
     pub is_final: bool,
-    /// The ids of the backups that only an operator deletes. The cluster does not know whether they still exist.
+    /// The ids of the backups that only an operator deletes.
     pub unmanaged: Vec<String>,
 }
 
@@ -256,6 +319,7 @@ impl BackupsReport {
             full_every_ms: Millis(schedule.full_every_ms),
             keep_ms: Millis(schedule.keep_ms),
             max_gc_hold_ms: Millis(schedule.max_hold_ms),
+            verify_rate: Decimal(schedule.verify_rate),
         });
         let is_scheduled =
             |backup: &&BackupView| schedule.as_ref().is_some_and(|it| it.target == backup.target);
@@ -270,13 +334,26 @@ impl BackupsReport {
                 hold_expired: known.hold_expired,
                 copying: known.copying,
                 restoring: known.restoring,
+                recovering: known.recovering,
+                retention_paused: known.retention_paused,
+                unverified_ms: Millis(known.unverified_ms),
+                now_ms,
             }),
             backups,
         }
     }
 
     pub fn warnings(&self) -> Vec<Warning> {
-        let Some(ClusterBackups { schedule, age_ms, problems, hold_expired, .. }) = &self.cluster else {
+        let Some(ClusterBackups {
+            schedule,
+            age_ms,
+            problems,
+            hold_expired,
+            unverified_ms,
+            retention_paused,
+            ..
+        }) = &self.cluster
+        else {
             return Vec::new();
         };
         let limit =
@@ -286,7 +363,24 @@ impl BackupsReport {
             if *hold_expired { "; garbage collection no longer waits, so they will have a gap" } else { "" };
         let failing = problems.first().map(|problem| format!("the scheduled backups fail{gap}: {problem}"));
         let warning = |code, text: Option<String>| text.map(|text| Warning::new(code, text).about("backups"));
-        warning(Code::BackupFailing, failing).into_iter().chain(warning(Code::BackupOld, old)).collect()
+        let overdue = (*unverified_ms > MAX_UNVERIFIED.into())
+            .then(|| format!("a backup has not been verified for {unverified_ms}"));
+        let failed = self.backups.iter().filter_map(|BackupView { id, state, failure, .. }| {
+            let verdict = if *state == "damaged" { "is damaged" } else { "cannot be verified" };
+            Some(
+                Warning::new(Code::BackupUnverified, format!("backup {id} {verdict}: {}", failure.as_ref()?))
+                    .about(id),
+            )
+        });
+        let paused =
+            retention_paused.then(|| "the schedule may be outdated, so it deletes no backups".to_owned());
+        let general = [
+            (Code::BackupFailing, failing),
+            (Code::BackupOld, old),
+            (Code::BackupUnverified, overdue),
+            (Code::RetentionPaused, paused),
+        ];
+        general.into_iter().filter_map(|(code, text)| warning(code, text)).chain(failed).collect()
     }
 
     fn grid(&self) -> Grid<&BackupView> {
@@ -298,6 +392,9 @@ impl BackupsReport {
         Grid::of(&self.backups)
             .left("BACKUP", Always, |backup| &backup.id)
             .left("UNTIL", Always, until)
+            .left("VERIFIED", Always, |backup| {
+                self.cluster.as_ref().map_or("unknown".into(), |it| backup.verification(it.now_ms))
+            })
             .right("SIZE", IfRoom(1), BackupView::size)
             .right("INCREMENTS", IfRoom(3), |backup| backup.increments)
             .left("EXPIRES", Wide, |backup| Cell::maybe(backup.expires_at.as_ref()))
@@ -328,6 +425,9 @@ impl ClusterBackups {
         };
         lines.extend(self.copying.then(|| "A full copy is being written.".into()));
         lines.extend(self.restoring.then(|| Cell::new(Tone::Warn, "A restore is running.")));
+        lines.extend(
+            self.recovering.then(|| Cell::new(Tone::Bad, "The backups wait until `recover` has finished.")),
+        );
         lines
     }
 }
@@ -340,13 +440,16 @@ impl Report for BackupsReport {
         if self.backups.is_empty() {
             return table.line("There is no complete backup yet.");
         }
+        // The list of a target reads no data, so it cannot tell whether a restore would work.
+        let (tone, label) =
+            if self.cluster.is_some() { (Tone::Good, "Restorable") } else { (Tone::Plain, "Not verified") };
         let windows = self.windows.iter().map(|Window { from, until, .. }| {
             Cell::new(
-                Tone::Good,
+                tone,
                 if from == until {
-                    format!("Restorable: {from}")
+                    format!("{label}: {from}")
                 } else {
-                    format!("Restorable: {from} to {until}")
+                    format!("{label}: {from} to {until}")
                 },
             )
         });

@@ -21,12 +21,29 @@ pub struct RestoreReport {
     pub at_ts: Decimal,
     /// The commit timestamp of the restored values; null after a dry run.
     pub commit_ts: Option<Decimal>,
-    /// The size of the objects that contain the selected data.
+    /// How much of the backup the restore reads, without the manifests.
     pub bytes: Decimal,
     /// The number of Raft groups that have written the data.
     pub groups: u64,
-    /// Whether the restore includes the users.
-    pub users: bool,
+    /// The value of `--as`.
+    pub new_name: Option<String>,
+    /// Null after the dry run of a large restore of all data.
+    pub changes: Option<KeyChangesView>,
+    /// What happens to users, definitions and settings, in words.
+    pub effects: Vec<String>,
+}
+
+/// Counts keys, items, messages and objects.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct KeyChangesView {
+    pub added: Decimal,
+    pub changed: Decimal,
+    pub deleted: Decimal,
+    pub unchanged: Decimal,
+    /// The versions of objects that are restored without their public ACL.
+    pub kept_private: Decimal,
+    /// All rows that differ, including those of indexes and definitions.
+    pub rows: Decimal,
 }
 
 impl RestoreReport {
@@ -40,31 +57,70 @@ impl RestoreReport {
             commit_ts: (restored.commit_ts > 0).then_some(Decimal(restored.commit_ts)),
             bytes: Decimal(restored.bytes),
             groups: restored.groups,
-            users: restored.users,
+            new_name: None,
+            changes: restored.changes.map(|changes| KeyChangesView {
+                added: Decimal(changes.added),
+                changed: Decimal(changes.changed),
+                deleted: Decimal(changes.deleted),
+                unchanged: Decimal(changes.unchanged),
+                kept_private: Decimal(changes.kept_private),
+                rows: Decimal(changes.rows),
+            }),
+            effects: restored.effects.clone(),
         }
     }
 
     /// The text of the confirmation prompt.
     pub fn consequences(&self) -> Vec<String> {
-        vec![
-            format!("restores {} to the state of {}", self.selection(), self.at),
-            "all later changes of this data are undone".to_owned(),
-            "until the restore ends, clients cannot use this data, and scheduled backups wait".to_owned(),
-        ]
+        let mut lines = vec![format!("restores {}", self.selection())];
+        lines.extend(self.details());
+        if self.new_name.is_none() {
+            lines.push(
+                "all later changes of this data are undone, and clients cannot use it meanwhile".to_owned(),
+            );
+        }
+        lines
+    }
+
+    pub fn changes_nothing(&self) -> bool {
+        self.changes.as_ref().is_some_and(|changes| changes.rows.0 == 0)
     }
 
     fn selection(&self) -> String {
-        format!("{}{}", self.what, if self.users { " and the users" } else { "" })
+        match &self.new_name {
+            Some(name) => format!("{} as \"{name}\", with the state of {}", self.what, self.at),
+            None => format!("{} to the state of {}", self.what, self.at),
+        }
     }
 
     pub fn sentence(&self) -> Cell {
-        let (tone, verb) =
-            if self.commit_ts.is_some() { (Tone::Good, "restored") } else { (Tone::Plain, "would restore") };
-        Cell::new(tone, format!("{verb} {} to the state of {}", self.selection(), self.at))
+        match self.commit_ts {
+            _ if self.changes_nothing() => Cell::new(
+                Tone::Warn,
+                format!("nothing to restore: no change of {} since {}", self.what, self.at),
+            ),
+            Some(_) => Cell::new(Tone::Good, format!("restored {}", self.selection())),
+            None => format!("would restore {}", self.selection()).into(),
+        }
+    }
+
+    pub fn details(&self) -> Vec<String> {
+        let mut lines = vec![match &self.changes {
+            Some(KeyChangesView { added, changed, deleted, unchanged, .. }) => {
+                format!("keys: {added} added, {changed} changed, {deleted} deleted, {unchanged} unchanged")
+            }
+            None => "keys: not counted in advance, because that would read the whole backup twice".to_owned(),
+        }];
+        let private = self.changes.iter().map(|changes| changes.kept_private.0).filter(|count| *count > 0);
+        lines.extend(
+            private.map(|count| format!("the public ACL of {} is not restored", counted(count, "object"))),
+        );
+        lines.extend(self.effects.iter().cloned());
+        lines
     }
 
     fn source(&self) -> String {
-        format!("from backup {} in {}: {}", self.backup_id, self.target, bytes_text(self.bytes.0))
+        format!("source: {} of backup {} in {}", bytes_text(self.bytes.0), self.backup_id, self.target)
     }
 }
 
@@ -72,7 +128,7 @@ impl Report for RestoreReport {
     const KIND: &'static str = "Restore";
 
     fn table(&self) -> Table {
-        Table::new().line(self.sentence()).line(self.source())
+        Table::new().line(self.sentence()).lines(self.details()).line(self.source())
     }
 
     fn short(&self) -> String {
@@ -124,6 +180,15 @@ pub enum DigestSource {
 
 impl DrillReport {
     pub fn problem(&self) -> Option<CliError> {
+        match self.equal {
+            None => {
+                return Some(CliError::new(Code::DrillInconclusive, "the restored values were not compared"));
+            }
+            Some(true) if self.values.0 == 0 => {
+                return Some(CliError::new(Code::DrillInconclusive, "the backup has no values"));
+            }
+            Some(_) => {}
+        }
         (self.equal == Some(false)).then(|| {
             CliError::new(
                 Code::DigestsDiffer,

@@ -4,11 +4,12 @@ pub mod args;
 pub mod reports;
 
 use elastickv_proto::v1;
-use elastickv_proto::v1::restore_request::{LostRanges, Scope};
-use elastickv_types::{Span, SpanSet};
+use elastickv_proto::v1::restore_request::{LostRanges, Moment, Scope};
+use elastickv_types::{Span, SpanSet, Timestamp};
 
 use self::args::RecoverArgs;
-use self::reports::RecoverReport;
+use self::reports::{RangeSource, RecoverReport};
+use crate::args::PointInTime;
 use crate::backup::reports::RestoreReport;
 use crate::backup::{BackupTarget, LeaderJob, restore};
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, rpc};
@@ -27,23 +28,43 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> Comma
     let survey = query_members(session).await?;
     let expected = args.expect.expect_cluster.as_deref();
     session.expect_cluster(&survey, expected)?;
+    let at = args.at.map(|at| match at {
+        PointInTime::Timestamp(at) => at,
+        time => Timestamp::from_unix_ms(time.unix_ms(session.cluster_unix_ms())),
+    });
+    let local = backup.as_ref().filter(|target| target.is_local());
+    let url = backup.as_ref().map(BackupTarget::to_string).unwrap_or_default();
     let request = v1::RecoverRequest {
         lost_nodes: args.lost.iter().map(ToString::to_string).collect(),
         dry_run: true,
-        declare_empty: false,
+        declare_empty: args.empty,
+        backup_url: (!args.no_backup && local.is_none()).then_some(url),
+        backup_until: at.map_or(0, Timestamp::get),
+        backup_id: args.backup_id.clone().unwrap_or_default(),
     };
-    session.progress().say("comparing the remaining replicas");
-    let plan = call(session, &survey, &request).await?;
+    session.progress().say("comparing the remaining replicas and the newest backup");
+    let mut plan = call(session, &survey, &request).await?;
+    if let Some(target) = local {
+        plan.newest_backup = Some(newest_in_directory(&survey, target, args.backup_id.as_deref(), at).await?);
+    }
     let mut report = RecoverReport::planned(&survey, &request, &plan);
+    if !plan.backup_problem.is_empty() {
+        let error = CliError::new(
+            Code::RecoveryRefused,
+            format!("cannot compare with the newest backup: {}", plan.backup_problem),
+        )
+        .hint("correct the cause, or choose an intact state with --at, --backup-id or --backup; else use --no-backup");
+        return Ok(CommandOutput::read(report).with_problem(Some(error)));
+    }
     if args.dry_run {
         return Ok(CommandOutput::read(report));
     }
-    if report.has_ranges_without_replica() && backup.is_none() && !args.empty {
+    if report.ranges_from(RangeSource::Nothing) > 0 && !args.empty && !args.no_backup {
         return Ok(CommandOutput::read(report).with_problem(Some(needs_choice())));
     }
     session.progress().clear();
     ui.preview(&report);
-    let consequences = report.consequences(backup.as_ref().map(BackupTarget::to_string));
+    let consequences = report.consequences(args.empty);
     let cluster_name = &survey.cluster_name;
     confirm(
         session,
@@ -54,17 +75,14 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> Comma
     let interrupted = CliError::new(Code::OutcomeUnknown, "interrupted during the recovery");
     session.set_interruption_error(interrupted.state(UNFINISHED).hint("run the same command again"));
     // Afterwards, the cluster no longer knows the losses. The report must therefore be printed even after an error.
-    Ok(
-        match recover(session, &survey, v1::RecoverRequest { dry_run: false, ..request }, &plan, backup).await
-        {
-            Ok(restored) => {
-                report.recovered = true;
-                report.restored = restored;
-                CommandOutput::changed(report, true)
-            }
-            Err(error) => CommandOutput::changed(report, None).with_problem(Some(error)),
-        },
-    )
+    Ok(match recover(session, &survey, request, &plan).await {
+        Ok(restored) => {
+            report.recovered = true;
+            report.restored = restored;
+            CommandOutput::changed(report, true)
+        }
+        Err(error) => CommandOutput::changed(report, None).with_problem(Some(error)),
+    })
 }
 
 fn needs_choice() -> CliError {
@@ -77,44 +95,73 @@ fn ranges_without_data(response: &v1::RecoverResponse) -> SpanSet {
     ranges.map(|range| Span { start: range.start.clone(), end: range.end.clone() }).collect()
 }
 
-/// Without `backup`, the ranges that have no replica in `plan` become empty.
+async fn newest_in_directory(
+    survey: &Survey,
+    target: &BackupTarget,
+    id: Option<&str>,
+    at: Option<Timestamp>,
+) -> Result<v1::KnownBackup, CliError> {
+    use elastickv_repository::Moment;
+    let newest = target.open()?.choose(id, at.map_or(Moment::Newest, Moment::Timestamp)).await?;
+    if newest.header.cluster_id.to_string() != survey.cluster_id {
+        return Err(CliError::new(
+            Code::BackupOfAnother,
+            format!("{target} has the backups of another cluster"),
+        ));
+    }
+    let until = at.unwrap_or(newest.summary().unwrap_or_default().until).get();
+    Ok(v1::KnownBackup { target: target.to_string(), id: newest.header.id, until, ..Default::default() })
+}
+
 async fn recover(
     session: &Session,
     survey: &Survey,
     request: v1::RecoverRequest,
     plan: &v1::RecoverResponse,
-    backup: Option<BackupTarget>,
 ) -> Result<Option<RestoreReport>, CliError> {
     session.progress().say("recovering");
     let unfinished = |error: CliError| error.state(UNFINISHED).hint(AGAIN);
-    let empty = ranges_without_data(&call(session, survey, &request).await.map_err(unfinished)?);
-    if empty.is_empty() {
-        return Ok(None);
-    }
-    if !empty.without(&ranges_without_data(plan)).is_empty() {
+    let backup_until = plan.newest_backup.as_ref().map_or(0, |backup| backup.until);
+    let request = v1::RecoverRequest { dry_run: false, backup_until, ..request };
+    let keeping = v1::RecoverRequest { declare_empty: false, ..request.clone() };
+    let mut response = call(session, survey, &keeping).await.map_err(unfinished)?;
+    if !ranges_without_data(&response).without(&ranges_without_data(plan)).is_empty() {
         return Err(unfinished(CliError::new(
             Code::RecoveryRefused,
             "more ranges have no replica than you have confirmed",
         )));
     }
-    let Some(target) = backup else {
-        let request = v1::RecoverRequest { declare_empty: true, ..request };
-        return call(session, survey, &request).await.map(|_| None).map_err(unfinished);
+    if request.declare_empty && !response.ranges.is_empty() {
+        response = call(session, survey, &request).await.map_err(unfinished)?;
+    }
+    if !response.needs_restore {
+        return Ok(None);
+    }
+    let state = "the ranges that need a backup are still unavailable; all others are recovered";
+    let backup = plan.newest_backup.as_ref().ok_or_else(|| needs_choice().state(state))?;
+    let restored = restore_ranges(session, backup).await.map_err(|error| {
+        error
+            .state(state)
+            .hint("correct the cause and run this again; if the backup is damaged, add an earlier --at, or --no-backup")
+    })?;
+    // This resumes the schedule.
+    call(session, survey, &keeping).await.map_err(unfinished)?;
+    Ok(Some(restored))
+}
+
+async fn restore_ranges(session: &Session, backup: &v1::KnownBackup) -> Result<RestoreReport, CliError> {
+    let survey = session.survey_with_leader().await?;
+    let target = BackupTarget::parse(&backup.target)?;
+    let request = v1::RestoreRequest {
+        target: Some(target.to_wire()),
+        backup_id: backup.id.clone(),
+        moment: Some(Moment::Timestamp(backup.until)),
+        scope: Some(Scope::LostRanges(LostRanges {})),
+        ..v1::RestoreRequest::default()
     };
-    let restored = async {
-        let survey = session.survey_with_leader().await?;
-        let scope = Some(Scope::LostRanges(LostRanges {}));
-        let what = restore::describe(scope.as_ref());
-        let restore =
-            v1::RestoreRequest { target: Some(target.to_wire()), scope, ..v1::RestoreRequest::default() };
-        let restored =
-            restore::perform(&LeaderJob::reading(session, &survey, Some(&target))?, restore).await?;
-        // The restored ranges may contain the secret for names, and the schedule needs a new full copy.
-        call(session, &survey, &request).await?;
-        Ok(Some(RestoreReport::of(&target.to_string(), &what, &restored)))
-    };
-    let state = "the other ranges are recovered; the ranges without a replica are still unavailable";
-    restored.await.map_err(|error: CliError| error.state(state))
+    let what = restore::describe(request.scope.as_ref());
+    let restored = restore::perform(&LeaderJob::reading(session, &survey, Some(&target))?, request).await?;
+    Ok(RestoreReport::of(&backup.target, &what, &restored))
 }
 
 /// The request is idempotent. Any member that answers can begin, and then names the leader.

@@ -1,18 +1,19 @@
 //! The report of `recover`.
 
+use std::collections::BTreeMap;
+
 use elastickv_proto::v1;
+use elastickv_types::key_spaces::RESERVED_PREFIX;
 use elastickv_types::{GroupId, Timestamp};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::backup::reports::RestoreReport;
 use crate::client::Survey;
-use crate::cluster::range::reports::bound_cell;
 use crate::data::kv::reports::DisplayBytes;
-use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, counted, non_empty, utc};
 use crate::output::notation::Notation;
-use crate::output::{Cell, Grid, Table, Tone};
+use crate::output::{Cell, Table, Tone};
 use crate::report::Report;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -28,8 +29,26 @@ pub struct RecoverReport {
     pub transactions: Vec<DoubtfulTransaction>,
     /// False after a dry run, and after an error.
     pub recovered: bool,
-    /// The restore of the ranges without a replica.
+    /// The newest backup; null if none was compared.
+    pub backup: Option<ComparedBackup>,
+    /// The restore of the ranges for which the backup is newer.
     pub restored: Option<RestoreReport>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct ComparedBackup {
+    pub target: String,
+    pub id: String,
+    pub until: String,
+}
+
+/// Where a range gets its data.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RangeSource {
+    Replica,
+    Backup,
+    Nothing,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -46,7 +65,10 @@ pub struct AffectedRange {
     /// Null for the last range.
     pub end: Option<DisplayBytes>,
     pub group_id: Decimal,
-    /// The remaining replica has all writes up to this time; null if no replica is left.
+    /// What the range contains, in whole or in part.
+    pub data: Vec<String>,
+    pub source: RangeSource,
+    /// The source has all writes up to this time. For an idle range, it can be long before the loss.
     pub complete_up_to: Option<String>,
     pub complete_up_to_ts: Option<Decimal>,
 }
@@ -55,7 +77,7 @@ pub struct AffectedRange {
 pub struct DoubtfulTransaction {
     pub id: Decimal,
     pub prepared_at: String,
-    /// The first keys that it writes in one group.
+    /// The first gRPC keys that it writes in one group.
     pub keys: Vec<DisplayBytes>,
 }
 
@@ -63,21 +85,48 @@ fn time(timestamp: u64) -> String {
     utc(Timestamp::from_u64(timestamp).unix_ms())
 }
 
+/// The keys of gRPC clients in a range, in words.
+fn client_keys(range: &v1::recover_response::Range) -> Option<String> {
+    let bound = |key: &[u8]| (!key.is_empty() && key < RESERVED_PREFIX).then(|| Notation::Escaped.show(key));
+    (range.start < RESERVED_PREFIX).then(|| match (bound(&range.start), bound(&range.end)) {
+        (None, None) => "all gRPC keys".to_owned(),
+        (None, Some(end)) => format!("the gRPC keys before \"{end}\""),
+        (Some(start), None) => format!("the gRPC keys from \"{start}\" on"),
+        (Some(start), Some(end)) => format!("the gRPC keys from \"{start}\" to before \"{end}\""),
+    })
+}
+
 impl RecoverReport {
     pub fn planned(survey: &Survey, request: &v1::RecoverRequest, response: &v1::RecoverResponse) -> Self {
         let shown = |key: &[u8]| DisplayBytes::new(key, Notation::Text);
         let groups = response.groups.iter();
-        let ranges = response.ranges.iter().map(|range| AffectedRange {
-            start: (!range.start.is_empty()).then(|| shown(&range.start)),
-            end: (!range.end.is_empty()).then(|| shown(&range.end)),
-            group_id: Decimal(range.group_id),
-            complete_up_to: range.complete_up_to.map(time),
-            complete_up_to_ts: range.complete_up_to.map(Decimal),
+        let backup = response.newest_backup.as_ref();
+        let ranges = response.ranges.iter().map(|range| {
+            let newer = backup.map(|backup| backup.until).filter(|until| *until > range.newest);
+            let (source, complete_up_to) = match (range.complete_up_to, newer) {
+                (None, _) if request.declare_empty || newer.is_none() => (RangeSource::Nothing, None),
+                (replica, None) => (RangeSource::Replica, replica),
+                (_, newer) => (RangeSource::Backup, newer),
+            };
+            AffectedRange {
+                start: (!range.start.is_empty()).then(|| shown(&range.start)),
+                end: (!range.end.is_empty()).then(|| shown(&range.end)),
+                group_id: Decimal(range.group_id),
+                data: client_keys(range).into_iter().chain(range.data.iter().cloned()).collect(),
+                source,
+                complete_up_to: complete_up_to.map(time),
+                complete_up_to_ts: complete_up_to.map(Decimal),
+            }
         });
         let transactions = response.transactions.iter().map(|transaction| DoubtfulTransaction {
             id: Decimal(transaction.id),
             prepared_at: time(transaction.prepared_at),
-            keys: transaction.keys.iter().map(|key| shown(key)).collect(),
+            keys: transaction
+                .keys
+                .iter()
+                .filter(|key| !key.starts_with(RESERVED_PREFIX))
+                .map(|key| shown(key))
+                .collect(),
         });
         Self {
             cluster_name: survey.cluster_name.clone(),
@@ -91,45 +140,74 @@ impl RecoverReport {
             ranges: ranges.collect(),
             transactions: transactions.collect(),
             recovered: false,
+            backup: backup.map(|it| ComparedBackup {
+                target: it.target.clone(),
+                id: it.id.clone(),
+                until: time(it.until),
+            }),
             restored: None,
         }
     }
 
-    pub fn has_ranges_without_replica(&self) -> bool {
-        self.ranges.iter().any(|range| range.complete_up_to.is_none())
+    pub fn ranges_from(&self, source: RangeSource) -> u64 {
+        self.ranges.iter().filter(|range| range.source == source).count() as u64
     }
 
     /// The text of the confirmation prompt.
-    pub fn consequences(&self, backup: Option<String>) -> Vec<String> {
+    pub fn consequences(&self, declares_empty: bool) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.lost_members.is_empty() {
             lines.push(format!("the cluster removes {} for good", self.lost_members.join(", ")));
         }
-        let times = Vec::from_iter(self.ranges.iter().filter_map(|range| range.complete_up_to.as_ref()));
-        if let Some(oldest) = times.iter().min() {
-            lines.push(format!(
-                "{} may lose acknowledged writes after {oldest}",
-                counted(times.len() as u64, "range")
-            ));
+        let without_data = if declares_empty { "will be empty" } else { "will stay unavailable" };
+        for (source, fate) in [
+            (RangeSource::Replica, "will continue with a remaining replica"),
+            (RangeSource::Backup, "will be restored from the backup"),
+            (RangeSource::Nothing, without_data),
+        ] {
+            let count = self.ranges_from(source);
+            lines.extend((count > 0).then(|| format!("{} {fate}", counted(count, "range"))));
         }
-        if self.has_ranges_without_replica() {
-            let ranges = counted((self.ranges.len() - times.len()) as u64, "range");
-            lines.push(match backup {
-                Some(target) => {
-                    format!("{ranges} without a replica will have the state of the newest backup in {target}")
-                }
-                None => format!("{ranges} without a replica will be empty"),
-            });
-        }
-        lines.push("this cannot be undone".to_owned());
+        lines.push("acknowledged writes may be lost, as shown above; this cannot be undone".to_owned());
         lines
     }
 
-    fn loss(&self, range: &AffectedRange) -> Cell {
-        match (&range.complete_up_to, &self.restored) {
-            (Some(time), _) => Cell::new(Tone::Warn, format!("writes after {time}")),
-            (None, Some(restored)) => Cell::new(Tone::Warn, format!("writes after {}", restored.at)),
-            (None, None) => Cell::new(Tone::Bad, "all data; no replica is left"),
+    /// One paragraph for all ranges with the same fate.
+    fn losses(&self) -> Vec<Cell> {
+        let mut by_fate = BTreeMap::<_, Vec<&str>>::new();
+        for range in &self.ranges {
+            let data = by_fate
+                .entry((range.source, range.complete_up_to.as_deref().unwrap_or_default()))
+                .or_default();
+            for name in &range.data {
+                if !data.contains(&name.as_str()) {
+                    data.push(name);
+                }
+            }
+        }
+        let mut lines = Vec::new();
+        for ((source, time), mut data) in by_fate {
+            lines.push(match source {
+                RangeSource::Replica if time == utc(0) => {
+ Cell::new(Tone::Warn, "From a replica that knows no change. All writes, if there were any, are lost in:") }
+                RangeSource::Replica => Cell::new(Tone::Warn, format!("From a replica, whose last known change was at {time}. Later writes, if there were any, are lost in:")),
+                RangeSource::Backup => Cell::new(Tone::Warn, format!("From the backup, which is newer than any replica. Writes after {time} are lost in:")),
+                RangeSource::Nothing => Cell::new(Tone::Bad, "No replica is left. All or a part of this is lost:"),
+            });
+            if data.is_empty() {
+                data.push("tables, queues or buckets that the remaining members do not know");
+            }
+            lines.extend(data.into_iter().map(|name| format!("- {name}").into()));
+        }
+        lines
+    }
+
+    fn backup_line(&self) -> Cell {
+        match &self.backup {
+            Some(ComparedBackup { id, target, until }) => {
+                format!("compared with backup {id} in {target}, up to {until}").into()
+            }
+            None => Cell::new(Tone::Warn, "no backup was compared; --backup TARGET names one"),
         }
     }
 
@@ -147,20 +225,21 @@ impl RecoverReport {
 impl Report for RecoverReport {
     const KIND: &'static str = "Recover";
 
+    fn short(&self) -> String {
+        let line = |range: &AffectedRange| {
+            format!("{} {}\n", range.complete_up_to.as_deref().unwrap_or("-"), range.data.join(", "))
+        };
+        self.ranges.iter().map(line).collect()
+    }
+
     fn table(&self) -> Table {
         let mut table = Table::new()
             .lines(self.groups.is_empty().then_some("every group has a majority now"))
             .lines(self.groups.iter().map(Self::group_line));
         if !self.ranges.is_empty() {
-            let grid = Grid::of(&self.ranges)
-                .left("START", Always, |range| bound_cell(&range.start, "(min)"))
-                .may_be_cut(12)
-                .left("END", Always, |range| bound_cell(&range.end, "(max)"))
-                .may_be_cut(12)
-                .right("GROUP", IfRoom(1), |range| range.group_id)
-                .left("MAY BE LOST", Always, |range| self.loss(range));
             table = table
-                .grid(grid)
+                .line(self.backup_line())
+                .lines(self.losses())
                 .line("A transaction with such a write may have taken effect only in other ranges.");
         }
         let transactions = self.transactions.iter().map(|DoubtfulTransaction { id, prepared_at, keys }| {
@@ -171,15 +250,26 @@ impl Report for RecoverReport {
             )
         });
         table = table.lines(transactions).lines(self.restored.iter().map(RestoreReport::sentence));
+        table = table.lines(self.restored.iter().flat_map(RestoreReport::details));
         if !self.recovered {
             return table;
         }
+        let has_users = self.ranges.iter().flat_map(|range| &range.data).any(|name| name == "the users");
+        let has_tables =
+            self.ranges.iter().flat_map(|range| &range.data).any(|name| name.starts_with("table "));
         table
             .line(Cell::new(
                 Tone::Good,
                 format!("cluster {} is recovered; every range has a leader", self.cluster_name),
             ))
-            .line("Keep this output: the cluster does not record the losses.")
+            .lines(has_tables.then_some(
+                "Restart the consumers of the streams of these tables: sequence numbers can repeat.",
+            ))
+            .lines(has_users.then_some("Repeat all later removals, revocations and rotations of users."))
+            .lines(
+                (!self.ranges.is_empty())
+                    .then_some("Keep this output: the cluster does not record the losses."),
+            )
             .line("Next: add new members under new names, then check with elastickv-admin doctor")
     }
 }

@@ -34,6 +34,9 @@ async fn backups(view: &View<'_>) -> Markup {
     html! {
         div.tiles {
             (age_tile(report))
+            @if let Some((cluster, newest)) = report.cluster.as_ref().zip(report.backups.last()) {
+                (tile("Last verified", newest.verification(cluster.now_ms), "When the newest backup was read back"))
+            }
             @if let Some((first, last)) = report.windows.first().zip(report.windows.last()) {
                 (tile("Restorable from", html::time(&first.from), &gaps))
                 (tile("Restorable until", html::time(&last.until), "Later writes are in no backup yet"))

@@ -67,11 +67,18 @@ fn undecryptable_rows(member: &v1::JobMember) -> Option<Finding> {
 
 pub fn of_backups(report: &BackupsReport) -> Vec<Finding> {
     let Some(cluster) = &report.cluster else { return Vec::new() };
-    let severity = if cluster.hold_expired { Severity::Fault } else { Severity::Warning };
+    let is_damaged = report.backups.iter().any(|backup| backup.state == "damaged");
+    let severity = if cluster.hold_expired || is_damaged { Severity::Fault } else { Severity::Warning };
     let found = report.warnings().into_iter().map(|warning| Finding::of(&warning).with_severity(severity));
     let restoring =
         cluster.restoring.then(|| Finding::new(Code::RestoreGoesOn, "backups", "a restore is running"));
-    found.chain(restoring).collect()
+    let recovering = cluster.recovering.then(|| {
+        Finding::new(Code::RangesUnavailable, "backups", "a recovery has not ended")
+            .with_severity(Severity::Fault)
+            .with_means("ranges that may lack writes are unavailable, and the scheduled backups wait")
+            .with_try("{cli} recover --dry-run   # then run it without --dry-run")
+    });
+    found.chain(restoring).chain(recovering).collect()
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 pub use finding::{Finding, Severity};
 
+use crate::backup::reports::BackupView;
 use crate::encryption::reports::MemberKek;
 use crate::error::{Blocker, CliError, Code, Warning};
 use crate::output::amounts::{time_of_day, utc};
@@ -42,6 +43,8 @@ pub struct DoctorReport {
     pub not_examined: Vec<NotExamined>,
     /// The KEK of each member; empty if a data directory was examined.
     pub keks: Vec<MemberKek>,
+    /// The backups that the cluster knows, with their last verification.
+    pub backups: Vec<BackupView>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -56,6 +59,7 @@ pub struct Examination {
     findings: Vec<Finding>,
     examined: Vec<String>,
     not_examined: Vec<NotExamined>,
+    pub backups: Vec<BackupView>,
 }
 
 impl Examination {
@@ -110,6 +114,7 @@ impl Examination {
             examined: self.examined,
             not_examined: self.not_examined,
             keks: Vec::new(),
+            backups: self.backups,
         }
     }
 }
@@ -166,7 +171,14 @@ impl Report for DoctorReport {
         let skipped = self.not_examined.iter().filter(|check| !has_warning(&check.what));
         let skipped = skipped.map(|check| format!("Not checked: {} ({})", check.what, check.because));
         let table = Table::new().line(self.heading()).lines(self.findings.iter().flat_map(Finding::lines));
+        let verified = self.backups.iter().map(|BackupView { id, verified_at, .. }| {
+            Cell::new(
+                Tone::Dim,
+                format!("Backup {id} last verified: {}", verified_at.as_deref().unwrap_or("never")),
+            )
+        });
         MemberKek::append(table, &self.keks)
+            .lines(verified)
             .line(Cell::new(Tone::Dim, format!("Checked: {}", self.examined.join(", "))))
             .lines(skipped.map(|text| Cell::new(Tone::Warn, text)))
     }

@@ -72,13 +72,14 @@ super::entries! {
         hint: "{cli} backup list   # shows the times that can be restored",
         story: "A backup covers the time from its full copy to its last increment. The most recent seconds become \
                 restorable with the next increment. A backup from `backup create` covers only one instant: restore it \
-                without --at, or with --id.",
+                with --at newest, and perhaps --id.",
     }
     RestoreRefused 2211 Refused {
         title: "this restore is not possible",
         state: "no data of the cluster was changed",
-        hint: "correct the cause in the message; to stop a running restore: {cli} backup restore --cancel",
-        story: "Only one restore runs at a time. A table must exist at the selected time. Redis databases that have \
+        hint: "correct the cause in the message; for the times and a running restore, see: {cli} backup list",
+        story: "Only one restore runs at a time. The data must exist at the selected time, and a name after --as must \
+                be unused. Redis databases that have \
                 exchanged large collections through MOVE or SWAPDB must be restored together.",
     }
     BackupCancelled 2212 Conflict {
@@ -118,5 +119,34 @@ super::entries! {
         story: "A recovery gives up the data of the lost members. It therefore runs only if every member that you name \
                 is silent, and every other member answers. If no member is left, create a new cluster and use \
                 `backup restore`.",
+    }
+    BackupUnverified 2217 Warnings {
+        title: "a backup has not passed its verification",
+        state: "its times may not be restorable; no older backup is deleted because of it",
+        hint: "correct the cause in the message; to give the backup up: {cli} backup delete ID",
+        story: "The cluster reads each backup at a URL back, at least daily. If the current backup is damaged, the \
+                schedule begins a new one. The times before a damaged increment can still be restored. If the \
+                verification is only late, raise `backup schedule --verify-rate`.",
+    }
+    BackupInUse 2218 Refused {
+        title: "the backup is in use",
+        state: "nothing was deleted",
+        hint: "wait for the next full copy or the end of the restore, or run: {cli} backup schedule --off",
+        story: "A backup cannot be deleted while the schedule adds increments to it, while a restore reads it, or \
+                during a recovery.",
+    }
+    DrillInconclusive 2219 Partial {
+        title: "the drill has compared nothing",
+        state: "the restore has run, but its result is unknown",
+        hint: "run the drill without --at, with access to the cluster of the backup",
+        story: "A drill compares the restored values with those of the running cluster at the same time. The cluster \
+                keeps old versions only for its --gc-retention. Without it, only the time of a full copy has a digest.",
+    }
+    RetentionPaused 2220 Warnings {
+        title: "the schedule deletes no backups until you confirm it",
+        state: "new backups are written, so the target grows",
+        hint: "check the target and the periods in `backup list`, and then run: {cli} backup schedule",
+        story: "The cluster was recovered, or started from copied disks. It may have lost a change of --keep. If it is \
+                a copy of a running cluster, give it another target.",
     }
 }

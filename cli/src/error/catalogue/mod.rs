@@ -123,6 +123,6 @@ codes! {
     backups {
         BadTarget TargetDenied TargetMissing TargetUnavailable BackupIncomplete BackupCutShort BackupAltered
         BackupOfAnother BackupNotEncrypted OutsideWindow RestoreRefused BackupCancelled RestoreGoesOn BackupFailing
-        BackupOld RecoveryRefused
+        BackupOld RecoveryRefused BackupUnverified BackupInUse DrillInconclusive RetentionPaused
     }
 }

@@ -95,6 +95,18 @@ pub enum SafetyRule {
     BackupObjectNames,
     /// A backup waits for the prepared transactions that may commit at or below its timestamp.
     BackupAfterPrepared,
+    /// A cluster that has lost writes does not continue its backup.
+    NewBackupAfterLoss,
+    /// The increment after a restore has the rows that earlier increments could not read.
+    DeferredBackupKeys,
+    /// Increments are at least a second apart. This rule only limits costs.
+    BackupInterval,
+    /// Retention deletes a backup only after it has verified a newer one.
+    VerifiedRetention,
+    /// A recovered group serves no keys until the recovery has compared them with the backups.
+    StaleKeys,
+    /// A restore keeps the current access to buckets and objects.
+    RestoredAccess,
     /// A node that was told of its removal sends no more log entries.
     RemovedNodeStops,
     /// A receive hides its messages for the visibility timeout.

@@ -26,6 +26,7 @@ reasons! {
     BackupCancelled,
     BackupCutShort,
     BackupFormat,
+    BackupInUse,
     BackupIncomplete,
     BackupNotEncrypted,
     BackupOfAnother,

@@ -54,7 +54,7 @@ impl Backups {
     pub(crate) fn repository(&self, target: &BackupTarget) -> Result<Repository> {
         match target {
             BackupTarget::Shared(url) => {
-                elastickv_sys::task::in_place(|| Repository::open(&BackupTarget::location(url)?))
+                elastickv_sys::task::in_place(|| (self.parts.open_repository)(&BackupTarget::location(url)?))
             }
             BackupTarget::Client { job, directory } => {
                 let storage =

@@ -13,25 +13,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_fsm::{KeyState, PlacementSettings};
-use elastickv_mvcc::Selection;
 use elastickv_repository::{
-    Backup, ClockLead, Description, Digest, ErrorKind, Listed, Manifest, Placement, Repository, Result,
-    Summary,
+    Backup, ClockLead, Description, Digest, DraftManifest, ErrorKind, Listed, Manifest, Placement,
+    Repository, Result, Summary,
 };
-use elastickv_store::{HoldId, ReadAt, Requester};
+use elastickv_store::{HoldId, NameHasher, ReadAt, Requester};
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_types::key_spaces::NAME_SECRET;
 use elastickv_types::{GroupId, KekLabel, SpanSet, Timestamp};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::export::{ExportRequest, ExportRows, ReadClockLeads, clock_leads};
+use crate::increment::{CopyPart, RestoredKeys};
 use crate::jobs::{CopyProgress, JobOutcome};
 use crate::retry::{Retries, retry, unavailable};
 use crate::service::Backups;
 use crate::state::{GrowingBackup, KnownBackup};
 use crate::target::{BackupRef, BackupTarget, JobId};
 
-const OBJECT_BYTES: u64 = 4 << 20;
+pub(crate) const OBJECT_BYTES: u64 = 4 << 20;
 const MIN_OBJECT_BYTES: u64 = 64 << 10;
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(180);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,11 +51,9 @@ pub(crate) struct CopyOptions<'a> {
     pub patience: Duration,
 }
 
-/// A manifest that is not complete.
-struct DraftManifest {
-    manifest: Manifest,
-    /// The keys that no group has exported yet.
-    remaining: SpanSet,
+/// The rate limit pauses between steps, so a step should take about one second.
+pub(crate) fn step_bytes(rate: Option<NonZeroU64>) -> u64 {
+    rate.map_or(OBJECT_BYTES, |rate| rate.get().clamp(MIN_OBJECT_BYTES, OBJECT_BYTES))
 }
 
 impl Backups {
@@ -90,14 +90,14 @@ impl Backups {
         target: &BackupTarget,
         options: CopyOptions<'_>,
     ) -> Result<KnownBackup> {
-        let (repository, unfinished) = self.prepare_target(target, false).await?;
+        let (repository, existing) = self.prepare_target(target).await?;
         let now = retry(options.patience, || self.cluster_timestamp()).await?;
         // If the state cannot be decoded, a new backup by hand must still work.
         let is_own = |found: &&Description| {
             self.state().is_ok_and(|state| state.begun_by_hand.contains(&found.header_checksum))
                 && found.header.key.is_some() == self.cluster_kek().is_some()
         };
-        if let Some(found) = unfinished.last().filter(is_own) {
+        if let Some(found) = existing.iter().rfind(|found| is_unfinished(found, false)).filter(is_own) {
             match self.complete_by_hand(job, self.growing_backup(target, found), now, options).await {
                 Err(error) if matches!(error.kind, ErrorKind::VersionsCollected | ErrorKind::KekMismatch) => {
                     // This backup cannot be completed, so a new one replaces it.
@@ -105,7 +105,7 @@ impl Backups {
                 resumed => return resumed,
             }
         }
-        let growing = self.begin_backup(target, &repository, &unfinished, false).await?;
+        let growing = self.begin_backup(target, &repository, &existing, false).await?;
         // On a full disk, a backup must work even if it could not be resumed.
         drop(self.save(|state| state.remember_header(growing.reference.header_checksum)).await);
         self.complete_by_hand(job, growing, now, options).await
@@ -122,9 +122,12 @@ impl Backups {
         let hold = HoldId::from_bytes(job);
         let from = growing.known.from;
         let copy = async {
-            growing.known.summary = self.extend(&growing, from, options).await?;
+            growing.known.summary = self.write_full_copy(&growing, options).await?;
+            self.publish(&growing, options).await?;
             if from < now {
-                growing.known.summary = self.extend(&growing, now, options).await?;
+                growing.known.summary =
+                    self.write_increment(&growing, now, &RestoredKeys::None, options).await?;
+                self.publish(&growing, options).await?;
             }
             Ok(growing.known)
         };
@@ -134,11 +137,10 @@ impl Backups {
         }
     }
 
-    /// Fails if the target has backups of another cluster. Returns the unfinished backups of one kind.
+    /// Fails if the target has backups of another cluster. Returns those whose description is intact.
     pub(crate) async fn prepare_target(
         &self,
         target: &BackupTarget,
-        is_scheduled: bool,
     ) -> Result<(Repository, Vec<Description>)> {
         if let BackupTarget::Shared(url) = target {
             BackupTarget::location(url)?.create()?;
@@ -147,20 +149,26 @@ impl Backups {
         let listed = repository.list().await?;
         repository.check_cluster(&listed, self.cluster_id()?)?;
         let intact = listed.into_iter().filter_map(|Listed { description, .. }| description.ok());
-        let unfinished =
-            intact.filter(|found| found.summary().is_none() && found.header.scheduled == is_scheduled);
-        Ok((repository, unfinished.collect()))
+        Ok((repository, intact.collect()))
     }
 
-    /// Deletes the `unfinished` backups, and writes the header of a new one that all members can use.
+    /// Deletes the unfinished backups of the same kind, and writes the header of a new one that all members can use.
     pub(crate) async fn begin_backup(
         self: &Arc<Self>,
         target: &BackupTarget,
         repository: &Repository,
-        unfinished: &[Description],
+        existing: &[Description],
         is_scheduled: bool,
     ) -> Result<GrowingBackup> {
-        for old in unfinished {
+        for old in Vec::from_iter(existing.iter().filter(|found| is_unfinished(found, is_scheduled))) {
+            // A former leader must not delete the backup that its successor is writing.
+            self.store()
+                .groups()
+                .control()
+                .handle()
+                .wait_for_acknowledged_writes()
+                .await
+                .map_err(unavailable)?;
             repository.delete(&old.header.id).await?;
         }
         let kek = match (self.cluster_kek(), &self.parts.kek) {
@@ -175,6 +183,7 @@ impl Backups {
         // Another cluster may have begun at the same time.
         let checked = async {
             repository.list().await?;
+            self.check_stored_elsewhere(&growing.reference).await?;
             self.probe_members(&growing.reference).await
         };
         if let Err(error) = checked.await {
@@ -184,62 +193,103 @@ impl Backups {
         Ok(growing)
     }
 
+    /// Each increment would contain the previous one. Addresses cannot tell, because a proxy may lie in between.
+    async fn check_stored_elsewhere(&self, reference: &BackupRef) -> Result<()> {
+        let BackupTarget::Shared(url) = &reference.target else { return Ok(()) };
+        let location = BackupTarget::location(url)?;
+        let Some((bucket, key)) = location.s3_header(&reference.id) else { return Ok(()) };
+        let Some(secret) = self.current_value(NAME_SECRET).await? else { return Ok(()) };
+        if self
+            .current_value(&self.parts.formats.object_row(&NameHasher::new(&secret), bucket, &key))
+            .await?
+            .is_some()
+        {
+            return Err(ErrorKind::BadTarget
+                .with("the target is a bucket of this cluster; a backup must be stored elsewhere"));
+        }
+        Ok(())
+    }
+
     fn growing_backup(&self, target: &BackupTarget, description: &Description) -> GrowingBackup {
-        let header = &description.header;
-        let known = KnownBackup {
-            target: target.to_string(),
-            id: header.id.clone(),
-            from: header.from,
-            summary: Summary::default(),
-            kek: header.key.as_ref().map(|key| key.kek.clone()),
-            is_scheduled: header.scheduled,
-        };
         GrowingBackup {
-            known,
+            known: KnownBackup::new(target, description),
             reference: BackupRef::new(target, description),
-            next: None,
+            is_published: true,
+            deferred: None,
             cluster_kek: self.cluster_kek(),
         }
     }
 
-    /// Writes the next manifest of a backup, with the data up to a timestamp.
-    pub(crate) async fn extend(
+    /// Fails if the target was emptied, or if another writer has extended the backup.
+    async fn open_to_extend(&self, growing: &GrowingBackup) -> Result<Arc<Backup>> {
+        let backup = self.open(&growing.reference).await?;
+        if !SafetyRule::NewBackupAfterLoss.is_disabled() {
+            backup.check_end(growing.known.summary).await?;
+        }
+        Ok(backup)
+    }
+
+    /// Writes the objects and the manifest. The caller must publish the summary.
+    pub(crate) async fn write_full_copy(
         self: &Arc<Self>,
         growing: &GrowingBackup,
-        up_to: Timestamp,
         options: CopyOptions<'_>,
     ) -> Result<Summary> {
-        let before = growing.known.summary;
-        let is_full_copy = before.manifests == 0;
-        let patience = options.patience;
-        let backup = retry(patience, || self.open(&growing.reference)).await?;
-        // If the target was emptied, further increments would only look like a backup.
-        retry(patience, || backup.repository().header(&growing.known.id)).await?;
-        let selection = if is_full_copy {
-            Selection::Values { at: up_to, unexpired_at: up_to }
-        } else {
-            Selection::Changes { after: before.until, up_to }
-        };
-        let checkpoint =
-            if is_full_copy { retry(patience, || backup.read_checkpoint()).await? } else { None };
-        let manifest = checkpoint.unwrap_or(Manifest { after: before.until, up_to, ..Manifest::default() });
-        let finished = manifest.objects.iter().flat_map(|object| object.spans.iter().cloned()).collect();
-        let draft = Mutex::new(DraftManifest { manifest, remaining: SpanSet::all().without(&finished) });
+        let at = growing.known.from;
+        let backup = retry(options.patience, || self.open_to_extend(growing)).await?;
+        let checkpoint = retry(options.patience, || backup.read_checkpoint()).await?;
+        let manifest = Manifest { up_to: at, ..Manifest::default() };
+        let draft = Mutex::new(checkpoint.unwrap_or(DraftManifest { manifest, remaining: SpanSet::all() }));
+        let part = CopyPart::values(at, at);
         let copied = tokio::select! {
-            copied = self.copy(Some(&growing.reference), selection, &draft, options) => copied,
-            never = write_checkpoints(&backup, &draft, options.progress), if is_full_copy => match never {},
+            copied = self.copy(Some(&growing.reference), &part, &draft, options) => copied,
+            never = write_checkpoints(&backup, &draft, options.progress) => match never {},
         };
-        let mut manifest = draft.into_inner().manifest;
+        let draft = draft.into_inner();
         if let Err(error) = copied {
-            if is_full_copy && !manifest.objects.is_empty() {
-                drop(backup.write_checkpoint(&manifest).await);
+            if !draft.manifest.objects.is_empty() {
+                drop(backup.write_checkpoint(&draft).await);
             }
             return Err(error);
         }
-        manifest.objects.retain(|object| !object.spans.is_empty());
+        self.write_manifest(&backup, growing, draft.manifest, options).await
+    }
+
+    /// Like [`Self::write_full_copy`], for the changes up to a timestamp.
+    pub(crate) async fn write_increment(
+        self: &Arc<Self>,
+        growing: &GrowingBackup,
+        up_to: Timestamp,
+        restored: &RestoredKeys,
+        options: CopyOptions<'_>,
+    ) -> Result<Summary> {
+        let backup = retry(options.patience, || self.open_to_extend(growing)).await?;
+        let mut manifest = Manifest { after: growing.known.summary.until, up_to, ..Manifest::default() };
+        for part in restored.parts(growing, up_to) {
+            let draft = Mutex::new(DraftManifest { manifest, remaining: part.spans.clone() });
+            self.copy(Some(&growing.reference), &part, &draft, options).await?;
+            manifest = draft.into_inner().manifest;
+        }
+        self.write_manifest(&backup, growing, manifest, options).await
+    }
+
+    async fn write_manifest(
+        &self,
+        backup: &Backup,
+        growing: &GrowingBackup,
+        mut manifest: Manifest,
+        options: CopyOptions<'_>,
+    ) -> Result<Summary> {
         manifest.placement = self.store().groups().catalog().placement.map(placement);
-        manifest.clock_leads = self.clock_leads(if is_full_copy { up_to } else { before.until }).await;
-        retry(patience, || backup.commit(before, &manifest)).await
+        manifest.clock_leads = self.clock_leads(manifest.after.max(growing.known.from)).await;
+        retry(options.patience, || backup.write_manifest(growing.known.summary, &manifest)).await
+    }
+
+    pub(crate) async fn publish(&self, growing: &GrowingBackup, options: CopyOptions<'_>) -> Result<()> {
+        retry(options.patience, || async {
+            self.open(&growing.reference).await?.publish(growing.known.summary).await
+        })
+        .await
     }
 
     /// The leads of all clocks that have lasted beyond a timestamp.
@@ -260,38 +310,42 @@ impl Backups {
         if at > self.cluster_timestamp().await? {
             return Err(ErrorKind::OutsideWindow.with(format!("the timestamp {at} is in the future")));
         }
+        if self.state()?.was_restoring(at) {
+            return Err(ErrorKind::OutsideWindow
+                .with("a restore was running at that time, so a backup has an older state of its keys"));
+        }
+        let part = CopyPart::values(at, unexpired_at);
         let draft = Mutex::new(DraftManifest { manifest: Manifest::default(), remaining: SpanSet::all() });
         let options =
             CopyOptions { progress: &CopyProgress::default(), rate: None, patience: MANUAL_PATIENCE };
         tokio::select! {
-            read = self.copy(None, Selection::Values { at, unexpired_at }, &draft, options) => read?,
+            read = self.copy(None, &part, &draft, options) => read?,
             never = self.store().kv().keep_readable(HoldId::from_bytes(id), || Some(at)) => match never {},
         }
-        Ok(draft.into_inner().manifest.digest)
+        Ok(draft.into_inner().manifest.digest.unwrap_or_default())
     }
 
     /// Each round asks the groups that the catalog names. Keys that have moved meanwhile remain for the next round.
     async fn copy(
         self: &Arc<Self>,
         backup: Option<&BackupRef>,
-        selection: Selection,
+        part: &CopyPart,
         draft: &Mutex<DraftManifest>,
         options: CopyOptions<'_>,
     ) -> Result<()> {
         let mut retries = Retries::new(options.patience);
-        // The rate limit pauses between objects, so an object should take about one second.
-        let object_bytes =
-            options.rate.map_or(OBJECT_BYTES, |rate| rate.get().clamp(MIN_OBJECT_BYTES, OBJECT_BYTES));
         loop {
             let remaining = draft.lock().remaining.clone();
             let keys_by_group = self.store().groups().catalog().keys_by_group(&remaining);
             let copies = keys_by_group.into_iter().map(|(group, spans)| {
                 let request = ExportRequest {
                     backup: backup.cloned(),
-                    selection,
+                    selection: part.selection,
+                    up_to: part.up_to,
+                    restore: part.restore,
                     spans,
                     from: Bytes::new(),
-                    object_bytes: object_bytes as usize,
+                    object_bytes: step_bytes(options.rate) as usize,
                 };
                 self.copy_group(group, request, draft, options)
             });
@@ -314,14 +368,13 @@ impl Backups {
     ) -> Result<()> {
         loop {
             let exported = self.call(&ExportRows(self.clone()), group, &request, EXPORT_TIMEOUT).await?;
-            let bytes = exported.object.bytes;
+            let bytes = exported.object.as_ref().map_or(0, |object| object.bytes());
             {
                 let DraftManifest { manifest, remaining } = &mut *draft.lock();
                 *remaining = remaining.without(&exported.finished);
-                manifest.digest = manifest.digest.plus(exported.digest);
-                if request.backup.is_some() {
-                    manifest.objects.push(exported.object);
-                }
+                manifest.digest =
+                    exported.digest.map(|digest| digest.plus(manifest.digest.unwrap_or_default()));
+                manifest.objects.extend(exported.object);
             }
             options.progress.add(bytes, options.rate).await;
             let Some(next) = exported.next else { return Ok(()) };
@@ -329,6 +382,10 @@ impl Backups {
             request.from = next;
         }
     }
+}
+
+fn is_unfinished(backup: &Description, is_scheduled: bool) -> bool {
+    backup.summary().is_none() && backup.header.scheduled == is_scheduled
 }
 
 /// A checkpoint only saves work after an interruption, so its errors are ignored.
@@ -342,8 +399,8 @@ async fn write_checkpoints(
         sleep(CHECKPOINT_INTERVAL).await;
         let done = progress.done.load(Ordering::Relaxed);
         if done >= due_bytes {
-            let manifest = draft.lock().manifest.clone();
-            due_bytes = done + CHECKPOINT_FACTOR * backup.write_checkpoint(&manifest).await.unwrap_or(1);
+            let draft = draft.lock().clone();
+            due_bytes = done + CHECKPOINT_FACTOR * backup.write_checkpoint(&draft).await.unwrap_or(1);
         }
     }
 }

@@ -13,7 +13,6 @@ use elastickv_mvcc::{ChangedVersion, FeedLimits, RowError, RowKey, SelectedPage,
 use elastickv_ranges::{StoredRows, StoredRowsError};
 use elastickv_repository::{BackupError, BackupRow, ClockLead, DataObject, Digest, ErrorKind, Result};
 use elastickv_store::{Call, Group, Procedure, StoreError};
-use elastickv_sys::random;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
 use elastickv_txn::{ReadAt, ReadFailure, below_prepared};
@@ -45,6 +44,9 @@ pub(crate) struct ExportRequest {
     pub backup: Option<BackupRef>,
     pub selection: Selection,
     pub spans: SpanSet,
+    /// See [`CopyPart`](crate::increment::CopyPart).
+    pub up_to: Timestamp,
+    pub restore: Option<Timestamp>,
     /// The `next` of the previous response, or empty.
     pub from: Bytes,
     pub object_bytes: usize,
@@ -52,8 +54,8 @@ pub(crate) struct ExportRequest {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Exported {
-    pub object: DataObject,
-    pub digest: Digest,
+    pub object: Option<DataObject>,
+    pub digest: Option<Digest>,
     /// The keys that are done.
     pub finished: SpanSet,
     pub next: Option<Bytes>,
@@ -69,8 +71,7 @@ impl Procedure for ExportRows {
         Call { group, .. }: Call<'_>,
         request: &ExportRequest,
     ) -> Result<Self::Response, StoreError> {
-        let (Selection::Values { at: end, .. } | Selection::Changes { up_to: end, .. }) = request.selection;
-        match close_timestamp(group, &request.spans, end).await {
+        match close_timestamp(group, &request.spans, request.up_to).await {
             Err(error @ ReadFailure::Compacted { .. }) => {
                 return Ok(Err(ErrorKind::VersionsCollected.with(error)));
             }
@@ -91,26 +92,15 @@ impl ExportRows {
             None => Bytes::new(),
         };
         let finished = request.spans.intersection(&SpanSet::from_iter([Span { start: Bytes::new(), end }]));
-        // The objects of a full copy also cover the gaps between their rows, where a restore must delete keys.
-        let (spans, digest) = match request.selection {
-            Selection::Values { .. } => (finished.clone(), in_place(|| Digest::of(&rows))),
-            Selection::Changes { up_to, .. } => {
-                if next.is_none() {
-                    group.handle().recent_changes().keep_after(up_to);
-                }
-                let bounds = rows.first().zip(rows.last());
-                let span =
-                    bounds.map(|(first, last)| Span { start: first.key.clone(), ..Span::of_key(&last.key) });
-                (SpanSet::from_iter(span), Digest::default())
-            }
-        };
-        let mut object =
-            DataObject { name: None, bytes: 0, rows: rows.len() as u64, spans, samples: samples(&rows) };
-        if let Some(reference) = request.backup.as_ref().filter(|_| !rows.is_empty()) {
-            let (name, bytes) = self.0.open(reference).await?.write_rows(&rows).await?;
-            object.name = Some(name);
-            object.bytes = bytes;
+        let is_full_copy = matches!(request.selection, Selection::Values { .. });
+        let digest = is_full_copy.then(|| in_place(|| Digest::of(&rows)));
+        if !is_full_copy && next.is_none() {
+            group.handle().recent_changes().keep_after(request.up_to);
         }
+        let object = match request.backup.as_ref().filter(|_| !rows.is_empty()) {
+            Some(reference) => Some(self.0.open(reference).await?.write_rows(&rows, is_full_copy).await?),
+            None => None,
+        };
         Ok(Exported { object, digest, finished, next })
     }
 }
@@ -139,8 +129,13 @@ async fn read_rows(group: &Group, request: &ExportRequest) -> Result<(Vec<Backup
         let page_began = Instant::now();
         let page = read(group, |stored| {
             // The keys must not have moved since the timestamp was closed.
-            let is_served =
-                spans.iter().all(|span| stored.state().ownership.serves(KeySet::Span(span.keys())));
+            let ownership = &stored.state().ownership;
+            let is_served = spans.iter().map(Span::keys).all(|keys| match request.restore {
+                Some(id) => {
+                    ownership.owned.covers(keys) && ownership.restore.as_ref().is_some_and(|it| it.id == id)
+                }
+                None => ownership.serves(KeySet::Span(keys)) && !ownership.is_restoring(keys),
+            });
             let recent = group.handle().recent_changes();
             let limits = page_limits(object_bytes - bytes);
             Ok(is_served
@@ -185,17 +180,6 @@ pub(crate) fn read<T>(
         }
         group_unavailable(group.id(), error)
     })
-}
-
-/// The first sample is at a random position, so that small objects count too.
-fn samples(rows: &[BackupRow]) -> Vec<Bytes> {
-    let mut bytes = random::fast_u64() % DataObject::SAMPLE_BYTES;
-    let mut samples = Vec::new();
-    for row in rows {
-        bytes += row.bytes() as u64;
-        samples.resize((bytes / DataObject::SAMPLE_BYTES) as usize, row.key.clone());
-    }
-    samples
 }
 
 /// Asks a member when its clock has jumped ahead. A restore needs this to convert a wall time to a timestamp.

@@ -62,7 +62,7 @@ impl Backups {
             // If the state cannot be decoded, the client starts its restore again, and then gets that error.
             let outcome = self.state().ok()?.restore_outcome(id)?;
             return Some(JobStatus {
-                outcome: Some(outcome.map(JobOutcome::Restored)),
+                outcome: Some(outcome.map(|outcome| self.restored(id, outcome))),
                 ..JobStatus::default()
             });
         };

@@ -22,6 +22,7 @@ use crate::target::JobId;
 /// A client that has not called for this long is gone.
 pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const POLL_TIME: Duration = Duration::from_millis(200);
+const PLAN_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_JOBS: usize = 16;
 /// Limits the size of a response, and of the next request.
 const REQUESTS_PER_POLL: usize = 4;
@@ -29,11 +30,22 @@ const REQUESTS_PER_POLL: usize = 4;
 #[derive(Clone, Debug)]
 pub enum JobOutcome {
     Created(KnownBackup),
-    Restored(RestoreOutcome),
+    /// With the effects on definitions and users, as far as this leader knows them.
+    Restored(RestoreOutcome, Vec<String>),
+}
+
+/// The part of a restore that its progress refers to.
+#[derive(Clone, Copy, Debug, derive_more::Display)]
+#[display(rename_all = "lowercase")]
+pub enum Activity {
+    Downloading,
+    Comparing,
+    Writing,
 }
 
 #[derive(Debug, Default)]
 pub struct JobStatus {
+    pub activity: Option<Activity>,
     pub done_bytes: u64,
     /// Zero if the size is unknown.
     pub total_bytes: u64,
@@ -69,11 +81,18 @@ struct JobState {
 #[derive(Default)]
 pub(crate) struct CopyProgress {
     pub done: AtomicU64,
-    pub total: AtomicU64,
+    total: AtomicU64,
+    activity: Mutex<Option<Activity>>,
     bucket: Mutex<TokenBucket<Instant>>,
 }
 
 impl CopyProgress {
+    pub fn begin(&self, activity: Activity, total: u64) {
+        *self.activity.lock() = Some(activity);
+        self.done.store(0, Ordering::Relaxed);
+        self.total.store(total, Ordering::Relaxed);
+    }
+
     /// Waits as long as `bytes` take at this rate.
     pub async fn add(&self, bytes: u64, rate: Option<NonZeroU64>) {
         self.done.fetch_add(bytes, Ordering::Relaxed);
@@ -144,6 +163,7 @@ impl FollowedJob {
         state.requests.retain(|_, (_, sender)| !sender.is_closed());
         let requests = state.requests.iter().take(REQUESTS_PER_POLL);
         JobStatus {
+            activity: *self.progress.activity.lock(),
             done_bytes: self.progress.done.load(Ordering::Relaxed),
             total_bytes: self.progress.total.load(Ordering::Relaxed),
             requests: requests.map(|(number, (request, _))| (*number, request.clone())).collect(),
@@ -161,6 +181,21 @@ impl FollowedJobs {
     /// The job of a restore that this leader continues.
     pub fn of_restore(&self, id: JobId) -> Arc<FollowedJob> {
         self.0.lock().entry(id).or_insert_with(|| FollowedJob::new(None)).clone()
+    }
+
+    pub fn cancel_backups(&self) {
+        for job in self.0.lock().values().filter(|job| !job.is_restore()) {
+            job.finish(Err(ErrorKind::BackupCancelled.with("a recovery has cancelled the backup")));
+        }
+    }
+
+    /// A plan whose command was interrupted must not delay the next one.
+    pub fn cancel_unfollowed_plans(&self) {
+        for job in self.0.lock().values().filter(|job| job.is_restore()) {
+            if job.state.lock().last_call.elapsed() > PLAN_TIMEOUT {
+                job.finish(Err(ErrorKind::BackupCancelled.with("another restore has replaced this plan")));
+            }
+        }
     }
 
     pub fn remove(&self, id: JobId) {

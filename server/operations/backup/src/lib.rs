@@ -10,11 +10,16 @@
 //! Any leader can change at any time. Each step is therefore idempotent, and the next leader repeats it.
 
 mod access;
+mod cluster_rows;
 mod copy;
 mod export;
 mod following;
+mod formats;
+mod increment;
 mod jobs;
+mod recovery;
 mod restore;
+mod retention;
 mod retry;
 mod schedule;
 mod service;
@@ -23,10 +28,11 @@ mod target;
 
 use std::sync::Arc;
 
-pub use jobs::{JobOutcome, JobStatus};
+pub use formats::{ContainerKind, RowFormats};
+pub use jobs::{Activity, JobOutcome, JobStatus};
 pub use restore::{RestoreRequest, RestoreScope};
-pub use service::{BackupParts, Backups, RowFormats};
-pub use state::{BackupState, KnownBackup, RestoreOutcome, Schedule};
+pub use service::{BackupParts, Backups};
+pub use state::{BackupState, KeyChanges, KnownBackup, RestoreOutcome, Schedule};
 pub use target::{BackupTarget, JobId};
 
 impl Backups {
@@ -37,12 +43,17 @@ impl Backups {
         let control = backups.store().groups().control().handle();
         store.register(backups.jobs.clone());
         store.register(Arc::new(access::ProbeBackup(backups.clone())));
+        cluster_rows::register(&backups);
         export::register(&backups);
+        recovery::register(&backups);
         restore::register(&backups);
         let scheduler = backups.clone();
+        let verifier = backups.clone();
         let restorer = backups.clone();
         control.while_leading("scheduled backups", move || scheduler.clone().follow_schedule());
         control.while_leading("restore", move || restorer.clone().run_restores());
+        control.while_leading("backup retention", move || verifier.clone().verify_and_expire());
+        store.supervisor().start("restore downloads", backups.clone().discard_unused_downloads());
         backups
     }
 }

@@ -1,7 +1,7 @@
 //! Scheduled backups.
 //!
 //! Two workers follow a schedule. One adds increments to the *current* backup. The other writes the full copy of the
-//! *next* backup, makes it the current one, and deletes expired backups. The increments continue during a full copy, so
+//! *next* backup, and makes it the current one. The increments continue during a full copy, so
 //! the restorable period has no gap.
 //!
 //! Both need old versions. A *hold* keeps garbage collection from removing them. If the backups fail for longer than
@@ -9,23 +9,28 @@
 //!
 //! A round works on a copy of the state, and the schedule can change meanwhile. Each change of the state therefore
 //! first checks that its backup is still wanted.
+//!
+//! A summary is recorded in the state first, then published in the target, and only then listed as restorable. So a
+//! former leader publishes nothing new, and a later summary in the target proves that this cluster has lost writes.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use elastickv_repository::{BackupError, ErrorKind, Result, Summary};
+use elastickv_repository::{BackupError, ErrorKind, Result};
 use elastickv_store::HoldId;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{Timestamp, millis};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::copy::CopyOptions;
+use crate::increment::RestoredKeys;
 use crate::jobs::CopyProgress;
 use crate::retry::retry;
 use crate::service::Backups;
-use crate::state::{BackupState, GrowingBackup, KnownBackup, Schedule};
+use crate::state::{BackupState, FailedCheck, GrowingBackup, KnownBackup, Schedule};
 use crate::target::BackupTarget;
 
 const HOLD: [u8; 16] = *b"scheduled-backup";
@@ -48,7 +53,6 @@ const AFTER_NEXT_CHANGE: Timestamp = Timestamp::MAX;
 #[derive(Clone, Copy, Debug)]
 enum ScheduledWork {
     Increments,
-    /// Includes the deletion of expired backups.
     FullCopies,
 }
 
@@ -64,7 +68,8 @@ impl ScheduledWork {
 impl Schedule {
     fn check(&self) -> Result<()> {
         BackupTarget::location(&self.target)?;
-        let problem = if self.every < MIN_INTERVAL || self.full_every < self.every {
+        let is_too_often = self.every < MIN_INTERVAL && !SafetyRule::BackupInterval.is_disabled();
+        let problem = if is_too_often || self.full_every < self.every {
             "increments need an interval of at least 1s, and full copies need a longer one"
         } else if self.max_hold > MAX_HOLD {
             "garbage collection can wait at most 24h"
@@ -79,8 +84,8 @@ impl Schedule {
 
 /// Whether a backup can never be continued after this error.
 fn ends_backup(error: &BackupError) -> bool {
-    use ErrorKind::{BackupAltered, BackupIncomplete, KekMismatch, VersionsCollected};
-    matches!(error.kind, VersionsCollected | BackupIncomplete | BackupAltered | KekMismatch)
+    use ErrorKind::{BackupOfAnother, KekMismatch, VersionsCollected};
+    error.is_damage() || matches!(error.kind, VersionsCollected | BackupOfAnother | KekMismatch)
 }
 
 impl Backups {
@@ -97,7 +102,7 @@ impl Backups {
         let target = |schedule: &Option<Schedule>| schedule.as_ref().map(|schedule| schedule.target.clone());
         let first = match &schedule {
             Some(new) if target(&self.state()?.schedule) != target(&schedule) => {
-                Some(self.begin_scheduled(new).await?)
+                Some(self.begin_scheduled(new).await?.0)
             }
             _ => None,
         };
@@ -105,33 +110,33 @@ impl Backups {
         self.update(|state| {
             if target(&state.schedule) != target(&schedule) {
                 state.current = None;
-                state.next = first;
+                state.next = first.filter(|_| !state.is_recovering);
                 state.increment_problem = None;
                 state.full_copy_problem = None;
                 state.scheduled_at = now;
             }
-            let has_changed = state.schedule != schedule;
+            let has_changed = std::mem::take(&mut state.is_retention_paused) || state.schedule != schedule;
+            state.stopped_schedule = state.settings().filter(|_| schedule.is_none()).cloned();
+            // The operator may have repaired the target, so the failed verifications are due again.
+            for failure in state.backups.iter_mut().filter_map(|backup| backup.check.failure.as_mut()) {
+                failure.at = Timestamp::ZERO;
+            }
             state.schedule = schedule;
             Ok(has_changed)
         })
         .await
     }
 
-    /// Makes the schedule begin a new backup. After a recovery, the current one may have writes that the cluster lacks.
-    pub async fn start_over(&self) -> Result<()> {
-        // A damaged state must not prevent a recovery.
-        self.discard_undecodable_state().await?;
-        self.save(|state| {
-            state.current = None;
-            state.next = None;
-        })
-        .await
-    }
-
-    async fn begin_scheduled(self: &Arc<Self>, schedule: &Schedule) -> Result<GrowingBackup> {
+    /// Also returns the complete backups in the target.
+    async fn begin_scheduled(
+        self: &Arc<Self>,
+        schedule: &Schedule,
+    ) -> Result<(GrowingBackup, Vec<KnownBackup>)> {
         let target = BackupTarget::Shared(schedule.target.clone());
-        let (repository, unfinished) = self.prepare_target(&target, true).await?;
-        self.begin_backup(&target, &repository, &unfinished, true).await
+        let (repository, existing) = self.prepare_target(&target).await?;
+        let growing = self.begin_backup(&target, &repository, &existing, true).await?;
+        let complete = existing.iter().filter(|found| found.summary().is_some());
+        Ok((growing, complete.map(|found| KnownBackup::new(&target, found)).collect()))
     }
 
     pub(crate) async fn follow_schedule(self: Arc<Self>) {
@@ -143,13 +148,13 @@ impl Backups {
                 sleep(UNDECODABLE_STATE_PAUSE).await;
                 continue;
             };
-            let Some(schedule) = state.schedule else {
+            let Some(schedule) = state.schedule.filter(|_| !self.is_recovering()) else {
                 drop(changes.changed().await);
                 continue;
             };
             let progress = CopyProgress::default();
             tokio::select! {
-                () = self.wait_for_state(|state| state.schedule.as_ref() != Some(&schedule)) => {}
+                () = self.wait_for_state(|state| state.schedule.as_ref() != Some(&schedule) || state.is_recovering) => {}
                 never = self.repeat(ScheduledWork::Increments, &schedule, &progress) => match never {},
                 never = self.repeat(ScheduledWork::FullCopies, &schedule, &progress) => match never {},
                 never = self.hold_versions(&schedule, &progress) => match never {},
@@ -175,11 +180,14 @@ impl Backups {
     fn needed_timestamp(&self, schedule: &Schedule, last_upload: Timestamp) -> Option<Timestamp> {
         let state = self.state().ok()?;
         let limit = self.now().saturating_sub_ms(millis(schedule.every + schedule.max_hold));
+        let is_restoring = state.is_restoring();
         let is_failing = state.is_failing();
-        let increments = state.current.map(|growing| growing.known.summary.until);
+        let increments = state
+            .current
+            .map(|growing| growing.deferred.map_or(growing.known.summary.until, |keys| keys.after));
         let full_copy = state.next.map(|growing| growing.known.from);
         let increments = increments.filter(|until| *until >= limit || !is_failing);
-        increments.into_iter().chain(full_copy.filter(|_| last_upload >= limit)).min()
+        increments.into_iter().chain(full_copy.filter(|_| last_upload >= limit || is_restoring)).min()
     }
 
     async fn repeat(
@@ -211,7 +219,7 @@ impl Backups {
             has_warned = has_expired;
             match worker.record_round(result) {
                 Some(due) => {
-                    let pause = Duration::from_millis(due.unix_ms().saturating_sub(self.now().unix_ms()));
+                    let pause = self.time_until(due);
                     drop(timeout(pause.min(MAX_IDLE_TIME), changes.changed()).await);
                 }
                 None => sleep(schedule.every.min(MAX_FAILURE_PAUSE)).await,
@@ -235,43 +243,65 @@ impl Backups {
 
     /// Writes an increment if one is due. Returns when the next one is due.
     async fn increment(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
-        let Some(growing) = self.state()?.current.filter(|growing| self.may_continue(growing)) else {
+        let state = self.state()?;
+        let Some(growing) = state.current.as_ref().filter(|growing| self.may_continue(growing)) else {
             return Ok(AFTER_NEXT_CHANGE);
         };
+        if !growing.is_published {
+            return self.publish_scheduled(growing, options).await;
+        }
         let due = growing.known.summary.until.saturating_add_ms(millis(schedule.every));
-        if due > self.now() && !self.state()?.has_gap_before_next() {
+        if due > self.now() && !state.has_gap_before_next() {
             return Ok(due);
         }
-        let up_to = match growing.next {
-            Some(up_to) => up_to,
-            None => retry(PATIENCE, || self.cluster_timestamp()).await?,
-        };
-        let announced = GrowingBackup { next: Some(up_to), ..growing.clone() };
-        self.save_if_current(&growing, |state| state.current = Some(announced)).await?;
-        match self.extend(&growing, up_to, options).await {
-            Ok(summary) => {
-                self.save_if_current(&growing, |state| make_current(state, &growing, summary)).await?;
-                Ok(AT_ONCE)
-            }
-            Err(error) if ends_backup(&error) => {
-                self.save_if_current(&growing, |state| state.current = None).await?;
-                Err(error)
-            }
-            Err(error) => Err(error),
+        let restored = RestoredKeys::of(&state);
+        if restored == RestoredKeys::Changing {
+            return Ok(AFTER_NEXT_CHANGE);
         }
+        let up_to = retry(PATIENCE, || self.cluster_timestamp()).await?.max(growing.known.summary.until);
+        let written = tokio::select! {
+            written = self.write_increment(growing, up_to, &restored, options) => written,
+            () = self.wait_for_state(|state| RestoredKeys::of(&state) != restored) => return Ok(AT_ONCE),
+        };
+        self.record_step(growing, written.map(|summary| growing.extended(summary, restored.deferred(up_to))))
+            .await
     }
 
-    async fn save_if_current(
+    async fn publish_scheduled(
         &self,
-        backup: &GrowingBackup,
-        change: impl FnOnce(&mut BackupState),
-    ) -> Result<()> {
+        growing: &GrowingBackup,
+        options: CopyOptions<'_>,
+    ) -> Result<Timestamp> {
+        let published = self.publish(growing, options).await;
+        self.record_step(growing, published.map(|()| GrowingBackup { is_published: true, ..growing.clone() }))
+            .await
+    }
+
+    /// Records the new state of the current or the next backup, unless that backup has changed meanwhile.
+    async fn record_step(&self, before: &GrowingBackup, result: Result<GrowingBackup>) -> Result<Timestamp> {
+        if let Some(error) = result.as_ref().err().filter(|error| !ends_backup(error)) {
+            return Err(error.clone());
+        }
         self.save(|state| {
-            if state.current.as_ref().is_some_and(|current| current.reference == backup.reference) {
-                change(state);
+            let slot = if state.next.as_ref() == Some(before) { &mut state.next } else { &mut state.current };
+            if slot.as_ref() != Some(before) {
+                return;
+            }
+            *slot = result.clone().ok();
+            if let Some(published) = slot.take_if(|growing| growing.is_published) {
+                state.remember(published.known.clone());
+                state.current = Some(published);
+            }
+            state.is_retention_paused |=
+                result.as_ref().is_err_and(|error| error.kind == ErrorKind::BackupOfAnother);
+            if let (Err(error), Some(known)) = (&result, state.backup_mut(&before.known.id))
+                && error.is_damage()
+            {
+                known.check.failure = Some(FailedCheck { at: self.now(), error: error.clone() });
             }
         })
-        .await
+        .await?;
+        result.map(|_| AT_ONCE)
     }
 
     /// Once the cluster has DEKs, no more data may go into a backup that is not encrypted.
@@ -279,7 +309,7 @@ impl Backups {
         growing.known.kek.is_some() || self.cluster_kek().is_none()
     }
 
-    /// Writes a full copy if one is due, and otherwise deletes expired backups. Returns when to look again.
+    /// Writes a full copy if one is due. Returns when to look again.
     async fn full_copy(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
         let state = self.state()?;
         let Some(growing) = state.next.clone().filter(|growing| self.may_continue(growing)) else {
@@ -290,19 +320,17 @@ impl Backups {
         if state.has_gap_before_next() && can_continue && state.increment_problem.is_none() {
             return Ok(AFTER_NEXT_CHANGE);
         }
-        let copied = self.extend(&growing, growing.known.from, options).await;
-        // Unless the copy has ended, the next round continues it from its checkpoint.
-        let has_ended = copied.as_ref().err().is_none_or(ends_backup);
-        if has_ended {
-            self.save(|state| {
-                let was_next = state.next.take_if(|next| next.reference == growing.reference).is_some();
-                if was_next && let Ok(summary) = copied {
-                    make_current(state, &growing, summary);
-                }
-            })
-            .await?;
+        if !growing.is_published {
+            return self.publish_scheduled(&growing, options).await;
         }
-        copied.map(|_| AT_ONCE)
+        // A full copy cannot defer keys. It continues from its checkpoint after the restore.
+        let is_blocked = |state: BackupState| RestoredKeys::of(&state) != RestoredKeys::None;
+        let written = tokio::select! {
+            biased;
+            () = self.wait_for_state(is_blocked) => return Ok(AFTER_NEXT_CHANGE),
+            written = self.write_full_copy(&growing, options) => written,
+        };
+        self.record_step(&growing, written.map(|summary| growing.extended(summary, None))).await
     }
 
     async fn begin_next_if_due(
@@ -316,55 +344,23 @@ impl Backups {
         {
             let due = current.known.from.saturating_add_ms(millis(schedule.full_every));
             if due > self.now() {
-                let next_expiry = self.delete_expired(state, current).await?;
-                return Ok(due.min(next_expiry));
+                return Ok(due);
             }
         }
-        let next = self.begin_scheduled(schedule).await?;
-        self.save(|state| {
-            if state.schedule.as_ref() == Some(schedule) {
-                state.next = Some(next);
+        if RestoredKeys::of(state) != RestoredKeys::None {
+            return Ok(AFTER_NEXT_CHANGE);
+        }
+        let (next, found) = self.begin_scheduled(schedule).await?;
+        self.save(|saved| {
+            if saved.schedule.as_ref() != Some(schedule) || saved.is_recovering {
+                return;
+            }
+            saved.next = Some(next);
+            if state.current.is_none() {
+                saved.learn_from_target(found, state);
             }
         })
         .await?;
         Ok(AT_ONCE)
     }
-
-    /// Deletes nothing unless the current backup is intact. Returns when the next backup expires.
-    async fn delete_expired(&self, state: &BackupState, current: &GrowingBackup) -> Result<Timestamp> {
-        let expiring = state.backups.iter().filter_map(|backup| Some((state.expiry(backup)?, backup)));
-        let Some((expiry, backup)) = expiring.min_by_key(|(expiry, _)| *expiry) else {
-            return Ok(AFTER_NEXT_CHANGE);
-        };
-        // A running restore may read the backup.
-        if state.is_restoring() {
-            return Ok(AFTER_NEXT_CHANGE);
-        }
-        if expiry > self.now() {
-            return Ok(expiry);
-        }
-        let checked = async {
-            let intact = self.open_complete(&current.reference).await?;
-            intact.check_presence().await.map(|()| intact)
-        };
-        let intact = match checked.await {
-            Err(error) if !error.is_transient() && error.kind != ErrorKind::TargetDenied => {
-                // The current backup is damaged. Without it, the next round begins a new one.
-                self.save_if_current(current, |state| state.current = None).await?;
-                return Err(error);
-            }
-            intact => intact?,
-        };
-        intact.repository().delete(&backup.id).await?;
-        tracing::info!(id = backup.id, "deleted an expired backup");
-        self.save(|state| state.backups.retain(|other| other.id != backup.id)).await?;
-        Ok(AT_ONCE)
-    }
-}
-
-/// Records that a backup has gained a manifest, and that it gets the next increment.
-fn make_current(state: &mut BackupState, backup: &GrowingBackup, summary: Summary) {
-    let known = KnownBackup { summary, ..backup.known.clone() };
-    state.remember(known.clone());
-    state.current = Some(GrowingBackup { known, next: None, ..backup.clone() });
 }

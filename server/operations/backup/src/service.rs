@@ -1,41 +1,29 @@
 //! What all work of this crate shares: the node, its calls to other groups, and the changes of the replicated state.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use elastickv_fsm::{CatalogCommand, Command, CommandAnswer, record};
 use elastickv_kek::Kek;
 use elastickv_ranges::Balancer;
-use elastickv_repository::{Backup, BackupError, Result};
-use elastickv_store::{NameHash, Procedure, Store};
+use elastickv_repository::{Backup, BackupError, Location, Repository, Result};
+use elastickv_store::{Procedure, Store};
+use elastickv_sys::files::SharedFiles;
 use elastickv_sys::worker::Worker;
-use elastickv_types::{ClusterId, GroupId, LogIndex, NodeName, Span, Timestamp};
+use elastickv_types::{ClusterId, GroupId, LogIndex, NodeName, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::formats::RowFormats;
 use crate::jobs::FollowedJobs;
+use crate::restore::{Downloads, PlanCache};
 use crate::retry::{FIRST_RETRY_PAUSE, group_unavailable, unavailable};
 use crate::state::BackupState;
-use crate::target::BackupRef;
+use crate::target::{BackupRef, JobId};
 
-type HashName<'a> = &'a dyn Fn(&[u8]) -> NameHash;
-
-/// What a restore must know about the rows of the protocols.
-#[derive(Clone, Copy, Debug)]
-pub struct RowFormats {
-    /// The key of the row that defines a DynamoDB table.
-    pub table_key: fn(HashName<'_>, &str) -> Bytes,
-    /// All other rows of a table, given its definition.
-    pub table_spans: fn(HashName<'_>, &[u8]) -> Option<Vec<Span>>,
-    /// The rows of an SQS queue. The first span has only its definition.
-    pub queue_spans: fn(HashName<'_>, &str) -> Vec<Span>,
-    /// The same for an S3 bucket.
-    pub bucket_spans: fn(HashName<'_>, &str) -> Vec<Span>,
-    /// The key of the row that a Redis row depends on.
-    pub referenced_row: fn(&[u8], &Bytes) -> Option<Bytes>,
-}
+type OpenRepository = dyn Fn(&Location) -> Result<Repository> + Send + Sync;
 
 #[derive(derive_more::Debug)]
 #[debug("BackupParts")]
@@ -47,7 +35,11 @@ pub struct BackupParts {
     /// `None` on a node without encryption.
     pub kek: Option<Kek>,
     pub compresses: bool,
-    pub formats: RowFormats,
+    pub formats: Box<dyn RowFormats>,
+    pub open_repository: Box<OpenRepository>,
+    pub files: SharedFiles,
+    /// A restore keeps its download here.
+    pub data_dir: PathBuf,
 }
 
 #[derive(derive_more::Debug)]
@@ -57,6 +49,12 @@ pub struct Backups {
     /// The backups that this node has used last. Opening a backup may need a KMS.
     pub(crate) opened: Mutex<VecDeque<(BackupRef, Arc<Backup>)>>,
     pub(crate) jobs: Arc<FollowedJobs>,
+    pub(crate) downloads: Downloads,
+    pub(crate) plan_cache: Mutex<Option<Arc<PlanCache>>>,
+    /// Plans run one at a time, because each replaces the downloads of the previous one.
+    pub(crate) planning: tokio::sync::Mutex<()>,
+    /// The effects of the last restore contain names, so they are not in the state.
+    pub(crate) last_effects: Mutex<(JobId, Vec<String>)>,
     /// Locked during a change of the state.
     saving: tokio::sync::Mutex<()>,
     /// Gets a signal after each change of the state by this node.
@@ -69,6 +67,10 @@ impl Backups {
             parts,
             opened: Mutex::default(),
             jobs: Arc::default(),
+            downloads: Downloads::default(),
+            plan_cache: Mutex::default(),
+            planning: tokio::sync::Mutex::default(),
+            last_effects: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
             changes: watch::Sender::default(),
         }
@@ -84,6 +86,11 @@ impl Backups {
 
     pub(crate) fn now(&self) -> Timestamp {
         self.store().groups().control().clock().wall_time()
+    }
+
+    /// Rounds up, because a timestamp can lie within a millisecond.
+    pub(crate) fn time_until(&self, due: Timestamp) -> Duration {
+        Duration::from_millis((due.unix_ms() + 1).saturating_sub(self.now().unix_ms()))
     }
 
     pub(crate) fn cluster_id(&self) -> Result<ClusterId> {

@@ -1,38 +1,37 @@
 //! Reads and writes the objects of one backup.
 //!
-//! ```text
-//! object   flags u8 ‖ salt 32 ‖ body ‖ tag 16            flags: 01 if the body is compressed
-//! AAD      checksum of the header ‖ flags ‖ salt ‖ name
-//! ```
+//! No object is ever replaced. The name of each manifest has a random *token*, and the token of its predecessor. If two
+//! writers extend one backup, neither destroys the other's objects, and a reader never mixes their histories.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_crypto::{KeyMaterial, OBJECT_SALT_BYTES, OBJECT_TAG_BYTES, WrapContext};
-use elastickv_fsm::record;
+use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_kek::Kek;
-use elastickv_sys::random::{SharedRandom, SystemRandom};
-use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::random::SystemRandom;
 use elastickv_sys::task::in_place;
-use elastickv_types::{ClusterId, KekLabel, KeyId, Purpose, Timestamp, WrappedKey};
+use elastickv_types::{ClusterId, KekLabel, Purpose, SpanSet, Timestamp, WrappedKey};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
-use crate::documents::{FORMAT, SignedSummary};
-use crate::repository::{CHECKPOINT, CONCURRENT_READS, HEADER, SUMMARY, document, id_prefix, manifest_name};
-use crate::storage::MAX_OBJECT_BYTES;
+use crate::cipher::{key_check, new_key};
+use crate::documents::{FORMAT, KeyIdentity, SignedSummary};
+use crate::manifest::{blocks, samples};
+use crate::repository::{
+    CHECKPOINTS, CONCURRENT_READS, HEADER, KEYS, MANIFESTS, SUMMARIES, document, id_prefix,
+};
 use crate::{
-    BackupHeader, BackupRow, DataObject, Description, ErrorKind, Manifest, Moment, Repository, Result,
-    Summary, Verb, WrappedBackupKey,
+    BackupError, BackupHeader, BackupRow, Block, Contents, DataObject, Description, Digest, DraftManifest,
+    ErrorKind, Extent, Manifest, Moment, NewestRows, ObjectCipher, Repository, Result, Summary, Verb,
+    WrappedBackupKey,
 };
 
 const KEK_TIMEOUT: Duration = Duration::from_secs(10);
-const COMPRESSED: u8 = 1;
-const PREFIX_BYTES: usize = 1 + OBJECT_SALT_BYTES;
 /// The clock of a node is never further ahead of wall time than this, unless wall time was corrected.
 const MAX_CLOCK_LEAD_MS: u64 = 1000;
+const RETRY_PAUSES_MS: [u64; 3] = [100, 1000, 10_000];
+const CONCURRENT_EXTENTS: usize = 4;
 
 /// A backup whose key is unwrapped.
 #[derive(derive_more::Debug)]
@@ -40,25 +39,35 @@ const MAX_CLOCK_LEAD_MS: u64 = 1000;
 pub struct Backup {
     repository: Repository,
     description: Description,
-    key: Option<KeyMaterial>,
-    random: SharedRandom,
-    compresses: bool,
-}
-
-/// What a restore to one timestamp needs.
-#[derive(Clone, Debug)]
-pub struct Contents {
-    pub at: Timestamp,
-    /// The full copy, and the increments up to `at`.
-    pub manifests: Vec<Manifest>,
+    cipher: ObjectCipher,
 }
 
 fn kek_deadline() -> Instant {
     Instant::now() + KEK_TIMEOUT
 }
 
-fn json(content: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(content).expect("documents have only strings as keys")
+fn new_token() -> u64 {
+    SystemRandom::shared().u64()
+}
+
+/// Such names sort by their number.
+fn numbered_name(number: u64, token: u64) -> String {
+    format!("{number:08}-{token:016x}")
+}
+
+fn data_name(object: &[u8]) -> String {
+    format!("data/{}", hex::encode(object))
+}
+
+impl Summary {
+    pub(crate) fn file_name(&self) -> String {
+        format!("{}.json", numbered_name(self.manifests, self.token))
+    }
+
+    /// The summary is authenticated as the name of an empty object.
+    fn proof_name(&self) -> String {
+        format!("summary {}", serde_json::to_string(self).expect("a summary has only numbers"))
+    }
 }
 
 impl Backup {
@@ -68,45 +77,44 @@ impl Backup {
         (cluster_id, from, scheduled): (ClusterId, Timestamp, bool),
         kek: Option<&Kek>,
     ) -> Result<Self> {
-        let random = SystemRandom::shared();
-        let (mut key, mut wrapped) = (None, None);
-        if let (Some(kek), Some(id)) = (kek, KeyId::from_u32(random.u64() as u32 | 1)) {
-            let material = KeyMaterial::generate(id, Purpose::Storage, |bytes| random.fill(bytes));
+        let id = format!("{}-{:08x}", id_prefix(from.unix_ms()), new_token() as u32);
+        let mut header =
+            BackupHeader { format: FORMAT, id: id.clone(), cluster_id, from, scheduled, key: None };
+        let mut key = None;
+        let mut keys = Vec::new();
+        if let Some(kek) = kek {
+            let (key_id, material) = new_key();
             let wrapping = kek.wrap(cluster_id, &material, kek_deadline()).await?;
-            wrapped =
-                Some(WrappedBackupKey { id, wrapped: wrapping.key.as_bytes().to_vec(), kek: wrapping.by });
+            keys.push(WrappedBackupKey { id, wrapped: wrapping.key.as_bytes().to_vec(), kek: wrapping.by });
+            header.key = Some(KeyIdentity { id: key_id, check: key_check(&material) });
             key = Some(material);
         }
-        let id = format!("{}-{:08x}", id_prefix(from.unix_ms()), random.u64() as u32);
-        let header = BackupHeader { format: FORMAT, id, cluster_id, from, scheduled, key: wrapped };
         let (text, header_checksum) = document(&header);
-        let description = Description { header, header_checksum, signed: None };
-        let backup = Self { repository, description, key, random, compresses: true };
+        let description = Description { header, header_checksum, keys, signed: None };
+        let backup = Self { repository, description, cipher: ObjectCipher::new(key, header_checksum) };
         backup.put(HEADER, text).await?;
+        for key in &backup.description.keys {
+            backup.put(&format!("{KEYS}/{:016x}.json", new_token()), document(key).0).await?;
+        }
         Ok(backup)
     }
 
     /// Unwraps the key of a backup, and authenticates its header and its summary.
     pub async fn open(repository: Repository, description: Description, kek: Option<&Kek>) -> Result<Self> {
-        let BackupHeader { id, cluster_id, key, .. } = &description.header;
-        let key = match key {
-            Some(key) => {
-                let unwrapped = unwrap(*cluster_id, key, kek).await;
-                Some(unwrapped.map_err(|error| error.context(repository.shown(&format!("{id}/{HEADER}"))))?)
-            }
-            None => None,
-        };
-        let backup = Self { repository, description, key, random: SystemRandom::shared(), compresses: true };
+        let key = unwrap_any(&repository, &description, kek).await?;
+        let cipher = ObjectCipher::new(key, description.header_checksum);
+        let backup = Self { repository, description, cipher };
         if let Some(SignedSummary { summary, proof, .. }) = &backup.description.signed
-            && backup.decrypt(&summary_context(summary), proof.clone()).is_none()
+            && backup.cipher.decrypt(&summary.proof_name(), proof.clone()).is_none()
         {
-            return Err(backup.repository.altered(&backup.path(SUMMARY)));
+            return Err(backup.altered(&format!("{SUMMARIES}/{}", summary.file_name())));
         }
         Ok(backup)
     }
 
-    pub fn with_compression(self, compresses: bool) -> Self {
-        Self { compresses, ..self }
+    pub fn with_compression(mut self, compresses: bool) -> Self {
+        self.cipher.compresses = compresses;
+        self
     }
 
     pub fn description(&self) -> &Description {
@@ -117,188 +125,278 @@ impl Backup {
         &self.repository
     }
 
+    pub fn cipher(&self) -> &ObjectCipher {
+        &self.cipher
+    }
+
     fn path(&self, name: &str) -> String {
         format!("{}/{name}", self.description.header.id)
     }
 
-    fn associated_data(&self, prefix: &[u8], name: &str) -> Vec<u8> {
-        let name = if SafetyRule::BackupObjectNames.is_disabled() { "" } else { name };
-        [&self.description.header_checksum, prefix, name.as_bytes()].concat()
+    fn missing(&self, name: &str) -> BackupError {
+        self.repository.missing(&self.path(name))
     }
 
-    fn encrypt(&self, name: &str, content: &[u8]) -> Bytes {
-        let compressed =
-            self.compresses.then(|| snap::raw::Encoder::new().compress_vec(content).ok()).flatten();
-        let compressed = compressed.filter(|compressed| compressed.len() < content.len());
-        let mut salt = [0; OBJECT_SALT_BYTES];
-        self.random.fill(&mut salt);
-        let flags = [if compressed.is_some() { COMPRESSED } else { 0 }];
-        let mut object = [&flags[..], &salt, compressed.as_deref().unwrap_or(content)].concat();
-        let (prefix, body) = object.split_at_mut(PREFIX_BYTES);
-        let aad = self.associated_data(prefix, name);
-        let tag = match &self.key {
-            Some(key) => key.encrypt_object(&salt, &aad, body),
-            None => checksum(&aad, body),
-        };
-        object.extend(tag);
-        object.into()
-    }
-
-    fn decrypt(&self, name: &str, mut object: Vec<u8>) -> Option<Vec<u8>> {
-        let (prefix, rest) = object.split_first_chunk_mut::<PREFIX_BYTES>()?;
-        let (body, tag) = rest.split_last_chunk_mut::<OBJECT_TAG_BYTES>()?;
-        let (aad, [flags, salt @ ..]) = (self.associated_data(prefix, name), *prefix);
-        let is_authentic = match &self.key {
-            Some(key) => key.decrypt_object(&salt, &aad, body, tag),
-            None => checksum(&aad, body) == *tag,
-        };
-        match flags {
-            0 if is_authentic => Some(body.to_vec()),
-            COMPRESSED if is_authentic && snap::raw::decompress_len(body).ok()? <= MAX_OBJECT_BYTES => {
-                snap::raw::Decoder::new().decompress_vec(body).ok()
-            }
-            _ => None,
-        }
+    fn altered(&self, name: &str) -> BackupError {
+        self.repository.altered(&self.path(name))
     }
 
     async fn put(&self, name: &str, object: Bytes) -> Result<u64> {
         let bytes = object.len() as u64;
-        self.repository.execute(Verb::Put, self.path(name), object).await.map(|_| bytes)
+        self.repository.execute(Verb::Create, self.path(name), object).await.map(|_| bytes)
     }
 
-    async fn read<T>(&self, name: &str, bytes: u64, decode: impl FnOnce(&[u8]) -> Option<T>) -> Result<T> {
-        let path = self.path(name);
-        let object = self.repository.get(&path).await?.ok_or_else(|| self.repository.missing(&path))?;
-        if (object.len() as u64) < bytes {
+    async fn get(&self, name: &str, verb: Verb) -> Result<Bytes> {
+        let reply = self.repository.execute(verb, self.path(name), Bytes::new()).await?;
+        reply.data.ok_or_else(|| self.missing(name))
+    }
+
+    async fn names(&self, directory: &str) -> Result<Vec<String>> {
+        self.repository.names(self.path(directory)).await
+    }
+
+    /// Deletes the summaries or checkpoints below a number. Readers ignore them, so callers may ignore an error.
+    async fn delete_older(&self, directory: &str, number: u64) -> Result<()> {
+        let first_kept = numbered_name(number, 0);
+        for name in self.names(directory).await?.into_iter().filter(|name| *name < first_kept) {
+            self.repository
+                .execute(Verb::Delete, self.path(&format!("{directory}/{name}")), Bytes::new())
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Writes sorted rows as one data object.
+    pub async fn write_rows(&self, rows: &[BackupRow], is_full_copy: bool) -> Result<DataObject> {
+        let name = Bytes::from_owner(SystemRandom::shared().bytes16());
+        let path = data_name(&name);
+        let mut object = DataObject { name, blocks: Vec::new(), samples: samples(rows) };
+        let mut stored = Vec::new();
+        in_place(|| {
+            for (span, rows) in blocks(rows, is_full_copy) {
+                let block = self.cipher.encrypt_record(&format!("{path}@{}", stored.len()), &rows);
+                object.blocks.push(Block { bytes: block.len() as u64, span });
+                stored.extend_from_slice(&block);
+            }
+        });
+        self.put(&path, stored.into()).await?;
+        Ok(object)
+    }
+
+    pub async fn read_rows(&self, extent: &Extent) -> Result<Vec<BackupRow>> {
+        self.read_blocks(extent).await.map_err(|error| with_earlier_time(error, extent.after))
+    }
+
+    async fn read_blocks(&self, extent: &Extent) -> Result<Vec<BackupRow>> {
+        let path = data_name(&extent.object);
+        let mut offset = extent.offset;
+        let end = offset + extent.bytes();
+        let mut stored = self.get(&path, Verb::GetRange { start: offset, end }).await?;
+        if (stored.len() as u64) < extent.bytes() {
             let text =
-                format!("{} has {} bytes instead of {bytes}", self.repository.shown(&path), object.len());
+                format!("{} is shorter than its manifest says", self.repository.shown(&self.path(&path)));
             return Err(ErrorKind::BackupCutShort.with(text));
         }
-        in_place(|| decode(&self.decrypt(name, object.into())?)).ok_or_else(|| self.repository.altered(&path))
+        in_place(|| {
+            let mut rows = Vec::new();
+            for &bytes in &extent.block_bytes {
+                let block = stored.split_to(bytes as usize).to_vec();
+                let decrypted: Option<Vec<_>> =
+                    self.cipher.decrypt_record(&format!("{path}@{offset}"), block);
+                rows.extend(decrypted.ok_or_else(|| self.altered(&path))?);
+                offset += bytes;
+            }
+            Ok(rows)
+        })
     }
 
-    /// Writes a data object. Returns its name and its size.
-    pub async fn write_rows(&self, rows: &[BackupRow]) -> Result<(String, u64)> {
-        let name = hex::encode(self.random.bytes16());
-        let path = format!("data/{name}");
-        let object = in_place(|| self.encrypt(&path, &record::encode(&rows)));
-        Ok((name, self.put(&path, object).await?))
-    }
-
-    pub async fn read_rows(&self, object: &DataObject) -> Result<Vec<BackupRow>> {
-        let Some(name) = &object.name else { return Ok(Vec::new()) };
-        self.read(&format!("data/{name}"), object.bytes, |content| record::decode(content).ok()).await
-    }
-
-    /// Writes the next manifest, and then the summary that makes it a part of the backup.
-    pub async fn commit(&self, before: Summary, manifest: &Manifest) -> Result<Summary> {
-        if before.manifests == 0 {
-            self.write_checkpoint(manifest).await?;
+    /// One failed request must not end a verification of many hours.
+    async fn read_patiently(&self, extent: &Extent) -> Result<Vec<BackupRow>> {
+        for pause in RETRY_PAUSES_MS.map(Duration::from_millis) {
+            match self.read_rows(extent).await {
+                Err(error) if error.is_transient() => tokio::time::sleep(pause).await,
+                result => return result,
+            }
         }
-        let name = manifest_name(before.manifests);
-        let data_bytes: u64 = manifest.objects.iter().map(|object| object.bytes).sum();
-        let bytes = data_bytes + self.put(&name, in_place(|| self.encrypt(&name, &json(manifest)))).await?;
-        let mut summary = Summary { until: manifest.up_to, manifests: before.manifests + 1, ..before };
-        if before.manifests == 0 {
+        self.read_rows(extent).await
+    }
+
+    /// Fails unless the backup in the target ends with `expected`.
+    pub async fn check_end(&self, expected: Summary) -> Result<()> {
+        self.get(HEADER, Verb::Get).await?;
+        let names = self.names(SUMMARIES).await?;
+        let own = expected.file_name();
+        if names.iter().any(|name| *name != own && *name >= numbered_name(expected.manifests, 0)) {
+            return Err(ErrorKind::BackupOfAnother.with(format!(
+                "{} has writes that this cluster lacks; the cluster was copied, or its disks were rolled back",
+                self.repository.shown(&self.description.header.id)
+            )));
+        }
+        if expected.manifests > 0 && !names.contains(&own) {
+            return Err(self.missing(&format!("{SUMMARIES}/{own}")));
+        }
+        Ok(())
+    }
+
+    /// Writes the next manifest. It becomes a part of the backup when the returned summary is published.
+    pub async fn write_manifest(&self, before: Summary, manifest: &Manifest) -> Result<Summary> {
+        let is_full_copy = before.manifests == 0;
+        if is_full_copy {
+            let draft = DraftManifest { manifest: manifest.clone(), remaining: SpanSet::default() };
+            self.write_checkpoint(&draft).await?;
+        }
+        let token = new_token();
+        let name = format!("{MANIFESTS}/{}-{:016x}", numbered_name(before.manifests, token), before.token);
+        let data_bytes: u64 = manifest.objects.iter().map(DataObject::bytes).sum();
+        let bytes =
+            data_bytes + self.put(&name, in_place(|| self.cipher.encrypt_record(&name, manifest))).await?;
+        let mut summary = Summary { until: manifest.up_to, manifests: before.manifests + 1, token, ..before };
+        if is_full_copy {
             summary.full_bytes = bytes;
         } else {
             summary.increment_bytes += bytes;
         }
-        let proof = self.encrypt(&summary_context(&summary), &[]).to_vec();
-        let id = self.description.header.id.clone();
-        self.put(SUMMARY, document(&SignedSummary { id, summary, proof }).0).await?;
-        if before.manifests == 0 {
-            // The backup is complete even if this fails.
-            drop(self.repository.execute(Verb::Delete, self.path(CHECKPOINT), Bytes::new()).await);
-        }
         Ok(summary)
     }
 
+    /// Idempotent.
+    pub async fn publish(&self, summary: Summary) -> Result<()> {
+        let proof = self.cipher.encrypt(&summary.proof_name(), &[]).to_vec();
+        let signed = SignedSummary { id: self.description.header.id.clone(), summary, proof };
+        self.put(&format!("{SUMMARIES}/{}", summary.file_name()), document(&signed).0).await?;
+        if summary.manifests == 1 {
+            // With a checkpoint, the backup would look unfinished after the loss of its summary.
+            self.repository
+                .execute(Verb::Delete, self.path(&format!("{CHECKPOINTS}/")), Bytes::new())
+                .await?;
+        } else {
+            drop(self.delete_older(SUMMARIES, summary.manifests).await);
+        }
+        Ok(())
+    }
+
     /// Saves the manifest of an unfinished full copy. Returns its size.
-    pub async fn write_checkpoint(&self, manifest: &Manifest) -> Result<u64> {
-        self.put(CHECKPOINT, in_place(|| self.encrypt(CHECKPOINT, &json(manifest)))).await
+    pub async fn write_checkpoint(&self, draft: &DraftManifest) -> Result<u64> {
+        let number = draft.manifest.objects.len() as u64;
+        let name = format!("{CHECKPOINTS}/{}", numbered_name(number, new_token()));
+        let bytes = self.put(&name, in_place(|| self.cipher.encrypt_record(&name, draft))).await?;
+        drop(self.delete_older(CHECKPOINTS, number).await);
+        Ok(bytes)
     }
 
     /// Returns `None` if there is no usable checkpoint.
-    pub async fn read_checkpoint(&self) -> Result<Option<Manifest>> {
-        match self.read(CHECKPOINT, 0, |content| serde_json::from_slice(content).ok()).await {
-            Err(error) if error.is_transient() => Err(error),
-            checkpoint => Ok(checkpoint.ok()),
+    pub async fn read_checkpoint(&self) -> Result<Option<DraftManifest>> {
+        let Some(newest) = self.names(CHECKPOINTS).await?.pop() else { return Ok(None) };
+        let name = format!("{CHECKPOINTS}/{newest}");
+        let stored = self.repository.get(&self.path(&name)).await?;
+        Ok(stored.and_then(|stored| in_place(|| self.cipher.decrypt_record(&name, stored.into()))))
+    }
+
+    /// The names of the manifests that lead to a summary, oldest first. A missing one has the known part of its name.
+    async fn manifest_names(&self, summary: Summary) -> Result<Vec<String>> {
+        let stored = self.names(MANIFESTS).await?;
+        // The number in a summary without encryption may be forged.
+        let count = summary.manifests.min(stored.len() as u64 + 1);
+        let last_token = format!("{:016x}", summary.token);
+        let mut token = if count == summary.manifests { last_token.as_str() } else { "" };
+        let mut names = Vec::new();
+        for number in (0..count).rev() {
+            let prefix = format!("{number:08}-{token}");
+            let found = stored.get(stored.partition_point(|name| *name < prefix));
+            let found = found.filter(|name| name.starts_with(&prefix));
+            // The times before a missing manifest stay restorable.
+            token = found.and_then(|name| name.rsplit('-').next()).unwrap_or_default();
+            names.push(format!("{MANIFESTS}/{}", found.unwrap_or(&prefix)));
         }
+        names.reverse();
+        Ok(names)
     }
 
     /// Reads the manifests that a moment needs. The backup must cover the moment.
     pub async fn contents(&self, moment: Moment) -> Result<Contents> {
-        let summary =
-            self.description.summary().ok_or_else(|| self.repository.missing(&self.path(SUMMARY)))?;
+        let summary = self.description.summary().ok_or_else(|| self.missing(SUMMARIES))?;
         let end = match moment {
             Moment::Newest => summary.until,
             Moment::Timestamp(at) => at,
             Moment::Time(unix_ms) => Timestamp::from_unix_ms(unix_ms.saturating_add(MAX_CLOCK_LEAD_MS)),
         };
-        let read = |number| async move {
-            let name = manifest_name(number);
-            let manifest =
-                self.read(&name, 0, |content| serde_json::from_slice::<Manifest>(content).ok()).await;
-            (name, manifest)
-        };
-        let mut unread = stream::iter(0..summary.manifests).map(read).buffered(CONCURRENT_READS);
-        let (mut manifests, mut reached) = (Vec::new(), Timestamp::ZERO);
+        let read = |name: String| async move { (self.get(&name, Verb::Get).await, name) };
+        let mut unread =
+            stream::iter(self.manifest_names(summary).await?).map(read).buffered(CONCURRENT_READS);
+        let mut manifests = Vec::new();
+        let mut reached = Timestamp::ZERO;
         while reached < end.max(self.description.header.from)
-            && let Some((name, manifest)) = unread.next().await
+            && let Some((stored, name)) = unread.next().await
         {
-            let manifest = manifest?;
-            if manifest.after != std::mem::replace(&mut reached, manifest.up_to) {
-                return Err(self.repository.altered(&self.path(&name)));
-            }
+            let stored = stored.map_err(|error| with_earlier_time(error, reached))?.into();
+            let manifest: Option<Manifest> = in_place(|| self.cipher.decrypt_record(&name, stored));
+            let manifest = manifest
+                .filter(|next| next.after == reached)
+                .ok_or_else(|| with_earlier_time(self.altered(&name), reached))?;
+            reached = manifest.up_to;
             manifests.push(manifest);
         }
         let at = match moment {
             Moment::Time(unix_ms) => {
                 last_timestamp(&manifests, unix_ms).max(self.description.header.from).min(reached)
             }
-            _ if reached < end => {
-                return Err(self.repository.missing(&self.path(&manifest_name(summary.manifests))));
-            }
+            _ if reached < end => return Err(self.missing(&format!("{MANIFESTS}/{:08}", manifests.len()))),
             _ => end,
         };
         manifests.retain(|manifest| manifest.after < at);
         Ok(Contents { at, manifests })
     }
 
-    /// The value of a key in a backup, even if it has expired.
-    pub async fn value(&self, contents: &Contents, key: &[u8]) -> Result<Option<Bytes>> {
-        let objects = contents.manifests.iter().rev().flat_map(|manifest| &manifest.objects);
-        let reads: Vec<_> =
-            objects.filter(|object| object.spans.contains(key)).map(|it| self.read_rows(it)).collect();
-        let mut reads = stream::iter(reads).buffered(CONCURRENT_READS / 4);
+    /// The values of some keys, even if they have expired. They must fit into memory.
+    pub async fn values(&self, contents: &Contents, spans: &SpanSet) -> Result<BTreeMap<Bytes, BackupRow>> {
+        let read = |extent| async move { self.read_rows(&extent).await };
+        let mut reads = stream::iter(contents.extents(spans)).map(read).buffered(CONCURRENT_READS);
+        let mut newest = NewestRows::default();
         while let Some(rows) = reads.try_next().await? {
-            if let Some(row) = rows.into_iter().find(|row| row.key == key && row.commit_ts <= contents.at) {
-                return Ok(row.value);
-            }
+            newest.extend(
+                rows.into_iter().filter(|row| row.commit_ts <= contents.at && spans.contains(&row.key)),
+            );
         }
-        Ok(None)
+        Ok(newest.into_values())
     }
 
-    /// Fails unless all manifests are intact and all data objects exist. It does not read the data objects.
-    pub async fn check_presence(&self) -> Result<()> {
-        let contents = self.contents(Moment::Newest).await?;
-        let present = BTreeSet::from_iter(self.repository.names(self.path("data")).await?);
-        let missing = contents
-            .objects()
-            .filter_map(|(_, object)| object.name.as_ref())
-            .find(|it| !present.contains(*it));
-        missing.map_or(Ok(()), |name| Err(self.repository.missing(&self.path(&format!("data/{name}")))))
+    /// Reads and authenticates all data objects, and returns the number of rows. `pace` gets the size of each object.
+    pub async fn verify<F: Future<Output = ()>>(
+        &self,
+        contents: &Contents,
+        mut pace: impl FnMut(u64) -> F,
+    ) -> Result<u64> {
+        let mut rows = 0;
+        let mut digest = Digest::default();
+        // No request is open during a pause, because it could time out.
+        for extents in contents.extents(&SpanSet::all()).chunks(CONCURRENT_EXTENTS) {
+            let reads = Vec::from_iter(extents.iter().map(|extent| self.read_patiently(extent)));
+            for (found, extent) in futures_util::future::try_join_all(reads).await?.into_iter().zip(extents) {
+                rows += found.len() as u64;
+                if extent.is_full_copy() {
+                    digest = digest.plus(in_place(|| Digest::of(&found)));
+                }
+                pace(extent.bytes()).await;
+            }
+        }
+        if contents.manifests.first().and_then(|full| full.digest) != Some(digest) {
+            let id = &self.description.header.id;
+            let text = format!("the values of backup {id} do not have the digest in its manifest");
+            return Err(ErrorKind::BackupAltered.with(text));
+        }
+        Ok(rows)
     }
 }
 
-impl Contents {
-    /// The data objects in the order in which a restore applies them, each with whether it is from the full copy.
-    pub fn objects(&self) -> impl Iterator<Item = (bool, &DataObject)> {
-        self.manifests.iter().flat_map(|manifest| {
-            manifest.objects.iter().rev().map(|object| (manifest.after == Timestamp::ZERO, object))
-        })
+/// Tells the operator what is left of a backup whose increment after a timestamp is damaged.
+fn with_earlier_time(error: BackupError, after: Timestamp) -> BackupError {
+    if !error.is_damage() || after == Timestamp::ZERO {
+        return error;
     }
+    error.kind.with(format!(
+        "{error}; the timestamp {after} ({}) does not need it",
+        crate::time_text(after.unix_ms())
+    ))
 }
 
 /// The highest timestamp that a write can have if it was acknowledged before a wall time.
@@ -308,25 +406,36 @@ fn last_timestamp(manifests: &[Manifest], unix_ms: u64) -> Timestamp {
     Timestamp::from_unix_ms(latest_ms + 1).previous()
 }
 
-/// The summary is authenticated as the name of an empty object.
-fn summary_context(summary: &Summary) -> String {
-    format!("{SUMMARY} {}", String::from_utf8_lossy(&json(summary)))
+/// Any of the wrapped keys opens the backup.
+async fn unwrap_any(
+    repository: &Repository,
+    description: &Description,
+    kek: Option<&Kek>,
+) -> Result<Option<KeyMaterial>> {
+    let BackupHeader { id, cluster_id, key: Some(identity), .. } = &description.header else {
+        return Ok(None);
+    };
+    let context = WrapContext { cluster: *cluster_id, key: identity.id, purpose: Purpose::Storage };
+    let directory = format!("{id}/{KEYS}");
+    let mut failure = repository.missing(&directory);
+    for wrapped in &description.keys {
+        failure = match unwrap(context, wrapped, kek).await {
+            Ok(key) if key_check(&key) == identity.check => return Ok(Some(key)),
+            Ok(_) => repository.altered(&directory),
+            Err(error) => error.context(repository.shown(id)),
+        };
+    }
+    Err(failure)
 }
 
-fn checksum(aad: &[u8], body: &[u8]) -> [u8; OBJECT_TAG_BYTES] {
-    let hash = Sha256::new().chain_update(aad).chain_update(body).finalize();
-    hash.first_chunk().copied().unwrap_or_default()
-}
-
-async fn unwrap(cluster: ClusterId, key: &WrappedBackupKey, kek: Option<&Kek>) -> Result<KeyMaterial> {
+async fn unwrap(context: WrapContext, key: &WrappedBackupKey, kek: Option<&Kek>) -> Result<KeyMaterial> {
     let KekLabel { provider, key: name, version } = &key.kek;
     let needs = format!("the backup needs the KEK {provider}:{name} {version}");
     let kek = kek.ok_or_else(|| ErrorKind::KekMismatch.with(format!("{needs}, but no KEK was given")))?;
     let wrapped = WrappedKey::new(key.wrapped.clone().into());
     let wrapped = wrapped.ok_or_else(|| ErrorKind::BackupAltered.with("the wrapped key is invalid"))?;
-    let context = WrapContext { cluster, key: key.id, purpose: Purpose::Storage };
     kek.unwrap_without_commitment(context, &wrapped, kek_deadline()).await.map_err(|error| {
-        match crate::BackupError::from(error) {
+        match BackupError::from(error) {
             error if error.kind == ErrorKind::KekMismatch => {
                 error.kind.with(format!("{needs}, but another KEK was given"))
             }

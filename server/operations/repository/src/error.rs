@@ -28,6 +28,7 @@ pub enum ErrorKind {
     /// The cluster no longer has the old versions that the work needs.
     VersionsCollected,
     BackupCancelled,
+    BackupInUse,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
@@ -60,6 +61,7 @@ impl ErrorKind {
             Self::RestoreRefused => ErrorReason::RestoreRefused,
             Self::GroupUnavailable => ErrorReason::GroupUnavailable,
             Self::VersionsCollected => ErrorReason::VersionsCollected,
+            Self::BackupInUse => ErrorReason::BackupInUse,
             Self::BackupCancelled => ErrorReason::BackupCancelled,
         }
     }
@@ -75,6 +77,14 @@ impl BackupError {
         matches!(
             self.kind,
             ErrorKind::TargetUnavailable | ErrorKind::KekUnavailable | ErrorKind::GroupUnavailable
+        )
+    }
+
+    /// Whether the error proves that objects of a backup are missing or damaged.
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self.kind,
+            ErrorKind::BackupIncomplete | ErrorKind::BackupCutShort | ErrorKind::BackupAltered
         )
     }
 

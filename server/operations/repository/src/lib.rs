@@ -4,28 +4,33 @@
 //! holds the backups of one cluster.
 //!
 //! ```text
-//! ID/header.json          the cluster, and the wrapped key of this backup
-//! ID/data/…               rows
-//! ID/manifests/NUMBER     the data objects of the full copy (number 0) or of an increment
-//! ID/summary.json         the number of manifests; written last
+//! ID/header.json     the cluster
+//! ID/keys/…          the key of this backup, wrapped by a KEK
+//! ID/data/…          rows
+//! ID/manifests/…     the data objects of the full copy or of an increment
+//! ID/summaries/…     the last manifest that belongs to the backup
 //! ```
 //!
 //! This crate reads and writes these objects. It knows nothing about Raft groups.
 
 mod backup;
+mod cipher;
 mod documents;
 mod error;
 mod location;
+mod manifest;
 mod repository;
 mod rows;
 mod storage;
 #[cfg(test)]
 mod tests;
 
-pub use backup::{Backup, Contents};
-pub use documents::{BackupHeader, ClockLead, DataObject, Manifest, Placement, Summary, WrappedBackupKey};
+pub use backup::Backup;
+pub use cipher::ObjectCipher;
+pub use documents::{BackupHeader, KeyIdentity, Summary, WrappedBackupKey};
 pub use error::{BackupError, ErrorKind, Result};
 pub use location::Location;
+pub use manifest::{Block, ClockLead, Contents, DataObject, DraftManifest, Extent, Manifest, Placement};
 pub use repository::{Description, Listed, Moment, Repository, time_text};
-pub use rows::{BackupRow, Digest};
+pub use rows::{BackupRow, Digest, NewestRows};
 pub use storage::{BackupStorage, StorageReply, StorageRequest, Verb};

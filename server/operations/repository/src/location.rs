@@ -15,6 +15,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 use url::Url;
 
+use crate::repository::HEADER;
 use crate::{BackupError, ErrorKind, Result};
 
 const FORMS: &str =
@@ -103,6 +104,13 @@ impl Location {
             Self::Shared(url) => url.to_file_path().ok().filter(|_| url.scheme() == "file"),
             Self::Directory(path) => Some(path.clone()),
         }
+    }
+
+    /// For an S3 target: the bucket, and the key of a backup's header in it.
+    pub fn s3_header(&self, id: &str) -> Option<(&str, String)> {
+        let Self::Shared(url) = self else { return None };
+        let key = object_store::path::Path::from_url_path(format!("{}/{id}/{HEADER}", url.path())).ok()?;
+        Some((url.host_str().filter(|_| url.scheme() == "s3")?, key.into()))
     }
 
     /// Creates the directory, if this location is one. A bucket must already exist.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_types::{ClusterId, Timestamp};
+use elastickv_types::{ClusterId, KekLabel, Timestamp};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -13,13 +13,18 @@ use crate::documents::{FORMAT, SignedSummary};
 use crate::storage::ObjectStorage;
 use crate::{
     BackupError, BackupHeader, BackupStorage, ErrorKind, Location, Result, StorageReply, StorageRequest,
-    Summary, Verb,
+    Summary, Verb, WrappedBackupKey,
 };
 
 pub(crate) const HEADER: &str = "header.json";
-pub(crate) const SUMMARY: &str = "summary.json";
-/// Without a summary, this object marks a backup as unfinished.
-pub(crate) const CHECKPOINT: &str = "checkpoint";
+pub(crate) const KEYS: &str = "keys";
+pub(crate) const MANIFESTS: &str = "manifests";
+pub(crate) const SUMMARIES: &str = "summaries";
+/// Without a summary, any object here marks a backup as unfinished.
+pub(crate) const CHECKPOINTS: &str = "checkpoints";
+const MAX_KEYS: usize = 64;
+/// The writer deletes a summary after it has written the next one, so a reader can miss both.
+const SUMMARY_ATTEMPTS: usize = 8;
 pub(crate) const CONCURRENT_READS: usize = 16;
 const ID_TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 
@@ -36,6 +41,7 @@ pub struct Repository {
 pub struct Description {
     pub header: BackupHeader,
     pub header_checksum: [u8; 32],
+    pub(crate) keys: Vec<WrappedBackupKey>,
     /// `None` until the full copy is complete.
     pub(crate) signed: Option<SignedSummary>,
 }
@@ -74,10 +80,6 @@ fn is_id(name: &str) -> bool {
     shape.eq("00000000T000000.000Z-00000000".chars())
 }
 
-pub(crate) fn manifest_name(number: u64) -> String {
-    format!("manifests/{number:08}")
-}
-
 /// One line of JSON, and one line with its SHA-256.
 pub(crate) fn document(content: &impl Serialize) -> (Bytes, [u8; 32]) {
     let json = serde_json::to_string(content).expect("documents have only strings as keys");
@@ -90,17 +92,25 @@ impl Description {
         self.signed.as_ref().map(|signed| signed.summary)
     }
 
+    /// `None` if the backup is not encrypted.
+    pub fn kek(&self) -> Option<&KekLabel> {
+        self.keys.first().map(|key| &key.kek)
+    }
+
     fn covers(&self, moment: Moment) -> bool {
-        let from = self.header.from;
-        self.summary().is_some_and(|Summary { until, .. }| match moment {
-            Moment::Newest => true,
-            Moment::Timestamp(at) => (from..=until).contains(&at),
-            Moment::Time(unix_ms) => (from.unix_ms()..=until.unix_ms()).contains(&unix_ms),
-        })
+        self.summary().is_some_and(|summary| moment.is_within(self.header.from, summary.until))
     }
 }
 
 impl Moment {
+    pub fn is_within(self, from: Timestamp, until: Timestamp) -> bool {
+        match self {
+            Self::Newest => true,
+            Self::Timestamp(at) => (from..=until).contains(&at),
+            Self::Time(unix_ms) => (from.unix_ms()..=until.unix_ms()).contains(&unix_ms),
+        }
+    }
+
     fn unix_ms(self) -> Option<u64> {
         match self {
             Self::Newest => None,
@@ -128,8 +138,8 @@ impl Repository {
         let is_in_backup = name.split_once('/').is_some_and(|(id, _)| is_id(id));
         let is_allowed = match verb {
             Verb::List => is_in_backup || name.is_empty(),
-            Verb::Get => is_in_backup,
-            Verb::Put | Verb::Delete => is_in_backup && may_write,
+            Verb::Get | Verb::GetRange { .. } => is_in_backup,
+            Verb::Create | Verb::Delete => is_in_backup && may_write,
         };
         if !is_allowed {
             return Err(
@@ -149,8 +159,8 @@ impl Repository {
 
     pub(crate) async fn execute(&self, verb: Verb, name: String, data: Bytes) -> Result<StorageReply> {
         let action = match verb {
-            Verb::Get => "read",
-            Verb::Put => "write",
+            Verb::Get | Verb::GetRange { .. } => "read",
+            Verb::Create => "write",
             Verb::List => "list",
             Verb::Delete => "delete",
         };
@@ -165,8 +175,14 @@ impl Repository {
         Ok(self.execute(Verb::Get, name.to_owned(), Bytes::new()).await?.data)
     }
 
+    /// Sorted, and without the files that other programs leave in directories.
     pub(crate) async fn names(&self, directory: String) -> Result<Vec<String>> {
-        Ok(self.execute(Verb::List, directory, Bytes::new()).await?.names)
+        let mut names = self.execute(Verb::List, directory, Bytes::new()).await?.names;
+        names.retain(|name| {
+            name.get(..8).is_some_and(|start| start.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        });
+        names.sort();
+        Ok(names)
     }
 
     pub(crate) fn missing(&self, name: &str) -> BackupError {
@@ -197,7 +213,7 @@ impl Repository {
         Ok(Some((serde_json::from_slice(json).map_err(|_| self.altered(name))?, checksum)))
     }
 
-    /// Reads the header only. The result has no summary.
+    /// Reads the header and the wrapped keys. The result has no summary.
     pub async fn header(&self, id: &str) -> Result<Description> {
         let name = format!("{id}/{HEADER}");
         let (header, header_checksum): (BackupHeader, _) =
@@ -205,34 +221,63 @@ impl Repository {
         if header.id != id {
             return Err(self.altered(&name));
         }
-        Ok(Description { header, header_checksum, signed: None })
+        let keys = if header.key.is_some() { self.keys(id).await? } else { Vec::new() };
+        Ok(Description { header, header_checksum, keys, signed: None })
+    }
+
+    async fn keys(&self, id: &str) -> Result<Vec<WrappedBackupKey>> {
+        let mut keys = Vec::new();
+        for name in self.names(format!("{id}/{KEYS}")).await?.into_iter().take(MAX_KEYS) {
+            let name = format!("{id}/{KEYS}/{name}");
+            let Some((key, _)) = self.read_document::<WrappedBackupKey>(&name).await? else { continue };
+            if key.id != id {
+                return Err(self.altered(&name));
+            }
+            keys.push(key);
+        }
+        Ok(keys)
     }
 
     pub async fn describe(&self, id: &str) -> Result<Description> {
-        let (description, name) = (self.header(id).await?, format!("{id}/{SUMMARY}"));
-        let signed: Option<SignedSummary> = self.read_document(&name).await?.map(|(signed, _)| signed);
-        if signed.as_ref().is_some_and(|signed| signed.id != id) {
-            return Err(self.altered(&name));
+        // The summary is written last, so it is read first.
+        let signed = self.summary(id).await?;
+        let description = Description { signed, ..self.header(id).await? };
+        if description.signed.is_some() && description.header.key.is_some() && description.keys.is_empty() {
+            return Err(self.missing(&format!("{id}/{KEYS}")));
         }
-        if signed.is_none() && self.has_lost_summary(id).await? {
-            return Err(self.missing(&name));
-        }
-        Ok(Description { signed, ..description })
+        Ok(description)
     }
 
-    /// Such a backup must not look unfinished, because a restore would then use an older one. The order of the reads
-    /// follows [`Backup::commit`](crate::Backup::commit).
-    async fn has_lost_summary(&self, id: &str) -> Result<bool> {
-        Ok(!self.names(format!("{id}/manifests")).await?.is_empty()
-            && self.get(&format!("{id}/{CHECKPOINT}")).await?.is_none()
-            && self.get(&format!("{id}/{SUMMARY}")).await?.is_none())
+    /// `None` if the backup is unfinished. The loss of a summary is an error, because a restore would otherwise use an
+    /// older backup.
+    async fn summary(&self, id: &str) -> Result<Option<SignedSummary>> {
+        let directory = format!("{id}/{SUMMARIES}");
+        let mut failure = self.missing(&directory);
+        for _ in 0..SUMMARY_ATTEMPTS {
+            let Some(newest) = self.names(directory.clone()).await?.pop() else {
+                if self.names(format!("{id}/{MANIFESTS}")).await?.is_empty()
+                    || !self.names(format!("{id}/{CHECKPOINTS}")).await?.is_empty()
+                {
+                    return Ok(None);
+                }
+                continue;
+            };
+            let name = format!("{directory}/{newest}");
+            match self.read_document::<SignedSummary>(&name).await? {
+                Some((signed, _)) if signed.id == id && signed.summary.file_name() == newest => {
+                    return Ok(Some(signed));
+                }
+                Some(_) => return Err(self.altered(&name)),
+                None => failure = ErrorKind::TargetUnavailable.with(self.missing(&name)),
+            }
+        }
+        Err(failure)
     }
 
     /// All backups, oldest first. Fails if they belong to several clusters.
     pub async fn list(&self) -> Result<Vec<Listed>> {
         let mut ids = self.names(String::new()).await?;
         ids.retain(|name| is_id(name));
-        ids.sort();
         let describe = |id: String| async move {
             match self.describe(&id).await {
                 Err(error) if error.is_transient() || error.kind == ErrorKind::TargetDenied => Err(error),
@@ -304,9 +349,12 @@ impl Repository {
 
     /// After an interruption, the rest of the backup looks unfinished or damaged, and a second call deletes it.
     pub async fn delete(&self, id: &str) -> Result<()> {
+        if !is_id(id) {
+            return Err(ErrorKind::BadTarget.with("this is not the id of a backup"));
+        }
         // A full target may refuse this mark.
-        drop(self.execute(Verb::Put, format!("{id}/{CHECKPOINT}"), Bytes::new()).await);
-        for name in [SUMMARY, "manifests/", "data/", ""] {
+        drop(self.execute(Verb::Create, format!("{id}/{CHECKPOINTS}/99999999-deleted"), Bytes::new()).await);
+        for name in ["summaries/", "manifests/", "data/", ""] {
             self.execute(Verb::Delete, format!("{id}/{name}"), Bytes::new()).await?;
         }
         Ok(())

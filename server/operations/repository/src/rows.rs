@@ -1,11 +1,13 @@
 //! The content of data objects.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use elastickv_types::Timestamp;
+use elastickv_types::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// One version of a key. A data object is a list of rows in key order. The newest version of a key comes first.
+/// One version of a key. A block is a list of rows in key order. The newest version of a key comes first.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
 #[debug("BackupRow(at {commit_ts})")]
 pub struct BackupRow {
@@ -20,6 +22,63 @@ pub struct BackupRow {
 impl BackupRow {
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+
+    pub fn tombstone(key: Bytes) -> Self {
+        Self { key, commit_ts: Timestamp::ZERO, expire_at: 0, value: None }
+    }
+
+    /// Divides rows into batches of at most `limit` bytes. A larger row gets a batch of its own.
+    pub fn batches(mut rows: &[Self], limit: usize) -> impl Iterator<Item = &[Self]> {
+        std::iter::from_fn(move || {
+            let mut bytes = 0;
+            let fits = |row: &&Self| {
+                bytes += row.bytes();
+                bytes <= limit
+            };
+            rows.split_off(..rows.iter().take_while(fits).count().max(1))
+        })
+    }
+
+    /// The smallest span that contains sorted rows. There must be at least one.
+    pub fn span_of(rows: &[Self]) -> Span {
+        let (first, last) = rows.first().zip(rows.last()).expect("a batch has a row");
+        Span { start: Bytes::copy_from_slice(&first.key), ..Span::of_key(&last.key) }
+    }
+}
+
+/// The newest version of each key, from rows in any order.
+#[derive(Default, derive_more::Debug)]
+#[debug("NewestRows({bytes} bytes)")]
+pub struct NewestRows {
+    rows: BTreeMap<Bytes, BackupRow>,
+    bytes: usize,
+}
+
+impl NewestRows {
+    pub fn extend(&mut self, rows: impl IntoIterator<Item = BackupRow>) {
+        for row in rows {
+            if self.rows.get(&row.key).is_none_or(|known| known.commit_ts < row.commit_ts) {
+                self.bytes += row.bytes();
+                self.bytes -= self.rows.insert(row.key.clone(), row).map_or(0, |older| older.bytes());
+            }
+        }
+    }
+
+    /// An estimate of the memory in use.
+    pub fn memory(&self) -> usize {
+        self.bytes + self.rows.len() * size_of::<(Bytes, BackupRow)>()
+    }
+
+    /// In key order, with the tombstones.
+    pub fn to_vec(&self) -> Vec<BackupRow> {
+        self.rows.values().cloned().collect()
+    }
+
+    /// Without the tombstones.
+    pub fn into_values(mut self) -> BTreeMap<Bytes, BackupRow> {
+        self.rows.retain(|_, row| row.value.is_some());
+        self.rows
     }
 }
 

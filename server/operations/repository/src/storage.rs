@@ -1,13 +1,14 @@
-//! The four operations that a repository needs from its storage.
+//! The operations that a repository needs from its storage.
 
 use std::error::Error;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use serde::{Deserialize, Serialize};
 
 use crate::{ErrorKind, Result};
@@ -18,8 +19,14 @@ pub(crate) const MAX_OBJECT_BYTES: usize = 1 << 30;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Verb {
     Get,
-    /// Replaces an object atomically and durably.
-    Put,
+    /// Returns fewer bytes if the object is shorter.
+    GetRange {
+        start: u64,
+        end: u64,
+    },
+    /// Writes an object atomically and durably, unless it exists. Names are unique, so an existing object is the result
+    /// of an earlier attempt.
+    Create,
     /// Returns the names directly below a directory.
     List,
     /// Deletes an object. If the name ends with a slash, deletes everything below it.
@@ -65,7 +72,10 @@ impl ObjectStorage {
         let mut reply = StorageReply::default();
         match verb {
             Verb::Get => reply.data = unless_missing(self.get(&path).await)?,
-            Verb::Put => drop(store.put(&path, data.into()).await?),
+            Verb::GetRange { start, end } => {
+                reply.data = unless_missing(self.get_range(&path, start..end).await)?
+            }
+            Verb::Create => self.create(&path, data).await?,
             Verb::List => {
                 let listing = store.list_with_delimiter(Some(&path)).await?;
                 let objects = listing.objects.iter().map(|object| &object.location);
@@ -81,6 +91,36 @@ impl ObjectStorage {
             Verb::Delete => drop(unless_missing(store.delete(&path).await)?),
         }
         Ok(reply)
+    }
+
+    async fn create(&self, path: &Path, data: Bytes) -> object_store::Result<()> {
+        let Err(error) = self.0.put_opts(path, data.clone().into(), PutMode::Create.into()).await else {
+            return Ok(());
+        };
+        // Some stores have no conditional writes, and some file systems have no hard links.
+        let text = error.to_string();
+        let is_unsupported =
+            ["501 Not Implemented", "not supported", "not implemented", "Operation not permitted"]
+                .iter()
+                .any(|phrase| text.contains(phrase));
+        if !is_unsupported && !matches!(error, object_store::Error::AlreadyExists { .. }) {
+            return Err(error);
+        }
+        match unless_missing(self.0.head(path).await)? {
+            Some(_) => Ok(()),
+            None if is_unsupported => self.0.put(path, data.into()).await.map(drop),
+            // S3 also reports a conflict with a write that has not finished.
+            None => Err(error),
+        }
+    }
+
+    async fn get_range(&self, path: &Path, range: Range<u64>) -> object_store::Result<Bytes> {
+        let end = range.end.min(range.start.saturating_add(MAX_OBJECT_BYTES as u64));
+        match self.0.get_range(path, range.start..end).await {
+            // Each store has its own error for a range beyond the end.
+            Err(_) if self.0.head(path).await?.size < end => Ok(Bytes::new()),
+            found => found,
+        }
     }
 
     async fn get(&self, path: &Path) -> object_store::Result<Bytes> {

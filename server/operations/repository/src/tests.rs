@@ -46,17 +46,18 @@ impl Fixture {
                 expire_at: 0,
                 value: Some(format!("{at:08}").into()),
             };
-            let (name, bytes) = backup.write_rows(&[row]).await.unwrap();
-            let object =
-                DataObject { name: Some(name), bytes, rows: 1, spans: SpanSet::all(), samples: Vec::new() };
+            let digest = (at == from).then(|| Digest::of(std::slice::from_ref(&row)));
+            let object = backup.write_rows(&[row], at == from).await.unwrap();
             let manifest = Manifest {
                 after: summary.until,
                 up_to: ts(at),
                 objects: vec![object],
+                digest,
                 clock_leads: clock_leads.to_vec(),
                 ..Manifest::default()
             };
-            summary = backup.commit(summary, &manifest).await.unwrap();
+            summary = backup.write_manifest(summary, &manifest).await.unwrap();
+            backup.publish(summary).await.unwrap();
         }
         backup
     }
@@ -66,16 +67,21 @@ impl Fixture {
         let description = self.repository.choose(None, moment).await?;
         let backup = Backup::open(self.repository.clone(), description, self.kek.as_ref()).await?;
         let contents = backup.contents(moment).await?;
-        for (_, object) in contents.objects() {
-            backup.read_rows(object).await?;
-        }
-        Ok(backup.value(&contents, b"k").await?.unwrap())
+        backup.verify(&contents, |_| async {}).await?;
+        Ok(backup.values(&contents, &SpanSet::all()).await?.pop_first().unwrap().1.value.unwrap())
+    }
+
+    async fn newest(&self) -> Backup {
+        let description = self.repository.choose(None, Moment::Newest).await.unwrap();
+        Backup::open(self.repository.clone(), description, self.kek.as_ref()).await.unwrap()
     }
 
     fn files(&self, backup: &Backup) -> Vec<PathBuf> {
         let dir = self.dir.path().join(&backup.description().header.id);
-        let entries =
-            ["", "data", "manifests"].into_iter().flat_map(|name| std::fs::read_dir(dir.join(name)).unwrap());
+        let entries = ["", "data", "keys", "manifests", "summaries"]
+            .into_iter()
+            .flat_map(|name| std::fs::read_dir(dir.join(name)))
+            .flatten();
         entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file()).collect()
     }
 }
@@ -123,7 +129,7 @@ async fn every_damaged_object_is_refused_by_name() {
         let fixture = Fixture::new(is_encrypted);
         let older = fixture.files(&fixture.write(cluster(1), 0, &[]).await);
         let files = fixture.files(&fixture.write(cluster(1), 50_000, &[]).await);
-        assert_eq!(files.len(), 8);
+        assert_eq!(files.len(), 8 + usize::from(is_encrypted));
         for file in &files {
             let intact = std::fs::read(file).unwrap();
             let flip = |at: usize| [&intact[..at], &[intact[at] ^ 1], &intact[at + 1..]].concat();
@@ -134,7 +140,13 @@ async fn every_damaged_object_is_refused_by_name() {
             for case in cases {
                 case.map_or_else(|| std::fs::remove_file(file), |bytes| std::fs::write(file, bytes)).unwrap();
                 let error = fixture.read(Moment::Newest).await.unwrap_err();
-                assert!(error.message.starts_with(file.to_str().unwrap()), "{file:?}: {error}");
+                // The random part in the name of a missing object may be unknown.
+                let named = error.message.split(' ').next().unwrap();
+                let path = file.to_str().unwrap();
+                assert!(
+                    error.is_damage() && (named == path || !file.exists() && path.starts_with(named)),
+                    "{path}: {error}"
+                );
             }
             std::fs::write(file, intact).unwrap();
         }
@@ -149,7 +161,48 @@ async fn without_names_in_the_tags_swapped_objects_are_accepted() {
     let mut files = fixture.files(&fixture.write(cluster(1), 0, &[]).await);
     files.retain(|file| file.parent().unwrap().ends_with("data"));
     std::fs::copy(&files[0], &files[1]).unwrap();
-    fixture.read(Moment::Newest).await.unwrap();
+    let backup = fixture.newest().await;
+    backup.values(&backup.contents(Moment::Newest).await.unwrap(), &SpanSet::all()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_writer_with_an_older_state_replaces_nothing() {
+    let fixture = Fixture::new(true);
+    let backup = fixture.write(cluster(1), 0, &[]).await;
+    let append = async |before: Summary, up_to| {
+        let manifest = Manifest { after: before.until, up_to: ts(up_to), ..Manifest::default() };
+        let summary = backup.write_manifest(before, &manifest).await.unwrap();
+        backup.publish(summary).await.unwrap();
+        summary
+    };
+    let older = fixture.newest().await.description().summary().unwrap();
+    let newer = append(append(older, 21_000).await, 22_000).await;
+    assert_eq!(backup.check_end(older).await.unwrap_err().kind, ErrorKind::BackupOfAnother);
+
+    append(older, 30_000).await;
+    let header = format!("{}/header.json", backup.description().header.id);
+    fixture.repository.execute(Verb::Create, header, "other".into()).await.unwrap();
+    backup.check_end(newer).await.unwrap();
+    let contents = fixture.newest().await.contents(Moment::Newest).await.unwrap();
+    assert!(
+        contents
+            .manifests
+            .iter()
+            .map(|manifest| manifest.up_to)
+            .eq([0, 10_000, 20_000, 21_000, 22_000].map(ts))
+    );
+}
+
+#[tokio::test]
+async fn the_times_before_a_missing_manifest_stay_restorable() {
+    let fixture = Fixture::new(false);
+    let files = fixture.files(&fixture.write(cluster(1), 0, &[]).await);
+    std::fs::remove_file(
+        files.iter().find(|file| file.to_str().unwrap().contains("manifests/00000001")).unwrap(),
+    )
+    .unwrap();
+    assert_eq!(fixture.read(Moment::Timestamp(ts(0))).await.unwrap(), "00000000");
+    assert_eq!(fixture.read(Moment::Timestamp(ts(1))).await.unwrap_err().kind, ErrorKind::BackupIncomplete);
 }
 
 #[tokio::test]

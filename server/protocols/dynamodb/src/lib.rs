@@ -31,6 +31,6 @@ mod value;
 
 pub use listing::{AttributeDescription, IndexDescription, TableDescription, TablePage};
 pub use service::DynamodbService;
-pub use storage::{is_bookkeeping, table_key, table_spans};
+pub use storage::{is_bookkeeping, restore};
 
 type Json = serde_json::Value;

@@ -215,6 +215,15 @@ impl Table {
     }
 }
 
+pub fn uuid(mut random: [u8; 16]) -> String {
+    // The version is 4, and the variant is 1.
+    random[6] = random[6] & 0x0f | 0x40;
+    random[8] = random[8] & 0x3f | 0x80;
+    let mut text = hex::encode(random);
+    [8, 13, 18, 23].into_iter().for_each(|position| text.insert(position, '-'));
+    text
+}
+
 /// The last part of an ARN, such as `table/orders/backup/01`.
 pub fn resource_of(arn: &str) -> &str {
     arn.splitn(6, ':').last().unwrap_or(arn)

@@ -32,4 +32,4 @@ pub use connection::ClientOrigin;
 pub use connection::fuzz_requests;
 pub use connection::service::{RedisService, RedisSettings};
 pub use connection::statistics::{CommandTotals, Statistics};
-pub use storage::referenced_row;
+pub use storage::restore;

@@ -38,4 +38,4 @@ mod xml;
 
 pub use error::Error;
 pub use service::{BucketOverview, S3Service, S3Settings, S3Statistics};
-pub use storage::{BucketUsage, bucket_spans, is_bookkeeping};
+pub use storage::{BucketUsage, is_bookkeeping, restore};

@@ -47,6 +47,6 @@ pub use admin::{Administration, QueueOverview};
 pub use error::{Code, Error};
 pub use message::{AttributeValue, Message};
 pub use service::{QueueMeasurement, SqsService, SqsSettings};
-pub use storage::{Depth, MoveStatus, MoveTask, StoredMessage, is_bookkeeping, queue_spans};
+pub use storage::{Depth, MoveStatus, MoveTask, StoredMessage, is_bookkeeping, restore};
 
 type Json = serde_json::Value;

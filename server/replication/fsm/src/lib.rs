@@ -69,6 +69,6 @@ pub use state::{
     MilestoneReached, OperationHistory, OperationRecord, OperationResult, Ownership, PlacementSettings,
     PlannedAction, PreparedTransaction, RangeDescriptor, RangeMove, RangeRecordKey, Rejection, ReplicaState,
     RequestTable, RequiredKeyState, Restoring, RewriteJob, RunningOperation, Segment, StagedTransaction,
-    StateRecordError, StateRecordKey, SupportedVersions, TransactionOutcome, TransactionRecord, Transfer,
-    UnsupportedVersion, WriteRejection, WriterRegistry,
+    StaleKeys, StateRecordError, StateRecordKey, SupportedVersions, TransactionOutcome, TransactionRecord,
+    Transfer, UnsupportedVersion, WriteRejection, WriterRegistry,
 };

@@ -16,10 +16,10 @@ use elastickv_tests::{ports, test_slots, workspace};
 use serde_json::Value;
 
 /// The cluster `trial`. Each node has its own loopback address, so all nodes use the same ports.
-struct Trial {
-    nodes: Vec<Process>,
-    operator: Operator,
-    port: u16,
+pub struct Trial {
+    pub nodes: Vec<Process>,
+    pub operator: Operator,
+    pub port: u16,
     redis_port: u16,
     dynamodb_port: u16,
     sqs_port: u16,
@@ -29,7 +29,7 @@ struct Trial {
 }
 
 impl Trial {
-    fn new(label: &str) -> Result<Self> {
+    pub fn new(label: &str) -> Result<Self> {
         let scratch = Scratch::new(label)?;
         let mut operator = Operator::at(&scratch.path().join("operator"))?;
         let mut free_port = |shown: u16| {
@@ -58,7 +58,7 @@ impl Trial {
         format!("n{number}=127.0.0.1{number}:{}", self.port)
     }
 
-    fn init_line(&self, name: &str) -> String {
+    pub fn init_line(&self, name: &str) -> String {
         let Self { redis_port, dynamodb_port, sqs_port, s3_port, http_port, .. } = self;
         let nodes = [1, 2, 3].map(|number| self.node(number)).join(" ");
         let ports = format!(
@@ -84,12 +84,12 @@ impl Trial {
         Ok(())
     }
 
-    async fn start_nodes(&mut self) -> Result<()> {
+    pub async fn start_nodes(&mut self) -> Result<()> {
         (0..3).try_for_each(|_| self.start_node())?;
         self.wait_for("encryption report", |report| report.to_string().contains("fully-encrypted")).await
     }
 
-    async fn wait_for(&self, line: &str, condition: impl Fn(&Value) -> bool) -> Result<()> {
+    pub async fn wait_for(&self, line: &str, condition: impl Fn(&Value) -> bool) -> Result<()> {
         let waiting = wait::until(line, TIMEOUT, async || {
             let document = self.operator.run_json(line)?;
             ensure!(condition(&document), "{document}");

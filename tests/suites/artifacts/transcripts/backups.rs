@@ -32,7 +32,9 @@ async fn backup_commands_and_errors_match_their_transcripts() -> Result<()> {
     operator.run_successfully("kv put colour blue")?;
     operator.run_successfully("backup create plain")?;
     cluster.encrypt().await?;
-    commands(&mut operator, &cluster).await?;
+    // The path is short, because `doctor` would break a path that is longer than a line.
+    let target = tempfile::tempdir_in("/tmp")?;
+    commands(&mut operator, &cluster, target.path()).await?;
     invalid_targets(&mut operator).await?;
     damaged_objects(&mut operator, &cluster)?;
     interrupted_restores(&mut operator).await?;
@@ -43,41 +45,66 @@ async fn backup_commands_and_errors_match_their_transcripts() -> Result<()> {
     transcripts::compare_commands(&commands)
 }
 
-async fn commands(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
+async fn commands(operator: &mut Operator, cluster: &Cluster, target: &Path) -> Result<()> {
     let (kek, server) = (kek::uri(&cluster.kek_file()), workspace::testing_server()?);
     operator.add_placeholder(server.display(), "/usr/bin/elastickv");
     operator.record_text("backup create people", 0)?;
     operator.record_json("backup create programs", 0)?;
     operator.record(&format!("backup verify people --kek {kek}"), 0)?;
-    // The path is short, because `doctor` would break a path that is longer than a line.
-    let target = tempfile::tempdir_in("/tmp")?;
-    operator.add_placeholder(target.path().display(), "/var/lib/elastickv");
-    let dir = target.path().join("backups");
+    operator.add_placeholder(target.display(), "/var/lib/elastickv");
+    let dir = target.join("backups");
     operator.run_successfully(&format!("backup schedule file://{} --every 1s", dir.display()))?;
     wait_until_covered(cluster).await?;
     wait_until_covered(cluster).await?;
     operator.record("backup schedule --keep 30d", 0)?;
     operator.record("backup list", 0)?;
     operator.record(&format!("backup drill --kek {kek} --server {}", server.display()), 0)?;
-    operator.record("backup restore --prefix colour --dry-run", 0)?;
-    operator.record(&format!("backup restore --prefix colour {YES}"), 0)?;
+    let drill = format!("backup drill {} --kek {kek} --server {}", dir.display(), server.display());
+    operator.expect_error(
+        "EK-2219",
+        &format!("{drill} --context none --endpoint 127.0.0.1:1 --deadline 200ms"),
+        7,
+    )?;
+    operator.run_successfully("kv put colour red")?;
+    operator.record("backup restore people --prefix colour --at newest --dry-run", 0)?;
+    operator.record_text(
+        &format!("backup restore people --prefix colour --as old-colour --at newest {YES}"),
+        0,
+    )?;
+    operator.record_json(&format!("backup restore people --prefix colour --at newest {YES}"), 0)?;
+    deletions(operator)?;
     operator.expect_error("EK-2210", &format!("backup restore --at 2026-01-01T00:00:00Z {YES}"), 3)?;
-    operator.expect_error("EK-2211", &format!("backup restore --table orders {YES}"), 3)?;
+    operator.expect_error("EK-2211", &format!("backup restore --table orders --at newest {YES}"), 3)?;
     operator.expect_error("EK-2209", &format!("backup restore plain {YES}"), 3)?;
 
     fs::rename(&dir, dir.with_extension("aside"))?;
     fs::write(&dir, "")?;
-    wait_for_json(operator, "the increments to fail", "backup list", |document| {
-        document["data"]["cluster"]["problems"][0].is_string()
+    wait_for_json(operator, "the increments and the verification to fail", "backup list", |document| {
+        document["data"]["cluster"]["problems"][0].is_string() && document.to_string().contains("EK-2217")
     })
     .await?;
     operator.expect_error("EK-2214", "backup list", 0)?;
+    operator.expect_error("EK-2217", "backup list", 0)?;
     wait_for_json(operator, "the worker to keep failing", "doctor", |document| {
         document.to_string().contains("EK-2021")
     })
     .await?;
-    operator.expect_error("EK-2021", "doctor", 0)?;
-    operator.run_successfully("backup schedule --off")
+    operator.expect_error("EK-2021", "doctor", 9)?;
+    operator.run_successfully("backup schedule --off")?;
+    fs::remove_file(&dir)?;
+    Ok(fs::rename(dir.with_extension("aside"), &dir)?)
+}
+
+fn deletions(operator: &mut Operator) -> Result<()> {
+    let delete = |backup: &serde_json::Value| {
+        format!("backup delete {} {YES}", backup["id"].as_str().unwrap_or_default())
+    };
+    let list = operator.run_json("backup list")?;
+    operator.expect_error("EK-2218", &delete(&list["data"]["backups"][3]), 3)?;
+    let local = operator.run_json("backup create spare")?;
+    operator.record_text(&delete(&local["data"]), 0)?;
+    let local = operator.run_json("backup create spare")?;
+    operator.record_json(&delete(&local["data"]), 0).map(drop)
 }
 
 async fn invalid_targets(operator: &mut Operator) -> Result<()> {
@@ -158,10 +185,20 @@ async fn interrupted_restores(operator: &mut Operator) -> Result<()> {
 
 async fn recovery(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     operator.expect_error("EK-2216", "recover --lost n2,n3 --dry-run", 3)?;
+    operator.run_successfully(&format!("backup schedule {YES}"))?;
+    wait_until_covered(cluster).await?;
+    operator.run_successfully("backup schedule --every 1h")?;
     cluster.settle(TIMEOUT).await?;
     cluster.kill(&cluster.others(FIRST))?;
     operator.record("recover --lost n2,n3 --dry-run", 0)?;
     operator.record_text(&format!("recover --lost n2,n3 {YES}"), 0)?;
     ensure!(operator.run_json("kv get colour")?["data"]["value"]["text"] == "blue");
-    Ok(())
+    wait_for_json(operator, "the new backup", "backup list", |document| {
+        let backups = &document["data"]["backups"];
+        let is_verified =
+            |index: usize| backups[index]["verified_until"] == backups[index]["window"]["until"];
+        backups[5].is_object() && (3..=5).all(is_verified)
+    })
+    .await?;
+    operator.expect_error("EK-2220", "backup list", 0).map(drop)
 }

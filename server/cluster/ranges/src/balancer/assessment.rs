@@ -1,12 +1,15 @@
 //! Finds out what the loss of some nodes has destroyed (ADR 85). This needs no leader, and changes nothing.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_fsm::{Catalog, Transfer};
+use elastickv_fsm::{Catalog, StaleKeys, Transfer};
 use elastickv_store::{Call, Group, Procedure, StoreError};
-use elastickv_types::{FullNodeId, GroupId, LogId, NodeName, Span, SpanSet, Term, Timestamp, TransactionId};
+use elastickv_types::{
+    FullNodeId, GroupId, LogId, MoveId, NodeName, Span, SpanSet, Term, Timestamp, TransactionId,
+};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +43,8 @@ pub struct LostWrites {
     pub group: GroupId,
     /// The survivors have all writes up to this timestamp. `None` if they have no data of these keys.
     pub complete_up_to: Option<Timestamp>,
+    /// A backup that reaches beyond this timestamp is newer than the survivors.
+    pub newest: Timestamp,
 }
 
 /// A prepared transaction whose outcome a damaged group may have known. It may commit in some groups only.
@@ -60,7 +65,10 @@ pub(super) struct ReplicaFacts {
     term: Term,
     members: BTreeSet<FullNodeId>,
     voters: Vec<BTreeSet<FullNodeId>>,
-    complete_up_to: Timestamp,
+    after_loss: StaleKeys,
+    /// The losses that an unfinished recovery has recorded.
+    stale: Vec<StaleKeys>,
+    last_adopted: Option<MoveId>,
     owned: SpanSet,
     frozen: Option<(Transfer, Timestamp)>,
     transactions: Vec<DoubtfulTransaction>,
@@ -110,7 +118,9 @@ impl ReplicaFacts {
             term: status.term,
             members: status.membership.members.into_keys().collect(),
             voters: status.membership.voters,
-            complete_up_to: state.applied_up_to(),
+            after_loss: state.keys_after_loss(),
+            stale: state.ownership.stale.clone(),
+            last_adopted: state.ownership.last_adopted,
             owned: state.ownership.owned.clone(),
             frozen: state.ownership.export.clone().map(|export| (export, state.ownership.frozen_after)),
             transactions: transactions.collect(),
@@ -228,27 +238,33 @@ fn opening_replica(catalog: &Catalog, members: &Members, group: GroupId) -> Opti
 }
 
 impl Assessment {
+    fn add_loss(&mut self, group: GroupId, spans: &SpanSet, remains: Option<&StaleKeys>) {
+        self.lost_writes.extend(spans.iter().map(|span| LostWrites {
+            span: span.clone(),
+            group,
+            complete_up_to: remains.map(|stale| stale.complete_up_to),
+            newest: remains.map_or(Timestamp::ZERO, |stale| stale.newest),
+        }));
+    }
+
     fn find_losses(&mut self, catalog: &Catalog, sources: BTreeMap<GroupId, ReplicaFacts>) {
-        // A survivor may lack the end of a move, although the source has already deleted the keys.
-        let present: SpanSet = sources.values().flat_map(|source| source.owned.iter().cloned()).collect();
-        for (group, spans) in catalog.keys_by_group(&SpanSet::all()) {
-            let is_damaged = self.groups.contains_key(&group);
-            let mut add = |spans: SpanSet, complete_up_to| {
-                self.lost_writes.extend(spans.iter().map(|span| LostWrites {
-                    span: span.clone(),
-                    group,
-                    complete_up_to,
-                }));
-            };
-            match sources.get(&group) {
-                Some(source) => {
-                    add(spans.without(&present), None);
-                    if is_damaged {
-                        add(spans.intersection(&present), Some(source.complete_up_to));
-                    }
-                }
-                None if is_damaged => add(spans, None),
-                None => {}
+        // The catalog may lag too. As in the recovery itself, the group that has adopted keys last keeps them.
+        let mut owners = Vec::from_iter(&sources);
+        owners.sort_by_key(|(_, source)| Reverse(source.last_adopted));
+        let mut unowned = SpanSet::all();
+        for (&group, source) in owners {
+            let mut owned = source.owned.intersection(&unowned);
+            unowned = unowned.without(&owned);
+            let new_loss = self.groups.contains_key(&group).then_some(&source.after_loss);
+            for stale in source.stale.iter().chain(new_loss) {
+                self.add_loss(group, &owned.intersection(&stale.span.clone().into()), Some(stale));
+                owned.remove(&stale.span);
+            }
+        }
+        for (group, spans) in catalog.keys_by_group(&unowned) {
+            // A survivor may lack the end of a move, although the source has already deleted the keys.
+            if sources.contains_key(&group) || self.groups.contains_key(&group) {
+                self.add_loss(group, &spans, None);
             }
         }
         for (group, ReplicaFacts { frozen, transactions, .. }) in sources {
@@ -257,7 +273,7 @@ impl Assessment {
                 && catalog.moves.get(&id).is_none_or(|recorded| self.groups.contains_key(&recorded.to))
                 && !self.groups.is_empty()
             {
-                self.lost_writes.push(LostWrites { span, group, complete_up_to: Some(after) });
+                self.lost_writes.push(LostWrites { span, group, complete_up_to: Some(after), newest: after });
             }
             let is_doubtful = |it: &DoubtfulTransaction| {
                 it.deciders.iter().chain([&group]).any(|it| self.groups.contains_key(it))

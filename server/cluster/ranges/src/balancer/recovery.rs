@@ -9,7 +9,7 @@ use std::time::Duration;
 use elastickv_consensus::MembershipChangeError;
 use elastickv_fsm::{CatalogCommand, Ownership, OwnershipCommand, RangeMove, Transfer};
 use elastickv_store::{Call, Procedure, Store, StoreError};
-use elastickv_types::{FullNodeId, GroupId, NodeName, SpanSet, Term};
+use elastickv_types::{FullNodeId, GroupId, NodeName, SpanSet, Term, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::assessment::DamagedGroup;
@@ -68,8 +68,8 @@ impl Balancer {
         Ok(timeout(ELECTION_LIMIT, are_removed).await.map_err(|_| StoreError::NoLeader)??)
     }
 
-    /// Removes the lost members, and recovers the data groups. Returns the keys that no group has any more.
-    pub async fn recover_data_groups(&self, lost: &BTreeSet<NodeName>) -> Result<SpanSet, RangesError> {
+    /// Removes the lost members, and recovers the data groups.
+    pub async fn recover_data_groups(&self, lost: &BTreeSet<NodeName>) -> Result<(), RangesError> {
         let (leader, control) = (self.leader().await?, self.parts.control());
         let _no_moves = leader.recovery.write().await;
         let assessment = self.assess_completely(lost).await?;
@@ -84,9 +84,9 @@ impl Balancer {
             }
         }
         leader.end_all_moves().await?;
-        let unowned = leader.agree_on_owners().await;
+        let agreed = leader.agree_on_owners().await;
         self.parts.wake.notify_one();
-        unowned
+        agreed
     }
 
     /// The previous change of the membership may not have ended yet.
@@ -104,6 +104,21 @@ impl Balancer {
 }
 
 impl ControlLeader {
+    /// Lets the groups serve their stale keys, unless a backup that ends at `backup_until` is newer.
+    pub async fn release_stale_keys(&self, backup_until: Timestamp) -> Result<(), RangesError> {
+        for (group, ownership) in self.ownership_of_groups().await? {
+            if !ownership.stale.is_empty() {
+                self.try_step(group, OwnershipCommand::ReleaseStale { backup_until }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn stale_keys(&self) -> Result<SpanSet, RangesError> {
+        let groups = self.ownership_of_groups().await?;
+        Ok(groups.values().fold(SpanSet::default(), |all, group| all.union(&group.stale_keys())))
+    }
+
     async fn remove_all_replicas(&self, group: GroupId) -> Result<(), RangesError> {
         tracing::warn!(%group, "a recovery gives up a group that has no replica left");
         let replicas = self.catalog().groups.get(&group).map(|it| it.replicas.clone()).unwrap_or_default();
@@ -144,7 +159,12 @@ impl ControlLeader {
                 let has_adopted =
                     |other: &Ownership| other.last_adopted >= Some(id) && other.owned.covers(span.keys());
                 let moved = groups.iter().any(|(other, it)| *other != group && has_adopted(it));
-                self.try_step(group, OwnershipCommand::EndExport { id, span, moved }).await?;
+                let end = if moved {
+                    OwnershipCommand::EndExport { id, span, moved }
+                } else {
+                    OwnershipCommand::ReclaimExport { id }
+                };
+                self.try_step(group, end).await?;
             }
         }
         for &id in catalog.moves.keys() {
@@ -153,8 +173,8 @@ impl ControlLeader {
         Ok(())
     }
 
-    /// Leaves each key with one owner, and records the owners in the catalog. Returns the keys without an owner.
-    async fn agree_on_owners(&self) -> Result<SpanSet, RangesError> {
+    /// Leaves each key with one owner, and records the owners in the catalog.
+    async fn agree_on_owners(&self) -> Result<(), RangesError> {
         let mut groups = Vec::from_iter(self.ownership_of_groups().await?);
         groups.sort_by_key(|(_, ownership)| Reverse(ownership.last_adopted));
         let (mut unowned, mut owners) = (SpanSet::all(), BTreeMap::new());
@@ -169,6 +189,6 @@ impl ControlLeader {
         for (group, owned) in owners {
             self.record_owner(&owned, group).await?;
         }
-        Ok(unowned)
+        Ok(())
     }
 }

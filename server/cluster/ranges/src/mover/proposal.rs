@@ -36,7 +36,10 @@ impl Procedure for ProposeOwnership {
             OwnershipCommand::Reassign { .. } if group.id() != GroupId::CONTROL => {
                 router.groups().encrypt_new_group(group).await?
             }
-            OwnershipCommand::EndRestore { commit_ts, .. } => group.clock().advance_to(*commit_ts),
+            OwnershipCommand::EndRestore { commit_ts, .. } => {
+                let written = group.handle().with_state(|state| state.ownership.restore.as_ref()?.commit_ts);
+                group.clock().advance_to(written.unwrap_or_default().max(*commit_ts));
+            }
             _ => {}
         }
         propose_here(group, command.clone()).await

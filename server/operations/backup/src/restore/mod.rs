@@ -1,47 +1,57 @@
 //! Restores keys from a backup into the running cluster.
 //!
 //! ```text
-//! plan ──▶ record ──▶ stop serving the keys ──▶ write ──────────────▶ serve the keys again
-//!                                                 └──▶ undo ──▶ ──┘
+//! plan ──▶ record ──▶ download ──▶ stop serving the keys ──▶ write ──────────────▶ serve the keys again
+//!                                                              └──▶ undo ──▶ ──┘
 //! ```
 //!
 //! All rows get one commit timestamp, so no read, watch or backup sees a part of a restore. The record is replicated,
 //! and a new leader continues it.
 
 mod apply;
+mod compare;
+mod download;
 mod plan;
+mod select;
+mod source;
+mod transfer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_fsm::OwnershipCommand;
 use elastickv_ranges::mover;
-use elastickv_repository::{Contents, ErrorKind, Moment, Result};
+use elastickv_repository::{ErrorKind, Moment, Result};
 use elastickv_types::key_spaces::NAME_SECRET;
-use elastickv_types::{GroupId, SpanSet, Timestamp};
+use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::{join_all, try_join_all};
-use tokio::time::sleep;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
 
 use crate::jobs::{CopyProgress, JobOutcome};
 use crate::retry::{MAX_RETRY_PAUSE, group_unavailable, retry, unavailable};
 use crate::service::Backups;
-use crate::state::{BackupState, EndedRestore, RestorePhase, RunningRestore};
+use crate::state::{BackupState, EndedRestore, RestoreOutcome, RestorePhase, RunningRestore};
 use crate::target::JobId;
-use apply::{ApplyStep, BlockKeys, BlockedKeys, RestoreStep, StepSource};
-pub use plan::{RestoreRequest, RestoreScope};
+use apply::{BlockKeys, BlockedKeys, RestoreWriter, UndoRestore};
+pub(crate) use download::Downloads;
+pub use plan::RestoreRequest;
+pub use select::RestoreScope;
+pub(crate) use source::PlanCache;
+use transfer::{KeysByGroup, RowTransfer};
 
 /// The keys are unavailable while a restore fails. After these times, it is undone.
 const BLOCK_PATIENCE: Duration = Duration::from_secs(30);
 const WRITE_PATIENCE: Duration = Duration::from_secs(120);
-/// The highest step number, so that a group rejects all delayed steps after an undo.
-const UNDO_STEP: u64 = u64::MAX;
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) fn register(backups: &Arc<Backups>) {
     backups.store().register(Arc::new(BlockKeys));
-    backups.store().register(Arc::new(ApplyStep(backups.clone())));
+    backups.store().register(Arc::new(UndoRestore));
+    backups.store().register(Arc::new(download::DownloadRows(backups.clone())));
+    backups.store().register(Arc::new(compare::CompareRows(backups.clone())));
 }
 
 impl Backups {
@@ -51,11 +61,14 @@ impl Backups {
         if state.is_running_restore(id) || state.restore_outcome(id).is_some() {
             return Ok(());
         }
+        plan::check_idle(&state)?;
+        self.jobs.cancel_unfollowed_plans();
         let backups = self.clone();
-        self.start_job(id, None, |_| async move {
-            let planned = backups.plan_restore(id, &request).await?;
+        self.start_job(id, None, |job| async move {
+            let _planning = backups.planning.lock().await;
+            let (planned, effects) = backups.plan_restore(id, &request, &job.progress).await?;
             if request.is_dry_run {
-                return Ok(Some(JobOutcome::Restored(planned.outcome)));
+                return Ok(Some(JobOutcome::Restored(planned.outcome, effects)));
             }
             backups
                 .update(|state| {
@@ -76,17 +89,14 @@ impl Backups {
             else {
                 return Ok(None);
             };
-            if restore.phase == RestorePhase::Writing {
-                restore.phase =
-                    RestorePhase::Undoing(ErrorKind::BackupCancelled.with("the restore was cancelled"));
-            }
+            restore.cancel("the restore was cancelled");
             Ok(Some(restore.job))
         })
         .await
     }
 
-    /// Ends the restores that a recovered group still knows, because it has lost the entry that ended them.
-    pub async fn end_forgotten_restores(&self) -> Result<()> {
+    /// Undoes the restores that only their groups know, because a group or the state has lost entries.
+    pub(crate) async fn end_forgotten_restores(&self) -> Result<()> {
         let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
         let groups = leader.ownership_of_groups().await.map_err(unavailable)?;
         // The restore in a state that cannot be decoded will never continue.
@@ -95,7 +105,7 @@ impl Backups {
             if let Some(restore) = ownership.restore
                 && Some(restore.id) != running
             {
-                self.unblock(group, restore.id, self.now()).await?;
+                self.undo_in(group, restore.id).await?;
             }
         }
         Ok(())
@@ -130,7 +140,7 @@ impl Backups {
                 sleep(MAX_RETRY_PAUSE).await;
             }
             match self.state().ok().and_then(|state| state.restore_outcome(restore.job)) {
-                Some(outcome) => job.finish(outcome.map(JobOutcome::Restored)),
+                Some(outcome) => job.finish(outcome.map(|outcome| self.restored(restore.job, outcome))),
                 // Only the end of the term removes a running job, so that a later term begins without its requests.
                 None => scopeguard::ScopeGuard::into_inner(forget),
             }
@@ -138,9 +148,9 @@ impl Backups {
     }
 
     /// Completes the current phase.
-    async fn advance(self: &Arc<Self>, mut restore: RunningRestore, progress: &CopyProgress) -> Result<()> {
+    async fn advance(self: &Arc<Self>, restore: RunningRestore, progress: &CopyProgress) -> Result<()> {
         let next = match restore.phase.clone() {
-            RestorePhase::Writing => match self.write(&mut restore, progress).await {
+            RestorePhase::Writing => match self.write(&restore, progress).await {
                 Ok(()) => RestorePhase::Ending(None),
                 Err(error) => RestorePhase::Undoing(error),
             },
@@ -149,12 +159,21 @@ impl Backups {
                 RestorePhase::Ending(Some(error))
             }
             RestorePhase::Ending(error) => {
-                self.end(&restore, error.is_none()).await?;
-                let outcome = error.map_or(Ok(restore.outcome), Err);
+                if error.is_none() {
+                    self.end(&restore).await?;
+                }
+                let changes = Some(restore.written.changes);
+                let outcome = error.map_or(Ok(RestoreOutcome { changes, ..restore.outcome }), Err);
                 tracing::info!(?outcome, "a restore has ended");
                 let record_end = |state: &mut BackupState| {
                     state.restore = None;
-                    state.last_restore = Some(EndedRestore { job: restore.job, outcome });
+                    if let (Some(origin), Ok(outcome)) = (restore.origin, &outcome) {
+                        let latest = state.restored_from.entry(origin).or_default();
+                        *latest = outcome.at.max(*latest);
+                    }
+                    let at = self.store().groups().control().clock().now();
+                    state.last_restore =
+                        Some(EndedRestore { job: restore.job, outcome, plan: restore.plan, at });
                 };
                 return self.save(record_end).await;
             }
@@ -178,35 +197,77 @@ impl Backups {
         .await
     }
 
-    async fn write(self: &Arc<Self>, restore: &mut RunningRestore, progress: &CopyProgress) -> Result<()> {
-        let contents = retry(WRITE_PATIENCE, || async {
-            self.open_complete(&restore.source).await?.contents(Moment::Timestamp(restore.outcome.at)).await
-        });
-        let contents = contents.await?;
+    pub(crate) fn restored(&self, job: JobId, outcome: RestoreOutcome) -> JobOutcome {
+        let (known, effects) = &*self.last_effects.lock();
+        JobOutcome::Restored(outcome, if *known == job { effects.clone() } else { Vec::new() })
+    }
+
+    async fn write(self: &Arc<Self>, restore: &RunningRestore, progress: &CopyProgress) -> Result<()> {
+        // The lost part of the log may have ended this restore long ago.
+        if self.is_recovering() && !restore.is_recovery {
+            return Err(ErrorKind::BackupCancelled.with("a recovery has cancelled the restore"));
+        }
+        let moment = Moment::Timestamp(restore.outcome.at);
+        let source =
+            &retry(WRITE_PATIENCE, || self.open_source(restore.plan, &restore.source, moment)).await?;
+        let scope = source.backup.cipher().decrypt_record(plan::SCOPE, restore.scope.to_vec());
+        let scope =
+            &scope.ok_or_else(|| ErrorKind::BackupFormat.with("cannot decode the record of the restore"))?;
+        let select = |at| retry(WRITE_PATIENCE, move || self.select(scope, source, restore.id, at));
+        let rate = restore.rate;
+        if restore.groups.is_empty() {
+            let selection = &select(Timestamp::MAX).await?.selection;
+            RowTransfer { backups: self, source, scope, selection, progress, rate }
+                .download(self.owners(restore))
+                .await?;
+        }
+
         let patience = if restore.outcome.commit_ts.is_some() { WRITE_PATIENCE } else { BLOCK_PATIENCE };
-        let (blocked, saved) = retry(patience, || self.block(restore)).await?;
-        *restore = saved;
-        progress.done.store(0, Ordering::Relaxed);
-        progress.total.store(0, Ordering::Relaxed);
-        let groups =
-            blocked.iter().map(|(group, part)| self.write_group(restore, *group, part, &contents, progress));
-        try_join_all(groups).await.map(drop)
+        let (groups, writer) = retry(patience, || self.block(restore)).await?;
+        let selected = select(writer.commit_ts.previous()).await?;
+        let selection = &selected.selection;
+        if !selection.replaced.without(&restore.spans).is_empty()
+            || selected.replaces_secret != restore.replaces_secret
+        {
+            return Err(ErrorKind::RestoreRefused
+                .with("a client has changed a definition meanwhile; run the restore again"));
+        }
+        *self.last_effects.lock() = (restore.job, selection.effects.clone());
+        let groups = groups
+            .into_iter()
+            .map(|(group, spans)| (group, spans.intersection(&selection.replaced)))
+            .collect();
+
+        let written = Mutex::new(restore.written.clone());
+        let checkpoint = || self.change_restore(restore, |saved| saved.written = written.lock().clone());
+        let transfer = RowTransfer { backups: self, source, scope, selection, progress, rate };
+        let mut writing = std::pin::pin!(transfer.compare(groups, Some(writer), &written));
+        loop {
+            match timeout(CHECKPOINT_INTERVAL, &mut writing).await {
+                Ok(result) => break result?,
+                // A checkpoint only saves work after a change of the leader.
+                Err(_) => drop(checkpoint().await),
+            }
+        }
+        retry(WRITE_PATIENCE, checkpoint).await.map(drop)
+    }
+
+    /// The keys of a restore, according to the catalog.
+    fn owners(&self, restore: &RunningRestore) -> KeysByGroup {
+        let unowned = restore.new_group.as_ref().map(|(_, spans)| spans.clone()).unwrap_or_default();
+        let mut owners = self.store().groups().catalog().keys_by_group(&restore.spans.without(&unowned));
+        owners.extend(restore.new_group.clone());
+        owners
     }
 
     /// Makes the owners stop serving the keys, and chooses the commit timestamp. The keys then cannot move.
-    async fn block(
-        &self,
-        restore: &RunningRestore,
-    ) -> Result<(BTreeMap<GroupId, BlockedKeys>, RunningRestore)> {
-        let owners = match restore.new_group {
-            Some(group) => vec![group],
-            None => self.store().groups().catalog().keys_by_group(&restore.spans).into_keys().collect(),
-        };
+    async fn block(&self, restore: &RunningRestore) -> Result<(KeysByGroup, RestoreWriter)> {
+        let owners = self.owners(restore).into_keys();
         // The groups are recorded first, so that the next leader knows which ones it must unblock.
         let restore = self.change_restore(restore, |saved| saved.groups.extend(owners)).await?;
         let mut blocked = self.call_block(&restore).await?;
-        if restore.new_group.is_some() {
-            blocked.values_mut().for_each(|part| part.spans = restore.spans.clone());
+        if let Some((group, spans)) = &restore.new_group {
+            blocked.entry(*group).and_modify(|part| part.spans = spans.clone());
         }
         let unblocked = blocked.values().fold(restore.spans.clone(), |rest, part| rest.without(&part.spans));
         if !unblocked.is_empty() {
@@ -219,7 +280,9 @@ impl Backups {
             saved.outcome.commit_ts.get_or_insert(commit_ts);
             saved.outcome.groups = groups;
         });
-        Ok((blocked, saved.await?))
+        let writer =
+            RestoreWriter { id: restore.id, commit_ts: saved.await?.outcome.commit_ts.unwrap_or(commit_ts) };
+        Ok((blocked.into_iter().map(|(group, part)| (group, part.spans)).collect(), writer))
     }
 
     /// The groups of a restore, except those that a recovery has given up.
@@ -240,66 +303,34 @@ impl Backups {
         Ok(groups.into_iter().zip(answers).collect())
     }
 
-    /// Applies the objects in order, one step for each. Skips the steps that the group has already completed.
-    async fn write_group(
-        self: &Arc<Self>,
-        restore: &RunningRestore,
-        group: GroupId,
-        part: &BlockedKeys,
-        contents: &Contents,
-        progress: &CopyProgress,
-    ) -> Result<()> {
-        let mut steps = Vec::new();
-        for (number, (is_full, object)) in (0..).zip(contents.objects()) {
-            let spans = part.spans.intersection(&object.spans);
-            if number >= part.step && !spans.is_empty() {
-                progress.total.fetch_add(object.bytes, Ordering::Relaxed);
-                steps.push((number, is_full, object, spans));
-            }
-        }
-        let apply = ApplyStep(self.clone());
-        for (number, is_full, object, spans) in steps {
-            let source = StepSource {
-                backup: restore.source.clone(),
-                object: object.clone(),
-                is_full,
-                at: contents.at,
-                allowed_references: restore.checks_references.then(|| restore.spans.clone()),
-            };
-            let step = restore.step(number, spans, Some(source));
-            retry(WRITE_PATIENCE, || self.call(&apply, group, &step, STEP_TIMEOUT)).await?;
-            progress.add(object.bytes, restore.rate).await;
-        }
-        Ok(())
-    }
-
-    async fn undo(self: &Arc<Self>, restore: &RunningRestore) -> Result<()> {
-        // No row is written before the commit timestamp is recorded.
-        if restore.outcome.commit_ts.is_none() {
-            return Ok(());
-        }
-        let apply = &ApplyStep(self.clone());
-        let step = &restore.step(UNDO_STEP, restore.spans.clone(), None);
+    async fn undo(&self, restore: &RunningRestore) -> Result<()> {
         // A group that is down must not keep the keys of the others unavailable.
-        let calls = self.hosted_groups(restore).into_iter().map(|group| async move {
-            self.call(apply, group, step, STEP_TIMEOUT).await?;
-            self.unblock(group, restore.id, step.commit_ts).await
-        });
+        let calls = self.hosted_groups(restore).into_iter().map(|group| self.undo_in(group, restore.id));
         join_all(calls).await.into_iter().collect()
     }
 
-    async fn end(&self, restore: &RunningRestore, has_succeeded: bool) -> Result<()> {
-        if has_succeeded && restore.spans.contains(NAME_SECRET) {
+    async fn undo_in(&self, group: GroupId, id: Timestamp) -> Result<()> {
+        self.call(&UndoRestore, group, &id, STEP_TIMEOUT).await?;
+        self.unblock(group, id).await
+    }
+
+    /// Makes the groups serve the restored keys.
+    async fn end(&self, restore: &RunningRestore) -> Result<()> {
+        if restore.spans.contains(NAME_SECRET) {
             self.share_secret(restore).await?;
         }
-        if let Some(group) = restore.new_group.filter(|_| has_succeeded) {
+        let groups = self.hosted_groups(restore);
+        if restore.is_recovery {
             let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
-            leader.assign(&restore.spans, group).await.map_err(unavailable)?;
+            // A further recovery may have given up the new group. It then restores these keys again.
+            if let Some((group, spans)) =
+                restore.new_group.as_ref().filter(|(group, _)| groups.contains(group))
+            {
+                leader.assign(spans, *group).await.map_err(unavailable)?;
+            }
+            leader.release_stale_keys(Timestamp::ZERO).await.map_err(unavailable)?;
         }
-        let commit_ts = restore.outcome.commit_ts.unwrap_or_default();
-        let calls =
-            self.hosted_groups(restore).into_iter().map(|group| self.unblock(group, restore.id, commit_ts));
-        join_all(calls).await.into_iter().collect()
+        join_all(groups.into_iter().map(|group| self.unblock(group, restore.id))).await.into_iter().collect()
     }
 
     /// Makes all members use the restored secret for the hashes of names, before any group serves the keys.
@@ -318,20 +349,13 @@ impl Backups {
         }
     }
 
-    async fn unblock(&self, group: GroupId, id: Timestamp, commit_ts: Timestamp) -> Result<()> {
+    async fn unblock(&self, group: GroupId, id: Timestamp) -> Result<()> {
+        // A recovery must see that the group is newer than the increments that have deferred its keys.
+        let state = self.state().unwrap_or_default();
+        let restore = state.restore.filter(|restore| restore.id == id);
+        let until = state.current.map(|backup| backup.known.summary.until);
+        let commit_ts = restore.and_then(|restore| restore.outcome.commit_ts).max(until).unwrap_or(id);
         let command = OwnershipCommand::EndRestore { id, commit_ts };
         mover::propose(self.store(), group, &command).await.map_err(|error| group_unavailable(group, error))
-    }
-}
-
-impl RunningRestore {
-    fn step(&self, number: u64, spans: SpanSet, source: Option<StepSource>) -> RestoreStep {
-        RestoreStep {
-            id: self.id,
-            number,
-            commit_ts: self.outcome.commit_ts.unwrap_or_default(),
-            spans,
-            source,
-        }
     }
 }

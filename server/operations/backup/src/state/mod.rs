@@ -3,21 +3,26 @@
 //! The state machine treats the record as opaque bytes. The leader replaces it with a compare-and-swap on the log index
 //! of the last change, so a former leader cannot overwrite a newer state.
 
+mod backup;
 mod restore;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use elastickv_fsm::record;
-use elastickv_repository::{BackupError, ErrorKind, Result, Summary};
+use elastickv_repository::{BackupError, Description, ErrorKind, Result, time_text};
 use elastickv_store::Store;
-use elastickv_types::{KekLabel, LogIndex, Timestamp, millis};
+use elastickv_types::{ClusterId, LogIndex, Timestamp, millis};
 use serde::{Deserialize, Serialize};
 
-use crate::target::{BackupRef, JobId};
-pub use restore::RestoreOutcome;
-pub(crate) use restore::{EndedRestore, RestorePhase, RunningRestore};
+use crate::target::{BackupTarget, JobId};
+pub(crate) use backup::{DeferredKeys, GrowingBackup};
+pub use backup::{FailedCheck, KnownBackup, Verified};
+pub(crate) use restore::{ComparedKeys, EndedRestore, RestorePhase, RunningRestore};
+pub use restore::{KeyChanges, RestoreOutcome};
 
 /// The cluster remembers this many backups that no schedule deletes, and at least one for each KEK.
 const MAX_UNMANAGED_BACKUPS: usize = 32;
@@ -33,28 +38,12 @@ pub struct Schedule {
     pub keep: Duration,
     /// While backups fail, garbage collection waits for them this long.
     pub max_hold: Duration,
+    /// Bytes per second.
+    pub verify_rate: NonZeroU64,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct KnownBackup {
-    pub target: String,
-    pub id: String,
-    /// The timestamp of the full copy.
-    pub from: Timestamp,
-    pub summary: Summary,
-    pub kek: Option<KekLabel>,
-    pub is_scheduled: bool,
-}
-
-/// A backup that is being written or extended.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct GrowingBackup {
-    pub known: KnownBackup,
-    pub reference: BackupRef,
-    /// The end of the next manifest. It is recorded first, so that a former leader can only write an equal manifest.
-    pub next: Option<Timestamp>,
-    /// The KEK of the cluster's DEKs when the backup began.
-    pub cluster_kek: Option<KekLabel>,
+impl Schedule {
+    pub const DEFAULT_VERIFY_RATE: NonZeroU64 = NonZeroU64::new(16 << 20).expect("it is not zero");
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -72,10 +61,18 @@ pub struct BackupState {
     pub backups: Vec<KnownBackup>,
     /// Why the last increment has failed.
     pub(crate) increment_problem: Option<BackupError>,
-    /// Why the last full copy, or the last deletion of an expired backup, has failed.
+    /// Why the last full copy has failed.
     pub(crate) full_copy_problem: Option<BackupError>,
     pub(crate) restore: Option<RunningRestore>,
     pub(crate) last_restore: Option<EndedRestore>,
+    /// The schedule before it was turned off.
+    pub stopped_schedule: Option<Schedule>,
+    /// The schedule pauses until a recovery has ended.
+    pub(crate) is_recovering: bool,
+    /// The other clusters whose data and users this one has restored, each with the latest restored timestamp.
+    pub(crate) restored_from: BTreeMap<ClusterId, Timestamp>,
+    /// The cluster may have lost a change of its schedule, so it deletes nothing until an operator confirms it.
+    pub is_retention_paused: bool,
 }
 
 impl BackupState {
@@ -121,6 +118,63 @@ impl BackupState {
         self.restore.is_some()
     }
 
+    /// Whether the last restore has blocked keys at this timestamp.
+    pub(crate) fn was_restoring(&self, at: Timestamp) -> bool {
+        self.last_restore.as_ref().is_some_and(|ended| {
+            ended.outcome.as_ref().is_ok_and(|outcome| outcome.commit_ts < Some(at)) && at <= ended.at
+        })
+    }
+
+    /// The schedule, even if it is turned off.
+    pub(crate) fn settings(&self) -> Option<&Schedule> {
+        self.schedule.as_ref().or(self.stopped_schedule.as_ref())
+    }
+
+    /// The targets that may have the newest backup.
+    pub(crate) fn last_urls(&self) -> BTreeSet<String> {
+        let readable = self.backups.iter().filter(|backup| backup.header_checksum.is_some());
+        let newest = readable.max_by_key(|backup| backup.summary.until).map(|backup| &backup.target);
+        self.schedule.iter().map(|schedule| &schedule.target).chain(newest).cloned().collect()
+    }
+
+    /// The backups at a URL. The name of a client's directory may mean another directory each time.
+    pub(crate) fn backups_in(&self, target: &BackupTarget) -> impl Iterator<Item = &KnownBackup> {
+        self.backups.iter().filter(move |backup| {
+            !backup.check.is_deleted && backup.reference().is_some_and(|it| it.target == *target)
+        })
+    }
+
+    /// Fails if the target has lost its newest backup, or the end of it.
+    pub(crate) fn check_newest(&self, target: &BackupTarget, found: &Description) -> Result<()> {
+        let until = found.summary().unwrap_or_default().until;
+        let Some(newer) = self.backups_in(target).find(|listed| listed.summary.until > until) else {
+            return Ok(());
+        };
+        let end = time_text(newer.summary.until.unix_ms());
+        Err(ErrorKind::BackupIncomplete.with(format!(
+            "the cluster has written backup {} up to {end}, but {target} no longer has that",
+            newer.id
+        )))
+    }
+
+    pub(crate) fn backup_mut(&mut self, id: &str) -> Option<&mut KnownBackup> {
+        self.backups.iter_mut().find(|backup| backup.id == id)
+    }
+
+    /// Whether the schedule still writes to a backup.
+    pub fn is_growing(&self, id: &str) -> bool {
+        self.current.iter().chain(&self.next).any(|growing| growing.known.id == id)
+    }
+
+    /// The longest time for which a backup that the nodes can read has not been verified.
+    pub fn unverified_age(&self, now: Timestamp) -> Duration {
+        let readable =
+            self.backups.iter().filter(|backup| backup.header_checksum.is_some() && backup.is_restorable());
+        let oldest =
+            readable.map(|backup| backup.check.verified.map_or(backup.from, |verified| verified.at)).min();
+        Duration::from_millis(now.unix_ms().saturating_sub(oldest.unwrap_or(now).unix_ms()))
+    }
+
     pub fn is_copying(&self) -> bool {
         self.next.is_some()
     }
@@ -128,7 +182,10 @@ impl BackupState {
     /// Whether the current backup ends before the next one begins.
     pub(crate) fn has_gap_before_next(&self) -> bool {
         let both = self.current.as_ref().zip(self.next.as_ref());
-        both.is_some_and(|(current, next)| current.known.summary.until < next.known.from)
+        both.is_some_and(|(current, next)| {
+            let listed = self.backups.iter().find(|backup| backup.id == current.known.id);
+            listed.unwrap_or(&current.known).summary.until < next.known.from
+        })
     }
 
     /// Whether the current schedule will delete the backup.
@@ -139,12 +196,12 @@ impl BackupState {
     /// The age of the newest time that can be restored. With a schedule, only its backups count.
     pub fn age(&self, now: Timestamp) -> Duration {
         let counted = self.backups.iter().filter(|backup| self.schedule.is_none() || self.is_managed(backup));
-        let newest = counted.map(|backup| backup.summary.until).max();
+        let newest = counted.filter(|backup| backup.is_restorable()).map(|backup| backup.summary.until).max();
         let since = newest.or(self.schedule.as_ref().map(|_| self.scheduled_at)).unwrap_or(now);
         Duration::from_millis(now.unix_ms().saturating_sub(since.unix_ms()))
     }
 
-    /// The increments also fail during a restore, but they continue when it ends.
+    /// The increments can fail at the start and the end of a restore, but they continue after it.
     pub(crate) fn is_failing(&self) -> bool {
         self.problems().next().is_some() && !self.is_restoring()
     }
@@ -168,9 +225,26 @@ impl BackupState {
         self.begun_by_hand.insert(0, checksum);
     }
 
+    /// After a loss of writes, the target can have more than the list. `before` is the state before it was read.
+    pub(crate) fn learn_from_target(&mut self, found: Vec<KnownBackup>, before: &Self) {
+        for backup in found {
+            match self.backup_mut(&backup.id) {
+                Some(known) if known.summary.until < backup.summary.until => known.summary = backup.summary,
+                // The retention for this backup may be lost too, so only an operator deletes it.
+                None if before.backups.iter().all(|deleted| deleted.id != backup.id) => {
+                    self.remember(KnownBackup { is_scheduled: false, ..backup });
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// Adds or updates a backup. Beyond [`MAX_UNMANAGED_BACKUPS`], forgets the oldest one whose KEK has a newer backup.
     pub(crate) fn remember(&mut self, backup: KnownBackup) {
-        self.backups.retain(|other| other.id != backup.id);
+        if let Some(known) = self.backup_mut(&backup.id) {
+            known.summary = backup.summary;
+            return;
+        }
         self.backups.push(backup);
         self.backups.sort_by_key(|backup| backup.from);
         let unmanaged = Vec::from_iter(self.backups.iter().filter(|backup| !self.is_managed(backup)));

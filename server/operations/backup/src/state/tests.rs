@@ -1,10 +1,11 @@
 //! The stored form of the state. Each function checks one record, and returns it with its bytes.
 
 use elastickv_fsm::record::assert_format;
-use elastickv_types::{GroupId, Span, SpanSet};
+use elastickv_repository::Summary;
+use elastickv_types::{GroupId, KekLabel, Span, SpanSet};
 
 use super::*;
-use crate::target::BackupTarget;
+use crate::target::BackupRef;
 
 const JOB: JobId = [b'j'; 16];
 const STORED_JOB: &[u8] = b"\xdc\x00\x10jjjjjjjjjjjjjjjj";
@@ -20,8 +21,24 @@ fn pinned<T: Serialize + serde::de::DeserializeOwned>(record: T, parts: &[&[u8]]
 
 fn schedule() -> (Schedule, Vec<u8>) {
     let [every, full_every, keep, max_hold] = [1, 2, 3, 4].map(Duration::from_secs);
-    let schedule = Schedule { target: "s3://b".into(), every, full_every, keep, max_hold };
-    pinned(schedule, &[b"\x95\xa6s3://b\x92\x01\x00\x92\x02\x00\x92\x03\x00\x92\x04\x00"])
+    let schedule =
+        Schedule { target: "s3://b".into(), every, full_every, keep, max_hold, verify_rate: NonZeroU64::MIN };
+    pinned(schedule, &[b"\x96\xa6s3://b\x92\x01\x00\x92\x02\x00\x92\x03\x00\x92\x04\x00\x01"])
+}
+
+fn check() -> (backup::BackupCheck, Vec<u8>) {
+    let [at, until] = [1, 2].map(Timestamp::from_u64);
+    let verified = pinned(Verified { at, until }, &[b"\x92\x01\x02"]);
+    let failure = pinned(FailedCheck { at, error: error().0 }, &[b"\x92\x01", &error().1]);
+    let check =
+        backup::BackupCheck { verified: Some(verified.0), failure: Some(failure.0), is_deleted: false };
+    pinned(check, &[b"\x93", &verified.1, &failure.1, b"\xc2"])
+}
+
+fn written() -> (ComparedKeys, Vec<u8>) {
+    let changes = KeyChanges { added: 1, changed: 2, deleted: 3, unchanged: 4, kept_private: 5, rows: 6 };
+    let (changes, stored) = pinned(changes, &[b"\x96\x01\x02\x03\x04\x05\x06"]);
+    pinned(ComparedKeys { finished: SpanSet::default(), changes }, &[b"\x92\x90", &stored])
 }
 
 fn known_backup() -> (KnownBackup, Vec<u8>) {
@@ -29,11 +46,26 @@ fn known_backup() -> (KnownBackup, Vec<u8>) {
         target: "s3://b".into(),
         id: "id".into(),
         from: Timestamp::from_u64(1),
-        summary: Summary { until: Timestamp::from_u64(2), manifests: 3, full_bytes: 4, increment_bytes: 5 },
+        summary: Summary {
+            until: Timestamp::from_u64(2),
+            manifests: 3,
+            full_bytes: 4,
+            increment_bytes: 5,
+            token: 6,
+        },
         kek: Some(KekLabel { provider: "p".into(), key: "k".into(), version: "v".into() }),
         is_scheduled: true,
+        header_checksum: Some(CHECKSUM),
+        check: check().0,
     };
-    pinned(backup, &[b"\x96\xa6s3://b\xa2id\x01\x94\x02\x03\x04\x05\x93\xa1p\xa1k\xa1v\xc3"])
+    pinned(
+        backup,
+        &[
+            b"\x98\xa6s3://b\xa2id\x01\x95\x02\x03\x04\x05\x06\x93\xa1p\xa1k\xa1v\xc3",
+            STORED_CHECKSUM,
+            &check().1,
+        ],
+    )
 }
 
 fn reference() -> (BackupRef, Vec<u8>) {
@@ -48,8 +80,10 @@ fn reference() -> (BackupRef, Vec<u8>) {
 fn growing_backup() -> (GrowingBackup, Vec<u8>) {
     let (known, stored_known) = known_backup();
     let (reference, stored_reference) = reference();
-    let growing = GrowingBackup { known, reference, next: Some(Timestamp::from_u64(6)), cluster_kek: None };
-    pinned(growing, &[b"\x94", &stored_known, &stored_reference, b"\x06\xc0"])
+    let (deferred, _) = pinned(DeferredKeys::default(), &[b"\x92\x90\x00"]);
+    let growing =
+        GrowingBackup { known, reference, is_published: true, deferred: Some(deferred), cluster_kek: None };
+    pinned(growing, &[b"\x95", &stored_known, &stored_reference, b"\xc3\x92\x90\x00\xc0"])
 }
 
 fn error() -> (BackupError, Vec<u8>) {
@@ -63,9 +97,9 @@ fn outcome() -> (RestoreOutcome, Vec<u8>) {
         commit_ts: Some(Timestamp::from_u64(2)),
         bytes: 3,
         groups: 4,
-        restores_users: false,
+        changes: None,
     };
-    pinned(outcome, &[b"\x96\xa2id\x01\x02\x03\x04\xc2"])
+    pinned(outcome, &[b"\x96\xa2id\x01\x02\x03\x04\xc0"])
 }
 
 fn running_restore() -> (RunningRestore, Vec<u8>) {
@@ -77,24 +111,31 @@ fn running_restore() -> (RunningRestore, Vec<u8>) {
         source,
         spans: SpanSet::from_iter([Span::with_prefix(b"k")]),
         rate: 8.try_into().ok(),
-        checks_references: true,
+        is_recovery: true,
         replaces_secret: false,
         new_group: None,
         groups: [GroupId::CONTROL].into(),
         outcome,
         phase: RestorePhase::Ending(None),
+        plan: JOB,
+        scope: "s".into(),
+        origin: None,
+        written: written().0,
     };
     let spans_to_groups = b"\x91\x92\xc4\x01k\xc4\x01l\x08\xc3\xc2\xc0\x91\x01";
     pinned(
         restore,
         &[
-            b"\x9b",
+            b"\x9f",
             STORED_JOB,
             b"\x07",
             &stored_source,
             spans_to_groups,
             &stored_outcome,
             b"\x81\xa6Ending\xc0",
+            STORED_JOB,
+            b"\xc4\x01s\xc0",
+            &written().1,
         ],
     )
 }
@@ -102,8 +143,8 @@ fn running_restore() -> (RunningRestore, Vec<u8>) {
 fn ended_restore() -> (EndedRestore, Vec<u8>) {
     let (outcome, stored_outcome) = outcome();
     pinned(
-        EndedRestore { job: JOB, outcome: Ok(outcome) },
-        &[b"\x92", STORED_JOB, b"\x81\xa2Ok", &stored_outcome],
+        EndedRestore { job: JOB, outcome: Ok(outcome), plan: JOB, at: Timestamp::ZERO },
+        &[b"\x94", STORED_JOB, b"\x81\xa2Ok", &stored_outcome, STORED_JOB, b"\x00"],
     )
 }
 
@@ -120,11 +161,15 @@ fn the_state_and_its_records_can_gain_a_field() {
         full_copy_problem: None,
         restore: Some(running_restore().0),
         last_restore: Some(ended_restore().0),
+        stopped_schedule: None,
+        is_recovering: true,
+        restored_from: BTreeMap::new(),
+        is_retention_paused: false,
     };
     let (state, stored) = pinned(
         state,
         &[
-            b"\x9a",
+            b"\x9e",
             &schedule().1,
             b"\x09",
             &growing_backup().1,
@@ -136,6 +181,7 @@ fn the_state_and_its_records_can_gain_a_field() {
             b"\xc0",
             &running_restore().1,
             &ended_restore().1,
+            b"\xc0\xc3\x80\xc2",
         ],
     );
     assert_eq!(BackupState::decode(&stored), Ok(state));

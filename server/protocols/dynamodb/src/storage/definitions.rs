@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_store::{Action, NameHash, Row};
-use elastickv_types::Span;
+use elastickv_store::{Action, Row};
 use elastickv_types::key_spaces::partition_of;
 use parking_lot::RwLock;
 
@@ -103,32 +102,8 @@ pub fn definition_copy_key(row: &[u8]) -> Bytes {
     [partition_of(row), &[DEFINITION_TAG]].concat().into()
 }
 
-/// The key of the row that defines a table.
-pub fn table_key(hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> Bytes {
-    RecordKind::Table.key_with(hash, name)
-}
-
-/// All other rows of a table, given the value of that row. They include the records of its background work.
-pub fn table_spans(hash: &dyn Fn(&[u8]) -> NameHash, definition: &[u8]) -> Option<Vec<Span>> {
-    let table: Table = parse_record(definition).ok()?;
-    let record = |kind: RecordKind, name: &str| Span::of_key(&kind.key_with(hash, name));
-    let indexes = table.indexes.iter().filter(|index| index.is_global).map(|index| index.dataset);
-    let datasets = indexes.chain([table.dataset]).chain(table.stream.iter().map(|stream| stream.dataset));
-    let spans = datasets.flat_map(|dataset| {
-        let rows = dataset.rows();
-        let id = dataset.to_string();
-        [
-            Span { start: rows.start, end: rows.end },
-            record(RecordKind::DroppedDataset, &id),
-            record(RecordKind::Copy, &id),
-        ]
-    });
-    let stream = table.stream.iter().map(|stream| record(RecordKind::Stream, &stream.resource(&table.name)));
-    Some(spans.chain(stream).collect())
-}
-
 /// The rows of all copies. The bucket of a global index is the home only for reads of that index.
-fn copies(table: Table) -> Result<BTreeMap<Bytes, Bytes>> {
+pub(super) fn copies(table: Table) -> Result<BTreeMap<Bytes, Bytes>> {
     let mut rows = BTreeMap::new();
     let whole = encode_record(&table.name, &table)?;
     let mut add = |dataset: super::DatasetId, buckets, value: &Bytes| {

@@ -26,7 +26,7 @@ pub const BUCKETS: u8 = 1 << BUCKET_BITS;
 
 // The kinds of rows in a bucket. The store uses `r` for its responses.
 pub const DEFINITION_TAG: u8 = b'd';
-const ITEM_TAG: u8 = b'i';
+pub const ITEM_TAG: u8 = b'i';
 const LOCAL_INDEX_TAG: u8 = b'l';
 pub const LAST_CHANGE_TAG: u8 = b'n';
 pub const CHANGE_TAG: u8 = b's';
@@ -79,10 +79,14 @@ pub enum SortRange<'a> {
 }
 
 /// The rows with the items of a table, or with the entries of an index. They lie between other rows of their dataset.
-#[derive(Clone, Debug)]
+#[derive(Clone, derive_more::Debug)]
 pub struct RowSet {
     dataset: DatasetId,
     tag: Vec<u8>,
+    /// The name of a global index, or empty. With it, equal keys have different hashes in a table and in its indexes.
+    /// The dataset would not do, because a restore can copy the rows into another one.
+    #[debug(skip)]
+    salt: String,
 }
 
 impl RecordKind {
@@ -129,7 +133,7 @@ impl DatasetId {
     }
 
     pub fn items(self) -> RowSet {
-        RowSet { dataset: self, tag: vec![ITEM_TAG] }
+        RowSet { dataset: self, tag: vec![ITEM_TAG], salt: String::new() }
     }
 }
 
@@ -142,9 +146,9 @@ impl Table {
     pub fn row_set(&self, index: Option<&Index>) -> RowSet {
         match index {
             None => self.dataset.items(),
-            Some(index) if index.is_global => index.dataset.items(),
+            Some(index) if index.is_global => RowSet { salt: index.name.clone(), ..index.dataset.items() },
             Some(index) => {
-                RowSet { dataset: self.dataset, tag: [&[LOCAL_INDEX_TAG][..], &index.dataset.0].concat() }
+                RowSet { tag: [&[LOCAL_INDEX_TAG][..], &index.dataset.0].concat(), ..self.dataset.items() }
             }
         }
     }
@@ -188,7 +192,7 @@ impl KeyRange<'_> {
                 Some(start(number.into())..start(u128::from(number) + 1))
             }
             Self::Partition { ref key, ref sort_prefix, sort } => {
-                sort.rows(&set.key(&secret.encode_values(set.dataset, key, sort_prefix)?))
+                sort.rows(&set.key(&secret.encode_values(&set.salt, key, sort_prefix)?))
             }
         }
     }
@@ -219,7 +223,7 @@ impl SortRange<'_> {
 
 impl TableSecret {
     /// `None` if a key attribute is missing, empty or too long, or has the wrong type.
-    fn encode_key(&self, dataset: DatasetId, schema: &KeySchema, item: &Item) -> Option<Vec<u8>> {
+    fn encode_key(&self, salt: &str, schema: &KeySchema, item: &Item) -> Option<Vec<u8>> {
         let value = |key: &KeyAttribute, max_bytes| {
             let value = item.get(&key.name)?;
             (value.type_name() == key.kind.name() && (1..=max_bytes).contains(&value.size())).then_some(value)
@@ -227,12 +231,12 @@ impl TableSecret {
         let values =
             |keys: &[KeyAttribute], max| keys.iter().map(|key| value(key, max)).collect::<Option<Vec<_>>>();
         let partition = values(&schema.partition, MAX_PARTITION_KEY_BYTES)?;
-        self.encode_values(dataset, &partition, &values(&schema.sort, MAX_SORT_KEY_BYTES)?)
+        self.encode_values(salt, &partition, &values(&schema.sort, MAX_SORT_KEY_BYTES)?)
     }
 
     fn encode_values(
         &self,
-        dataset: DatasetId,
+        salt: &str,
         partition: &[&AttributeValue],
         sort: &[&AttributeValue],
     ) -> Option<Vec<u8>> {
@@ -241,7 +245,7 @@ impl TableSecret {
             bytes.push(END_OF_KEY);
             Some(bytes)
         };
-        let hashed = partition.iter().try_fold(dataset.0.to_vec(), join)?;
+        let hashed = partition.iter().try_fold([salt.as_bytes(), &[END_OF_KEY]].concat(), join)?;
         let hash = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), &hashed);
         sort.iter().try_fold(hash.as_ref().get(..HASH_BYTES)?.to_vec(), join)
     }
@@ -249,10 +253,10 @@ impl TableSecret {
 
 /// The key of an item's row, or of its entry in an index. `None` if the item lacks a valid key.
 pub fn row_key(table: &Table, index: Option<&Index>, item: &Item) -> Option<Bytes> {
-    let primary_key = || table.secret.encode_key(table.dataset, &table.key, item);
+    let primary_key = || table.secret.encode_key("", &table.key, item);
     let set = table.row_set(index);
     let Some(index) = index else { return Some(set.key(&primary_key()?)) };
-    let index_key = table.secret.encode_key(set.dataset, &index.key, item)?;
+    let index_key = table.secret.encode_key(&set.salt, &index.key, item)?;
     Some(set.key(&[index_key, primary_key()?].concat()))
 }
 
@@ -299,7 +303,7 @@ mod tests {
         let attribute = |name: &str| vec![KeyAttribute { name: name.into(), kind: KeyType::B }];
         let schema = KeySchema { partition: attribute("p"), sort: attribute("s") };
         let item = Item::from([("p".into(), binary(partition)), ("s".into(), binary(sort))]);
-        DATASET.items().key(&SECRET.encode_key(DATASET, &schema, &item).unwrap())
+        DATASET.items().key(&SECRET.encode_key("", &schema, &item).unwrap())
     }
 
     fn bytes() -> impl Strategy<Value = Vec<u8>> {
@@ -308,31 +312,31 @@ mod tests {
 
     #[test]
     fn the_key_of_an_item_has_the_documented_bytes() {
-        let expected = "ffff69 ffffffffffffffff 17 69 5e9ddc98c3c797575c1022e97aa85a2f 61 0101 0102 00";
+        let expected = "ffff69 ffffffffffffffff 27 69 9ca74bac0c8a80c34805584d6fdc4356 61 0101 0102 00";
         assert_eq!(hex::encode(key(b"alice", b"a\0\x01")), expected.replace(' ', ""));
     }
 
     proptest! {
-            #[test]
-            fn ranges_contain_exactly_the_matching_sort_keys(sort in bytes(), bounds in any::<(Bound<()>, Bound<()>)>(), low in bytes(), high in bytes()) {
-    let partition = binary(b"p");
-    let low_value = binary(&low);
-    let high_value = binary(&high);
-                let contains = |sort_range| {
-                    let rows = KeyRange::Partition { key: vec![&partition], sort_prefix: Vec::new(), sort: sort_range }.rows(&SECRET, &DATASET.items()).unwrap();
-                    assert!(!rows.contains(&key(b"q", &sort)));
-                    rows.contains(&key(b"p", &sort))
-                };
-                let between = SortRange::Between(bounds.0.map(|()| &low_value), bounds.1.map(|()| &high_value));
-                prop_assert_eq!(contains(between), (bounds.0.map(|()| low.clone()), bounds.1.map(|()| high.clone())).contains(&sort));
-                prop_assert_eq!(contains(SortRange::BeginsWith(&low_value)), sort.starts_with(&low));
-                prop_assert_eq!(key(b"p", &low).cmp(&key(b"p", &high)), low.cmp(&high));
-            }
-
-            #[test]
-            fn each_item_is_in_one_segment(partition in bytes(), total in 1..20_u32) {
-                let segments = (0..total).map(|number| KeyRange::Segment { number, total }.rows(&SECRET, &DATASET.items()).unwrap());
-                prop_assert_eq!(segments.filter(|rows| rows.contains(&key(&partition, b"s"))).count(), 1);
-            }
+        #[test]
+        fn ranges_contain_exactly_the_matching_sort_keys(sort in bytes(), bounds in any::<(Bound<()>, Bound<()>)>(), low in bytes(), high in bytes()) {
+            let partition = binary(b"p");
+            let low_value = binary(&low);
+            let high_value = binary(&high);
+            let contains = |sort_range| {
+                let rows = KeyRange::Partition { key: vec![&partition], sort_prefix: Vec::new(), sort: sort_range }.rows(&SECRET, &DATASET.items()).unwrap();
+                assert!(!rows.contains(&key(b"q", &sort)));
+                rows.contains(&key(b"p", &sort))
+            };
+            let between = SortRange::Between(bounds.0.map(|()| &low_value), bounds.1.map(|()| &high_value));
+            prop_assert_eq!(contains(between), (bounds.0.map(|()| low.clone()), bounds.1.map(|()| high.clone())).contains(&sort));
+            prop_assert_eq!(contains(SortRange::BeginsWith(&low_value)), sort.starts_with(&low));
+            prop_assert_eq!(key(b"p", &low).cmp(&key(b"p", &high)), low.cmp(&high));
         }
+
+        #[test]
+        fn each_item_is_in_one_segment(partition in bytes(), total in 1..20_u32) {
+            let segments = (0..total).map(|number| KeyRange::Segment { number, total }.rows(&SECRET, &DATASET.items()).unwrap());
+            prop_assert_eq!(segments.filter(|rows| rows.contains(&key(&partition, b"s"))).count(), 1);
+        }
+    }
 }

@@ -4,6 +4,7 @@ mod backups;
 mod definitions;
 mod items;
 mod layout;
+pub mod restore;
 mod streams;
 #[cfg(test)]
 pub mod testing;
@@ -25,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 pub use backups::Backup;
-pub use definitions::{definition_copy_key, table_key, table_spans};
+pub use definitions::definition_copy_key;
 pub use items::{ItemRange, WrittenBytes, parse_item};
 pub use layout::{DatasetId, KeyRange, RecordKind, SortRange, TableSecret, is_bookkeeping, row_key};
 pub use streams::{Stream, StreamChange, StreamDescription, StreamViewType};

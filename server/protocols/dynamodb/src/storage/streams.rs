@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::table::{KeySchema, Table};
 use crate::value::{Item, encode_item, item_size};
 
-const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
+pub(super) const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Stream {
@@ -76,7 +76,7 @@ impl Stream {
         self.last_change.is_none()
     }
 
-    fn last_change_key(&self) -> Bytes {
+    pub(super) fn last_change_key(&self) -> Bytes {
         self.dataset.key(0, &[LAST_CHANGE_TAG])
     }
 

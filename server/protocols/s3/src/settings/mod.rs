@@ -127,6 +127,16 @@ impl Bucket {
             .is_some_and(|block| block.text_of(flag) == Some("true"))
     }
 
+    /// Disables the existing policy and ACLs, but keeps them.
+    pub fn block_public_access(&mut self) {
+        let block = element(Setting::PublicAccessBlock.root())
+            .with("BlockPublicAcls", self.has_block("BlockPublicAcls"))
+            .with("IgnorePublicAcls", true)
+            .with("BlockPublicPolicy", self.has_block("BlockPublicPolicy"))
+            .with("RestrictPublicBuckets", true);
+        self.documents.insert(Setting::PublicAccessBlock, block);
+    }
+
     fn disables_acls(&self) -> bool {
         self.documents.get(&Setting::Ownership).and_then(ownership) == Some("BucketOwnerEnforced")
     }
@@ -155,6 +165,13 @@ impl Bucket {
     /// Whether the policy or the ACL of the bucket allows something without a signature.
     pub fn is_public(&self) -> bool {
         self.effective_policy().is_some() || (self.is_listable && self.honors_acls())
+    }
+
+    pub fn may_publish_more_than(&self, earlier: &Self) -> bool {
+        let [policy, earlier_policy] =
+            [self, earlier].map(|bucket| bucket.effective_policy().map(|it| &it.text));
+        let is_listable = |bucket: &Self| bucket.is_listable && bucket.honors_acls();
+        (policy.is_some() && policy != earlier_policy) || (is_listable(self) && !is_listable(earlier))
     }
 
     /// `action` is the name in a policy. `key` is `None` for an action on the bucket itself.

@@ -83,6 +83,16 @@ impl BucketId {
         [&definitions()[..], &self.0].concat().into()
     }
 
+    pub fn shards_prefix(self) -> Bytes {
+        [S3_SHARDS, &self.0].concat().into()
+    }
+
+    /// The prefixes of all rows except the definition.
+    pub fn prefixes(self) -> impl Iterator<Item = Bytes> {
+        let chunks = (0..STRIPES).map(move |stripe| [S3_CHUNKS, &[stripe], &self.0].concat().into());
+        chunks.chain([self.shards_prefix()])
+    }
+
     pub fn shard(self, number: u8) -> ShardId {
         ShardId { bucket: self, number }
     }
@@ -139,18 +149,6 @@ pub fn directory() -> Bytes {
 
 pub fn definitions() -> Bytes {
     [S3_DIRECTORY, b"b"].concat().into()
-}
-
-/// The rows that a restore of one bucket replaces. The first span is one row, which exists as long as the bucket.
-pub fn bucket_spans(hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> Vec<Span> {
-    let id = BucketId::new(hash, name);
-    let chunks = (0..STRIPES).map(|stripe| Span::with_prefix(&[S3_CHUNKS, &[stripe], &id.0].concat()));
-    let metadata = [
-        Span::of_key(&id.shard(0).key(Tag::Settings, &[])),
-        Span::of_key(&id.definition_key()),
-        Span::with_prefix(&[S3_SHARDS, &id.0].concat()),
-    ];
-    metadata.into_iter().chain(chunks).collect()
 }
 
 /// Whether a request may write this row while the disk is nearly full. Clients must still be able to delete objects.
@@ -232,7 +230,9 @@ mod tests {
         assert_eq!(partition_of(&current), object.shard().partition());
         let chunk = |index| object.bucket.chunk_key(*b"@BLOB_ID_16BYTES", index);
         assert_eq!(chunk(1), b"\xff\xffc\x20BUCKETID@BLOB_ID_16BYTES\0\0\0\x01"[..]);
-        let spans = SpanSet::from_iter(bucket_spans(&hash, "photos"));
+        let spans = SpanSet::from_iter(
+            BucketId::new(hash, "photos").prefixes().map(|prefix| Span::with_prefix(&prefix)),
+        );
         assert!(spans.contains(&current) && (0..300).all(|index| spans.contains(&chunk(index))));
         assert!(is_bookkeeping(&current) && !is_bookkeeping(&chunk(0)));
     }

@@ -16,6 +16,7 @@ mod garbage;
 mod layout;
 mod listing;
 mod objects;
+pub mod restore;
 mod shard;
 mod uploads;
 
@@ -29,7 +30,7 @@ pub use buckets::{
 };
 pub use expiry::{Expire, ExpiryCursor};
 pub use garbage::{BeginBlob, BegunBlob, DeleteGarbage, Inspect, RenewBlobs};
-pub use layout::{Blob, BucketId, CHUNK_BYTES, Id, ObjectKey, ShardId, bucket_spans, is_bookkeeping};
+pub use layout::{Blob, BucketId, CHUNK_BYTES, Id, ObjectKey, ShardId, is_bookkeeping};
 pub use listing::{List, ListEntry, ListKind, ListPage, Marker};
 pub use objects::{
     ChangeObject, Condition, DeleteObjects, Deleted, Deletion, FoundObject, GetObject, NewContent,

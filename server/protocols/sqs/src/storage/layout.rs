@@ -131,22 +131,16 @@ pub fn directory() -> Bytes {
     Bytes::from_static(SQS_DIRECTORY)
 }
 
-/// The rows that a restore of one queue replaces. The first span has only its definition. The move tasks are omitted,
-/// because a task that was running then must not run again.
-pub fn queue_spans(hash: &dyn Fn(&[u8]) -> NameHash, name: &str) -> Vec<Span> {
-    let id = QueueName::new(hash, name).id;
-    vec![
-        Span::of_key(&id.record(DirectoryRow::Queue, &[])),
-        Span::with_prefix(&id.record(DirectoryRow::Garbage, &[])),
-        Span::with_prefix(&[SQS_SHARDS, &id.0].concat()),
-    ]
+/// Whether a row of a shard has the body of a message.
+pub fn is_message(key: &[u8]) -> bool {
+    // The generation lies between the two tags.
+    let tag = |offset| key.get(partition_of(key).len() + offset).copied();
+    tag(0) == Some(GENERATION_TAG) && tag(1 + size_of::<u64>()) == Some(QueueRow::Body as u8)
 }
 
 /// Whether a request may write this row while the disk is nearly full. Consumers must still be able to empty a queue.
 pub fn is_bookkeeping(key: &[u8]) -> bool {
-    // The tag follows the partition, `GENERATION_TAG` and the generation.
-    let tag = key.get(partition_of(key).len() + 1 + size_of::<u64>());
-    key.starts_with(SQS_DIRECTORY) || (key.starts_with(SQS_SHARDS) && tag != Some(&(QueueRow::Body as u8)))
+    key.starts_with(SQS_DIRECTORY) || (key.starts_with(SQS_SHARDS) && !is_message(key))
 }
 
 pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T> {

@@ -14,6 +14,7 @@ mod layout;
 mod messages;
 mod queues;
 mod redrive;
+pub mod restore;
 mod shard;
 mod upkeep;
 
@@ -21,7 +22,7 @@ use elastickv_aws::{CommandEntry, CommandSet, LeaderCommand};
 use elastickv_types::key_spaces::SQS_DIRECTORY;
 
 use crate::error::Error;
-pub use layout::{QueueId, QueueName, SHARDS, is_bookkeeping, queue_spans};
+pub use layout::{QueueId, QueueName, SHARDS, is_bookkeeping};
 pub use messages::{
     LoadMessages, MessageClaim, MessageUpdate, NewMessage, PeekMessages, Receive, Received, Send,
     SentMessage, StoredMessage, UpdateMessages,

@@ -28,13 +28,15 @@ const PURGE_INTERVAL_MS: u64 = 60_000;
 #[debug("{name:?}")]
 pub struct Queue {
     pub name: QueueName,
-    generation: u64,
-    shards: u8,
+    pub(super) generation: u64,
+    pub(super) shards: u8,
     pub created_ms: u64,
     pub modified_ms: u64,
-    purged_ms: u64,
+    pub(super) purged_ms: u64,
     pub attributes: QueueAttributes,
     pub tags: BTreeMap<String, String>,
+    /// The queue that a restore has copied. The hashes of ids in the rows still depend on it.
+    pub(super) original: Option<QueueId>,
 }
 
 /// If the queue exists with the same attributes, the command succeeds and changes nothing.
@@ -100,7 +102,7 @@ impl Queue {
         get(rows, &id.record(DirectoryRow::Queue, &[]))
     }
 
-    fn settings(&self) -> Result<QueueSettings> {
+    pub(super) fn settings(&self) -> Result<QueueSettings> {
         let values = &self.attributes;
         Ok(QueueSettings {
             generation: self.generation,
@@ -115,6 +117,7 @@ impl Queue {
             deduplicates_per_group: values.deduplicates_per_group(),
             // AWS accepts a queue as its own dead-letter queue.
             redrive: values.redrive_policy()?.filter(|policy| policy.queue != self.name.name),
+            original: self.original,
         })
     }
 
@@ -222,8 +225,17 @@ impl LeaderCommand<Error> for CreateQueue {
         let shards = if is_fifo(&name.name) && !given.deduplicates_per_group() { 1 } else { SHARDS };
         let attributes = QueueAttributes::defaults(&name.name);
         let created_ms = rows.now_ms();
-        let mut queue =
-            Queue { name, generation, shards, created_ms, modified_ms: 0, purged_ms: 0, attributes, tags };
+        let mut queue = Queue {
+            name,
+            generation,
+            shards,
+            created_ms,
+            modified_ms: 0,
+            purged_ms: 0,
+            attributes,
+            tags,
+            original: None,
+        };
         queue.change_attributes(rows, &given)?;
         queue.save(rows, None)
     }
@@ -321,6 +333,7 @@ mod tests {
             purged_ms: 5,
             attributes,
             tags: [("team".into(), "web".into())].into(),
+            original: None,
         }
     }
 
@@ -329,8 +342,8 @@ mod tests {
         let queue = queue(QueueAttributes([(attributes::DELAY.into(), "0".into())].into()));
         assert_format(
             &queue,
-            b"\x98\x92\xc4\x08QUEUE_ID\xa4jobs\x01\x02\x03\x04\x05\x81\xacDelaySeconds\xa10\x81\
-              \xa4team\xa3web",
+            b"\x99\x92\xc4\x08QUEUE_ID\xa4jobs\x01\x02\x03\x04\x05\x81\xacDelaySeconds\xa10\x81\
+              \xa4team\xa3web\xc0",
         );
         assert_format(&Garbage { queue: queue.name.id, generation: 1 }, b"\x92\xc4\x08QUEUE_ID\x01");
     }

@@ -43,6 +43,7 @@ pub struct QueueSettings {
     pub deduplicates_by_content: bool,
     pub deduplicates_per_group: bool,
     pub redrive: Option<RedrivePolicy>,
+    pub original: Option<QueueId>,
 }
 
 /// The size and the start of one index.
@@ -172,7 +173,7 @@ impl<'a> OpenQueue<'a> {
     }
 
     pub fn hash(&self, ids: &[&str]) -> NameHash {
-        self.id.hash(|name| self.rows.hash_name(name), ids)
+        self.settings.original.unwrap_or(self.id).hash(|name| self.rows.hash_name(name), ids)
     }
 
     /// The shard for a message, and the hash of its group. Only a FIFO queue ignores `preferred`.
@@ -477,8 +478,9 @@ mod tests {
             deduplicates_by_content: false,
             deduplicates_per_group: true,
             redrive: Some(RedrivePolicy { queue: "dead".into(), max_receives: 8 }),
+            original: None,
         };
-        assert_format(&settings, b"\x9b\x01\x02\xc3\x03\x04\x05\x06\x07\xc2\xc3\x92\xa4dead\x08");
+        assert_format(&settings, b"\x9c\x01\x02\xc3\x03\x04\x05\x06\x07\xc2\xc3\x92\xa4dead\x08\xc0");
     }
 
     #[test]

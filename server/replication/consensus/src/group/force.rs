@@ -16,6 +16,7 @@ impl GroupHandle {
     ///
     /// The node appends the membership as if a lost member had sent it as the leader of a new term. Raft uses a
     /// membership as soon as it is in the log. So the survivors then elect this node, and commit its whole log.
+    /// When they apply the entry, their keys become [stale](elastickv_fsm::StaleKeys).
     pub async fn force_membership(
         &self,
         survivors: &BTreeSet<FullNodeId>,

@@ -18,6 +18,7 @@ use elastickv_fsm::{
 use elastickv_keyring::KeyLookupError;
 use elastickv_log::{Log, LogSpace};
 use elastickv_sys::latency::{Stopwatch, WriteStage};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::{failpoint, task};
 use elastickv_types::{FullNodeId, LogId, LogIndex};
 use futures_util::{Stream, TryStreamExt};
@@ -81,6 +82,12 @@ impl<'a> PendingBatch<'a> {
     fn decide(&self, id: LogId, form: EntryForm, command: Command) -> io::Result<Decision> {
         let header = EntryHeader { index: id.index, form };
         plan(self.batch.state(), &self.batch, self.rules, header, command).map_err(|error| fault(id, error))
+    }
+
+    /// An elected leader begins its term with a blank entry. Only a recovery begins one with a membership.
+    fn is_forced_membership(&self, id: LogId) -> bool {
+        self.batch.last_applied().is_some_and(|last| last.term < id.term)
+            && !SafetyRule::StaleKeys.is_disabled()
     }
 
     fn add_membership(&mut self, id: LogId, membership: &Membership) {
@@ -195,6 +202,10 @@ impl StateMachine {
                 decision.answer
             }
             EntryPayload::Membership(membership) => {
+                if pending.is_forced_membership(id) {
+                    let actions = pending.batch.state().plan_forced_membership();
+                    pending.batch.perform(actions).map_err(|error| fault(id, error))?;
+                }
                 pending.add_membership(id, &convert::membership(&membership));
                 ApplyResult::default()
             }

@@ -133,4 +133,12 @@ pub enum OwnershipCommand {
         id: Timestamp,
         commit_ts: Timestamp,
     },
+    /// During a recovery: takes frozen keys back as stale keys, because a lost group may have adopted them.
+    ReclaimExport {
+        id: MoveId,
+    },
+    /// The group serves its stale keys again, unless a backup that ends at this timestamp is newer.
+    ReleaseStale {
+        backup_until: Timestamp,
+    },
 }

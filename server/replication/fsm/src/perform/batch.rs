@@ -295,6 +295,10 @@ impl<'a> ApplyBatch<'a> {
         self.applied.state.membership = record.id;
     }
 
+    pub fn last_applied(&self) -> Option<LogId> {
+        self.applied.last
+    }
+
     /// Marks an entry as applied. This has to be the last call for the entry.
     pub fn mark_applied(&mut self, id: LogId) {
         self.applied.last = Some(id);

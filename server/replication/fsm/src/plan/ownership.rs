@@ -13,7 +13,7 @@ use elastickv_types::{LogIndex, MoveId, Span, SpanSet, Timestamp};
 
 use super::range_answer::RangeRejection;
 use crate::command::{KeySet, OwnershipCommand, Writes};
-use crate::state::{CommitPosition, GroupState, Ownership, PlannedAction, Restoring, Transfer};
+use crate::state::{CommitPosition, GroupState, Ownership, PlannedAction, Restoring, StaleKeys, Transfer};
 
 pub fn plan(
     state: &GroupState,
@@ -78,11 +78,27 @@ pub fn plan(
             let is_outside = KeySet::Writes(&mutations).any(|key| !restore.spans.contains(key), |_| true);
             require(!is_outside, RangeRejection::WrongKeys)?;
             (restore.step, next.changed) = (step, at);
+            if !mutations.is_empty() {
+                restore.commit_ts = Some(commit_ts);
+            }
             actions.push(PlannedAction::PutRows { commit_ts, mutations });
+        }
+        OwnershipCommand::ReclaimExport { id } => {
+            if let Some(Transfer { span, .. }) = next.export.take_if(|export| export.id == id) {
+                next.stale.push(StaleKeys {
+                    span,
+                    complete_up_to: next.frozen_after,
+                    newest: next.frozen_after,
+                });
+            }
+        }
+        OwnershipCommand::ReleaseStale { backup_until } => {
+            next.stale.retain(|stale| stale.newest < backup_until && next.owned.overlaps(stale.span.keys()));
         }
         OwnershipCommand::EndRestore { id, commit_ts } => {
             (next.last_restore, next.changed) = (next.last_restore.max(id), at);
-            if next.restore.take_if(|restore| restore.id <= id).is_some() {
+            if let Some(ended) = next.restore.take_if(|restore| restore.id <= id) {
+                let commit_ts = commit_ts.max(ended.commit_ts.unwrap_or_default());
                 actions.push(PlannedAction::AdvanceTimestamp { to: state.last_commit_ts.max(commit_ts) });
             }
         }
@@ -136,7 +152,8 @@ fn begin_restore(
     let is_moving = ownership.import.iter().chain(&ownership.export).any(|it| spans.overlaps(it.span.keys()));
     require(!is_moving, RangeRejection::Moving)?;
     if running != Some(id) {
-        (ownership.restore, ownership.changed) = (Some(Restoring { id, spans, step: 0 }), at);
+        (ownership.restore, ownership.changed) =
+            (Some(Restoring { id, spans, step: 0, commit_ts: None }), at);
     }
     Ok(())
 }

@@ -47,7 +47,7 @@ pub use keys::{KeyRow, KeyRows, KeyState};
 pub use locks::{KeyLock, LockStatistics, LockTable, TransactionOutcome};
 pub use log_encryption::LogEncryption;
 pub use operation::{ChangeResult, CompletedSteps, RunningOperation};
-pub use ownership::{Ownership, Restoring, Transfer};
+pub use ownership::{Ownership, Restoring, StaleKeys, Transfer};
 pub use records::{RangeRecordKey, StateRecordError, StateRecordKey};
 pub use registry::WriterRegistry;
 pub use rejection::{Rejection, RequiredKeyState, WriteRejection};
@@ -110,6 +110,26 @@ impl GroupState {
     /// All changes up to this timestamp have been applied. Later entries commit only above it.
     pub fn applied_up_to(&self) -> Timestamp {
         self.last_commit_ts.max(self.oldest).min(self.transactions.settled_up_to())
+    }
+
+    /// What the group knows about its keys if the rest of its log is lost.
+    pub fn keys_after_loss(&self) -> StaleKeys {
+        let applied = self.applied_up_to();
+        // An unfinished restore writes below the last commit.
+        let complete_up_to =
+            self.ownership.restore.as_ref().map_or(applied, |restore| applied.min(restore.id));
+        StaleKeys {
+            span: elastickv_types::Span::ALL,
+            complete_up_to,
+            newest: applied.max(self.last_commit_ts),
+        }
+    }
+
+    /// The effect of the entry with which a recovery forces a new membership.
+    pub fn plan_forced_membership(&self) -> Vec<PlannedAction> {
+        let mut ownership = Ownership::clone(&self.ownership);
+        ownership.stale.push(self.keys_after_loss());
+        vec![PlannedAction::SetOwnership(ownership.into())]
     }
 
     /// Whether any user data is encrypted, in rows or in log entries.

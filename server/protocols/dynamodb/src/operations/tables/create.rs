@@ -12,7 +12,7 @@ use crate::error::{Error, Exception, Result};
 use crate::operations::{policies, tags};
 use crate::request::RequestReader;
 use crate::storage::{Database, TableSecret};
-use crate::table::{KeyAttribute, KeySchema, Table, TableSettings};
+use crate::table::{KeyAttribute, KeySchema, Table, TableSettings, uuid};
 
 const UNSUPPORTED: &[&str] = &["VectorIndexes", "GlobalTableSourceArn", "GlobalTableSettingsReplicationMode"];
 
@@ -66,7 +66,7 @@ pub fn create_table(db: &Database<'_>, body: &Json) -> Result<Json> {
 
 pub fn new_table(db: &Database<'_>, name: &str, key: KeySchema, attributes: Vec<KeyAttribute>) -> Table {
     let settings = TableSettings {
-        id: random_uuid(db),
+        id: uuid(db.random()),
         created_ms: db.now_ms(),
         attributes,
         ..TableSettings::default()
@@ -83,13 +83,4 @@ pub fn new_table(db: &Database<'_>, name: &str, key: KeySchema, attributes: Vec<
         settings,
         revision: 0,
     }
-}
-
-fn random_uuid(db: &Database<'_>) -> String {
-    let mut bytes: [u8; 16] = db.random();
-    // The version is 4, and the variant is 1.
-    (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
-    let mut text = hex::encode(bytes);
-    [8, 13, 18, 23].into_iter().for_each(|position| text.insert(position, '-'));
-    text
 }

@@ -1,0 +1,106 @@
+//! `backup schedule`
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use elastickv_proto::v1;
+use elastickv_types::{Timestamp, millis};
+
+use super::args::ScheduleArgs;
+use super::reports::BackupsReport;
+use super::{BackupTarget, known, list};
+use crate::client::{CallPlan, Session, TimeLimit, backup_rpc};
+use crate::error::{CliError, Code};
+use crate::output::amounts::{Millis, counted, utc};
+use crate::report::CommandOutput;
+use crate::runner::CommandResult;
+use crate::runner::confirm::{IrreversibleStep, confirm};
+use crate::runner::leader::{find_leader, leader_target};
+use crate::ui::Ui;
+
+const HOUR_MS: u64 = 3_600_000;
+const DEFAULT_SCHEDULE: v1::BackupSchedule = v1::BackupSchedule {
+    url: String::new(),
+    every_ms: 15_000,
+    full_every_ms: 24 * HOUR_MS,
+    keep_ms: 7 * 24 * HOUR_MS,
+    max_hold_ms: 4 * HOUR_MS,
+    verify_rate: 0,
+};
+
+pub(crate) async fn run(session: &Session, ui: &Ui, args: &ScheduleArgs) -> CommandResult<BackupsReport> {
+    let url = args.target.as_deref().map(BackupTarget::parse).transpose()?.map(|target| target.to_string());
+    let expected = args.expect.expect_cluster.as_deref();
+    let survey = find_leader(session, expected).await?;
+    let mut request = v1::ScheduleBackupsRequest { schedule: None };
+    // `--off` must also work if the cluster cannot decode its schedule.
+    if !args.off {
+        let known = known(session, &survey).await?;
+        let schedule = request.schedule.insert(changed(&known, url, args)?);
+        let consequences = losses(&known, schedule, session.cluster_unix_ms());
+        if !consequences.is_empty() {
+            let cluster_name = &survey.cluster_name;
+            let step =
+                IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None };
+            confirm(session, ui, &step).await?;
+        }
+    }
+    session.progress().say("the nodes are testing the target");
+    session.set_unknown_outcome_hint("run the same command again");
+    let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::idempotent_write(leader_target(&survey)) };
+    let response = session.call(plan, &request, backup_rpc::schedule_backups).await?.message;
+    let report = list::report(session, &response.backups.unwrap_or_default());
+    Ok(CommandOutput::changed(report, response.changed))
+}
+
+fn last_schedule(known: &v1::KnownBackups) -> v1::BackupSchedule {
+    known.schedule.clone().or(known.stopped_schedule.clone()).unwrap_or(DEFAULT_SCHEDULE)
+}
+
+fn changed(
+    known: &v1::KnownBackups,
+    url: Option<String>,
+    args: &ScheduleArgs,
+) -> Result<v1::BackupSchedule, CliError> {
+    let before = last_schedule(known);
+    if before.url.is_empty() && url.is_none() {
+        return Err(CliError::new(Code::Usage, "the cluster has no schedule yet, so a URL is required")
+            .hint("{cli} backup schedule s3://BUCKET/PREFIX"));
+    }
+    let or = |given: Option<Duration>, unchanged| given.map_or(unchanged, millis);
+    Ok(v1::BackupSchedule {
+        url: url.unwrap_or(before.url),
+        every_ms: or(args.every, before.every_ms),
+        full_every_ms: or(args.full_every, before.full_every_ms),
+        keep_ms: or(args.keep, before.keep_ms),
+        max_hold_ms: or(args.max_gc_hold, before.max_hold_ms),
+        verify_rate: args.verify_rate.map_or(before.verify_rate, NonZeroU64::get),
+    })
+}
+
+/// The text of the confirmation prompt. Empty unless the new schedule deletes backups earlier than the old one.
+fn losses(known: &v1::KnownBackups, new: &v1::BackupSchedule, now_ms: u64) -> Vec<String> {
+    let mut lines = Vec::new();
+    let affected = Vec::from_iter(known.backups.iter().filter(|it| it.scheduled && it.target == new.url));
+    let kept_ms = last_schedule(known).keep_ms;
+    let is_shorter = new.keep_ms < kept_ms;
+    if is_shorter && !affected.is_empty() {
+        lines.push(format!("backups are kept for {} instead of {}", Millis(new.keep_ms), Millis(kept_ms)));
+    }
+    let oldest_ms = now_ms.saturating_sub(new.keep_ms);
+    let expired = affected
+        .iter()
+        .filter(|it| {
+            (is_shorter || !it.managed || known.retention_paused)
+                && Timestamp::from_u64(it.until).unix_ms() < oldest_ms
+        })
+        .count();
+    if expired > 0 {
+        let backups = counted(expired as u64, "backup");
+        lines.push(format!(
+            "the cluster deletes {backups} from before {}, once it has verified a newer one",
+            utc(oldest_ms)
+        ));
+    }
+    lines
+}
