@@ -85,7 +85,7 @@ impl Backups {
         }
     }
 
-    /// Returns when the next verification is due.
+    /// Returns the time of the next verification.
     async fn verify_next(&self, state: &BackupState) -> Result<Timestamp> {
         let readable = state.backups.iter().rev().filter(|backup| !backup.check.is_deleted);
         let next =

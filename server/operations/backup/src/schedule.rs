@@ -309,7 +309,7 @@ impl Backups {
         growing.known.kek.is_some() || self.cluster_kek().is_none()
     }
 
-    /// Writes a full copy if one is due. Returns when to look again.
+    /// Begins or continues a full copy if the schedule needs one. Returns the time of the next round.
     async fn full_copy(self: &Arc<Self>, schedule: &Schedule, options: CopyOptions<'_>) -> Result<Timestamp> {
         let state = self.state()?;
         let Some(growing) = state.next.clone().filter(|growing| self.may_continue(growing)) else {
