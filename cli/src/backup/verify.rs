@@ -21,19 +21,39 @@ pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<V
     // This fails with the right message if there is nothing to verify.
     repository.choose(args.id.as_deref(), Moment::Newest).await?;
     let mut backups = Vec::new();
+    let mut failures = Vec::new();
     for listed in repository.list().await? {
         if args.id.as_ref().is_some_and(|id| *id != listed.id) {
             continue;
         }
         let view = BackupView::listed(&target.to_string(), &listed);
-        let description = listed.description?;
-        if description.summary().is_some() {
-            session.learn_cluster(description.header.cluster_id.to_string());
-            let backup = Backup::open(repository.clone(), description, kek.as_ref()).await;
-            backups.push(verify(session, args, &backup.map_err(kek_error)?, view).await?);
-        }
+        let verified = async {
+            let description = listed.description?;
+            if description.summary().is_some() {
+                session.learn_cluster(description.header.cluster_id.to_string());
+                let backup = Backup::open(repository.clone(), description, kek.as_ref()).await;
+                backups.push(verify(session, args, &backup.map_err(kek_error)?, view).await?);
+            }
+            Ok::<_, CliError>(())
+        };
+        // A damaged backup must not hide the intact ones.
+        failures.extend(verified.await.err().map(|error| (listed.id, error)));
     }
-    Ok(CommandOutput::read(VerifyReport { backups }))
+    match summarize(failures) {
+        Some(error) if backups.is_empty() => Err(error),
+        problem => Ok(CommandOutput::read(VerifyReport { backups }).with_problem(problem)),
+    }
+}
+
+/// The first error, with the ids of the other backups that have failed.
+fn summarize(failures: Vec<(String, CliError)>) -> Option<CliError> {
+    let mut failures = failures.into_iter();
+    let (_, first) = failures.next()?;
+    let others = Vec::from_iter(failures.map(|(id, _)| id));
+    if others.is_empty() {
+        return Some(first);
+    }
+    Some(first.state(format!("these backups have failed too: {}", others.join(", "))))
 }
 
 pub(super) fn kek_error(error: elastickv_repository::BackupError) -> CliError {

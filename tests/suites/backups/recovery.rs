@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
-use elastickv_tests::operator::admin_on_cluster;
+use elastickv_tests::operator::{admin, admin_on_cluster};
 use elastickv_tests::test_slots::{self, TestSlot};
 use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::future::join_all;
 use serde_json::Value;
 
-use super::{ALL_THREE, YES, content, items, number, put, run_on, schedule, wait_until_covered};
+use super::{ALL_THREE, YES, content, items, number, objects, put, run_on, schedule, wait_until_covered};
 
 const LEARNERS: [&str; 3] = ["n4", "n5", "n6"];
 
@@ -364,4 +364,45 @@ async fn the_target_of_a_frozen_move_is_lost_and_its_other_range_is_declared_emp
     );
     ensure!(value(&cluster, "z").await?.is_none());
     finish(cluster).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn a_recovery_uses_the_intact_part_of_a_backup_whose_end_is_damaged() -> Result<()> {
+    let (cluster, _slot) =
+        start(ClusterConfig::for_ranges("damaged-end"), 3, &[ALL_THREE, ALL_THREE]).await?;
+    let dir = cluster.scratch().join("backups");
+    schedule(&cluster, &dir, "").await?;
+    wait_until_covered(&cluster).await?;
+    cluster.settle(TIMEOUT).await?;
+    let survivor = cluster.named("n3")?.index;
+    cluster.kill(&[survivor])?;
+    put(&cluster, "z", "intact").await?;
+    let intact_until = wait_until_covered(&cluster).await?;
+    let intact = objects(&dir)?;
+    put(&cluster, "z", "damaged").await?;
+    wait_until_covered(&cluster).await?;
+    cluster.kill(&indexes(&cluster, &["n1", "n2"])?)?;
+    for object in objects(&dir)? {
+        if !intact.contains(&object) && object.parent().is_some_and(|parent| parent.ends_with("data")) {
+            std::fs::write(object, "")?;
+        }
+    }
+    cluster.start(survivor)?;
+
+    let recover = advice_of_doctor(&cluster, &["n1", "n2"]).await?;
+    let failed = admin_on_cluster(&cluster, &recover).await?.document;
+    ensure!(failed["error"]["try"].to_string().contains("--at"), "{failed}");
+    run_on(&cluster, &format!("{recover} --at {intact_until}")).await?;
+    ensure!(value(&cluster, "z").await? == Some("intact".into()));
+
+    wait_until_covered(&cluster).await?;
+    let verified =
+        admin(&format!("backup verify {} --kek {}", dir.display(), kek::uri(&cluster.kek_file()))).await?;
+    ensure!(
+        verified.status != 0 && items(&verified.document["data"]["backups"]).len() == 1,
+        "{}",
+        verified.document
+    );
+    cluster.finish().await
 }

@@ -121,7 +121,7 @@ pub enum OwnershipCommand {
         id: Timestamp,
         spans: SpanSet,
     },
-    /// All rows of a restore have the same commit timestamp, so a later step replaces the rows of an earlier one.
+    /// Writes the rows of a restore, or undoes them in a later step. Both steps use the same commit timestamp.
     Restore {
         id: Timestamp,
         step: u64,
