@@ -45,22 +45,16 @@ impl ControlLeader {
                 && survey.has_lost_quorum(id, group)
                 && let Some(claim) = self.claim_after_backoff(Task::Membership(id))
             {
-                // The lost replicas go last, so that the next leader continues after an interruption.
-                let mut nodes: Vec<_> =
-                    group.replicas.iter().map(|(node, replica)| (*node, *replica)).collect();
-                nodes.sort_by_key(|(node, replica)| survey.is_lost(id, *node, *replica));
-                let remove = |(node, CatalogReplica { id: replica, .. })| CatalogCommand::RemoveReplica {
-                    group: id,
-                    node,
-                    replica,
-                };
-                let (leader, removals) = (self.clone(), nodes.into_iter().map(remove).collect());
-                claim.spawn(async move { leader.give_up(id, removals).await });
+                let lost =
+                    group.replicas.iter().filter(|(node, replica)| survey.is_lost(id, **node, **replica));
+                let lost = lost.map(|(node, _)| *node).collect();
+                let leader = self.clone();
+                claim.spawn(async move { leader.give_up(id, lost).await });
             }
         }
     }
 
-    async fn give_up(self: &Arc<Self>, group: GroupId, removals: Vec<CatalogCommand>) -> TaskResult {
+    async fn give_up(self: &Arc<Self>, group: GroupId, lost: Vec<FullNodeId>) -> TaskResult {
         // While this claim exists, no move into the group begins.
         let Some(_claim) = self.claim(Task::Move(group)) else { return Ok(false) };
         if self.catalog().groups_in_use().any(|used| used == group) {
@@ -72,8 +66,19 @@ impl ControlLeader {
             ));
         }
         tracing::warn!(%group, "giving up an empty group that has lost its quorum");
-        for removal in removals {
-            self.propose(removal).await?;
+        // The planner may have added a replica since the survey. The lost replicas go last, so that the next leader
+        // continues after an interruption.
+        let next = || {
+            self.catalog()
+                .groups
+                .get(&group)?
+                .replicas
+                .clone()
+                .into_iter()
+                .min_by_key(|(node, _)| lost.contains(node))
+        };
+        while let Some((node, CatalogReplica { id: replica, .. })) = next() {
+            self.propose(CatalogCommand::RemoveReplica { group, node, replica }).await?;
         }
         Ok(true)
     }

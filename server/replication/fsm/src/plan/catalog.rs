@@ -55,7 +55,12 @@ fn changes(catalog: &Catalog, at: LogIndex, command: CatalogCommand) -> Changes 
         }
         CatalogCommand::CreateGroup { group, .. } => Err(RangeRejection::InvalidNewGroup(group)),
         CatalogCommand::AddReplica { group, node } => {
-            catalog.groups.get(&group).ok_or(RangeRejection::UnknownGroup(group))?;
+            // A group that was given up has no leader that could admit the replica.
+            catalog
+                .groups
+                .get(&group)
+                .filter(|it| !it.replicas.is_empty())
+                .ok_or(RangeRejection::UnknownGroup(group))?;
             one_if(catalog.replica(group, node).is_none(), CatalogChange::Replica(group, node, Some(joining)))
         }
         CatalogCommand::SetReplicaState { group, node, replica: id, state } => {
