@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_elastickv_global_optspecs
-    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= s3-listen= s3-domain= tls-cert= tls-key= tls-ca= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= no-compression rotate-on-startup accept-exhausted-epoch h/help
+    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= s3-listen= s3-domain= tls-cert= tls-key= tls-ca= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= scrub-rate= scrub-interval= shutdown-delay= shutdown-timeout= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= no-compression rotate-on-startup accept-exhausted-epoch h/help
 end
 
 function __fish_elastickv_needs_command
@@ -59,6 +59,10 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -l keep-log-entries -d
 complete -c elastickv -n "__fish_elastickv_needs_command" -l storage-reserve -d 'Free disk space below which writes are rejected [default: 256MiB]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l gc-retention -d 'How long old versions stay readable before garbage collection removes them [default: 10m]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l gc-rate -d 'Rows per second that garbage collection examines; 0 disables it [default: 50000]' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l scrub-rate -d 'Bytes per second at which the node reads its stores to find damage; 0 disables this scrub [default: 4MiB]' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l scrub-interval -d 'Pause between two passes of the scrub [default: 24h]' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l shutdown-delay -d 'How long a stopping node reports "not ready" before it closes its ports. It applies only if /readyz was requested within the last minute [default: 5s]' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l shutdown-timeout -d 'How long a stopping node waits for the running requests of DynamoDB, SQS and S3 clients [default: 60s]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l request-timeout -d 'Time limit for a request [default: 5s]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l max-connections -d 'Maximum number of connections; clients without a certificate can use at most half. The ports for Redis, DynamoDB, SQS and S3 each have a separate limit of the same size [default: 10000]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l memory -d 'Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the container [default: 50%]' -r
@@ -113,6 +117,10 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l keep-log-ent
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l storage-reserve -d 'Free disk space below which writes are rejected [default: 256MiB]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l gc-retention -d 'How long old versions stay readable before garbage collection removes them [default: 10m]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l gc-rate -d 'Rows per second that garbage collection examines; 0 disables it [default: 50000]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l scrub-rate -d 'Bytes per second at which the node reads its stores to find damage; 0 disables this scrub [default: 4MiB]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l scrub-interval -d 'Pause between two passes of the scrub [default: 24h]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l shutdown-delay -d 'How long a stopping node reports "not ready" before it closes its ports. It applies only if /readyz was requested within the last minute [default: 5s]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l shutdown-timeout -d 'How long a stopping node waits for the running requests of DynamoDB, SQS and S3 clients [default: 60s]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l request-timeout -d 'Time limit for a request [default: 5s]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l max-connections -d 'Maximum number of connections; clients without a certificate can use at most half. The ports for Redis, DynamoDB, SQS and S3 each have a separate limit of the same size [default: 10000]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l memory -d 'Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the container [default: 50%]' -r
@@ -175,6 +183,10 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_s
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l storage-reserve -d 'Free disk space below which writes are rejected [default: 256MiB]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l gc-retention -d 'How long old versions stay readable before garbage collection removes them [default: 10m]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l gc-rate -d 'Rows per second that garbage collection examines; 0 disables it [default: 50000]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l scrub-rate -d 'Bytes per second at which the node reads its stores to find damage; 0 disables this scrub [default: 4MiB]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l scrub-interval -d 'Pause between two passes of the scrub [default: 24h]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l shutdown-delay -d 'How long a stopping node reports "not ready" before it closes its ports. It applies only if /readyz was requested within the last minute [default: 5s]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l shutdown-timeout -d 'How long a stopping node waits for the running requests of DynamoDB, SQS and S3 clients [default: 60s]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l request-timeout -d 'Time limit for a request [default: 5s]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l max-connections -d 'Maximum number of connections; clients without a certificate can use at most half. The ports for Redis, DynamoDB, SQS and S3 each have a separate limit of the same size [default: 10000]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l memory -d 'Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the container [default: 50%]' -r

@@ -257,7 +257,10 @@ fn cause_of_snapshots(error: &SnapshotError) -> Cause {
         SnapshotError::Row(_) | SnapshotError::DamagedRow { .. } | SnapshotError::NewerKey { .. } => {
             Cause::StoreDamaged
         }
-        SnapshotError::Keys(_) => Cause::System,
+        SnapshotError::Keys(_)
+        | SnapshotError::Replaced
+        | SnapshotError::Source(_)
+        | SnapshotError::Peer(_) => Cause::System,
         SnapshotError::Checksum { .. } | SnapshotError::Gap { .. } | SnapshotError::Nothing => Cause::System,
     }
 }

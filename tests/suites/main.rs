@@ -20,6 +20,7 @@ mod console;
 mod dynamodb;
 mod faults;
 mod formats;
+mod healing;
 mod histories;
 mod keys;
 mod ranges;

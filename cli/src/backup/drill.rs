@@ -118,7 +118,7 @@ fn start_node(
         nodes: Vec::new(),
     };
     let (host, port) = (node.address.ip().to_string(), Some(node.address.port()));
-    let planned = plan.add(&NewNode { name: NAME.parse().map_err(invalid)?, host, port })?;
+    let planned = plan.add(&NewNode { name: NAME.parse().map_err(invalid)?, host, port }, None)?;
     let dir = sandbox.path("cluster");
     write_files(&plan, &dir, session.unix_ms())?;
     // Without garbage collection, the values that have expired since the backup stay readable for the digest.

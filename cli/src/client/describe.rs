@@ -61,6 +61,7 @@ impl From<v1::LogLevel> for LogView {
 
 impl From<v1::DescribeResponse> for NodeDescription {
     fn from(wire: v1::DescribeResponse) -> Self {
+        let evidence = wire.clone();
         let v1::Build { version, sha, oldest_cluster_version, newest_cluster_version } =
             wire.build.unwrap_or_default();
         let worker =
@@ -88,7 +89,7 @@ impl From<v1::DescribeResponse> for NodeDescription {
                 full: disk.full,
             }),
             unix_ms: wire.unix_ms,
-            unreachable_members: wire.unreachable_members,
+            evidence,
             failing_workers: wire.failing_workers.into_iter().map(worker).collect(),
             cluster_time_ms: Some(wire.cluster_time_ms).filter(|ms| *ms > 0),
             certificate_ends_ms: Some(wire.certificate_ends_ms).filter(|at| *at > 0),

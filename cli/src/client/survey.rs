@@ -6,13 +6,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use elastickv_health::Health;
+use elastickv_proto::v1;
 pub use elastickv_proto::v1::Role as GroupRole;
 use elastickv_types::{GroupId, PeerAddress};
 
 use super::{BuildView, DiskView, FailingWorker, LogView, ReasonView, RpcFailure};
 
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, derive_more::Debug, Default)]
 pub struct NodeDescription {
+    /// The unchanged answer, for [`Survey::health`].
+    #[debug(skip)]
+    pub evidence: v1::DescribeResponse,
     pub name: String,
     pub store_id: String,
     /// Empty if the node has not joined a cluster yet.
@@ -31,8 +36,6 @@ pub struct NodeDescription {
     pub unix_ms: u64,
     /// The cluster's time when the node answered, if the node knows it.
     pub cluster_time_ms: Option<u64>,
-    /// The members that do not answer the calls of this node.
-    pub unreachable_members: Vec<String>,
     pub failing_workers: Vec<FailingWorker>,
     /// When the node's certificate expires. `None` if the node has no certificate.
     pub certificate_ends_ms: Option<u64>,
@@ -113,6 +116,9 @@ pub struct Survey {
     pub membership_pending: bool,
 }
 
+/// The answer has no floating-point numbers.
+impl Eq for NodeDescription {}
+
 impl NodeDescription {
     pub fn control(&self) -> Option<&GroupDescription> {
         self.group(GroupId::CONTROL.get())
@@ -174,6 +180,12 @@ impl SurveyedMember {
 }
 
 impl Survey {
+    pub fn health(&self) -> Health {
+        Health::judge(&Vec::from_iter(
+            self.members.iter().filter_map(|member| Some(&member.facts()?.evidence)),
+        ))
+    }
+
     pub fn of(mut replies: Vec<NodeReply>) -> Self {
         let mut survey = Self { clusters: clusters(&replies), ..Self::default() };
         let first = survey.clusters.first().map(|(_, id)| id);

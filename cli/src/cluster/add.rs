@@ -30,7 +30,7 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
         return Err(CliError::new(Code::AlreadyAMember, text));
     }
     let dir = args.dir.as_deref().filter(|_| member.is_none());
-    let (files, has_written) = dir.map(|dir| prepare_files(session, &survey, node, dir)).transpose()?.unzip();
+    let (files, has_written) = dir.map(|dir| prepare_files(session, &survey, args, dir)).transpose()?.unzip();
     let mut report = AddNodeReport {
         cluster_name: survey.cluster_name.clone(),
         node: node.name.to_string(),
@@ -81,7 +81,7 @@ fn is_at(node: &NewNode, address: &str) -> bool {
 fn prepare_files(
     session: &Session,
     survey: &Survey,
-    new: &NewNode,
+    AddNodeArgs { new_node: new, zone, .. }: &AddNodeArgs,
     dir: &Path,
 ) -> Result<(BundleView, bool), CliError> {
     let mut plan = ClusterPlan::load(dir)?;
@@ -101,7 +101,7 @@ fn prepare_files(
             || survey.member(node.name.as_str()).is_some()
             || !is_at(new, node.address.as_str())
     });
-    let node = plan.add(new)?;
+    let node = plan.add(new, zone.as_ref())?;
     plan.write_bundle(dir, &node, false, session.unix_ms())?;
     plan.save(dir)?;
     Ok((plan.view(dir, &node), true))

@@ -52,6 +52,8 @@ pub struct ClusterPlan {
 pub struct PlannedNode {
     pub name: NodeName,
     pub address: PeerAddress,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    zone: Option<String>,
     /// The number of earlier nodes on the same host. It is added to the ports.
     port_offset: u16,
 }
@@ -105,7 +107,7 @@ impl ClusterPlan {
         local_files::replace(&dir.join(PLAN_FILE), text.as_bytes()).map_err(file_error(dir.display()))
     }
 
-    pub fn add(&mut self, new: &NewNode) -> Result<PlannedNode, CliError> {
+    pub fn add(&mut self, new: &NewNode, zone: Option<&String>) -> Result<PlannedNode, CliError> {
         let port_offset =
             self.nodes.iter().filter(|node| node.host() == new.host).count().try_into().unwrap_or(u16::MAX);
         let invalid = |text| CliError::new(Code::Usage, text).hint("choose another name or address");
@@ -120,7 +122,7 @@ impl ClusterPlan {
                 return Err(invalid(format!("{name} already has the address {address}")));
             }
         }
-        let node = PlannedNode { name: new.name.clone(), address, port_offset };
+        let node = PlannedNode { name: new.name.clone(), address, zone: zone.cloned(), port_offset };
         self.nodes.push(node.clone());
         Ok(node)
     }
@@ -208,7 +210,8 @@ impl ClusterPlan {
             ("require-encryption", true.into()),
             ("kek", self.kek.as_str().into()),
         ];
-        settings.into_iter().map(|(name, value)| (name.into(), value)).collect()
+        let zone = node.zone.as_ref().map(|zone| ("locality", format!("zone={zone}").into()));
+        settings.into_iter().chain(zone).map(|(name, value)| (name.into(), value)).collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! `cluster digest`
 //!
-//! The leader hashes its data first and reports the log index and the timestamp. The other members then hash their data
-//! at the same index and timestamp, so concurrent writes do not matter.
+//! The leader reports a log index and a timestamp. All members then hash their data at this position, so concurrent
+//! writes do not matter. They begin at the same time, before garbage collection can remove versions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(crate) async fn run(session: &Session, args: &DigestArgs) -> CommandResult<D
     Ok(CommandOutput::read(report).with_problem(problem))
 }
 
-/// A member that answers can still fail to hash its data, because a range or the replica has just moved.
+/// A member that answers can still fail to hash its data, because a range or the watermark has just moved.
 async fn compare_with_retries(
     session: &Session,
     survey: &mut Survey,
@@ -53,7 +53,7 @@ async fn compare_with_retries(
             report.equal == Some(false)
                 || report.members.iter().all(|row| row.error.is_none() || !answers(&row.member))
         });
-        if is_final || !survey.uses_catalog() || !session.sleep(RETRY_INTERVAL).await {
+        if is_final || !session.sleep(RETRY_INTERVAL).await {
             return result;
         }
         *survey = session.survey().await?;
@@ -64,18 +64,23 @@ async fn compare_with_retries(
 async fn compare_group(session: &Session, survey: &Survey, group_id: u64) -> Result<DigestReport, CliError> {
     let (leader, others) = replicas(survey, group_id)?;
     let of_group = if survey.uses_catalog() { format!("group {group_id}: ") } else { String::new() };
-    session.progress().say(format!("{of_group}the leader, {}, is hashing its data", leader.entry.name));
+    session.progress().say(format!("{of_group}the members are hashing their data"));
     let target = CallTarget::Only(session.address_of(leader)?);
     let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::read(target) };
-    let request = DigestRequest { group_id, ..DigestRequest::default() };
-    let first = session.call(plan, &request, rpc::digest).await?.message;
-    session
-        .progress()
-        .say(format!("{of_group}the other members are hashing their data at index {}", first.index));
-    let request = DigestRequest { group_id, at_index: first.index, at_ts: first.ts, at_oldest: first.oldest };
+    let request = DigestRequest { group_id, position_only: true, ..DigestRequest::default() };
+    let at = session.call(plan.clone(), &request, rpc::digest).await?.message;
+    let request = DigestRequest {
+        group_id,
+        at_index: at.index,
+        at_ts: at.ts,
+        at_oldest: at.oldest,
+        position_only: false,
+    };
     let hashing =
         others.iter().map(|member| ask_member(session, member, TimeLimit::Work, &request, rpc::digest));
-    let results = others.iter().zip(join_all(hashing).await);
+    let (first, results) = tokio::join!(session.call(plan, &request, rpc::digest), join_all(hashing));
+    let first = first?.message;
+    let results = others.iter().zip(results);
     let rows = results.map(|(member, result)| row(member, group_id, result, &first));
     Ok(report(survey, group_id, leader, &first, rows.collect()))
 }

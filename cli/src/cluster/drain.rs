@@ -4,10 +4,10 @@ use elastickv_proto::v1::{self, DrainRequest, NodeState, UndrainRequest};
 use elastickv_types::PeerAddress;
 
 use super::args::{ClusterNodeArgs, DrainArgs};
-use super::placement::follow;
 use super::placement::reports::has_data_replica;
+use super::placement::{POLL_INTERVAL, follow};
 use super::reports::{DrainReport, UndrainReport};
-use crate::client::{CallPlan, CallTarget, Session, Survey, ranges_rpc, rpc};
+use crate::client::{CallPlan, CallTarget, Session, Survey, SurveyedMember, ranges_rpc, rpc};
 use crate::error::{CliError, Code};
 use crate::output::amounts::{Decimal, counted};
 use crate::report::CommandOutput;
@@ -19,6 +19,9 @@ pub(crate) async fn drain(session: &Session, args: &DrainArgs) -> CommandResult<
     let moves_replicas = survey.uses_catalog() && !args.leaders_only;
     if moves_replicas {
         check_destinations(&follow(session, &survey, "reading the placement", |_| true).await?, &member)?;
+    }
+    if !args.force {
+        wait_until_dispensable(session, survey.clone(), &member).await?;
     }
     session.progress().say(format!("{member} is handing over its leadership"));
     let plan = CallPlan::write(CallTarget::Only(address.clone()));
@@ -34,6 +37,50 @@ pub(crate) async fn drain(session: &Session, args: &DrainArgs) -> CommandResult<
         .then(|| CliError::new(Code::MovesGoOn, format!("{member} still has replicas")).hint(hint));
     let report = DrainReport { member, transferred, replicas_moved, unchanged };
     Ok(CommandOutput::changed(report, !unchanged).with_problem(problem))
+}
+
+/// Waits until every group has a current majority without the member.
+async fn wait_until_dispensable(session: &Session, mut survey: Survey, member: &str) -> Result<(), CliError> {
+    loop {
+        let health = survey.health();
+        let Some((id, group)) = health.group_that_needs(member) else { return Ok(()) };
+        let others =
+            Vec::from_iter(group.voters.difference(&group.current).filter(|voter| *voter != member).cloned());
+        let text = format!(
+            "group {id} has no current majority without {member}; not current: {}",
+            others.join(", ")
+        );
+        session.progress().say(format!("waiting: {text}"));
+        let hint = "{cli} doctor   # then run this again; with --force, writes stop when the member stops";
+        let refusal = || CliError::new(Code::QuorumLoss, &text).hint(hint);
+        if !session.sleep(POLL_INTERVAL).await {
+            return Err(refusal());
+        }
+        survey = session.survey().await.map_err(|_| refusal())?;
+    }
+}
+
+/// Before a removal: moves the replicas of a running member away, if other members can take them.
+pub(super) async fn move_replicas_away(
+    session: &Session,
+    survey: &Survey,
+    member: &SurveyedMember,
+) -> Result<(), CliError> {
+    let name = &member.entry.name;
+    if member.facts().is_none_or(|facts| facts.groups.len() <= 1) {
+        return Ok(());
+    }
+    let status = follow(session, survey, "reading the placement", |_| true).await?;
+    if status.settings.is_none() || check_destinations(&status, name).is_err() {
+        return Ok(());
+    }
+    set_draining_replicas(session, session.address_of(member)?, true).await?;
+    if !wait_until_empty(session, survey, name).await {
+        return Err(CliError::new(Code::MovesGoOn, format!("{name} still has replicas"))
+            .hint("run the same command again"));
+    }
+    session.begin_step();
+    Ok(())
 }
 
 pub(crate) async fn undrain(session: &Session, args: &ClusterNodeArgs) -> CommandResult<UndrainReport> {

@@ -74,7 +74,14 @@ fn plan(args: &InitArgs) -> Result<ClusterPlan, CliError> {
         http_port: args.http_port,
         nodes: Vec::new(),
     };
-    args.nodes.iter().try_for_each(|node| plan.add(node).map(drop))?;
+    if !args.zones.is_empty() && args.zones.len() != args.nodes.len() {
+        return Err(CliError::new(Code::Usage, "the numbers of zones and nodes differ")
+            .hint("give --zones one zone for each node"));
+    }
+    args.nodes
+        .iter()
+        .enumerate()
+        .try_for_each(|(number, node)| plan.add(node, args.zones.get(number)).map(drop))?;
     Ok(plan)
 }
 

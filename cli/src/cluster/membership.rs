@@ -102,6 +102,7 @@ pub(crate) async fn remove(
         command: Some(format!("cluster remove {}", entry.name)),
     };
     confirm(session, ui, &step).await?;
+    super::drain::move_replicas_away(session, &survey, member).await?;
     session.progress().say(format!("removing {}", entry.name));
     let response = send_removal(&entry.name).await?.message;
     Ok(changed(MembershipStep::Remove, &survey, (&entry.name, &entry.address), &response))
@@ -115,14 +116,18 @@ fn consequences(survey: &Survey, member: &SurveyedMember) -> Vec<String> {
     let mut lines = vec![format!("{name} ({role}, {address}) is removed from {cluster} permanently")];
     if entry.voter {
         lines.extend(quorum_after_removal(survey, &entry.name));
+        if survey.members.len() > survey.voters() && !survey.voters().is_multiple_of(2) {
+            lines.push("a healthy learner then becomes a voter".to_owned());
+        }
     }
     if survey.leader().is_some_and(|leader| leader.entry.name == entry.name) {
         lines.push("it is the leader: another one must be elected".to_owned());
     }
     if member.facts().is_some_and(|facts| facts.groups.len() > 1) {
-        lines.push(format!(
-            "its ranges lose a copy until they are rebuilt; `cluster drain {name}` avoids that"
-        ));
+        lines.push(
+            "its replicas move to other members first; if there are too few, its ranges lose a copy"
+                .to_owned(),
+        );
     }
     lines.push(format!("the name {name} can never be used again"));
     lines

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use elastickv_health::Problem;
+
 use super::args::{MemberState, WaitArgs, WaitCondition};
 use super::placement;
-use super::reports::{WaitReport, status_warnings};
+use super::reports::{WaitReport, health_warnings};
 use crate::client::{Session, Survey, SurveyedMember, no_leader};
 use crate::error::{Blocker, CliError, Code};
 use crate::output::amounts::duration_text;
@@ -84,7 +86,7 @@ fn missing(condition: &WaitCondition, survey: &Survey, max_lag: u64) -> Vec<Stri
         WaitCondition::Leader => leaderless.into_iter().collect(),
         WaitCondition::Ready => leaderless.into_iter().chain(members.filter_map(unready)).collect(),
         WaitCondition::Healthy => {
-            status_warnings(survey).into_iter().map(|warning| warning.message).collect()
+            health_warnings(survey).into_iter().map(|warning| warning.message).collect()
         }
         WaitCondition::Applied(index) => {
             members.filter_map(|member| not_applied(member, index.get())).collect()
@@ -141,6 +143,15 @@ fn not_caught_up(survey: &Survey, name: &str, max_lag: u64) -> Option<String> {
     // has answered the leader.
     if member.entry.matched.is_none() && leader.entry.name != name {
         return unready(member).or_else(|| Some(format!("the leader does not know the lag of {name} yet")));
+    }
+    // A few entries can be large.
+    if survey
+        .health()
+        .problems
+        .iter()
+        .any(|(node, problem)| node == name && matches!(problem, Problem::Lagging { .. }))
+    {
+        return Some(format!("{name} is still behind"));
     }
     match survey.lag(member) {
         Some(lag) if lag <= max_lag => None,

@@ -1,5 +1,6 @@
 //! Examines a running cluster.
 
+use elastickv_proto::v1;
 use futures_util::TryFutureExt;
 use futures_util::future::{OptionFuture, join};
 
@@ -18,6 +19,7 @@ use crate::runner::{CommandResult, warn_all};
 
 const KEK_CHECK: &str = "KEKs, with a test on each member";
 const BACKUP_CHECK: &str = "backups";
+const FILE_CHECK: &str = "stored files";
 const JOB_CHECK: &str = "jobs";
 const RANGE_CHECK: &str = "ranges, replicas, moves";
 
@@ -26,6 +28,7 @@ pub(crate) async fn run(session: &Session, cli: &str) -> CommandResult<DoctorRep
     let mut examination = Examination::default();
     let members = "members, leader, majority, lag, disks, clocks, certificates, builds";
     examination.examined(members, reports::of_survey(&survey, session.unix_ms()));
+    examine_scrub(&survey, &mut examination);
     match placement::query(session, &survey).await {
         Some(Ok(status)) => examination.examined(RANGE_CHECK, reports::of_placement(&survey, &status)),
         Some(Err(error)) => examination.not_examined(RANGE_CHECK, error),
@@ -49,6 +52,23 @@ pub fn finished(session: &Session, report: DoctorReport) -> CommandOutput<Doctor
     warn_all(session, report.remarks());
     let problem = report.problem();
     CommandOutput::read(report).with_problem(problem)
+}
+
+/// The findings about damage are only as complete as the scrub.
+fn examine_scrub(survey: &Survey, examination: &mut Examination) {
+    let is_scrubbed =
+        |group: &v1::Group| group.damage.as_ref().is_some_and(|damage| damage.scrubbed_ms.is_some());
+    match survey
+        .members
+        .iter()
+        .filter_map(|member| member.facts())
+        .find(|node| !node.evidence.groups.iter().all(is_scrubbed))
+    {
+        Some(node) => {
+            examination.not_named(FILE_CHECK, format!("{} has not finished its first scrub", node.name))
+        }
+        None => examination.examined(FILE_CHECK, []),
+    }
 }
 
 fn examine_keys(session: &Session, report: &EncryptionStatusReport, examination: &mut Examination) {

@@ -38,7 +38,10 @@ pub(crate) async fn run(
     let (examined, _locked) = with_progress(session, reading, move |_| (locked.examine(), locked)).await?;
     examination.examined(
         "store and log",
-        check_store_and_log(&node, &examined).into_iter().chain(data_groups(&node, &examined)),
+        check_store_and_log(&node, &examined)
+            .into_iter()
+            .chain(data_groups(&node, &examined))
+            .chain(damaged_files(&node, &examined)),
     );
     examination.examined("the sidecar", sidecar(&node, dir, &examined));
     let what = "whether sidecar, store and log are from the same time";
@@ -90,6 +93,11 @@ fn data_groups(node: &str, examined: &DataDirReport) -> Vec<Finding> {
         )
     };
     problems.map(finding).collect()
+}
+
+fn damaged_files(node: &str, examined: &DataDirReport) -> impl Iterator<Item = Finding> {
+    let files = examined.own.iter().flat_map(|own| &own.damaged_files);
+    files.map(move |file| Finding::new(Code::FilesDamaged, node, format!("{} is damaged", file.display())))
 }
 
 fn store_finding(node: &str, problem: &StoreProblem) -> Option<Finding> {

@@ -8,6 +8,8 @@ use elastickv_admin::client::{
     RpcFailure, Survey,
 };
 use elastickv_admin::output::amounts::Decimal;
+use elastickv_proto::v1;
+use elastickv_proto::v1::Role;
 use elastickv_types::PeerAddress;
 
 /// 2026-11-01T08:14:03.007Z.
@@ -88,10 +90,36 @@ fn node(number: u8, role: GroupRole, applied: u64, members: &[MembershipEntry]) 
     }
 }
 
+/// The part of the original answer that the judgement of health reads.
+fn with_evidence(node: NodeDescription) -> NodeDescription {
+    let member = |entry: &MembershipEntry| v1::Member {
+        name: entry.name.clone(),
+        voter: entry.voter,
+        lag: (!entry.voter).then_some(v1::Lag { ms: 95_000, bytes: 80 << 20, needs_copy: false }),
+        ..Default::default()
+    };
+    let group = |group: &GroupDescription| v1::Group {
+        group_id: group.group,
+        role: if group.role == GroupRole::Leader { Role::Leader } else { Role::Follower }.into(),
+        has_quorum: group.has_quorum,
+        members: group.members.iter().map(member).collect(),
+        ..Default::default()
+    };
+    let evidence = v1::DescribeResponse {
+        node_name: node.name.clone(),
+        draining: node.draining,
+        groups: node.groups.iter().map(group).collect(),
+        ..Default::default()
+    };
+    NodeDescription { evidence, ..node }
+}
+
 fn reply(number: u8, given: bool, took_ms: u64, answer: Option<NodeDescription>) -> NodeReply {
     let address: PeerAddress = address(number).parse().unwrap();
     let took = Duration::from_millis(took_ms);
-    let answer = answer.ok_or_else(|| RpcFailure::TimedOut { address: address.clone(), after: took });
+    let answer = answer
+        .map(with_evidence)
+        .ok_or_else(|| RpcFailure::TimedOut { address: address.clone(), after: took });
     NodeReply { address, given, took, received_ms: NOW, answer }
 }
 

@@ -77,13 +77,10 @@ impl BootContext<'_> {
         let engine = in_place(|| opener.open_store(group))?;
         in_place(|| checks::check_cluster_version(self.config, &*engine))?;
         let log = in_place(|| opener.open_log(group))?;
+        let engine = in_place(|| opener.rebuild_if_only_copy(group, engine, &log))?;
         let dir = opener.dir(group);
         let key_startup = KeyStartup { context: self, group_dir: &dir, engine: &engine, log: &log };
         let keys = keys.get_or_try_init(|| key_startup.start()).await?.clone();
-        if let Some(lost) = opener.find_lost_store(group, &engine, &log) {
-            self.startup.set_waiting(Some(GroupWaitReason::Copy));
-            opener.repair(group, lost, |member| Some(member.clone())).await;
-        }
         Ok((in_place(|| opener.prepare(group, engine, log, self.node_keys(keys.as_ref())))?, keys))
     }
 
@@ -139,6 +136,7 @@ pub(crate) async fn assemble(
             startup.authorizer.certificates(),
         ),
         memory: startup.memory.clone(),
+        control: Default::default(),
         removed_by: Arc::default(),
         predecessor: Mutex::default(),
         replica_stores: Mutex::default(),
@@ -179,6 +177,7 @@ pub(crate) async fn assemble(
         keys.writers.register_before_start(group.last_log(), rebuilds).await?;
     }
     let group = start(group, &startup).await?;
+    peers.control.get_or_init(|| Arc::downgrade(group.replica()));
     if let Some(keys) = &keys {
         keys.writers.start(group.clone());
     }
@@ -228,6 +227,7 @@ pub(crate) async fn assemble(
         hosting,
         space,
         metrics,
+        health: Mutex::default(),
         slow_request_log: LogLimit::default(),
         authorizer: startup.authorizer.clone(),
         started: clock.now(),

@@ -120,6 +120,15 @@ settings! {
     GcRetention "gc-retention" WithDefault("DURATION", "10m"),
     /// Rows per second that garbage collection examines; 0 disables it.
     GcRate "gc-rate" WithDefault("N", "50000"),
+    /// Bytes per second at which the node reads its stores to find damage; 0 disables this scrub.
+    ScrubRate "scrub-rate" WithDefault("SIZE", "4MiB"),
+    /// Pause between two passes of the scrub.
+    ScrubInterval "scrub-interval" WithDefault("DURATION", "24h"),
+    /// How long a stopping node reports "not ready" before it closes its ports. It applies only if /readyz was
+    /// requested within the last minute.
+    ShutdownDelay "shutdown-delay" WithDefault("DURATION", "5s"),
+    /// How long a stopping node waits for the running requests of DynamoDB, SQS and S3 clients.
+    ShutdownTimeout "shutdown-timeout" WithDefault("DURATION", "60s"),
     /// Time limit for a request.
     RequestTimeout "request-timeout" WithDefault("DURATION", "5s"),
     /// Maximum number of connections; clients without a certificate can use at most half. The ports for Redis,

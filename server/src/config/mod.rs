@@ -8,7 +8,7 @@ mod memory;
 mod settings;
 
 use std::net::SocketAddr;
-use std::num::{NonZeroU32, NonZeroUsize};
+use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -117,6 +117,10 @@ pub struct Config {
     pub gc_retention: Duration,
     /// How many rows garbage collection examines per second. `None` disables garbage collection on this node.
     pub gc_rate: Option<NonZeroU32>,
+    pub scrub_rate: Option<NonZeroU64>,
+    pub scrub_interval: Duration,
+    pub shutdown_delay: Duration,
+    pub shutdown_timeout: Duration,
     pub request_timeout: Duration,
     pub max_connections: usize,
     pub memory: MemoryShares,
@@ -198,6 +202,10 @@ impl Config {
             storage_reserve: settings.parse_as(SettingName::StorageReserve, size::parse)?,
             gc_retention: duration(SettingName::GcRetention)?,
             gc_rate: NonZeroU32::new(settings.parse(SettingName::GcRate)?),
+            scrub_rate: NonZeroU64::new(settings.parse_as(SettingName::ScrubRate, size::parse)?),
+            scrub_interval: duration(SettingName::ScrubInterval)?,
+            shutdown_delay: duration(SettingName::ShutdownDelay)?,
+            shutdown_timeout: duration(SettingName::ShutdownTimeout)?,
             request_timeout: duration(SettingName::RequestTimeout)?,
             max_connections: settings.parse::<NonZeroUsize>(SettingName::MaxConnections)?.get(),
             memory: settings.parse_as(SettingName::Memory, |text| {

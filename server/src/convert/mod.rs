@@ -149,6 +149,7 @@ pub fn meta_to_wire(offer: &SnapshotOffer) -> v1::SnapshotMeta {
         snapshot_id: Bytes::copy_from_slice(offer.id.as_bytes()),
         bytes: offer.bytes,
         crc32c: offer.crc32c,
+        is_streamed: offer.is_streamed,
     }
 }
 
@@ -162,6 +163,7 @@ pub fn offer_from_wire(
         id: SnapshotId::from_slice(&meta.snapshot_id)?,
         bytes: meta.bytes,
         crc32c: meta.crc32c,
+        is_streamed: meta.is_streamed,
         last: meta.last.map(id_from_wire),
         membership_id: meta.membership_id.map(id_from_wire),
         membership: meta.membership,

@@ -4,6 +4,7 @@
 //! below the storage reserve     the node steps down or rejects puts; deletes and log purges continue
 //! below the floor for deletes   deletes are rejected, too
 //! below the store reserve       the store applies no entries, so that flushes and compactions have space
+//! below the log reserve         the logs do not grow, so that the node can still exchange its rows for a copy
 //! ```
 
 use std::path::PathBuf;
@@ -29,6 +30,10 @@ const AMPLE_BYTES: u64 = 1 << 30;
 /// Free space in bytes that the store never uses.
 pub fn store_reserve(reserve: u64) -> u64 {
     reserve / 2
+}
+
+pub fn log_reserve(reserve: u64) -> u64 {
+    reserve / 8 * 3
 }
 
 /// Deletes are rejected if fewer bytes than this are free. The limit is higher than the store's reserve, so the store

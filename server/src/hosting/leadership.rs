@@ -11,6 +11,8 @@ use std::time::Duration;
 use elastickv_consensus::{GroupHandle, LeaderTransferError};
 use elastickv_fsm::ReplicaState;
 use elastickv_store::{Call, Procedure, StoreError};
+use elastickv_sys::periodic;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::FullNodeId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -21,6 +23,8 @@ use super::Hosting;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A voter that does not report its obstacles within this time is not chosen.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+/// A disk is slow if a log entry waits this long for it.
+const SLOW_SYNC: Duration = Duration::from_secs(2);
 
 /// Why a node should not lead. The variants are ordered from the mildest to the most severe.
 #[derive(
@@ -31,6 +35,8 @@ pub enum LeadershipObstacle {
     WrongClock,
     #[display("its writer for Redis, DynamoDB, SQS or S3 has failed")]
     FailedWriter,
+    #[display("its disk is slow")]
+    SlowDisk,
     #[display("its disk is full")]
     FullDisk,
     #[display("it does not know the cluster's time")]
@@ -43,7 +49,9 @@ impl LeadershipObstacle {
     /// Whether the node starts no elections and declines transfers. Otherwise, such a leader is better than no leader.
     fn forbids_election(self) -> bool {
         match self {
-            Self::WrongClock | Self::FailedWriter | Self::FullDisk | Self::UnknownTime => false,
+            Self::WrongClock | Self::FailedWriter | Self::SlowDisk | Self::FullDisk | Self::UnknownTime => {
+                false
+            }
             Self::Draining => true,
         }
     }
@@ -91,6 +99,22 @@ impl Hosting {
         self.store.call_member(&*self.obstacles, node, &(), ANSWER_TIMEOUT).await
     }
 
+    /// How long a recent log entry has waited for the disk, if that was too long.
+    pub fn slow_sync(&self) -> Option<Duration> {
+        self.replicas()
+            .iter()
+            .map(|replica| replica.handle().sync_delay())
+            .max()
+            .filter(|delay| *delay >= SLOW_SYNC)
+    }
+
+    pub(super) async fn follow_sync_delay(self: Arc<Self>) {
+        while !SafetyRule::SlowDiskStepDown.is_disabled() {
+            self.set_obstacle(LeadershipObstacle::SlowDisk, self.slow_sync().is_some());
+            periodic::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     pub(super) async fn follow_writer_failures(self: Arc<Self>) {
         let mut failures = self.store.executors().writer_failures();
         while failures.changed().await.is_ok() {
@@ -102,6 +126,10 @@ impl Hosting {
     pub(super) async fn step_down_while_unfit(self: Arc<Self>) {
         let mut changes = self.obstacles.0.subscribe();
         while changes.wait_for(|all| !all.is_empty()).await.is_ok() {
+            // If the others are as slow, they notice it a moment later.
+            if self.obstacle() == Some(LeadershipObstacle::SlowDisk) {
+                tokio::time::sleep(2 * CHECK_INTERVAL).await;
+            }
             // A drain transfers the leaderships itself, because it reports the results.
             if let Some(own) = self.obstacle().filter(|own| *own != LeadershipObstacle::Draining) {
                 let replicas = self.replicas();
@@ -123,7 +151,10 @@ impl Hosting {
 
     /// The voters that are better leaders than this node. The best one comes first.
     async fn successors(&self, group: &GroupHandle, own: LeadershipObstacle) -> Vec<FullNodeId> {
+        let progress = group.status().progress;
         let mut candidates = group.transfer_candidates();
+        candidates
+            .retain(|node| progress.iter().any(|member| member.id == *node && group.is_current(member)));
         let ask = |&node: &FullNodeId| async move { Some((node, self.obstacle_of(node).await.ok()?)) };
         let mut fitter: BTreeMap<_, _> =
             join_all(candidates.iter().map(ask)).await.into_iter().flatten().collect();

@@ -124,9 +124,7 @@ impl Hosting {
             self.require_joining(dir, id, "has no log entries").await?;
         }
         let engine = in_place(|| self.opener.open_store(group))?;
-        if let Some(lost) = self.opener.find_lost_store(group, &engine, &log) {
-            self.opener.repair(group, lost, |replica| self.control.handle().member(replica.id())).await;
-        }
+        let engine = in_place(|| self.opener.rebuild_if_only_copy(group, engine, &log))?;
         self.opener.peers.replica_stores.lock().insert(group, replica_store_id(group, id));
         let handle = in_place(|| self.opener.prepare(group, engine, log, self.keys.clone()))?.start().await?;
         let catalog = self.store.groups().catalog();

@@ -4,17 +4,18 @@
 //! is the only input of these tasks. The balancer never calls a node to create or remove a replica.
 
 mod catalog;
+mod catch_up;
 mod directory;
 pub mod disk_space;
 mod founding;
 mod leadership;
 mod lifetime;
 mod opener;
-mod repair;
 mod replica;
+mod scrub;
 mod time_sync;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use elastickv_consensus::{GroupError, GroupHandle, LeaderTransferError, NodeKeys};
@@ -24,6 +25,8 @@ use elastickv_types::{FullNodeId, GroupId, ReplicaId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell};
+
+use crate::peers::copies::CopyData;
 
 pub use leadership::LeadershipObstacle;
 pub use opener::GroupOpener;
@@ -60,6 +63,8 @@ pub struct Hosting {
     obstacles: Arc<leadership::Obstacles>,
     /// Set once this node has applied all entries that the control group had committed when the process started.
     catalog_confirmed: OnceCell<()>,
+    /// The groups for which a starting node waits.
+    catching_up: Mutex<BTreeSet<GroupId>>,
 }
 
 impl Hosting {
@@ -74,7 +79,7 @@ impl Hosting {
             directory::clean_and_list(&*opener.environment.files, &opener.config.data_dir)
         })?;
         store.register(Arc::new(catalog::CommittedIndex));
-        repair::register(&store);
+        store.register(Arc::new(CopyData));
         let hosting = Arc::new(Self {
             control: services.replica(&store, None, store.groups().control().clone()),
             store,
@@ -82,6 +87,7 @@ impl Hosting {
             keys,
             services,
             slots: Mutex::default(),
+            catching_up: Mutex::default(),
             slot_freed: Notify::new(),
             obstacles: Arc::default(),
             catalog_confirmed: OnceCell::new(),
@@ -93,6 +99,8 @@ impl Hosting {
         supervisor.start("writer failures", hosting.clone().follow_writer_failures());
         supervisor.start("unfit leader", hosting.clone().step_down_while_unfit());
         supervisor.start("control group", hosting.clone().report_control_fault());
+        supervisor.start("scrub", hosting.clone().scrub());
+        supervisor.start("slow disk", hosting.clone().follow_sync_delay());
         time_sync::start(&hosting);
         Ok(hosting)
     }

@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use elastickv_consensus::{GroupConfig, GroupParts, NodeKeys, PreparedGroup, open_log};
+use elastickv_consensus::{GroupConfig, GroupParts, NodeKeys, PreparedGroup, StoredGroup, open_log};
 use elastickv_engine::{EngineError, LsmOptions, SharedEngine, StoreCaches};
+use elastickv_fsm::GroupKeyspaces;
 use elastickv_log::{Log, LogOptions};
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::latency::Stopwatch;
@@ -25,6 +26,10 @@ const SEGMENTS_PER_DISK: u64 = 256;
 /// With larger flushes, compactions copy each row less often (ADR 77). Data groups use the default size, because a node
 /// has several of them.
 const CONTROL_MEMTABLE_BYTES: u64 = 32 << 20;
+/// A step of a compaction writes a few tables, which must fit into the reserve.
+const TABLES_PER_RESERVE: u64 = 32;
+const TABLES_PER_DISK: u64 = 1024;
+const MIN_TABLE_BYTES: u64 = 256 << 10;
 
 #[derive(Debug)]
 pub struct GroupOpener {
@@ -41,26 +46,53 @@ impl GroupOpener {
         elastickv_datadir::group_dir(&self.config.data_dir, group)
     }
 
-    /// A store that cannot be opened is renamed, and a new store is built from a snapshot and the log. If the
-    /// last snapshot has no rows, the caller must [repair](Self::repair) the replica.
+    /// A store that cannot be opened is renamed. The group then builds a new store when it starts.
     pub fn open_store(&self, group: GroupId) -> Result<SharedEngine, StopReason> {
         let Self { config, environment: Environment { files, machine, .. }, .. } = self;
-        let group_dir = self.dir(group);
-        files.create_dir_all(&group_dir).map_err(|error| refusal::data_dir(&config.data_dir, &error))?;
-        let (dir, options) = (elastickv_datadir::state_dir(&group_dir), self.store_options(group));
-        let opened = match machine.open_store(&dir, options.clone()) {
-            Err(EngineError::Unopenable { reason, .. }) => {
-                let aside = set_aside(files, &group_dir, &dir);
-                let aside = aside.map_err(|error| refusal::cannot_set_aside(&dir, &error))?;
-                tracing::error!(
-                    store = %dir.display(), aside = %aside.display(), reason,
-                    "cannot open the store; it was set aside and is rebuilt from a snapshot and the log"
-                );
-                machine.open_store(&dir, options)
-            }
-            other => other,
-        };
-        opened.map_err(|error| refusal::store(&dir, &error))
+        files
+            .create_dir_all(&self.dir(group))
+            .map_err(|error| refusal::data_dir(&config.data_dir, &error))?;
+        let dir = elastickv_datadir::state_dir(&self.dir(group));
+        match machine.open_store(&dir, self.store_options(group)) {
+            Err(EngineError::Unopenable { reason, .. }) => self.replace_store(group, &reason),
+            opened => opened.map_err(|error| refusal::store(&dir, &error)),
+        }
+    }
+
+    /// The only member of a group can repair its lost values only from its own snapshot and log.
+    pub fn rebuild_if_only_copy(
+        &self,
+        group: GroupId,
+        engine: SharedEngine,
+        log: &Log,
+    ) -> Result<SharedEngine, StopReason> {
+        let files = &self.environment.files;
+        let dir = self.dir(group);
+        if !StoredGroup::read(group, &engine, files, &dir)
+            .is_ok_and(|stored| stored.needs_local_rebuild(&engine, log, files, &dir))
+        {
+            return Ok(engine);
+        }
+        drop(engine);
+        self.replace_store(group, "it has damaged values")
+    }
+
+    fn replace_store(&self, group: GroupId, reason: &str) -> Result<SharedEngine, StopReason> {
+        let dir = elastickv_datadir::state_dir(&self.dir(group));
+        let aside = set_aside(&self.environment.files, &self.dir(group), &dir)
+            .map_err(|error| refusal::cannot_set_aside(&dir, &error))?;
+        tracing::error!(
+            store = %dir.display(), aside = %aside.display(), reason,
+            "cannot open the store; it was set aside and is rebuilt from a snapshot and the log"
+        );
+        self.environment
+            .machine
+            .open_store(&dir, self.store_options(group))
+            .map_err(|error| refusal::store(&dir, &error))
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.environment.files.space(&self.config.data_dir).map_or(u64::MAX, |space| space.total)
     }
 
     pub fn open_log(&self, group: GroupId) -> Result<Log, StopReason> {
@@ -93,8 +125,17 @@ impl GroupOpener {
         let defaults = LsmOptions::default();
         let memtable_bytes =
             if group == GroupId::CONTROL { CONTROL_MEMTABLE_BYTES } else { defaults.memtable_bytes };
+        let table_bytes = (self.config.storage_reserve / TABLES_PER_RESERVE)
+            .max(self.disk_bytes() / TABLES_PER_DISK)
+            .clamp(MIN_TABLE_BYTES, defaults.table_bytes);
+        // With a small reserve on a small disk, all sizes shrink together.
+        let scaled = |bytes: u64| bytes * table_bytes / defaults.table_bytes;
         self.config.testing.store_options(LsmOptions {
-            memtable_bytes,
+            table_bytes,
+            memtable_bytes: scaled(memtable_bytes),
+            max_memtable_bytes: scaled(defaults.max_memtable_bytes),
+            // Other replicas have the rows under the same keys, but not the other records.
+            is_mirrored: |keyspace| !GroupKeyspaces::holds_rows(keyspace),
             reserve_bytes: disk_space::store_reserve(self.config.storage_reserve),
             caches: self.caches.clone(),
             files: self.environment.files.clone(),
@@ -106,13 +147,13 @@ impl GroupOpener {
     fn group_config(&self, group: GroupId) -> GroupConfig {
         let defaults = GroupConfig::default();
         let divisor = if group == GroupId::CONTROL { 1 } else { DATA_LOG_DIVISOR };
-        let disk_bytes =
-            self.environment.files.space(&self.config.data_dir).map_or(u64::MAX, |space| space.total);
         let max_segment_bytes = defaults.log.max_segment_bytes / divisor;
         GroupConfig {
             log: LogOptions {
-                first_segment_bytes: defaults.log.first_segment_bytes / divisor,
-                max_segment_bytes: max_segment_bytes.min(disk_bytes / SEGMENTS_PER_DISK),
+                first_segment_bytes: (defaults.log.first_segment_bytes / divisor)
+                    .min(self.disk_bytes() / SEGMENTS_PER_DISK),
+                max_segment_bytes: max_segment_bytes.min(self.disk_bytes() / SEGMENTS_PER_DISK),
+                reserve_bytes: disk_space::log_reserve(self.config.storage_reserve),
                 cache_bytes: defaults.log.cache_bytes / divisor,
                 stopwatch: self.stopwatch.clone(),
                 ..defaults.log

@@ -2,6 +2,7 @@
 //! are in [`crate::recorder`].
 
 mod encryption;
+mod health;
 mod process;
 mod redis;
 mod s3;
@@ -29,6 +30,7 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
         MetricsPage { registry: Registry::with_prefix("elastickv"), group, by_group, counters_by_group };
     page.read_node(node);
     node.hosting.replicas().iter().for_each(|replica| page.read_group(&replica.group));
+    page.read_health(node);
     page.read_memory(node);
     page.read_workers(node);
     page.read_balancer(node);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use elastickv_consensus::GroupHandle;
+use elastickv_health::Health;
 use elastickv_proto::v1;
 use elastickv_ranges::Balancer;
 use elastickv_store::{Group, HostNode, Store, StoreError};
@@ -15,7 +16,8 @@ use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerStatus;
 use elastickv_txn::{AdmissionCheck, AdmissionError};
-use elastickv_types::{FullNodeId, GroupId};
+use elastickv_types::{FullNodeId, GroupId, Term};
+use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::config::Config;
@@ -38,7 +40,11 @@ pub struct ServingState {
     serving: AtomicBool,
     draining: AtomicBool,
     drains_replicas: AtomicBool,
+    /// The node has been asked to stop, but still serves.
+    leaving: AtomicBool,
     stopping: AtomicBool,
+    /// When `/readyz` was last requested.
+    pub last_probe: Mutex<Option<MonotonicTime>>,
     awaits_encryption: AtomicBool,
 }
 
@@ -53,6 +59,8 @@ pub struct Node {
     pub environment: Environment,
     pub hosting: Arc<Hosting>,
     pub balancer: Arc<Balancer>,
+    /// The last judgement, and the term in which this node has made it as the leader of the control group.
+    pub health: Mutex<Option<(Term, Health)>>,
     pub space: Arc<DiskSpaceMonitor>,
     pub metrics: Arc<MetricsRecorder>,
     /// Limits the log lines about slow requests.
@@ -105,6 +113,14 @@ impl ServingState {
 
     pub fn set_serving(&self) {
         self.serving.store(true, Ordering::SeqCst);
+    }
+
+    pub fn set_leaving(&self) {
+        self.leaving.store(true, Ordering::SeqCst);
+    }
+
+    pub fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::SeqCst)
     }
 
     pub fn set_stopping(&self) {

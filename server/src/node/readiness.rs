@@ -1,17 +1,18 @@
 //! Decides whether this node is ready. `/readyz`, the gRPC health service and `cluster status` all use this result.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use elastickv_consensus::{GroupRole, GroupWaitReason};
 use elastickv_keyring::{KeyLookupError, KeyState, KeyStatus};
 use elastickv_types::Purpose;
 
 use super::Node;
-use crate::convert::index;
+
 use crate::keys::KeyManager;
 
-/// A node is not ready if it has more unapplied committed entries than this.
-const MAX_LAG: u64 = 10_000;
+/// A running node is not ready if it has not applied the commits of this time.
+const MAX_LAG: Duration = Duration::from_secs(30);
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{name}: {message}")]
@@ -63,7 +64,7 @@ impl Node {
             let text = "the cluster's time is unknown: the clocks of a majority of the voters must agree";
             reasons.push(NotReadyReason::new("UnknownTime", text));
         }
-        let lag = index(group.committed).saturating_sub(index(group.applied));
+        let lag = self.control_group().apply_lag().time;
         if let Some(waiting) = group.waiting {
             reasons.push(NotReadyReason::waiting(waiting, self.keys.as_ref()));
         } else if let Some(key) = self.missing_key().or_else(|| self.missing_older_key()) {
@@ -73,20 +74,20 @@ impl Node {
                         `elastickv-admin encryption check storage-envelope` shows what prevents it";
             reasons.push(NotReadyReason::new("Waiting", text));
         } else if lag > MAX_LAG {
-            let text = format!("{lag} committed log entries are not applied yet");
+            let text = format!("the commits of the last {} s are not applied yet", lag.as_secs());
             reasons.push(NotReadyReason::new("CatchingUp", text));
         }
         // Later replicas do not count, because the node serves their keys by forwarding.
-        if !state.serving.load(Ordering::SeqCst)
-            && let Some(group) = self.hosting.opening().first()
-        {
-            reasons
-                .push(NotReadyReason::new("CatchingUp", format!("the replica of group {group} is opening")));
+        if let Some(group) = self.hosting.catching_up() {
+            reasons.push(NotReadyReason::new(
+                "CatchingUp",
+                format!("the replica of group {group} is behind its leader"),
+            ));
         }
         for failure in self.store.executors().writer_failures().borrow().values() {
             reasons.push(NotReadyReason::new("WriterFailed", failure));
         }
-        if state.is_stopping() {
+        if state.is_leaving() {
             reasons.push(NotReadyReason::new("Stopping", "the node is stopping"));
         } else if state.is_draining() {
             reasons.push(NotReadyReason::new("Draining", "the node is draining"));

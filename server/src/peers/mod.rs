@@ -2,16 +2,17 @@
 
 mod calls;
 mod connections;
+pub mod copies;
 mod request_stream;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::{
-    AppendAnswer, AppendCall, ChunkSource, Member, PeerError, PeerTransport, SnapshotId, SnapshotOffer,
-    TakeLeadershipCall, TransportFuture, VoteAnswer, VoteCall,
+    AppendAnswer, AppendCall, ChunkSource, CopyRequest, CopyResponse, Member, PeerError, PeerTransport,
+    Replica, SnapshotId, SnapshotOffer, TakeLeadershipCall, TransportFuture, VoteAnswer, VoteCall,
 };
 use elastickv_datadir::ClusterSecret;
 use elastickv_log::Vote;
@@ -50,6 +51,8 @@ pub type RegistrationResult = Result<(), v1::WritersRejected>;
 #[derive(Debug)]
 pub struct Peers {
     pub me: NodeName,
+    /// Set when the control group has started.
+    pub control: OnceLock<Weak<Replica>>,
     pub identity: Arc<LocalIdentity>,
     pub connections: PeerConnections,
     pub memory: elastickv_store::MemoryBudget,
@@ -411,6 +414,16 @@ impl PeerTransport for Peers {
             let response = self.wait_for_response(to, REQUEST_TIMEOUT, peer.take_leadership(request)).await?;
             Ok(if response.accepted { Ok(()) } else { Err(response.reason) })
         })
+    }
+
+    fn copy<'a>(
+        &'a self,
+        group: GroupId,
+        from: &'a Member,
+        request: CopyRequest,
+        within: Duration,
+    ) -> TransportFuture<'a, CopyResponse> {
+        Box::pin(self.request_copy(group, from, request, within))
     }
 
     fn snapshot<'a>(

@@ -2,6 +2,7 @@
 //! have to execute requests for other nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_aws::{HttpHandler, Port, PortStatistics};
 use elastickv_dynamodb::DynamodbService;
@@ -13,7 +14,7 @@ use futures_util::future::join_all;
 use tokio::net::TcpListener;
 
 use crate::node::Node;
-use crate::ports::{self, CLOSE_TIMEOUT};
+use crate::ports;
 
 #[derive(Debug)]
 pub struct AwsServer {
@@ -57,12 +58,19 @@ impl AwsServer {
         self
     }
 
+    fn ports(&self) -> [&Arc<Port>; 3] {
+        [self.dynamodb.port(), self.sqs.port(), self.s3.port()]
+    }
+
+    pub fn end_keep_alive(&self) {
+        self.ports().into_iter().for_each(|port| port.end_keep_alive());
+    }
+
     /// Closes the ports, and then each connection after its running request.
-    pub(crate) async fn stop(self) {
+    pub(crate) async fn stop(self, timeout: Duration) {
         self.acceptors.iter().for_each(JoinHandle::abort);
-        let ports = [self.dynamodb.port(), self.sqs.port(), self.s3.port()];
-        let closed = join_all(ports.map(|port| port.close_connections()));
-        drop(tokio::time::timeout(CLOSE_TIMEOUT, closed).await);
+        let closed = join_all(self.ports().map(|port| port.close_connections()));
+        drop(tokio::time::timeout(timeout, closed).await);
     }
 }
 

@@ -58,6 +58,9 @@ async fn healthz(State(startup): State<Arc<Startup>>) -> impl IntoResponse {
 }
 
 async fn readyz(State(startup): State<Arc<Startup>>) -> impl IntoResponse {
+    if let Some(node) = startup.node() {
+        *node.serving_state.last_probe.lock() = Some(node.clock.now());
+    }
     let reasons = startup.reasons();
     if reasons.is_empty() {
         let full = startup.node().is_some_and(|node| node.space.is_full());

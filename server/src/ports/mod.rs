@@ -7,7 +7,6 @@ mod redis;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
 
 use elastickv_sys::task::{self, JoinHandle};
 use elastickv_tls::{ReloadingCertificates, ServerConfig};
@@ -21,9 +20,6 @@ use crate::net;
 use crate::node::Node;
 pub use aws::AwsServer;
 pub use redis::RedisServer;
-
-/// How long a shutdown waits for the running requests of clients.
-pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Binds the port, if there is one, and writes the actual address into the configuration.
 pub(crate) async fn bind(port: &mut Option<PortConfig>) -> Result<Option<Arc<TcpListener>>, StopReason> {

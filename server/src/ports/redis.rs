@@ -1,6 +1,7 @@
 //! The listener for Redis clients.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_redis::{ClientOrigin, RedisService, RedisSettings};
 use elastickv_sys::task::JoinHandle;
@@ -10,10 +11,12 @@ use tokio::net::TcpListener;
 
 use crate::config::{Config, PortConfig};
 use crate::node::Node;
-use crate::ports::{self, CLOSE_TIMEOUT};
+use crate::ports;
 
 /// The listener accepts this many connections above the limit, so that their clients get an error message.
 const SPARE_CONNECTIONS: usize = 32;
+/// How long a shutdown waits for running commands. A blocking command may never end.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub struct RedisServer {

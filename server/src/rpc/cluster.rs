@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_consensus::{GroupHandle, GroupStatus, Member};
+use elastickv_backup::Backups;
+use elastickv_consensus::{GroupHandle, GroupStatus, Lag, Member};
 use elastickv_fsm::ClusterVersion;
 use elastickv_lifecycle::{Operations, RaiseVersionError};
 use elastickv_proto::v1;
 use elastickv_proto::v1::cluster_server::Cluster;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerStatus;
 use elastickv_txn::DigestPosition;
 use elastickv_types::{ErrorReason, LogIndex, Timestamp};
 use tonic::{Code, Request, Response, Status};
 
+use super::recovery::name_rows;
 use super::{RpcResult, wire};
 use crate::build;
 use crate::convert::{self, index, millis, role};
@@ -28,6 +31,7 @@ pub struct ClusterService {
     pub node: Arc<Node>,
     pub logs: Arc<Logs>,
     pub operations: Arc<Operations>,
+    pub backups: Arc<Backups>,
 }
 
 pub fn member(status: &GroupStatus, member: &Member) -> v1::Member {
@@ -42,6 +46,38 @@ pub fn member(status: &GroupStatus, member: &Member) -> v1::Member {
         voter: status.membership.is_voter(member.id()),
         matched_index: progress.and_then(|progress| progress.matched).map(LogIndex::get),
         last_contact_ms: silent_for.map(millis),
+        lag: None,
+    }
+}
+
+fn lag(Lag { time, bytes, needs_snapshot }: Lag) -> Option<v1::Lag> {
+    (!SafetyRule::HealthEvidence.is_disabled()).then(|| v1::Lag {
+        ms: millis(time),
+        bytes,
+        needs_copy: needs_snapshot,
+    })
+}
+
+fn member_with_lag(group: &GroupHandle, status: &GroupStatus, peer: &Member) -> v1::Member {
+    let behind =
+        status.progress.iter().find(|progress| progress.id == peer.id() && !group.is_current(progress));
+    // Without a matched index, the leader does not know how much the member lacks.
+    let lag = behind.and_then(|progress| {
+        lag(progress.matched.map(|matched| group.lag_after(matched)).unwrap_or_default())
+    });
+    v1::Member { lag, ..member(status, peer) }
+}
+
+fn damage(group: &GroupHandle) -> v1::Damage {
+    let found = group.replica().damaged_files();
+    let rows = group.replica().lost_rows();
+    v1::Damage {
+        scrubbed_ms: group.replica().scrubbed_ms(),
+        files: found.files,
+        last_file: found.last_file.unwrap_or_default().display().to_string(),
+        repaired_rows: rows.repaired,
+        lost_rows: rows.unrepaired,
+        lost_data: Vec::new(),
     }
 }
 
@@ -61,11 +97,22 @@ fn group(group: &GroupHandle) -> v1::Group {
         has_quorum: status.has_quorum,
         membership_index: index(status.membership_id),
         membership_pending: status.membership_pending,
-        members: status.membership.members.values().map(|peer| member(&status, peer)).collect(),
+        members: status
+            .membership
+            .members
+            .values()
+            .map(|peer| member_with_lag(group, &status, peer))
+            .collect(),
         log_fsyncs: status.log.fsyncs,
         log_bytes: status.log.disk_bytes,
         last_commit_ts: status.last_commit_ts.get(),
         fault: status.fault.clone().unwrap_or_default(),
+        lag: Some(group.apply_lag()).filter(|lag| !lag.is_current()).and_then(lag),
+        obstacle: group
+            .copy_failure()
+            .or(status.waiting.map(|reason| reason.to_string()))
+            .unwrap_or_default(),
+        damage: Some(damage(group)),
     }
 }
 
@@ -94,42 +141,73 @@ fn cluster_time(node: &Node) -> Timestamp {
     groups.iter().map(|group| group.handle().timestamps().promised()).fold(clock.now(), Timestamp::max)
 }
 
+pub fn describe(node: &Node) -> v1::DescribeResponse {
+    let (cluster_id, cluster_name) = convert::cluster(node.identity.cluster());
+    let reasons = node.reasons();
+    let (access_file_rejected, certificates_rejected) = node.authorizer.invalid_files();
+    let reason = |NotReadyReason { name, message }| v1::Reason { name: name.to_owned(), message };
+    v1::DescribeResponse {
+        node_name: node.config.node_name.to_string(),
+        full_node_id: node.me().get(),
+        store_id: bytes::Bytes::copy_from_slice(node.identity.store_id().as_bytes()),
+        cluster_id,
+        cluster_name,
+        address: node.config.advertise.to_string(),
+        build: Some(build::own(node.config.testing.versions())),
+        ready: reasons.is_empty(),
+        reasons: reasons.into_iter().map(reason).collect(),
+        draining: node.serving_state.is_draining(),
+        uptime_ms: millis(node.clock.now().since(node.started)),
+        disk: Some(node.disk()),
+        groups: node.hosting.replicas().iter().map(|replica| group(replica.handle())).collect(),
+        unix_ms: node.clock.unix_ms(),
+        certificate_ends_ms: node.certificate_expiry_ms(),
+        log: None,
+        access_file_rejected,
+        certificates_rejected,
+        catalog_version: node.store.groups().catalog().version.get(),
+        unreachable_members: node.store.unreachable_members().iter().map(ToString::to_string).collect(),
+        failing_workers: node.workers().into_iter().filter_map(failing_worker).collect(),
+        cluster_time_ms: cluster_time(node).unix_ms(),
+        cluster_version: node.control_group().applied().state.cluster_version().0,
+        zone: node.config.locality.clone().unwrap_or_default(),
+        used_groups: node
+            .store
+            .groups()
+            .catalog()
+            .groups
+            .iter()
+            .filter(|(_, group)| group.ranges > 0)
+            .map(|(id, _)| id.get())
+            .collect(),
+        slow_sync_ms: node
+            .hosting
+            .slow_sync()
+            .filter(|_| !SafetyRule::HealthEvidence.is_disabled())
+            .map(millis),
+        stopping: node.serving_state.is_leaving(),
+    }
+}
+
 fn failing_worker(WorkerStatus { name, group, last_error }: WorkerStatus) -> Option<v1::FailingWorker> {
     Some(v1::FailingWorker { name: name.to_owned(), group, last_error: last_error? })
 }
 
 impl Cluster for ClusterService {
-    async fn describe(&self, _request: Request<v1::DescribeRequest>) -> RpcResult<v1::DescribeResponse> {
-        let node = &self.node;
-        let (cluster_id, cluster_name) = convert::cluster(node.identity.cluster());
-        let reasons = node.reasons();
-        let (access_file_rejected, certificates_rejected) = node.authorizer.invalid_files();
-        let reason = |NotReadyReason { name, message }| v1::Reason { name: name.to_owned(), message };
-        Ok(Response::new(v1::DescribeResponse {
-            node_name: node.config.node_name.to_string(),
-            full_node_id: node.me().get(),
-            store_id: bytes::Bytes::copy_from_slice(node.identity.store_id().as_bytes()),
-            cluster_id,
-            cluster_name,
-            address: node.config.advertise.to_string(),
-            build: Some(build::own(node.config.testing.versions())),
-            ready: reasons.is_empty(),
-            reasons: reasons.into_iter().map(reason).collect(),
-            draining: node.serving_state.is_draining(),
-            uptime_ms: millis(node.clock.now().since(node.started)),
-            disk: Some(node.disk()),
-            groups: node.hosting.replicas().iter().map(|replica| group(replica.handle())).collect(),
-            unix_ms: node.clock.unix_ms(),
-            certificate_ends_ms: node.certificate_expiry_ms(),
-            log: Some(self.logs.current()),
-            access_file_rejected,
-            certificates_rejected,
-            catalog_version: node.store.groups().catalog().version.get(),
-            unreachable_members: node.store.unreachable_members().iter().map(ToString::to_string).collect(),
-            failing_workers: node.workers().into_iter().filter_map(failing_worker).collect(),
-            cluster_time_ms: cluster_time(node).unix_ms(),
-            cluster_version: node.control_group().applied().state.cluster_version().0,
-        }))
+    async fn describe(&self, request: Request<v1::DescribeRequest>) -> RpcResult<v1::DescribeResponse> {
+        let (caller, _) = Caller::with_message(request);
+        let mut response = v1::DescribeResponse { log: Some(self.logs.current()), ..describe(&self.node) };
+        for group in &mut response.groups {
+            if let Some(damage) = group.damage.as_mut().filter(|damage| damage.lost_rows > 0)
+                && caller.actor.has(elastickv_store::Role::Read)
+                && caller.check_reads_all(elastickv_store::ResourceKind::Everything).is_ok()
+                && let Some(replica) = self.node.group_named(group.group_id)
+            {
+                damage.lost_data =
+                    name_rows(&self.backups, &replica.handle().replica().lost_rows().keys).await;
+            }
+        }
+        Ok(Response::new(response))
     }
 
     async fn digest(&self, request: Request<v1::DigestRequest>) -> RpcResult<v1::DigestResponse> {
@@ -138,6 +216,19 @@ impl Cluster for ClusterService {
             .check_reads_all(elastickv_store::ResourceKind::Everything)
             .map_err(|error| self.node.refusal(error))?;
         let replica = wire::group(&self.node, request.group_id)?;
+        if request.position_only {
+            let position = replica
+                .digest_position()
+                .await
+                .map_err(|error| ErrorResponse::read(replica.handle(), &error))?;
+            let oldest = position.oldest.map_or(0, Timestamp::get);
+            return Ok(Response::new(v1::DigestResponse {
+                index: position.index.get(),
+                ts: position.ts.get(),
+                oldest,
+                ..Default::default()
+            }));
+        }
         let at = match (request.at_index, request.at_ts) {
             (0, 0) => None,
             (index, ts) => Some(DigestPosition {

@@ -29,6 +29,7 @@ mod sqs;
 mod startup;
 mod transactional_kv;
 mod txn;
+mod upkeep;
 mod users;
 mod wire;
 
@@ -83,6 +84,7 @@ pub fn start_services(
     let operations = lifecycle::start(node, started_ms);
     let runner = OperationRunner { node: node.clone(), operations: operations.clone() };
     let backups = backup::start(node);
+    upkeep::start(node, &operations);
     let router = Router::default()
         .with(large!(RawKvServer::from_arc(node.clone())))
         .with(large!(TransactionalKvServer::from_arc(node.clone())))
@@ -100,7 +102,12 @@ pub fn start_services(
         .with(DistributionServer::from_arc(node.clone()))
         .with(large!(RangesServer::from_arc(node.clone())))
         .with(large!(TxnServer::new(txn::TxnService { node: node.clone() })))
-        .with(ClusterServer::new(cluster::ClusterService { node: node.clone(), logs, operations }))
+        .with(ClusterServer::new(cluster::ClusterService {
+            node: node.clone(),
+            logs,
+            operations,
+            backups: backups.clone(),
+        }))
         .with(JobsServer::new(runner.clone()))
         .with(large!(BackupServer::new(backup::BackupService {
             node: node.clone(),

@@ -336,13 +336,26 @@ impl RaftAdminService {
         }
     }
 
-    async fn promote(&self, name: &NodeName, previous_index: u64) -> Result<Changed, ErrorResponse> {
+    /// The voter `replaced` becomes a learner in the same change.
+    pub(super) async fn promote(
+        &self,
+        name: &NodeName,
+        replaced: Option<&NodeName>,
+        previous_index: u64,
+    ) -> Result<Changed, ErrorResponse> {
         loop {
             self.check_no_cutover()?;
             let member =
                 self.node.control_group().member(name.full_id()).ok_or_else(|| unknown_member(name))?;
             let admission = self.admit(&member).await?;
-            match self.node.control_group().promote(member.id(), expected(previous_index), admission).await {
+            let group = self.node.control_group();
+            let promoted = match replaced {
+                Some(voter) => {
+                    group.swap(member.id(), voter.full_id(), expected(previous_index), admission).await
+                }
+                None => group.promote(member.id(), expected(previous_index), admission).await,
+            };
+            match promoted {
                 Err(MembershipChangeError::AdmissionExpired) => {}
                 result => return self.to_response(result),
             }
@@ -401,7 +414,7 @@ impl RaftAdmin for RaftAdminService {
         }
         self.add(&request.id, &request.address, request.previous_index).await?;
         self.wait_until_caught_up(&name, 0, CATCH_UP_TIMEOUT).await?;
-        Ok(self.promote(&name, 0).await?)
+        Ok(self.promote(&name, None, 0).await?)
     }
 
     async fn add_learner(&self, request: Request<RaftAdminAddLearnerRequest>) -> Result<Changed, Status> {
@@ -426,7 +439,7 @@ impl RaftAdmin for RaftAdminService {
             // A new leader does not know the progress of its members yet.
             self.wait_until_caught_up(&name, request.min_applied_index, SETTLE_TIMEOUT).await?;
         }
-        Ok(self.promote(&name, request.previous_index).await?)
+        Ok(self.promote(&name, None, request.previous_index).await?)
     }
 
     async fn remove_server(&self, request: Request<RaftAdminRemoveServerRequest>) -> Result<Changed, Status> {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use elastickv_backup::{BackupState, Backups, ContainerKind};
 use elastickv_proto::v1::recover_response::{Group, Range, Transaction};
 use elastickv_proto::v1::recovery_server::Recovery;
@@ -43,10 +45,7 @@ impl RecoveryService {
         if !assessment.groups.contains_key(&GroupId::CONTROL) {
             assessment = self.node.balancer.assess_completely(lost).await?;
         }
-        let mut names = Vec::new();
-        for (kind, directory) in DIRECTORIES {
-            names.push(KnownNames { kind, directory, names: self.backups.surviving_names(kind).await });
-        }
+        let names = known_names(&self.backups).await;
         let mut response = report(assessment, &names);
         if let Some(url) = request.backup_url.filter(|_| !response.ranges.is_empty()) {
             let [url, id] = [url, request.backup_id].map(|text| Some(text).filter(|text| !text.is_empty()));
@@ -119,6 +118,28 @@ struct KnownNames {
     kind: ContainerKind,
     directory: &'static [u8],
     names: Vec<(String, SpanSet)>,
+}
+
+async fn known_names(backups: &Backups) -> Vec<KnownNames> {
+    let mut names = Vec::new();
+    for (kind, directory) in DIRECTORIES {
+        names.push(KnownNames { kind, directory, names: backups.surviving_names(kind).await });
+    }
+    names
+}
+
+/// The keys, databases, tables, queues or buckets that a restore must select to replace these rows.
+pub(super) async fn name_rows(backups: &Backups, keys: &[Bytes]) -> Vec<String> {
+    const PATIENCE: Duration = Duration::from_millis(500);
+    let containers = tokio::time::timeout(PATIENCE, known_names(backups)).await.unwrap_or_default();
+    let name = |key: &Bytes| {
+        data_in(&Span::with_prefix(key), &containers)
+            .pop()
+            .unwrap_or_else(|| format!("key {}", key.escape_ascii()))
+    };
+    let mut names = Vec::from_iter(keys.iter().map(name));
+    names.dedup();
+    names
 }
 
 /// The keys of the adapters contain only hashes, so the bounds of a range tell an operator nothing.

@@ -30,6 +30,8 @@ use crate::rpc::{self, Gateway};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long a shutdown waits for running calls.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// If `/readyz` was not requested for this long, no load balancer watches it.
+const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_TICK_PERIOD: Duration = Duration::from_millis(80);
 const FREE_MEMORY_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -140,7 +142,12 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     if node.config.dev_dir.is_some() {
         crate::exit::print("\nStopping. The data is kept.\n");
     }
-    let shutdown = shut_down(&node, redis, aws, stop_serving, server);
+    tokio::select! {
+        () = dismiss_clients(&node, redis, aws) => {}
+        stop = wait_for_failure(&node) => return Err(stop.into()),
+        () = stop_signal()? => tracing::info!("a second signal has ended the wait for clients"),
+    }
+    let shutdown = shut_down(&node, stop_serving, server);
     tokio::time::timeout(SHUTDOWN_TIMEOUT, shutdown).await.unwrap_or_else(|_| {
         tracing::warn!("the shutdown took too long and was aborted; no acknowledged write is lost");
         Ok(())
@@ -162,6 +169,7 @@ async fn become_ready(node: &Arc<Node>) -> Result<(), StopReason> {
     while !node.reasons().iter().all(|reason| reason.name == "Starting") {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+    node.hosting.wait_until_caught_up().await;
     node.store.users().wait_until_loaded().await;
     node.serving_state.set_serving();
     let cluster = node.identity.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
@@ -183,9 +191,15 @@ async fn refused_as_writer(node: &Node) -> StopReason {
 }
 
 pub(crate) async fn run_until_failure(node: &Arc<Node>) -> StopReason {
-    let remedy = "correct the cause, then start the node again; acknowledged writes are on the other members";
     tokio::select! {
         Err(stop) = become_ready(node) => stop,
+        stop = wait_for_failure(node) => stop,
+    }
+}
+
+async fn wait_for_failure(node: &Node) -> StopReason {
+    let remedy = "correct the cause, then start the node again; acknowledged writes are on the other members";
+    tokio::select! {
         fault = node.store.supervisor().wait_for_fault() => StopReason::fault("Fault", fault, remedy),
         stop = refused_as_writer(node) => stop,
     }
@@ -203,16 +217,24 @@ async fn grpc(
     Ok(net::server().serve_with_incoming_shutdown(gateway, connections, stop).await?)
 }
 
+/// Gives a load balancer time to notice the stop. Then closes the ports, and lets the running requests finish.
+async fn dismiss_clients(node: &Node, redis: RedisServer, aws: AwsServer) {
+    node.serving_state.set_leaving();
+    aws.end_keep_alive();
+    let last_probe = *node.serving_state.last_probe.lock();
+    if last_probe.is_some_and(|at| node.clock.now().since(at) < MAX_PROBE_INTERVAL) {
+        tracing::info!(delay = ?node.config.shutdown_delay, "waiting for the load balancer to notice the stop");
+        tokio::time::sleep(node.config.shutdown_delay).await;
+    }
+    tokio::join!(redis.stop(), aws.stop(node.config.shutdown_timeout));
+}
+
 /// Rejects new calls, finishes running ones, transfers the leadership, and closes the groups.
 async fn shut_down(
     node: &Node,
-    redis: RedisServer,
-    aws: AwsServer,
     stop_serving: watch::Sender<bool>,
     server: elastickv_sys::task::JoinHandle<anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
-    // This comes first, so that these clients get the replies to their running requests instead of errors.
-    tokio::join!(redis.stop(), aws.stop());
     node.serving_state.set_stopping();
     // Without a quorum, writes in flight cannot finish.
     let is_writing =

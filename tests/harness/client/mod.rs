@@ -183,7 +183,14 @@ impl Client {
 
     /// Returns the digest of the control group. For each argument that is zero, the node chooses a value.
     pub async fn digest(&self, at_index: u64, at_ts: u64, at_oldest: u64) -> CallResult<v1::DigestResponse> {
-        self.group_digest(v1::DigestRequest { group_id: CONTROL_GROUP, at_index, at_ts, at_oldest }).await
+        self.group_digest(v1::DigestRequest {
+            group_id: CONTROL_GROUP,
+            position_only: false,
+            at_index,
+            at_ts,
+            at_oldest,
+        })
+        .await
     }
 
     pub async fn group_digest(&self, request: v1::DigestRequest) -> CallResult<v1::DigestResponse> {

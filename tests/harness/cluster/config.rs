@@ -209,10 +209,12 @@ impl ClusterConfig {
             arguments.push(argument("heartbeat-interval", format!("{}ms", heartbeat.as_millis())));
             arguments.push(argument("election-timeout", format!("{}ms", election.as_millis())));
             arguments.push(argument("storage-reserve", &self.storage_reserve));
-            // Otherwise, the limits of a node would depend on the machine.
-            arguments.extend(
-                self.settings.iter().all(|(name, _)| name != "memory").then(|| argument("memory", "4GiB")),
-            );
+            // The limits of a node must not depend on the machine. A test that reads /readyz is no load balancer.
+            for (name, value) in [("memory", "4GiB"), ("shutdown-delay", "0s")] {
+                arguments.extend(
+                    self.settings.iter().all(|(given, _)| given != name).then(|| argument(name, value)),
+                );
+            }
             arguments.extend(self.traceable.then(|| "--testing-traceable".into()));
         }
         arguments.extend(self.shared_kek.is_some().then(|| "--require-encryption".into()));

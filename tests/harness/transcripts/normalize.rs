@@ -33,7 +33,11 @@ fn normalize_output(body: &str) -> String {
     let (result, error) = plain.split_at(error);
     let (rows, texts): (Vec<&str>, Vec<&str>) =
         result.lines().partition(|line| line.contains(COLUMN_SEPARATOR));
-    let words = texts.iter().flat_map(|text| text.split_whitespace());
+    // The first scrub of a replica may end before or after a run of `doctor`.
+    let texts =
+        Vec::from_iter(texts.into_iter().filter(|line| !line.starts_with("Not checked: stored files")));
+    let text = texts.join(" ").replace(", stored files", "");
+    let words = text.split_whitespace();
     let rows = rows.into_iter().map(with_canonical_values);
     let mut result: Vec<String> = rows.chain(words.map(str::to_owned)).collect();
     result.sort_unstable();

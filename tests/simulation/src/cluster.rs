@@ -66,7 +66,7 @@ pub struct Node {
 
 #[derive(Debug)]
 pub struct NodeState {
-    disk: Arc<Disk>,
+    pub disk: Arc<Disk>,
     process: Option<Process>,
     is_destroyed: bool,
     /// While this is above zero, the node runs no code. Its clocks continue.

@@ -3,8 +3,10 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_engine::model::ModelEngine;
+use elastickv_engine::{Batch, Direction, Engine, EngineError, KeyRange, LOST_VALUE};
 use elastickv_sys::files::{Files, OpenMode, SharedFiles};
 use elastickv_test_support::lossy_files::{LossyFiles, SyncBehavior};
 use elastickv_test_support::memory_files::MemoryFiles;
@@ -32,6 +34,37 @@ impl Disk {
     fn over(synced: Arc<MemoryFiles>, stores: Vec<Arc<ModelEngine>>) -> io::Result<Self> {
         let files = LossyFiles::over(synced.clone(), SyncBehavior::Honoured)?;
         Ok(Self { synced, files, stores: Mutex::new(stores) })
+    }
+
+    /// A crash ends this.
+    pub fn set_sync_time(&self, time: Duration) {
+        *self.synced.sync_time.lock() = time;
+    }
+
+    /// The disk then reports less free space than the reserve. A crash ends this.
+    pub fn set_full(&self, is_full: bool) {
+        *self.synced.free_bytes.lock() = is_full.then_some(12 << 20);
+    }
+
+    /// Destroys the values of some rows. Returns their number.
+    pub fn damage_rows(&self, is_chosen: impl Fn(&[u8]) -> bool) -> Result<usize, EngineError> {
+        let mut damaged = 0;
+        for store in self.stores.lock().iter() {
+            let view = store.view()?;
+            let mut batch = Batch::default();
+            for rows in store.keyspaces()?.iter().filter(|name| name.as_str().contains(".rows.")) {
+                for (key, _) in view
+                    .range(rows, KeyRange::ALL, Direction::Forward)?
+                    .flatten()
+                    .filter(|(key, _)| is_chosen(key))
+                {
+                    batch.put(rows, key, LOST_VALUE);
+                }
+            }
+            damaged += batch.len();
+            store.write(batch)?;
+        }
+        Ok(damaged)
     }
 
     pub fn files(&self) -> SharedFiles {

@@ -18,6 +18,7 @@ mod commit_latency;
 mod disk;
 mod expiry;
 mod faults;
+mod healing;
 mod keys;
 mod network;
 mod objects;
@@ -86,6 +87,8 @@ enum Clients {
     S3,
     /// Backups, restores and recoveries.
     Backups,
+    /// Slow, full and damaged disks. Tests whether the cluster survives what it claims to survive.
+    Healing,
 }
 
 impl RunOptions {

@@ -26,6 +26,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
 use crate::faults::{self, Fault};
+use crate::healing;
 use crate::network::Quality;
 use crate::report::{Counts, Report};
 use crate::{Clients, RunOptions, adapters, atomicity, backups, expiry, keys, objects, process, queues};
@@ -113,6 +114,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         6 | 14 => Clients::Sqs,
         7 | 15 => Clients::Backups,
         11 => Clients::S3,
+        12 => Clients::Healing,
         _ => Clients::Grpc,
     };
     let result = match options.clients.unwrap_or(default) {
@@ -120,6 +122,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         Clients::Adapters => cluster.run(adapters::exercise(cluster.clone(), plan, random)),
         Clients::Sqs => cluster.run(queues::exercise(cluster.clone(), plan, random)),
         Clients::Backups => cluster.run(backups::exercise(cluster.clone(), plan, random)),
+        Clients::Healing => cluster.run(healing::exercise(cluster.clone(), plan, random)),
         Clients::S3 => cluster.run(objects::exercise(cluster.clone(), plan, random)),
     };
     let mut report =
@@ -191,7 +194,7 @@ async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng) -> Resu
     Ok(report)
 }
 
-async fn prepare(cluster: &Cluster, plan: &Plan) -> Result<()> {
+pub async fn prepare(cluster: &Cluster, plan: &Plan) -> Result<()> {
     cluster.form().await?;
     if plan.starts_encrypted {
         keys::encrypt(cluster).await?;
@@ -279,6 +282,7 @@ async fn digests(group_id: u64, replicas: &[Client]) -> Result<Vec<Bytes>> {
             at_index: response.index,
             at_ts: response.ts,
             at_oldest: response.oldest,
+            position_only: false,
         };
         digests.push(response.digest);
     }

@@ -50,7 +50,7 @@ fn the_first_seeds_find_no_problem() -> Result<()> {
 #[test]
 #[ignore = "gate: slow"]
 fn more_seeds_find_no_problem() -> Result<()> {
-    for clients in ["grpc", "adapters", "sqs", "s3", "backups"] {
+    for clients in ["grpc", "adapters", "sqs", "s3", "backups", "healing"] {
         ensure!(simulate(&["many", "--first=2", "--seeds=2", "--clients", clients])?.has_passed);
     }
     Ok(())
@@ -218,4 +218,22 @@ fn controls_without_the_rules_of_backups_a_restorable_time_is_wrong() -> Result<
 fn the_restore_of_a_small_table_reads_a_small_part_of_the_backup() -> Result<()> {
     ensure!(simulate(&["restore-cost", elastickv_tests::scale::pick("200", "5760")])?.has_passed);
     Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn control_a_judgement_without_evidence_claims_too_much() -> Result<()> {
+    control_with("--clients=healing", "health-evidence", "crash", &["has claimed to survive"])
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn control_a_slow_leader_that_stays_stops_the_writes() -> Result<()> {
+    control_with("--clients=healing", "slow-disk-step-down", "crash", &["writes have stopped"])
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn control_damaged_rows_do_not_heal_without_repairs() -> Result<()> {
+    control_with("--clients=healing", "row-repair", "crash", &["the cluster to heal"])
 }

@@ -34,6 +34,7 @@ fn page(name: &str) -> Result<String> {
 fn alerts_and_dashboard_use_existing_metrics() -> Result<()> {
     let files = [
         "metrics/mod.rs",
+        "metrics/health.rs",
         "metrics/encryption.rs",
         "metrics/redis.rs",
         "recorder/mod.rs",

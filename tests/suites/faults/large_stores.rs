@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use bytes::Bytes;
 use elastickv_tests::client::Consistency::{Linearizable, Stale};
 use elastickv_tests::client::request_id;
@@ -122,11 +122,8 @@ async fn a_member_catches_up_and_a_damaged_store_is_repaired_from_another() -> R
 
     admin(&cluster, "cluster snapshot --all --purge").await?;
     cluster.kill(&cluster.node_indexes())?;
-    for group in files(node, "large")? {
-        let file = group.iter().max().context("a group has no value file")?;
-        let mut content = fs::read(file)?;
-        content[1000] ^= 1;
-        fs::write(file, content)?;
+    for manifest in files(node, "state")?.concat().iter().filter(|path| path.ends_with("manifest")) {
+        fs::write(manifest, "")?;
     }
     cluster.start(node.index)?;
     wait::until_true("the node to wait for a copy", TIMEOUT, || async {

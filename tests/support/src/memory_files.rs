@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_sys::files::{DiskSpace, File, FileLock, Files, OpenMode};
 use parking_lot::Mutex;
@@ -18,6 +19,9 @@ pub struct MemoryFiles {
     files: Mutex<BTreeMap<PathBuf, SharedContent>>,
     largest_read: Arc<Mutex<usize>>,
     size: Option<u64>,
+    pub sync_time: Mutex<Duration>,
+    /// Replaces the reported free space.
+    pub free_bytes: Mutex<Option<u64>>,
 }
 
 impl MemoryFiles {
@@ -35,7 +39,7 @@ impl MemoryFiles {
         let files = self.files.lock();
         let copies =
             files.iter().map(|(path, content)| (path.clone(), Arc::new(Mutex::new(content.lock().clone()))));
-        Arc::new(Self { files: Mutex::new(copies.collect()), largest_read: Arc::default(), size: self.size })
+        Arc::new(Self { files: Mutex::new(copies.collect()), size: self.size, ..Self::default() })
     }
 
     /// Creates or replaces a file.
@@ -127,7 +131,11 @@ impl Files for MemoryFiles {
 
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
         let total = self.size.unwrap_or(u64::MAX);
-        Ok(DiskSpace { free: total / 2, total })
+        Ok(DiskSpace { free: self.free_bytes.lock().unwrap_or(total / 2), total })
+    }
+
+    fn simulated_sync_time(&self) -> Duration {
+        *self.sync_time.lock()
     }
 }
 

@@ -87,6 +87,9 @@ To confirm, type the name of the cluster when the command asks for it. In
 scripts, use both --yes and --expect-cluster. A voter can be removed only if a
 majority of the other voters is reachable.
 
+If the node is running, its replicas first move to other members. A healthy
+learner takes the place of a removed voter.
+
 Examples:
   elastickv-admin cluster remove n3
   elastickv-admin cluster remove n3 --yes --expect-cluster prod-tokyo")]
@@ -124,13 +127,14 @@ Examples:
 
     /// Take a node out of service: it hands over its leadership and its replicas, and reports that it is not ready
     #[command(after_help = "\
+The command first waits until every group has a current majority without the node.
 If the node has replicas of data groups, the command waits until they have moved
 to other members. Ctrl-C only stops the waiting. The drain ends with
 `cluster undrain`, or when the node restarts.
 
 Examples:
   elastickv-admin cluster drain n2 --leaders-only && ssh n2 systemctl restart elastickv
-  elastickv-admin cluster drain n2 && elastickv-admin cluster remove n2")]
+  elastickv-admin cluster drain n2")]
     Drain(DrainArgs),
 
     /// Put a drained node back into service
@@ -316,6 +320,9 @@ pub struct DrainArgs {
     /// Hand over only the leadership, and keep the replicas; use this before a restart
     #[arg(long)]
     pub leaders_only: bool,
+    /// Drain the node even if a group has no current majority without it
+    #[arg(long, help_heading = "Safety")]
+    pub force: bool,
     #[command(flatten)]
     pub node: ClusterNodeArgs,
 }

@@ -52,6 +52,12 @@ impl NewNode {
     }
 }
 
+fn parse_zone(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty()
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter));
+    is_valid.then(|| text.to_owned()).ok_or("expected letters, digits, '-', '_' or '.', such as eu-west-1a")
+}
+
 impl FromStr for NewNode {
     type Err = String;
 
@@ -75,6 +81,9 @@ pub struct InitArgs {
     /// The first nodes; three survive the loss of one. The default port is 50051
     #[arg(value_name = "NAME=HOST[:PORT]", required = true)]
     pub nodes: Vec<NewNode>,
+    /// The zones of the nodes, in the same order. Voters and replicas spread over the zones
+    #[arg(long, value_name = "ZONES", value_delimiter = ',', value_parser = parse_zone)]
+    pub zones: Vec<String>,
     /// Key encryption key (KEK) of the nodes: a KMS URI or file:/path; see `kms list-schemes`
     // Not parsed by clap: a user may pass the secret itself by mistake, and clap would print the value in its error.
     #[arg(long, value_name = "URI", required_unless_present = "generate_kek", value_hint = ValueHint::Other)]
@@ -119,10 +128,13 @@ pub struct AddNodeArgs {
     /// Directory that `cluster init` has written; the files of the new node are added to it
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub dir: Option<PathBuf>,
+    /// The zone of the node
+    #[arg(long, value_name = "ZONE", requires = "dir", value_parser = parse_zone)]
+    pub zone: Option<String>,
     /// Give the node a vote
     #[arg(long)]
     pub voter: bool,
-    /// Give the node no vote
+    /// Give the node no vote, until it must replace a voter
     #[arg(long, conflicts_with = "voter")]
     pub learner: bool,
     /// Only write the files of the node

@@ -4,6 +4,7 @@ pub mod reports;
 
 use std::time::Duration;
 
+use elastickv_health::{GroupHealth, Health};
 use elastickv_proto::v1;
 
 use self::reports::{ActivityView, placement_warnings};
@@ -26,10 +27,34 @@ pub(crate) async fn query(session: &Session, survey: &Survey) -> Option<Result<v
     let Some(leader) = survey.working_leader() else {
         return Some(Err(survey.missing_leader_text().to_owned()));
     };
-    Some(
+    let status =
         ask_member(session, leader, TimeLimit::Read, &v1::GetPlacementRequest {}, ranges_rpc::get_placement)
-            .await,
-    )
+            .await;
+    Some(status.map(|status| corrected(status, &survey.health())))
+}
+
+/// The leader of the cluster cannot tell a failed member from one that only it cannot reach. This command can.
+fn corrected(mut status: v1::PlacementStatus, health: &Health) -> v1::PlacementStatus {
+    let wanted = status.settings.map(|settings| settings.replicas as usize);
+    for group in status.groups.iter_mut().filter(|group| group.health() != v1::GroupHealth::Healthy) {
+        let Some(GroupHealth { leader: Some(leader), voters, current }) = health.groups.get(&group.group_id)
+        else {
+            continue;
+        };
+        group.leader.clone_from(leader);
+        group
+            .replicas
+            .iter_mut()
+            .filter(|replica| current.contains(&replica.node))
+            .for_each(|replica| replica.problem.clear());
+        let is_complete = current == voters && wanted.is_none_or(|wanted| current.len() >= wanted);
+        group.set_health(if is_complete {
+            v1::GroupHealth::Healthy
+        } else {
+            v1::GroupHealth::UnderReplicated
+        });
+    }
+    status
 }
 
 /// The warnings for the result of [`query`].

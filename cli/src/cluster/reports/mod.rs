@@ -19,4 +19,4 @@ pub use setup::{AddNodeReport, BundleView, InitReport};
 pub use snapshot::{SnapshotReport, SnapshotRow};
 pub use status::{StatusReport, build_text, heading, seen_cell};
 pub use wait::WaitReport;
-pub use warnings::{different_values, last_contact_text, silent_members, status_warnings};
+pub use warnings::{different_values, health_warnings, last_contact_text, silent_members, status_warnings};

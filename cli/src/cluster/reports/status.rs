@@ -14,9 +14,6 @@ use crate::output::{Cell, Grid, Table, Tone};
 use crate::report::Report;
 use crate::report::missing_answers::missing_answers_error;
 
-/// A lag above this number of log entries causes a warning.
-pub const MAX_LAG: u64 = 10_000;
-
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct StatusReport {
     pub cluster_name: String,
@@ -30,6 +27,10 @@ pub struct StatusReport {
     pub has_quorum: bool,
     pub voters: usize,
     pub voters_answering: usize,
+    /// How many more members can fail; null if a group has no known leader.
+    pub tolerated_failures: Option<usize>,
+    /// True if all voters of all groups are current, and no member has reported a problem.
+    pub healthy: bool,
     pub membership_index: Decimal,
     pub membership_pending: bool,
     pub members: Vec<MemberView>,
@@ -86,7 +87,10 @@ pub struct GroupView {
 impl StatusReport {
     pub fn of(survey: &Survey, unix_ms: u64) -> Self {
         let leader = survey.leader();
+        let health = survey.health();
         Self {
+            tolerated_failures: health.tolerated_failures(),
+            healthy: health.is_healthy(),
             cluster_name: survey.cluster_name.clone(),
             taken_at: utc(unix_ms),
             cluster_version: survey.cluster_version(),
@@ -135,7 +139,7 @@ fn member_view(survey: &Survey, member: &SurveyedMember) -> MemberView {
 }
 
 /// The commit index of the group's leader. If there is no leader, the highest commit index of any member.
-pub(super) fn committed(survey: &Survey, group: u64) -> Option<u64> {
+fn committed(survey: &Survey, group: u64) -> Option<u64> {
     let groups = survey.members.iter().filter_map(SurveyedMember::facts).flat_map(|node| &node.groups);
     let replicas = groups.filter(|replica| replica.group == group);
     let leaders = replicas.clone().filter(|replica| replica.role == GroupRole::Leader);
@@ -225,7 +229,7 @@ impl StatusReport {
             .may_be_cut(10)
             .right("TERM", IfRoom(7), |(_, group)| Cell::maybe(group.map(|group| group.term)))
             .right("APPLIED", IfRoom(1), |(_, group)| Cell::maybe(group.map(|group| group.applied_index)))
-            .right("LAG", IfRoom(2), |(_, group)| lag_cell(group))
+            .right("LAG", IfRoom(2), |(_, group)| Cell::maybe(group.and_then(|group| group.lag)))
             .right("LOG", IfRoom(9), |(_, group)| {
                 Cell::maybe(group.map(|group| bytes_text(group.log_bytes.0)))
             })
@@ -283,13 +287,6 @@ fn version_cell(active: Option<u32>, build: Option<&BuildView>) -> Cell {
     Cell::maybe(active.zip(build).map(|(active, build)| {
         format!("{active} (supports {}-{})", build.oldest_cluster_version, build.newest_cluster_version)
     }))
-}
-
-fn lag_cell(group: Option<&GroupView>) -> Cell {
-    match group.and_then(|group| group.lag) {
-        Some(lag) if lag.0 > MAX_LAG => Cell::new(Tone::Warn, lag.to_string()),
-        lag => Cell::maybe(lag),
-    }
 }
 
 fn disk_cell(disk: Option<&DiskView>) -> Cell {

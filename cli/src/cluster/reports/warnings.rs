@@ -1,16 +1,25 @@
-//! Warnings about a cluster. A cluster without warnings is healthy.
+//! Warnings about a cluster.
 
 use std::collections::BTreeSet;
 
+use elastickv_health::Problem;
 use elastickv_types::GroupId;
 
-use super::status::{MAX_LAG, build_text, committed, is_low};
-use crate::client::survey::GroupRole;
+use super::status::{build_text, is_low};
 use crate::client::{NodeDescription, ReasonView, Survey, SurveyedMember, no_leader};
 use crate::error::{Code, Warning};
-use crate::output::amounts::{Millis, bytes_text};
+use crate::output::amounts::{Millis, bytes_text, counted};
 
 pub fn status_warnings(survey: &Survey) -> Vec<Warning> {
+    warnings(survey, |_| true)
+}
+
+/// A cluster without these warnings is healthy.
+pub fn health_warnings(survey: &Survey) -> Vec<Warning> {
+    warnings(survey, |problem| !problem.is_advice())
+}
+
+fn warnings(survey: &Survey, is_included: fn(&Problem) -> bool) -> Vec<Warning> {
     let mut found = Vec::new();
     if survey.working_leader().is_none() {
         let error = no_leader(survey);
@@ -24,7 +33,15 @@ pub fn status_warnings(survey: &Survey) -> Vec<Warning> {
     if survey.membership_pending {
         found.push(Warning::new(Code::MembershipPending, "a membership change is not committed yet"));
     }
-    found.extend(survey.members.iter().flat_map(|member| member_warnings(survey, member)));
+    found.extend(survey.members.iter().flat_map(member_warnings));
+    found.extend(
+        survey
+            .health()
+            .problems
+            .iter()
+            .filter(|(_, problem)| is_included(problem))
+            .map(|(name, problem)| problem_warning(name, problem)),
+    );
     let nodes = survey.members.iter().filter_map(SurveyedMember::facts);
     let builds = nodes.map(|node| build_text(&node.build));
     found.extend(different_values(Code::MixedBuilds, "members run different builds", builds));
@@ -37,7 +54,52 @@ pub fn silent_members(survey: &Survey) -> Vec<Warning> {
     silent.map(no_answer_warning).collect()
 }
 
-fn member_warnings(survey: &Survey, member: &SurveyedMember) -> Vec<Warning> {
+fn problem_warning(name: &str, problem: &Problem) -> Warning {
+    let place = |group: &u64| {
+        if *group == GroupId::CONTROL.get() { String::new() } else { format!(" in group {group}") }
+    };
+    let (code, text) = match problem {
+        Problem::Lagging { group, needs_copy: true, .. } => {
+            (Code::MemberLagging, format!("needs a copy of the data{}", place(group)))
+        }
+        Problem::Lagging { group, bytes: 0, .. } => {
+            (Code::MemberLagging, format!("has not confirmed its log to the leader{}", place(group)))
+        }
+        Problem::Lagging { group, ms, bytes, .. } => (
+            Code::MemberLagging,
+            format!("is {} and {} behind{}", Millis(*ms), bytes_text(*bytes), place(group)),
+        ),
+        Problem::Blocked { group, reason } => {
+            (Code::MemberLagging, format!("cannot catch up{}: {reason}", place(group)))
+        }
+        Problem::SlowDisk { sync_ms } => {
+            (Code::MemberLagging, format!("has a slow disk: a write has waited for {}", Millis(*sync_ms)))
+        }
+        Problem::MuchData { percent } => (
+            Code::DiskLow,
+            format!(
+                "has filled {percent} % of its space with data; above 70 %, copies and key changes may not fit"
+            ),
+        ),
+        Problem::CutLinks { to } => {
+            (Code::LinkCut, format!("cannot reach {}, although this command can", to.join(", ")))
+        }
+        Problem::LostRows { group, rows, data } => {
+            let data = if data.is_empty() {
+                "only a user who may read all data can see which".to_owned()
+            } else {
+                data.join(", ")
+            };
+            (
+                Code::RowsLost,
+                format!("has no intact copy of {}{}: {data}", counted(*rows, "row"), place(group)),
+            )
+        }
+    };
+    Warning::new(code, format!("{name} {text}")).about(name)
+}
+
+fn member_warnings(member: &SurveyedMember) -> Vec<Warning> {
     let name = &member.entry.name;
     let Some(facts) = member.facts() else { return vec![no_answer_warning(member)] };
     let mut found = Vec::new();
@@ -48,15 +110,6 @@ fn member_warnings(survey: &Survey, member: &SurveyedMember) -> Vec<Warning> {
         let files = facts.rejected_files.join(" and ");
         let text = format!("{name} cannot load its changed {files}, and still uses the previous version");
         found.push((Code::FilesRejected, text));
-    }
-    for replica in &facts.groups {
-        let (group, is_control) = (replica.group, replica.group == GroupId::CONTROL.get());
-        let lag = committed(survey, group).unwrap_or_default().saturating_sub(replica.applied);
-        // A learner of a data group is still being built.
-        if lag > MAX_LAG && (is_control || replica.role != GroupRole::Learner) {
-            let place = if is_control { String::new() } else { format!(" in group {group}") };
-            found.push((Code::MemberLagging, format!("{name} is {lag} entries behind{place}")));
-        }
     }
     if let Some(disk) = facts.disk.as_ref().filter(|disk| is_low(disk)) {
         let (free, reserve) = (bytes_text(disk.free_bytes.0), bytes_text(disk.reserve_bytes.0));

@@ -4,7 +4,6 @@ use maud::{Markup, html};
 
 use super::{ConsolePage, LIVE, OFTEN, Panel, Problems, RARELY, View, backups, encryption, panel};
 use crate::backup::reports::BackupsReport;
-use crate::cluster::placement::reports::GroupPlacementView;
 use crate::cluster::reports::StatusReport;
 use crate::console::html::{self, badge, tile};
 use crate::console::run::CommandLine;
@@ -41,23 +40,9 @@ fn verdict(status: &StatusReport) -> Cell {
             Cell::new(Tone::Warn, "Not all ready")
         }
         Some(_) if groups.any(|it| it.health != "healthy") => Cell::new(Tone::Warn, "Under-replicated"),
+        Some(_) if !status.healthy => Cell::new(Tone::Warn, "Degraded"),
         Some(_) => Cell::new(Tone::Good, "Available"),
     }
-}
-
-/// How many more members can fail before a group loses its majority.
-fn tolerated_failures(status: &StatusReport) -> usize {
-    let spare = |working: usize, voters: usize| working.saturating_sub(voters / 2 + 1);
-    let answers = |name: &str| status.members.iter().any(|member| member.name == name && member.answered);
-    let of_group = |group: &GroupPlacementView| {
-        let voters = group.replicas.iter().filter(|replica| replica.voter);
-        spare(voters.clone().filter(|it| it.problem.is_none() && answers(&it.member)).count(), voters.count())
-    };
-    let groups = status.placement.iter().flat_map(|placement| &placement.groups);
-    groups
-        .filter(|group| group.ranges.0 > 0)
-        .map(of_group)
-        .fold(spare(status.voters_answering, status.voters), usize::min)
 }
 
 /// The badge on every page.
@@ -73,10 +58,12 @@ async fn cluster(view: &View<'_>) -> Markup {
     let Some(status) = run.report::<StatusReport>() else { return html! {} };
     let answering = status.members.iter().filter(|member| member.answered).count();
     let leader = status.leader.as_ref().filter(|_| status.has_quorum && has_majority(status));
-    let spare = tolerated_failures(status);
-    let survives = match verdict(status).tone {
-        Tone::Bad => tile("Survives", Cell::new(Tone::Bad, "No more"), "Data is unavailable already"),
-        _ => {
+    let survives = match (verdict(status).tone, status.tolerated_failures) {
+        (Tone::Bad, _) => tile("Survives", Cell::new(Tone::Bad, "No more"), "Data is unavailable already"),
+        (_, None) => {
+            tile("Survives", Cell::new(Tone::Warn, "Unknown"), "The leader of a group has not answered")
+        }
+        (_, Some(spare)) => {
             let tone = if spare == 0 { Tone::Warn } else { Tone::Plain };
             tile(
                 "Survives",

@@ -34,6 +34,7 @@ impl Severity {
             | Code::MemberSilent
             | Code::RangesUnavailable
             | Code::StorageFull
+            | Code::RowsLost
             | Code::NotCapable
             | Code::KeyNotUnwrapped
             | Code::StateDiffers

@@ -6,7 +6,7 @@ use super::{Finding, Severity};
 use crate::client::{FailingWorker, Survey, SurveyedMember};
 use crate::cluster::reports::status_warnings;
 use crate::error::Code;
-use crate::output::amounts::{Millis, duration_text};
+use crate::output::amounts::{Millis, counted, duration_text};
 
 /// A clock difference above this number of milliseconds causes a warning. The preflight checks use the same limit.
 const WARNING_SKEW_MS: u64 = 500;
@@ -14,7 +14,6 @@ const WARNING_SKEW_MS: u64 = 500;
 const WARNING_CLUSTER_SKEW_MS: u64 = 2_000;
 /// Beyond this difference, the preflight checks fail.
 const FAULT_SKEW_MS: u64 = 10_000;
-const RECONNECT_MS: u64 = 10_000;
 /// Certificates that expire within this time should be replaced.
 const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 
@@ -25,24 +24,39 @@ pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
         suggest_restart(survey, finding);
     }
     found.extend(clocks(survey));
-    found.extend(survey.members.iter().filter_map(|member| cut_links(survey, member)));
+    found.extend(survey.members.iter().filter_map(damaged_files));
+    found.extend(survey.health().critical_zone.map(critical_zone));
     found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
     found.extend(survey.members.iter().flat_map(failing_workers));
     found.extend(spare_voters(survey));
     found
 }
 
-/// A member that is down has its own finding. After its start, it may not have been called again yet.
-fn cut_links(survey: &Survey, member: &SurveyedMember) -> Option<Finding> {
-    let is_up = |name: &&String| {
-        survey
-            .member(name)
-            .and_then(SurveyedMember::facts)
-            .is_some_and(|facts| facts.uptime_ms > RECONNECT_MS)
-    };
-    let others: Vec<_> = member.facts()?.unreachable_members.iter().filter(is_up).cloned().collect();
-    let text = format!("{} cannot reach {}, although this command can", member.entry.name, others.join(", "));
-    (!others.is_empty()).then(|| Finding::new(Code::LinkCut, &member.entry.name, text))
+fn damaged_files(member: &SurveyedMember) -> Option<Finding> {
+    let mut damage = member
+        .facts()?
+        .evidence
+        .groups
+        .iter()
+        .filter_map(|group| group.damage.as_ref())
+        .filter(|damage| damage.files > 0);
+    let files = counted(damage.clone().map(|damage| damage.files).sum(), "damaged file");
+    let rows = counted(damage.clone().map(|damage| damage.repaired_rows).sum(), "row");
+    let name = &member.entry.name;
+    Some(Finding::new(
+        Code::FilesDamaged,
+        name,
+        format!(
+            "{name} has found {files} and repaired {rows} since its start; one file is {}",
+            damage.next()?.last_file
+        ),
+    ))
+}
+
+fn critical_zone(zone: String) -> Finding {
+    Finding::new(Code::NoSpareVoter, "zones", format!("too many voters are in {zone}, so writes stop if it fails"))
+        .with_means("the other zones have no majority without it")
+        .with_try("{cli} cluster add NAME=HOST --zone ZONE   # with members in three zones, the voters spread by themselves")
 }
 
 fn failing_workers(member: &SurveyedMember) -> Vec<Finding> {
@@ -145,7 +159,23 @@ fn spare_voters(survey: &Survey) -> Option<Finding> {
     let (answering, voters) = (survey.voters_answering(), survey.voters());
     survey.working_leader()?;
     if answering > voters / 2 + 1 {
-        return None;
+        let health = survey.health();
+        // A drained member has its own note.
+        let is_unexpected = |voter: &&String| {
+            survey.member(voter).and_then(SurveyedMember::facts).is_some_and(|facts| !facts.draining)
+        };
+        let behind = health
+            .groups
+            .values()
+            .flat_map(|group| group.voters.difference(&group.current))
+            .find(is_unexpected)?;
+        let finding = Finding::new(
+            Code::NoSpareVoter,
+            "cluster",
+            format!("{behind} is not current, so writes may stop if another member fails"),
+        );
+        return (health.tolerated_failures() == Some(0))
+            .then(|| finding.with_try("{cli} cluster wait --for healthy   # before you stop any member"));
     }
     let text = match voters {
         1 => "there is only one voter, so writes stop if it fails".to_owned(),

@@ -66,7 +66,11 @@ impl Examination {
     pub fn examined(&mut self, what: &str, found: impl IntoIterator<Item = Finding>) {
         self.examined.push(what.to_owned());
         for finding in found {
-            let is_same = |known: &Finding| known.code == finding.code && known.subject == finding.subject;
+            let is_same = |known: &Finding| {
+                known.code == finding.code
+                    && known.subject == finding.subject
+                    && (finding.code != Code::RowsLost || known.message == finding.message)
+            };
             if !self.findings.iter().any(is_same) {
                 self.findings.push(finding);
             }

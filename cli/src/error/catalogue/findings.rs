@@ -120,4 +120,19 @@ super::entries! {
                 conflicts and moving ranges do not count. For S3, SQS and DynamoDB, an internal error means that a \
                 row is damaged, or that a newer release has written it.",
     }
+    RowsLost 2022 Warnings {
+        title: "rows are damaged, and no replica has sent an intact copy",
+        state: "requests that need these rows fail, and so do full backups; all other data is available",
+        hint: "start the members that are down, or restart a single node; else restore the data: {cli} backup restore --help",
+        story: "A replica repairs a damaged row from any other replica, and keeps trying. The only member of a group \
+                rebuilds its store from its snapshot and its log when it restarts. If no copy is left, restore the \
+                key, database, table, queue or bucket from a backup. You can also overwrite or delete a key.",
+    }
+    FilesDamaged 2023 Warnings {
+        title: "a member has found damaged files",
+        state: "the member replaces the files by itself, but its disk may be failing",
+        hint: "check the disk; to take the member out: {cli} cluster remove NAME",
+        story: "Reads and a slow background scrub verify the checksums of all files of the stores. The log of the \
+                member names each damaged file. This warning ends when the member restarts.",
+    }
 }

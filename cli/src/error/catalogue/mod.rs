@@ -115,6 +115,7 @@ codes! {
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed SeriousFinding ClocksApart CertificateEnds JobStands
         OperationStands NoSpareVoter NotAllEncrypted NotLookedAt FilesRejected ClusterTimeWrong WorkerFailing
+        RowsLost FilesDamaged
     }
     ranges {
         UnknownRange NotAdjacent InvalidPlacement RangeBusy MoveFailed MovesGoOn

@@ -120,11 +120,12 @@ super::entries! {
                 have been drained, or have a problem. The message shows the reasons.",
     }
     MemberLagging 1217 Warnings {
-        title: "a member is far behind the leader",
-        state: "data is safe; reads with --stale may get old data from this member",
-        hint: "{cli} cluster wait --for applied=INDEX",
-        story: "The column LAG in `cluster status` shows the number of committed entries that the member has not \
-                applied yet. LAG grows while the member is down, has a slow disk, or receives a snapshot.",
+        title: "a member is slow, or behind its leader",
+        state: "data is safe, but writes may stop if another member fails",
+        hint: "{cli} cluster wait --for healthy   # if it lasts, check the disk and the network of the member",
+        story: "A replica is current if it lacks less than 4 seconds and 128 MiB of writes. A disk is slow if a write \
+                waits 2 seconds for it. A member falls behind while it is down, has a slow or full disk, \
+                or receives a snapshot.",
     }
     DiskLow 1219 Warnings {
         title: "the disk of a member is almost full",

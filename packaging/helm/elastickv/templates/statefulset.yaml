@@ -24,7 +24,7 @@ spec:
       automountServiceAccountToken: false
       # The server would read the variables of a service named elastickv as its settings.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 40
+      terminationGracePeriodSeconds: 100
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}

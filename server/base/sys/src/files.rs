@@ -87,6 +87,10 @@ pub trait Files: Send + Sync + std::fmt::Debug + 'static {
     /// Locks a file, and creates it if necessary. Returns `None` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Option<FileLock>>;
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
+    /// In a simulation, a sync cannot block. The log waits for this time instead.
+    fn simulated_sync_time(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
 
     /// Reads a whole small file. Fails if it is longer than `limit`.
     fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>> {

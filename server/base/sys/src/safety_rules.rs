@@ -20,6 +20,18 @@ pub enum SafetyRule {
     FreshSalts,
     /// Before a node rebuilds its store, it waits for an answer from the other members.
     MembersBeforeRebuild,
+    /// A replica replaces its damaged rows with the copies of other replicas.
+    RowRepair,
+    /// The rows of a large store are sent without a file.
+    StreamedCopies,
+    /// A leader with a slow disk steps down.
+    SlowDiskStepDown,
+    /// After a start, a node is ready only when its replicas have caught up.
+    CatchUpBeforeReady,
+    /// A node reports its lag, and whether its disk is slow.
+    HealthEvidence,
+    /// The cluster promotes learners, so that its voters stay complete and spread over the zones.
+    VoterUpkeep,
     /// A rewrite encrypts rows during compaction.
     RewriteByCompaction,
     /// A rewrite erases the old copies of the rows that it has re-encrypted.

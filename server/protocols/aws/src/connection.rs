@@ -5,6 +5,7 @@ use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -80,6 +81,7 @@ pub struct Port {
     pub statistics: Arc<dyn PortStatistics>,
     /// Each connection has a receiver.
     closing: watch::Sender<bool>,
+    keeps_alive: AtomicBool,
 }
 
 #[derive(derive_more::Debug)]
@@ -154,7 +156,19 @@ impl Port {
         random: SharedRandom,
         statistics: Arc<dyn PortStatistics>,
     ) -> Arc<Self> {
-        Arc::new(Self { store, clock, random, statistics, closing: watch::Sender::new(false) })
+        Arc::new(Self {
+            store,
+            clock,
+            random,
+            statistics,
+            closing: watch::Sender::new(false),
+            keeps_alive: true.into(),
+        })
+    }
+
+    /// Each further response announces the end of its connection. So the close cannot cross the next request.
+    pub fn end_keep_alive(&self) {
+        self.keeps_alive.store(false, Ordering::Relaxed);
     }
 
     /// Closes each connection after its current request, and waits for that.
@@ -189,7 +203,14 @@ impl Port {
         connection.extend_deadline();
         let handler = service_fn(|request| async move {
             connection.extend_deadline();
-            let response = protocol.respond(connection, request).await;
+            let mut response = protocol.respond(connection, request).await;
+            if let Ok(response) = &mut response
+                && !connection.port.keeps_alive.load(Ordering::Relaxed)
+            {
+                response
+                    .headers_mut()
+                    .insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
+            }
             connection.extend_deadline();
             response
         });

@@ -97,6 +97,11 @@ impl Calls {
         by_group.into_values().collect()
     }
 
+    /// `shards` are in one group.
+    pub fn seems_available(&self, queue: QueueId, shards: &[u8]) -> bool {
+        shards.first().is_some_and(|shard| !self.store.seems_unavailable(&queue.shard(*shard)))
+    }
+
     /// Counts the messages of a queue. Each group counts at its own time, so the sum is approximate.
     pub(crate) async fn measure(&self, queue: QueueId) -> Result<Depth> {
         let parts = self

@@ -179,6 +179,7 @@ async fn attempt(
     // With a fixed order, a busy group would starve the others.
     let first = random::fast_u64() as usize % parts.len().max(1);
     parts.rotate_left(first);
+    parts.sort_by_cached_key(|shards| !calls.seems_available(queue, shards));
     let mut watches = Vec::new();
     let mut default_wait_seconds = 0;
     let mut failure = None;

@@ -37,10 +37,10 @@ mod watchdog;
 pub use config::GroupConfig;
 pub use convert::ApplyResult;
 pub use group::{
-    EraseError, GroupError, GroupHandle, GroupParts, GroupTimestamps, InboundError, LeaderTransferError,
-    LostStore, MemberAdmission, MembershipChangeError, OpenGroupError, PreparedGroup, ProposalAnswer,
-    ProposalCallback, ProposeError, SnapshotCopy, SnapshotOfferAnswer, SnapshotTaken, StartProgress,
-    TakeSnapshotError, open_log,
+    CopyRequest, CopyResponse, EraseError, GroupError, GroupHandle, GroupParts, GroupTimestamps,
+    InboundError, Lag, LeaderTransferError, MemberAdmission, MembershipChangeError, OpenGroupError,
+    PreparedGroup, ProposalAnswer, ProposalCallback, ProposeError, SnapshotCopy, SnapshotOfferAnswer,
+    SnapshotTaken, StartProgress, TakeSnapshotError, open_log,
 };
 pub use member::{Member, MemberId, Membership};
 pub use node_keys::{NodeKeys, NodeKeysError, key_table};
@@ -49,9 +49,9 @@ pub use peer_transport::{
     TakeLeadershipCall, TransportFuture, VoteAnswer, VoteCall,
 };
 pub use replica::{
-    CompactionPacer, CompactionRewrite, GcStepResult, GroupWaitReason, KeyScan, ReadView, Replica,
-    RewriteError, RewritePhase, RewriteProgress, RewriteStepResult,
+    CompactionPacer, CompactionRewrite, CopiedRow, GcStepResult, GroupWaitReason, KeyScan, LostRows,
+    ReadView, Replica, RewriteError, RewritePhase, RewriteProgress, RewriteStepResult,
 };
-pub use snapshots::{SnapshotBytes, SnapshotError, SnapshotId};
+pub use snapshots::{SnapshotError, SnapshotId};
 pub use status::{GroupRole, GroupStatus, MemberProgress};
 pub use stored_group::{ReplayedState, StoredGroup, differing_cutovers, log_shows_keys};

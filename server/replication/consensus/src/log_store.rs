@@ -1,15 +1,19 @@
 //! Connects the log to openraft's storage traits.
 
+use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_log::{Log, LogCallback, LogEntry, LogError};
 use elastickv_types::LogIndex;
 use futures_util::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 use crate::convert::{self, RaftEntry, RaftLogId, RaftVote, TypeConfig};
 use crate::entry;
@@ -17,20 +21,54 @@ use crate::entry;
 /// Maximum payload of one read.
 const READ_BYTES: usize = 4 << 20;
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_DELAY_MEMORY: Duration = Duration::from_secs(20);
 
 /// The index after the last entry that is durable on this node.
 pub type DurableEnd = watch::Receiver<LogIndex>;
 
+/// How long appends wait for the disk.
+#[derive(Debug, Default)]
+pub struct SyncDelay {
+    /// When each unfinished append has begun, oldest first.
+    pending: VecDeque<Instant>,
+    /// The longest recent wait, and its end.
+    slowest: Option<(Duration, Instant)>,
+}
+
+impl SyncDelay {
+    /// A wait counts for this many times its length, so that the result is steady on a slow disk.
+    const MEMORY_FACTOR: u32 = 2;
+
+    fn recent(&self) -> Duration {
+        self.slowest
+            .filter(|(wait, end)| end.elapsed() < (*wait * Self::MEMORY_FACTOR).min(MAX_DELAY_MEMORY))
+            .map_or(Duration::ZERO, |(wait, _)| wait)
+    }
+
+    fn finish_append(&mut self) {
+        if let Some(wait) =
+            self.pending.pop_front().map(|began| began.elapsed()).filter(|wait| *wait >= self.recent() / 2)
+        {
+            self.slowest = Some((wait, Instant::now()));
+        }
+    }
+
+    pub fn longest(&self) -> Duration {
+        self.pending.front().map_or(Duration::ZERO, Instant::elapsed).max(self.recent())
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct LogStore {
     pub log: Log,
+    pub sync_delay: Arc<Mutex<SyncDelay>>,
     durable_end: watch::Sender<LogIndex>,
 }
 
 impl LogStore {
     pub fn new(log: Log) -> Self {
         let (durable_end, _) = watch::channel(LogIndex::after(log.last_id()));
-        Self { log, durable_end }
+        Self { log, durable_end, sync_delay: Arc::default() }
     }
 
     pub fn durable_end(&self) -> DurableEnd {
@@ -157,7 +195,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         };
         let durable_end = self.durable_end.clone();
+        let sync_delay = self.sync_delay.clone();
+        sync_delay.lock().pending.push_back(Instant::now());
         let done: LogCallback = Box::new(move |result| {
+            sync_delay.lock().finish_append();
             if result.is_ok() {
                 durable_end.send_replace(last.next());
             }

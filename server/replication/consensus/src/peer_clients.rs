@@ -40,6 +40,8 @@ const MIN_BANDWIDTH: f64 = 1024.0 * 1024.0;
 /// A snapshot transfer is cancelled if it makes no progress for this time. The time is long enough for a restart of
 /// the receiver.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// A stream keeps deleted data on the disk of its sender, which may be as full as the receiver.
+const FULL_RECEIVER_BACKOFF: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -192,8 +194,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let peers = self.peers.clone();
         // A member that is down must not make this node copy or verify its store.
         let is_running = self.is_running(convert::vote(&vote)).await;
-        if !is_running || !snapshot.snapshot.has_rows() {
-            if is_running && !peers.snapshots.current().is_some_and(|current| current.has_rows()) {
+        if !is_running || !peers.snapshots.can_send(&snapshot.snapshot) {
+            if is_running
+                && !peers.snapshots.current().is_some_and(|current| peers.snapshots.can_send(&current))
+            {
                 peers.snapshot_wanted.notify_one();
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -244,6 +248,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             id: file.id,
             bytes: file.bytes,
             crc32c,
+            is_streamed: !file.has_rows(),
             last: file.last(),
             membership_id: file.head.membership.id,
             membership: file.head.membership.body.clone(),
@@ -336,11 +341,20 @@ impl PeerClient {
                 tracing::info!(group, %snapshot, %to, "the other member has installed the snapshot");
                 return answer;
             };
-            let now = read.load(Ordering::Relaxed);
+            if offer.is_streamed
+                && matches!(&error, PeerError::Refused { reason, .. } if reason.starts_with("StorageFull"))
+            {
+                tracing::warn!(group, %snapshot, %to, %error, "stopped sending a snapshot");
+                peers.snapshots.release_stream(offer.id);
+                tokio::time::sleep(FULL_RECEIVER_BACKOFF).await;
+                return Err(error);
+            }
+            let streamed = peers.snapshots.streamed_bytes(offer.id);
+            let now = read.load(Ordering::Relaxed) + streamed.unwrap_or(0);
             if now > sent {
                 (sent, progress_at) = (now, clock.now());
             }
-            if clock.now().since(progress_at) > STALL_TIMEOUT {
+            if clock.now().since(progress_at) > STALL_TIMEOUT || (offer.is_streamed && streamed.is_none()) {
                 tracing::warn!(group, %snapshot, %to, sent, %error, "stopped sending a snapshot");
                 return Err(error);
             }

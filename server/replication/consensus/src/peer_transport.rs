@@ -10,6 +10,7 @@ use bytes::Bytes;
 use elastickv_log::{LogEntry, Vote};
 use elastickv_types::{FullNodeId, GroupId, LogId};
 
+use crate::group::{CopyRequest, CopyResponse};
 use crate::member::Member;
 use crate::snapshots::SnapshotId;
 
@@ -77,6 +78,8 @@ pub struct SnapshotOffer {
     pub id: SnapshotId,
     pub bytes: u64,
     pub crc32c: u32,
+    /// The file has no rows. The receiver asks the sender for them.
+    pub is_streamed: bool,
     pub last: Option<LogId>,
     pub membership_id: Option<LogId>,
     pub membership: Bytes,
@@ -124,6 +127,14 @@ pub trait PeerTransport: Send + Sync + std::fmt::Debug + 'static {
         offer: SnapshotOffer,
         chunks: ChunkSource,
     ) -> TransportFuture<'a, Vote>;
+    /// The member answers with [`GroupHandle::handle_copy`](crate::GroupHandle::handle_copy).
+    fn copy<'a>(
+        &'a self,
+        group: GroupId,
+        from: &'a Member,
+        request: CopyRequest,
+        within: Duration,
+    ) -> TransportFuture<'a, CopyResponse>;
 }
 
 pub type SharedTransport = Arc<dyn PeerTransport>;

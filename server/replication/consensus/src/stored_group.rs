@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use elastickv_crypto::{Dek, EntryContext, KeyMaterial, Raft};
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::{
     AppliedState, Command, ControlState, EntryForm, EntryHeader, GroupKeyspaces, GroupState,
     MembershipRecord, NoCommittedData, OperationStep, Payload, PerformError, PlanningRules, SnapshotHead,
-    StepCommand, decode_command, plan, read_applied, read_membership, read_snapshot_head,
+    SnapshotReader, StepCommand, decode_command, plan, read_applied, read_membership, read_snapshot_head,
 };
 use elastickv_log::{Log, LogEntry, LogError};
 use elastickv_sys::files::SharedFiles;
@@ -58,6 +58,32 @@ impl StoredGroup {
         let applied = read_applied(&*view, &keyspaces)?;
         let membership = members(read_membership(&*view, &keyspaces)?)?;
         Ok(Self { group, applied, membership, snapshot })
+    }
+
+    /// Whether the store has lost values, no other member has them, and an intact snapshot or the log does.
+    pub fn needs_local_rebuild(
+        &self,
+        engine: &SharedEngine,
+        log: &Log,
+        files: &SharedFiles,
+        dir: &Path,
+    ) -> bool {
+        let rows = GroupKeyspaces::new(self.group).rows(self.applied.generation);
+        if self.membership.members.len() != 1
+            || engine.lost_values(&rows, &Bytes::new(), 1).unwrap_or_default().is_empty()
+        {
+            return false;
+        }
+        let dir = snapshots::dir(dir);
+        let is_intact = |name: &String| {
+            let mut reader = SnapshotReader::open(&**files, &dir.join(name), self.group)?;
+            std::iter::from_fn(|| reader.next_section().transpose()).try_for_each(|section| section.map(drop))
+        };
+        match files.list(&dir).unwrap_or_default().iter().rfind(|name| snapshots::finished_id(name).is_some())
+        {
+            Some(name) => name.ends_with(snapshots::FINISHED) && is_intact(name).is_ok(),
+            None => log.purged().is_none(),
+        }
     }
 
     /// Applies the rest of the log to the replicated state, without writing rows. This recovers the latest changes if
@@ -168,7 +194,6 @@ fn newest_snapshot(group: GroupId, files: &SharedFiles, dir: &Path) -> Option<Sn
 #[cfg(test)]
 mod tests {
 
-    use bytes::Bytes;
     use elastickv_fsm::TimestampBounds;
     use elastickv_log::LogOptions;
     use elastickv_test_support::memory_files::MemoryFiles;

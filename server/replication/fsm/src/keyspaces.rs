@@ -52,6 +52,10 @@ impl GroupKeyspaces {
         name(&format!("g{}.rows.{}", self.group, generation.get()))
     }
 
+    pub fn holds_rows(keyspace: &KeyspaceName) -> bool {
+        keyspace.as_str().contains(".rows.")
+    }
+
     pub fn locks(&self, generation: Generation) -> KeyspaceName {
         name(&format!("g{}.locks.{}", self.group, generation.get()))
     }

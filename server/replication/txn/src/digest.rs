@@ -28,6 +28,17 @@ pub struct ReplicaDigest {
     pub digest: RowsDigest,
 }
 
+/// The current position of a replica. With it, all replicas can begin at the same time.
+pub async fn position(reads: &ReadCoordinator) -> Result<DigestPosition, ReadFailure> {
+    let read = reads.single_read(KeySet::NONE, ReadAt::Newest, Consistency::Stale).await?;
+    let oldest = read.oldest().max(read.applied().state.oldest);
+    Ok(DigestPosition {
+        index: read.index(),
+        ts: read.applied().state.applied_up_to().max(oldest),
+        oldest: Some(oldest),
+    })
+}
+
 pub async fn compute(
     group: &GroupHandle,
     reads: &ReadCoordinator,

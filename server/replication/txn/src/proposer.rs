@@ -378,7 +378,13 @@ impl ProposerTask {
         // A prepared transaction must not commit below the watermark.
         let prepared = self.group.with_state(|state| state.transactions.settled_up_to());
         let pinned = self.pins.oldest_pinned().map_or(prepared, |pinned| pinned.min(prepared));
-        watermark::next(self.retention, now, self.group.timestamps(), Some(pinned))
+        watermark::next(
+            self.retention,
+            now,
+            self.group.timestamps(),
+            Some(pinned),
+            self.group.replica().next_expiry(),
+        )
     }
 }
 

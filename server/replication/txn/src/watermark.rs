@@ -26,13 +26,15 @@ pub fn next(
     now: Timestamp,
     applied: GroupTimestamps,
     pinned: Option<Timestamp>,
+    next_expiry: Option<Timestamp>,
 ) -> Option<Timestamp> {
     let retention = millis(retention);
     let retained = now.saturating_sub_ms(retention);
     let wanted = pinned.map_or(retained, |pinned| retained.min(pinned));
     let written_since = applied.last_commit_ts > applied.oldest;
     let lags = wanted >= applied.oldest.saturating_add_ms(retention / STEPS) && wanted > applied.oldest;
-    (written_since && lags).then_some(wanted)
+    let has_expired = next_expiry.is_some_and(|expiry| applied.oldest < expiry && expiry <= wanted);
+    ((written_since || has_expired) && lags).then_some(wanted)
 }
 
 #[cfg(test)]
@@ -46,7 +48,15 @@ mod tests {
     fn next_watermark(now: u64, last_commit: u64, oldest: u64, pinned: Option<u64>) -> Option<Timestamp> {
         let (now, last_commit_ts, oldest, pinned) = (at(now), at(last_commit), at(oldest), pinned.map(at));
         let applied = GroupTimestamps { last_commit_ts, oldest, ceiling: Timestamp::ZERO };
-        next(Duration::from_secs(10), now, applied, pinned)
+        next(Duration::from_secs(10), now, applied, pinned, None)
+    }
+
+    #[test]
+    fn an_idle_group_advances_the_watermark_past_an_expired_value() {
+        let applied =
+            GroupTimestamps { last_commit_ts: at(25_000), oldest: at(50_000), ceiling: Timestamp::ZERO };
+        let next_with = |expiry| next(Duration::from_secs(10), at(90_000), applied, None, Some(at(expiry)));
+        assert_eq!([40_000, 70_000, 85_000].map(next_with), [None, Some(at(80_000)), None]);
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub mod test_support;
 mod tests;
 
 use std::ops::Bound;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,18 +56,42 @@ pub enum EngineError {
     NoKeyspace { dir: String, keyspace: KeyspaceName },
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cancellation {
-    NotRequested,
-    /// Stop for now and clean up. The operation will be started again later.
-    Requested,
-    /// Stop without cleaning up: the store is about to close, and the leftover files are removed when it is opened
-    /// again.
-    StoreClosing,
+/// Returns whether to stop. It is called frequently.
+pub type CancellationCheck<'a> = &'a (dyn Fn() -> bool + Sync);
+
+/// Reads return these bytes in place of a value whose file is damaged. A put of the key repairs it. A put of these
+/// bytes records a loss, so they must differ from all real values.
+pub const LOST_VALUE: &[u8] = b"\xffEKV lost";
+
+/// Where a pass of [`Engine::scrub`] continues. It stays valid after a restart.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
+#[debug("ScrubPosition({keyspace}, {table})")]
+pub struct ScrubPosition {
+    keyspace: u64,
+    table: u64,
+    /// The value files from this number on are newer than the pass.
+    value_files: u64,
+    key: Bytes,
 }
 
-/// A cancellation check, called frequently.
-pub type CancellationCheck<'a> = &'a (dyn Fn() -> Cancellation + Sync);
+impl ScrubPosition {
+    pub const START: Self =
+        Self { keyspace: u64::MAX, table: u64::MAX, value_files: u64::MAX, key: Bytes::new() };
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ScrubStep {
+    pub bytes: u64,
+    /// `None` at the end of the pass.
+    pub next: Option<ScrubPosition>,
+}
+
+/// The damaged files that were found since the store was opened, including the repaired ones.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DamageSummary {
+    pub files: u64,
+    pub last_file: Option<PathBuf>,
+}
 
 /// Rewrites stored values without changing their meaning, for example by encrypting them with another key.
 pub trait ValueRewriter: Send + Sync + std::fmt::Debug {
@@ -76,8 +101,6 @@ pub trait ValueRewriter: Send + Sync + std::fmt::Debug {
     /// engine skips the pause while another task waits for the compaction.
     fn throttle_delay(&self) -> Duration;
 }
-
-pub type SharedValueRewriter = Arc<dyn ValueRewriter>;
 
 pub type Result<T, E = EngineError> = std::result::Result<T, E>;
 
@@ -116,6 +139,22 @@ impl KeyRange {
         Self { start: Bound::Included(last.slice(..prefix.len())), end: Bound::Included(last) }
     }
 
+    fn starts_after(&self, key: &[u8]) -> bool {
+        match &self.start {
+            Bound::Included(start) => **start > *key,
+            Bound::Excluded(start) => **start >= *key,
+            Bound::Unbounded => false,
+        }
+    }
+
+    fn ends_before(&self, key: &[u8]) -> bool {
+        match &self.end {
+            Bound::Included(end) => **end < *key,
+            Bound::Excluded(end) => **end <= *key,
+            Bound::Unbounded => false,
+        }
+    }
+
     /// Whether the range ends before it starts, so that it cannot contain any key.
     pub fn is_empty(&self) -> bool {
         match (&self.start, &self.end) {
@@ -129,7 +168,7 @@ impl KeyRange {
     }
 }
 
-/// A consistent snapshot of an engine. Later writes are not visible in it.
+/// A consistent snapshot of an engine. Later writes are not visible in it. It keeps its tables on the disk.
 pub trait View: Send + Sync + std::fmt::Debug {
     fn get(&self, keyspace: &KeyspaceName, key: &[u8]) -> Result<Option<Bytes>>;
     /// A range that ends before it starts is empty.
@@ -149,9 +188,6 @@ pub trait View: Send + Sync + std::fmt::Debug {
         let pairs = self.range(keyspace, range, Direction::Forward)?;
         Ok(Box::new(pairs.map(|pair| pair.map(|(key, bytes)| (key, ValueHead { bytes, is_large: false })))))
     }
-    /// All pairs of a keyspace, for work that may take long. The scan replaces the view, because an open view keeps all
-    /// later writes in memory.
-    fn scan(self: Arc<Self>, keyspace: &KeyspaceName) -> Result<KeyValueIter<'static>>;
     /// The first pair whose key starts with `prefix`. All such keys must be [`SUFFIX_BYTES`] longer than the prefix. The
     /// result may come from a cache. While [`Engine::rewrite_values`] runs, it may have the old or the new value.
     fn first_with_prefix(&self, keyspace: &KeyspaceName, prefix: &[u8]) -> Result<Option<KeyValue>> {
@@ -189,23 +225,21 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     /// Removes from the store's files all values that were overwritten or deleted before this call. Other tasks can
     /// read and write meanwhile. The call waits for open views, so the caller must not hold a view.
     fn erase(&self) -> Result<()> {
-        self.erase_cancellable(&|| Cancellation::NotRequested)
+        self.erase_cancellable(&|| false)
     }
-    /// Like [`Self::erase`], but ends with [`EngineError::Cancelled`] soon after `cancellation` requests it.
-    fn erase_cancellable(&self, cancellation: CancellationCheck<'_>) -> Result<()>;
-    /// Like [`Self::erase_cancellable`], but the purpose is to free disk space. It starts even if there may not be
-    /// enough space to compact everything.
-    fn reclaim_space(&self, cancellation: CancellationCheck<'_>) -> Result<()> {
-        self.erase_cancellable(cancellation)
-    }
-    /// Like [`Self::erase_cancellable`], but also rewrites every value that existed before the call. When this method
-    /// returns, no value is being rewritten any more, even after an error. After [`Cancellation::StoreClosing`],
-    /// however, the method does not wait for running compactions.
-    fn rewrite_values(
-        &self,
-        cancellation: CancellationCheck<'_>,
-        rewriter: SharedValueRewriter,
-    ) -> Result<()>;
+    /// Like [`Self::erase`], but can end with [`EngineError::Cancelled`].
+    fn erase_cancellable(&self, is_cancelled: CancellationCheck<'_>) -> Result<()>;
+    /// Frees the space of all deleted values, even if that is expensive. Open views can delay the effect.
+    fn reclaim_space(&self, is_cancelled: CancellationCheck<'_>) -> Result<()>;
+    /// Like [`Self::erase_cancellable`], but also rewrites every value that existed before the call. The rewriter may see
+    /// a value again. An interruption keeps the finished work.
+    fn rewrite_values(&self, is_cancelled: CancellationCheck<'_>, rewriter: &dyn ValueRewriter)
+    -> Result<()>;
+    /// Verifies the next file.
+    fn scrub(&self, position: &ScrubPosition) -> Result<ScrubStep>;
+    /// The first keys after `after` whose persisted values are known to be [lost](LOST_VALUE).
+    fn lost_values(&self, keyspace: &KeyspaceName, after: &Bytes, limit: usize) -> Result<Vec<Bytes>>;
+    fn damage(&self) -> DamageSummary;
     fn disk_bytes(&self) -> Result<u64>;
 }
 

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::{
-    Batch, BatchOp, Cancellation, CancellationCheck, Direction, Engine, EngineError, KeyRange, KeyValueIter,
-    KeyspaceName, Result, SharedValueRewriter, View,
+    Batch, BatchOp, CancellationCheck, DamageSummary, Direction, Engine, EngineError, KeyRange, KeyValueIter,
+    KeyspaceName, LOST_VALUE, Result, ScrubPosition, ScrubStep, ValueRewriter, View,
 };
 
 const DIR: &str = "memory";
@@ -163,8 +163,8 @@ impl Engine for ModelEngine {
         Ok(Arc::new(ModelView { keyspaces: state.current.clone(), _open: Arc::clone(&state.views) }))
     }
 
-    fn erase_cancellable(&self, cancellation: CancellationCheck<'_>) -> Result<()> {
-        if cancellation() != Cancellation::NotRequested {
+    fn erase_cancellable(&self, is_cancelled: CancellationCheck<'_>) -> Result<()> {
+        if is_cancelled() {
             return Err(EngineError::Cancelled { dir: DIR.into() });
         }
         let mut state = self.lock_for_change()?;
@@ -178,10 +178,10 @@ impl Engine for ModelEngine {
 
     fn rewrite_values(
         &self,
-        cancellation: CancellationCheck<'_>,
-        rewriter: SharedValueRewriter,
+        is_cancelled: CancellationCheck<'_>,
+        rewriter: &dyn ValueRewriter,
     ) -> Result<()> {
-        self.erase_cancellable(cancellation)?;
+        self.erase_cancellable(is_cancelled)?;
         let mut state = self.lock_for_change()?;
         for (keyspace, rows) in &mut state.current {
             for (key, value) in Arc::make_mut(rows) {
@@ -190,6 +190,25 @@ impl Engine for ModelEngine {
         }
         state.persist();
         Ok(())
+    }
+
+    fn reclaim_space(&self, _: CancellationCheck<'_>) -> Result<()> {
+        self.persist()
+    }
+
+    fn scrub(&self, _: &ScrubPosition) -> Result<ScrubStep> {
+        Ok(ScrubStep::default())
+    }
+
+    fn lost_values(&self, keyspace: &KeyspaceName, after: &Bytes, limit: usize) -> Result<Vec<Bytes>> {
+        let state = self.lock_for_read()?;
+        let rows = state.current.get(keyspace).ok_or_else(|| no_keyspace(keyspace))?;
+        let lost = rows.iter().filter(|(key, value)| *value == LOST_VALUE && *key > after);
+        Ok(lost.map(|(key, _)| key.clone()).take(limit).collect())
+    }
+
+    fn damage(&self) -> DamageSummary {
+        DamageSummary::default()
     }
 
     fn disk_bytes(&self) -> Result<u64> {
@@ -206,11 +225,6 @@ struct ModelView {
 }
 
 impl View for ModelView {
-    fn scan(self: Arc<Self>, keyspace: &KeyspaceName) -> Result<KeyValueIter<'static>> {
-        let pairs: Vec<_> = self.range(keyspace, KeyRange::ALL, Direction::Forward)?.collect();
-        Ok(Box::new(pairs.into_iter()))
-    }
-
     fn get(&self, keyspace: &KeyspaceName, key: &[u8]) -> Result<Option<Bytes>> {
         let rows = self.keyspaces.get(keyspace).ok_or_else(|| no_keyspace(keyspace))?;
         Ok(rows.get(key).cloned())

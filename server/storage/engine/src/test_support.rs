@@ -105,6 +105,7 @@ pub fn options_with_memtable(memtable_bytes: u64) -> LsmOptions {
     LsmOptions {
         memtable_bytes,
         max_memtable_bytes: 5 * memtable_bytes,
+        table_bytes: memtable_bytes / 4,
         caches: StoreCaches::new(256 * 1024, 256 * 1024),
         open_files: 10,
         reserve_bytes: 0,

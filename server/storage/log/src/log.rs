@@ -27,6 +27,7 @@ pub struct Log {
 }
 
 struct OpenLog {
+    files: SharedFiles,
     shared: Arc<SharedLogState>,
     max_payload: u64,
     writer: Mutex<Option<JoinHandle<()>>>,
@@ -52,7 +53,7 @@ impl Log {
         options: LogOptions,
     ) -> Result<Self, LogError> {
         let options = options.within_bounds();
-        let log_dir = LogDir { files, dir: dir.to_owned(), group };
+        let log_dir = LogDir { files: files.clone(), dir: dir.to_owned(), group };
         let RecoveredLog { index, position, spares } = recover(&log_dir, &options)?;
         let state = LogState::new(index, position.metadata, options.cache_bytes);
         let shared = Arc::new(SharedLogState { state: Mutex::new(state), wake: Condvar::new() });
@@ -73,7 +74,7 @@ impl Log {
             (Some(thread.map_err(LogError::io("starting a thread for", dir))?), None)
         };
         let (writer, simulated_writer) = (writer.into(), simulated_writer.into());
-        Ok(Self { open: Arc::new(OpenLog { shared, max_payload, writer, simulated_writer }) })
+        Ok(Self { open: Arc::new(OpenLog { files, shared, max_payload, writer, simulated_writer }) })
     }
 
     /// Appends entries to the log. They are readable as soon as this call returns. `done` runs when they are durable.
@@ -293,7 +294,10 @@ impl OpenLog {
     /// Most syncs take a millisecond, and a few stall.
     async fn write_after_simulated_sync(self: Arc<Self>) {
         let longest = if random::fast_u64().is_multiple_of(200) { 300 } else { 1 };
-        task::sleep(Duration::from_millis(1 + random::fast_u64() % longest)).await;
+        task::sleep(
+            Duration::from_millis(1 + random::fast_u64() % longest) + self.files.simulated_sync_time(),
+        )
+        .await;
         self.write_simulated();
     }
 

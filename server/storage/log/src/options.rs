@@ -30,6 +30,8 @@ pub struct LogOptions {
     /// If true, an append waits for free space on a full disk, and later calls wait behind it. If false, the append
     /// fails.
     pub wait_when_full: bool,
+    /// A new segment must leave this much disk space free. Otherwise, the disk counts as full.
+    pub reserve_bytes: u64,
     /// The source of segment ids.
     pub random: SharedRandom,
     /// Measures how long syncs take.
@@ -46,6 +48,7 @@ impl Default for LogOptions {
             mark_after_idle: Duration::from_millis(10),
             retry_allocation_after: Duration::from_millis(500),
             wait_when_full: false,
+            reserve_bytes: 0,
             random: SystemRandom::shared(),
             stopwatch: Stopwatch::disabled(),
         }

@@ -120,7 +120,7 @@ impl Preallocator {
             Some(pending) => pending.created.recv().unwrap_or(Err(LogError::WriterStopped)),
             None => {
                 let header = self.header(self.size().max(min_size))?;
-                Segment::create(self.log_dir.files.as_ref(), &self.log_dir.dir, header, self.preallocation)
+                create_segment(&self.log_dir, header, self.preallocation, self.options.reserve_bytes)
             }
         };
         self.accept(created)
@@ -131,12 +131,13 @@ impl Preallocator {
         let (log_dir, segment_created) = (self.log_dir.clone(), Arc::clone(&self.segment_created));
         let (end_pause, pause_ended) = channel();
         let (sender, created) = channel();
+        let reserve = self.options.reserve_bytes;
         let work = move || {
             if !pause.is_zero() && pause_ended.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
             // If the receiver has been dropped, the next `Log::open` finds the segment.
-            let _ = sender.send(Segment::create(log_dir.files.as_ref(), &log_dir.dir, header, preallocation));
+            let _ = sender.send(create_segment(&log_dir, header, preallocation, reserve));
             drop(sender);
             segment_created();
         };
@@ -174,6 +175,19 @@ impl Preallocator {
         let id = SegmentId::from_random(self.options.random.u64());
         Ok(SegmentHeader { id, group: self.log_dir.group, seq, size })
     }
+}
+
+fn create_segment(
+    LogDir { files, dir, .. }: &LogDir,
+    header: SegmentHeader,
+    preallocation: Preallocation,
+    reserve: u64,
+) -> Result<Segment, LogError> {
+    let needed = reserve + u64::from(header.size);
+    if reserve > 0 && files.space(dir).is_ok_and(|space| space.free < needed) {
+        return Err(LogError::Full { dir: dir.clone(), needed });
+    }
+    Segment::create(files.as_ref(), dir, header, preallocation)
 }
 
 fn successor(segment: &Segment, options: &LogOptions) -> (Option<Seq>, u64) {

@@ -52,6 +52,7 @@ use elastickv_types::Timestamp;
 pub use changes::{AddedRows, ChangeFeed, ChangedVersion, FeedLimits, RecentChanges};
 pub use delete_range::{DeletableKeys, DeleteRangeLimit};
 pub use digest::RowsDigest;
+pub use elastickv_engine::LOST_VALUE;
 pub use export::VersionExport;
 pub use feed_position::FeedPosition;
 pub use history::{KeyHistory, KeyVersion};
@@ -84,6 +85,10 @@ pub enum RowError {
     TombstoneWithBody { len: usize },
     #[error("the row that was committed at {commit_ts} is missing")]
     MissingRow { commit_ts: Timestamp },
+    #[error(
+        "the stored value is damaged, and no other replica has sent an intact copy; run `elastickv-admin doctor`"
+    )]
+    Lost,
     #[error("a row is encrypted, but this node has no keys")]
     Encrypted,
     /// The cluster has encrypted all rows of this group, so a plaintext row may be forged.

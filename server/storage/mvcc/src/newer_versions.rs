@@ -8,6 +8,7 @@ use bytes::Bytes;
 use elastickv_engine::{Direction, KeyspaceName, View};
 use elastickv_types::Timestamp;
 
+use crate::RowError;
 use crate::key_iter::KeyIter;
 use crate::row::RowHeader;
 use crate::row_cipher::CleartextCipher;
@@ -88,8 +89,12 @@ pub fn summarize_reads<'s>(
 ) -> Result<ReadSummary> {
     let (mut visited, mut earliest_expiry) = (0, None);
     let mut note_expiry = |key: &[u8], newest: Option<(Bytes, Bytes)>| -> Result<()> {
-        if let Some((_, value)) = newest {
-            let expiry = ValueExpiry::of(key, RowHeader::split(value)?.0.expire_at, read_ts);
+        if let Some((raw_key, value)) = newest {
+            let expire_at = match RowHeader::split(&value[..]) {
+                Err(RowError::Lost) => rows.cipher.decrypt(&raw_key, value)?.expire_at,
+                split => split?.0.expire_at,
+            };
+            let expiry = ValueExpiry::of(key, expire_at, read_ts);
             earliest_expiry = ValueExpiry::earliest(earliest_expiry.take(), expiry);
         }
         Ok(())

@@ -11,6 +11,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use elastickv_crypto::ENVELOPE_OVERHEAD_BYTES;
+use elastickv_engine::LOST_VALUE;
 
 use crate::{Result, RowError};
 
@@ -65,6 +66,9 @@ impl RowHeader {
 
     /// Returns the header and the body. `value` can be `Bytes` or a slice. A slice avoids a reference count.
     pub fn split<B: Buf>(mut value: B) -> Result<(Self, B)> {
+        if value.chunk() == LOST_VALUE {
+            return Err(RowError::Lost);
+        }
         if value.remaining() < ROW_HEADER_BYTES {
             return Err(RowError::ShortRow { len: value.remaining() });
         }

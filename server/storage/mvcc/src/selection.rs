@@ -3,11 +3,14 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use elastickv_engine::LOST_VALUE;
 use elastickv_engine::{Direction, KeyRange};
 use elastickv_types::{SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::DecryptedRow;
 use crate::changes::{ChangedVersion, FeedLimits, RecentChanges};
+use crate::expiry::NEVER;
 use crate::history::KeyVersion;
 use crate::key_iter::RawRow;
 use crate::row_reader::{RowReader, hides};
@@ -23,6 +26,8 @@ pub enum Selection {
     Values { at: Timestamp, unexpired_at: Timestamp },
     /// All versions of an interval, including tombstones.
     Changes { after: Timestamp, up_to: Timestamp },
+    /// Like `Values`, but a lost value is [`LOST_VALUE`] instead of an error. A restore can then replace it.
+    ValuesToReplace { at: Timestamp, unexpired_at: Timestamp },
 }
 
 #[derive(Default, Debug)]
@@ -49,8 +54,9 @@ impl RowReader<'_> {
         from: &Bytes,
         limits: FeedLimits,
     ) -> Result<SelectedPage> {
-        let (Selection::Values { at: oldest_needed, .. } | Selection::Changes { after: oldest_needed, .. }) =
-            selection;
+        let (Selection::Values { at: oldest_needed, .. }
+        | Selection::ValuesToReplace { at: oldest_needed, .. }
+        | Selection::Changes { after: oldest_needed, .. }) = selection;
         self.check_retained(oldest_needed)?;
         let (mut page, mut visited, mut finished_key) = (SelectedPage::default(), 0, None);
         for range in spans.iter().filter_map(|span| rest_of(RowKey::range(&span.start, &span.end), from)) {
@@ -65,7 +71,12 @@ impl RowReader<'_> {
                     return Ok(SelectedPage { next: Some(row.raw_key), ..page });
                 }
                 let unexpired_at = match selection {
-                    Selection::Values { at, unexpired_at } if row.commit_ts <= at => Some(unexpired_at),
+                    Selection::Values { at, unexpired_at }
+                    | Selection::ValuesToReplace { at, unexpired_at }
+                        if row.commit_ts <= at =>
+                    {
+                        Some(unexpired_at)
+                    }
                     Selection::Changes { after, up_to }
                         if after < row.commit_ts && row.commit_ts <= up_to =>
                     {
@@ -74,7 +85,14 @@ impl RowReader<'_> {
                     _ => continue,
                 };
                 finished_key = unexpired_at.map(|_| row.head);
-                let decrypted = self.cipher.decrypt(&row.raw_key, row.value)?;
+                let decrypted = match (self.cipher.decrypt(&row.raw_key, row.value), selection) {
+                    (Err(RowError::Lost), Selection::ValuesToReplace { .. }) => DecryptedRow {
+                        tombstone: false,
+                        expire_at: NEVER,
+                        body: Bytes::from_static(LOST_VALUE),
+                    },
+                    (decrypted, _) => decrypted?,
+                };
                 if !unexpired_at.is_some_and(|now| hides(&decrypted, now)) {
                     page.push(self.decode(&row.raw_key)?.user_key, KeyVersion::of(row.commit_ts, decrypted));
                 }
@@ -97,7 +115,7 @@ impl RowReader<'_> {
             Selection::Changes { after, up_to } => {
                 recent.after(after, &rest).map(|changed| (changed, after, up_to))
             }
-            Selection::Values { .. } => None,
+            Selection::Values { .. } | Selection::ValuesToReplace { .. } => None,
         };
         let Some((mut changed, after, up_to)) = known else {
             return self.select(spans, selection, from, limits);

@@ -130,3 +130,26 @@ fn put(operator: &Operator, key: &'static str) -> Result<RowId> {
     let ts = document["data"]["commit_ts"].as_str().with_context(|| format!("no timestamp: {document}"))?;
     Ok((key, ts.parse()?))
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn errors_of_a_damaged_file_match_their_transcripts() -> Result<()> {
+    let cluster = ClusterConfig::on_tmpfs("damaged").nodes(1).start().await?;
+    let node = &cluster.nodes()[0];
+    let mut operator = Operator::of(&cluster)?;
+    node.client().put("photo".into(), vec![1; 300 << 10].into(), Default::default()).await?;
+    operator.run_successfully("cluster snapshot")?;
+    std::fs::write(node.data_dir.join("groups/1/state/keyspaces/2/large/0"), "damaged")?;
+    ensure!(!operator.run("kv get photo", "", &[])?.status.success());
+    super::wait_for_json(&operator, "the lost row", "doctor", |document| {
+        document.to_string().contains("EK-2022")
+    })
+    .await?;
+    operator.expect_error("EK-2022", "doctor", 9)?;
+    operator.expect_error("EK-2023", "doctor", 9)?;
+    cluster.terminate(node.index).await?;
+    cluster.start(node.index)?;
+    cluster.settle(TIMEOUT).await?;
+    operator.run_successfully("cluster digest")?;
+    finish(&operator, cluster).await
+}

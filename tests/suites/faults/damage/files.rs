@@ -15,15 +15,14 @@ pub enum FileKind {
     IncomingSnapshot,
     StoreLock,
     StoreManifest,
-    StoreCurrent,
-    StoreTableList,
+    StoreKeyList,
     StoreTable,
 }
 
 use FileKind::*;
 
 impl FileKind {
-    pub const ALL: [FileKind; 11] = [
+    pub const ALL: [FileKind; 10] = [
         Lock,
         Identity,
         LogIdentity,
@@ -32,8 +31,7 @@ impl FileKind {
         IncomingSnapshot,
         StoreLock,
         StoreManifest,
-        StoreCurrent,
-        StoreTableList,
+        StoreKeyList,
         StoreTable,
     ];
 
@@ -41,8 +39,8 @@ impl FileKind {
     pub fn weight(self) -> u32 {
         match self {
             Lock | StoreLock | IncomingSnapshot => 1,
-            Identity | LogIdentity | StoreCurrent => 2,
-            Segment | Snapshot | StoreManifest | StoreTableList | StoreTable => 4,
+            Identity | LogIdentity => 2,
+            Segment | Snapshot | StoreManifest | StoreKeyList | StoreTable => 4,
         }
     }
 
@@ -60,8 +58,7 @@ impl FileKind {
             ("state", "lock") => StoreLock,
             ("state", "manifest" | "manifest.tmp") => StoreManifest,
             ("tables", _) => StoreTable,
-            (_, "current") => StoreCurrent,
-            (_, name) if name.starts_with('v') => StoreTableList,
+            ("keys", _) => StoreKeyList,
             _ => return None,
         })
     }

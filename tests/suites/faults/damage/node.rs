@@ -148,7 +148,9 @@ impl TestNode {
     }
 
     fn check_names_file(&self, error: &str, damaged: &[&Path]) -> Result<()> {
-        let is_named = damaged.iter().any(|file| names_file(error, &self.dir, file));
+        // The error for a lost row does not know the file, which a compaction may have replaced. The log names it.
+        let text = if error.contains("intact copy") { self.process.log() } else { error.to_owned() };
+        let is_named = damaged.iter().any(|file| names_file(&text, &self.dir, file));
         ensure!(is_named, "the error does not name the file: {error}");
         Ok(())
     }

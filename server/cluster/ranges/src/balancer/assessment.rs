@@ -62,6 +62,8 @@ pub struct DoubtfulTransaction {
 #[derive(Serialize, Deserialize)]
 pub(super) struct ReplicaFacts {
     last_log: Option<LogId>,
+    /// Such a replica can vote, but a recovery cannot continue with it.
+    lacks_rows: bool,
     term: Term,
     members: BTreeSet<FullNodeId>,
     voters: Vec<BTreeSet<FullNodeId>>,
@@ -115,6 +117,7 @@ impl ReplicaFacts {
         });
         Self {
             last_log: status.last_log.max(status.snapshot),
+            lacks_rows: group.handle().replica().lacks_rows(),
             term: status.term,
             members: status.membership.members.into_keys().collect(),
             voters: status.membership.voters,
@@ -157,6 +160,11 @@ impl Balancer {
             }
             assessment.groups.extend(damage.map(|damage| (group, damage)));
             sources.extend(source.and_then(|node| members.get_mut(&node)?.1.running.remove_entry(&group)));
+        }
+        if !sources.contains_key(&GroupId::CONTROL) {
+            return Err(refused(
+                "no survivor has the data of group 1; restore a backup into a new cluster".to_owned(),
+            ));
         }
         let is_known =
             |id: &FullNodeId| members.contains_key(id) || lost.iter().any(|name| name.full_id() == *id);
@@ -204,7 +212,8 @@ fn assess_group(
 ) -> (Option<FullNodeId>, Option<DamagedGroup>) {
     let replicas =
         members.iter().filter_map(|(id, (name, facts))| Some((*id, name, facts.running.get(&group)?)));
-    let usable = replicas.clone().filter(|(id, _, replica)| replica.members.contains(id));
+    let complete = replicas.clone().filter(|(_, _, replica)| !replica.lacks_rows);
+    let usable = complete.clone().filter(|(id, _, replica)| replica.members.contains(id));
     let source = usable.max_by_key(|(_, _, replica)| replica.last_log);
     let is_lost = |node: &FullNodeId| {
         let Some((_, facts)) = members.get(node) else { return true };
@@ -224,7 +233,7 @@ fn assess_group(
     };
     let damage = is_damaged.then(|| DamagedGroup {
         source: source.map(|(_, name, _)| name.clone()),
-        survivors: replicas.clone().map(|(id, ..)| id).collect(),
+        survivors: complete.map(|(id, ..)| id).collect(),
         highest_term: replicas.map(|(_, _, replica)| replica.term).max().unwrap_or_default(),
     });
     (source.map(|(id, ..)| id), damage)

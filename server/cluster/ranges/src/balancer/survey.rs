@@ -59,11 +59,11 @@ impl ObservedMember {
         self.report.as_deref().filter(|_| self.silence.is_none())
     }
 
-    /// New data needs its space twice: in a snapshot or a log, and in the store.
+    /// New data also needs space for its log and its garbage.
     pub fn room_bytes(&self) -> u64 {
         self.report
             .as_ref()
-            .map_or(0, |report| report.node.free_bytes.saturating_sub(report.node.reserved_bytes) / 2)
+            .map_or(0, |report| report.node.free_bytes.saturating_sub(report.node.reserved_bytes) / 5 * 4)
     }
 
     pub fn zone(&self) -> String {

@@ -53,6 +53,13 @@ impl Leaders {
         self.groups.by_id(id).filter(|group| group.handle().has_quorum())?.handle().leader()
     }
 
+    pub fn seems_down(&self, id: GroupId) -> bool {
+        let replicas = self.groups.catalog().groups.get(&id).map_or(0, |group| group.replicas.len());
+        let others = self.other_replicas(id);
+        let silent = others.iter().filter(|node| self.unreachable.lock().contains(node)).count();
+        self.groups.by_id(id).map_or(2 * silent >= replicas, |own| !own.handle().has_quorum())
+    }
+
     pub fn other_replicas(&self, id: GroupId) -> Vec<FullNodeId> {
         let catalog = self.groups.catalog();
         let nodes = catalog.groups.get(&id).into_iter().flat_map(|group| group.replicas.keys());

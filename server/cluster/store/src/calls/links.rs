@@ -41,7 +41,6 @@ pub(super) async fn test_links(router: Router) {
         periodic::sleep(LINK_TEST_INTERVAL).await;
         let members = control.status().membership.members;
         if let Some(&node) = members.keys().nth(turn % members.len().max(1))
-            && router.is_distributed()
             && !router.leaders().unreachable.lock().contains(&node)
             && !answers(&router, node, control.config().election_timeout).await
         {

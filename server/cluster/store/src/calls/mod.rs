@@ -235,6 +235,11 @@ impl Router {
         responses
     }
 
+    /// Whether the group of a key probably has no quorum. This is only a hint for a caller that has a choice.
+    pub fn seems_unavailable(&self, key: &[u8]) -> bool {
+        self.leaders().seems_down(self.groups().catalog().range_of(key).group)
+    }
+
     async fn send_with_timeout<T: DeserializeOwned>(
         self,
         to: Member,

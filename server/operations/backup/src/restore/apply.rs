@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use elastickv_fsm::{Mutation, Mutations, OwnershipCommand, RangeRejection, Restoring};
+use elastickv_mvcc::RowError;
 use elastickv_mvcc::Selection;
 use elastickv_ranges::mover;
 use elastickv_repository::{BackupError, BackupRow, ErrorKind, Result};
@@ -136,7 +137,11 @@ impl RestoreWriter {
                     while bytes < PAGE_BYTES
                         && let Some(BackupRow { key, .. }) = written.pop()
                     {
-                        let found = all_rows(stored).get(&key, before)?;
+                        let found = match all_rows(stored).get(&key, before) {
+                            // There is nothing to return to, so the restored value stays.
+                            Err(RowError::Lost) => continue,
+                            found => found?,
+                        };
                         let expire_at = found.as_ref().map_or(0, |found| found.expire_at);
                         let row =
                             BackupRow { key, commit_ts, expire_at, value: found.map(|found| found.value) };

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_mvcc::LOST_VALUE;
 use elastickv_mvcc::{RowKey, Selection};
 use elastickv_repository::{BackupRow, ErrorKind, Result};
 use elastickv_store::{Call, Group, Procedure, StoreError};
@@ -114,7 +115,7 @@ impl CompareRows {
         let mut from = Bytes::new();
         for number in 1..=MAX_STORED_PAGES {
             let (stored, next) =
-                read_page(group, &spans, Selection::Values { at, unexpired_at: now }, &from)?;
+                read_page(group, &spans, Selection::ValuesToReplace { at, unexpired_at: now }, &from)?;
             let end = next.as_ref().map(|next| RowKey::decode(next)).transpose();
             let end = end.map_err(|reason| group_unavailable(group.id(), reason))?.map(|row| row.user_key);
             let later = end.as_ref().map(|end| wanted.split_off(end)).unwrap_or_default();
@@ -165,6 +166,9 @@ impl Comparison<'_> {
             return Err(ErrorKind::RestoreRefused
                 .with("there are already keys under the new name; choose another name"));
         }
+        let is_lost = current.value.as_deref() == Some(LOST_VALUE);
+        let absent = BackupRow::tombstone(current.key.clone());
+        let current = if is_lost { &absent } else { current };
         self.check_reference(current)?;
         self.check_reference(&restored)?;
         if self.rules.keeps_access.contains(&restored.key)
@@ -174,7 +178,8 @@ impl Comparison<'_> {
             *value = private;
             self.changes.kept_private += 1;
         }
-        let is_same = (&current.value, current.expire_at) == (&restored.value, restored.expire_at);
+        let is_same =
+            !is_lost && (&current.value, current.expire_at) == (&restored.value, restored.expire_at);
         match (self.is_entry(current), self.is_entry(&restored)) {
             (true, true) if is_same => self.changes.unchanged += 1,
             (true, true) => self.changes.changed += 1,

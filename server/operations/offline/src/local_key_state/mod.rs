@@ -57,6 +57,8 @@ pub struct LocalKeyState {
     pub contradiction: Option<String>,
     /// The data groups whose stores cannot be read.
     pub data_group_problems: BTreeMap<GroupId, StoreProblem>,
+    /// One file of each store that has damaged files.
+    pub damaged_files: Vec<PathBuf>,
 }
 
 /// Why a store does not provide keys.
@@ -109,6 +111,7 @@ impl LocalKeyState {
     /// Reads the state. A store that cannot be opened is not an error, because the server rebuilds it at startup.
     pub(crate) fn read(dir: &DataDir) -> Result<Self, LocalKeyStateError> {
         let mut state = Self::read_control_group(dir)?;
+        state.damaged_files.extend(state.engine.as_ref().and_then(|engine| engine.damage().last_file));
         for group in dir.data_groups()? {
             state.used_epochs.scan_log(dir, group)?;
             let problem = state.read_data_group(dir, group)?;
@@ -132,6 +135,7 @@ impl LocalKeyState {
             Err(error) => return Ok(Some(StoreProblem::Unreadable(error))),
         };
         self.used_epochs.scan_rows(&engine, group, applied.generation)?;
+        self.damaged_files.extend(engine.damage().last_file);
         Ok(None)
     }
 
@@ -139,7 +143,15 @@ impl LocalKeyState {
         let without_store = |engine, problem| {
             let (store_problem, used_epochs) = (Some(problem), UsedEpochs::read(dir, None)?);
             let (replicated, contradiction, data_group_problems) = Default::default();
-            Ok(Self { engine, replicated, store_problem, used_epochs, contradiction, data_group_problems })
+            Ok(Self {
+                engine,
+                replicated,
+                store_problem,
+                used_epochs,
+                contradiction,
+                data_group_problems,
+                damaged_files: Vec::new(),
+            })
         };
         let engine = match open_store(dir, GroupId::CONTROL)? {
             Ok(engine) => engine,
@@ -166,6 +178,7 @@ impl LocalKeyState {
             used_epochs,
             contradiction,
             data_group_problems,
+            damaged_files: Vec::new(),
         })
     }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use elastickv_crypto::{EnvelopeHeader, Raft, Storage, Usage};
-use elastickv_engine::{Direction, KeyRange, SharedEngine};
+use elastickv_engine::{Direction, KeyRange, LOST_VALUE, SharedEngine};
 use elastickv_fsm::{Generation, GroupKeyspaces, Payload};
 use elastickv_log::LogError;
 use elastickv_mvcc::{RowHeader, RowState};
@@ -60,7 +60,11 @@ impl UsedEpochs {
                 continue;
             }
             for pair in view.range(&keyspace, KeyRange::ALL, Direction::Forward)? {
-                let (header, body) = RowHeader::split(pair?.1)?;
+                let (_, value) = pair?;
+                if value == LOST_VALUE {
+                    continue;
+                }
+                let (header, body) = RowHeader::split(value)?;
                 if header.state == RowState::Encrypted {
                     self.record::<Storage>(&body);
                 }

@@ -167,7 +167,7 @@ pub fn new_message(entry: SqsParameters, is_fifo: bool) -> Result<(NewMessage, J
 
 impl Client<'_> {
     /// Chooses the home of a send. In a FIFO queue, the first message decides. In a standard queue, a random shard
-    /// selects the Raft group, and the time selects a shard of that group.
+    /// selects one of the working Raft groups, and the time selects a shard of that group.
     async fn shard_for(&self, queue: &QueueName, first: Option<&NewMessage>) -> Result<u8> {
         let calls = self.calls();
         if is_fifo(&queue.name)
@@ -177,8 +177,13 @@ impl Client<'_> {
             let [first, ..] = queue.id.hash(|name| hasher.hash(name), &[group]);
             return Ok(first % calls.shard_count(queue.id));
         }
-        let random = random::fast_u64() as u8 % SHARDS;
-        let part = calls.shards_by_group(queue.id, SHARDS).into_iter().find(|part| part.contains(&random));
+        let mut parts = calls.shards_by_group(queue.id, SHARDS);
+        if parts.len() > 1 {
+            parts.retain(|part| calls.seems_available(queue.id, part));
+        }
+        let shards = parts.concat();
+        let random = shards.get(random::fast_u64() as usize % shards.len().max(1)).copied().unwrap_or(0);
+        let part = parts.into_iter().find(|part| part.contains(&random));
         let period = (self.admin.service.port.clock.unix_ms() / SHARD_PERIOD_MS) as usize;
         Ok(part.and_then(|part| part.get(period % part.len()).copied()).unwrap_or(random))
     }

@@ -1,29 +1,107 @@
-//! Snapshots for the repair of another replica.
+//! Sends data to another replica that asks for it: a snapshot, the rows of a snapshot, or single rows.
 
-use elastickv_types::LogIndex;
+use bytes::Bytes;
+use elastickv_sys::task;
+use elastickv_types::{FullNodeId, LogIndex};
+use serde::{Deserialize, Serialize};
 
 use super::GroupHandle;
 use crate::group::TakeSnapshotError;
-use crate::snapshots::{SnapshotBytes, SnapshotError, SnapshotFile, SnapshotId};
+use crate::replica::CopiedRow;
+use crate::snapshots::{RowPage, SnapshotError, SnapshotFile, SnapshotId};
+
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
+
+pub enum CopyRequest {
+    /// Finds or takes a snapshot that contains an entry.
+    Snapshot {
+        needed: LogIndex,
+    },
+    Chunk {
+        id: SnapshotId,
+        offset: u64,
+    },
+    Page {
+        id: SnapshotId,
+        #[debug(skip)]
+        after: Bytes,
+        receiver: FullNodeId,
+    },
+    /// See [`Replica::copy_rows`](crate::Replica::copy_rows).
+    Rows {
+        #[debug(skip)]
+        keys: Vec<Bytes>,
+        applied: LogIndex,
+        changed: LogIndex,
+    },
+}
+
+#[derive(derive_more::Debug, Serialize, Deserialize)]
+
+pub enum CopyResponse {
+    Snapshot(SnapshotCopy),
+    Chunk(#[debug(skip)] Bytes),
+    /// The receiver is dispensable if a majority is current without it, and the sender lacks no row.
+    Page {
+        page: RowPage,
+        is_dispensable: bool,
+    },
+    Rows(Vec<CopiedRow>),
+    Failed(String),
+}
 
 /// A snapshot that can be downloaded until a newer snapshot is taken.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct SnapshotCopy {
     pub id: SnapshotId,
     pub bytes: u64,
     pub crc32c: u32,
+    pub is_streamed: bool,
 }
 
 impl GroupHandle {
+    pub async fn handle_copy(&self, request: CopyRequest) -> CopyResponse {
+        let snapshots = self.inner.snapshots.clone();
+        let replica = self.inner.replica.clone();
+        let response = match request {
+            CopyRequest::Snapshot { needed } if self.applied_end() <= needed => {
+                Err(format!("it has not applied index {needed}"))
+            }
+            CopyRequest::Snapshot { needed } => {
+                self.prepare_copy(needed).await.map(CopyResponse::Snapshot).map_err(|error| error.to_string())
+            }
+            CopyRequest::Chunk { id, offset } => {
+                read(move || snapshots.read_chunk(id, offset)).await.map(CopyResponse::Chunk)
+            }
+            CopyRequest::Page { id, after, receiver } => {
+                let page = read(move || snapshots.read_page(id, after)).await;
+                page.map(|page| CopyResponse::Page {
+                    page,
+                    is_dispensable: self.has_current_majority_without(receiver)
+                        && self.replica().lost_rows().unrepaired == 0,
+                })
+            }
+            CopyRequest::Rows { keys, applied, changed } => {
+                read(move || Ok(replica.copy_rows(&keys, applied, changed)?)).await.map(CopyResponse::Rows)
+            }
+        };
+        response.unwrap_or_else(CopyResponse::Failed)
+    }
+
+    /// Makes a leader hand over to a member whose store may be intact.
+    pub fn report_damaged_store(&self) {
+        self.inner.snapshot_failed.notify_one();
+    }
+
     /// Takes and verifies a snapshot, so that a copy never contains damaged data. An existing snapshot that contains
     /// the entry `needed` is good enough. So several members can read it at the same time, and can continue after an
     /// interruption.
-    pub async fn prepare_copy(&self, needed: LogIndex) -> Result<SnapshotCopy, TakeSnapshotError> {
+    async fn prepare_copy(&self, needed: LogIndex) -> Result<SnapshotCopy, TakeSnapshotError> {
         let replica = &self.inner.replica;
         let is_sufficient = |file: SnapshotFile| {
             let has_current_keys =
                 !replica.is_data_group() || file.head.keyring_version >= replica.keys.version();
-            file.has_rows() && has_current_keys && LogIndex::of(file.last()) >= needed
+            self.inner.snapshots.can_send(&file) && has_current_keys && LogIndex::of(file.last()) >= needed
         };
         loop {
             // Another caller may be building a snapshot that is sufficient.
@@ -32,7 +110,7 @@ impl GroupHandle {
                 self.take_snapshot_to_send().await?;
             }
             let (snapshots, replica) = (self.inner.snapshots.clone(), self.inner.replica.clone());
-            let verified = elastickv_sys::task::blocking(move || snapshots.verify_current(&replica)).await;
+            let verified = task::blocking(move || snapshots.verify_current(&replica)).await;
             let verified = verified.map_err(|error| TakeSnapshotError::Stopped(error.to_string()))?;
             if matches!(verified, Err(SnapshotError::DamagedRow { .. })) {
                 self.report_damaged_store();
@@ -40,18 +118,19 @@ impl GroupHandle {
             let verified = verified?;
             // `None` means that the snapshot has been replaced, perhaps because it was damaged.
             if let Some((file, _, crc32c)) = verified {
-                return Ok(SnapshotCopy { id: file.id, bytes: file.bytes, crc32c });
+                return Ok(SnapshotCopy {
+                    id: file.id,
+                    bytes: file.bytes,
+                    crc32c,
+                    is_streamed: !file.has_rows(),
+                });
             }
         }
     }
+}
 
-    /// Makes a leader hand over to a member whose store may be intact.
-    pub fn report_damaged_store(&self) {
-        self.inner.snapshot_failed.notify_one();
-    }
-
-    /// Opens a snapshot for reading. Returns `None` if a newer snapshot has replaced it.
-    pub fn snapshot_bytes(&self, id: SnapshotId) -> Result<Option<SnapshotBytes>, SnapshotError> {
-        self.inner.snapshots.bytes_of(id)
-    }
+async fn read<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
+) -> Result<T, String> {
+    task::blocking(work).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }

@@ -17,7 +17,7 @@
 
 use std::time::Duration;
 
-use elastickv_engine::{Cancellation, CancellationCheck, Engine, EngineError};
+use elastickv_engine::{CancellationCheck, Engine, EngineError};
 use elastickv_fsm::{Payload, decode_command, is_always_clear};
 use elastickv_keyring::KeyringError;
 use elastickv_log::{Log, LogError};
@@ -35,8 +35,6 @@ use crate::replica::{CompactionPacer, CompactionRewrite, RewriteError, RewritePr
 const PURGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a wait for an entry checks that the entry has not been truncated.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// A store that cannot be opened is renamed to a directory with this prefix.
-const SET_ASIDE_PREFIX: &str = "state.aside-";
 
 #[derive(Debug, thiserror::Error)]
 pub enum EraseError {
@@ -46,8 +44,6 @@ pub enum EraseError {
     Snapshot(#[from] TakeSnapshotError),
     #[error(transparent)]
     Log(#[from] LogError),
-    #[error("cannot remove leftover files in {dir}: {error}")]
-    Aside { dir: String, error: std::io::Error },
     #[error(transparent)]
     Sidecars(#[from] KeyringError),
     #[error("cannot decode a log entry: {0}")]
@@ -109,9 +105,8 @@ impl GroupHandle {
         clean: fn(&dyn Engine, CancellationCheck<'_>) -> Result<(), EngineError>,
     ) -> Result<(), EraseError> {
         let group = self.clone();
-        let cleaned = task::blocking(move || {
-            clean(&*group.inner.replica.engine, &|| group.cancellation_state(wanted()))
-        });
+        let cleaned =
+            task::blocking(move || clean(&*group.inner.replica.engine, &|| group.is_stopped() || !wanted()));
         Ok(cleaned.await.map_err(stopped)??)
     }
 
@@ -122,16 +117,11 @@ impl GroupHandle {
         wanted: impl Fn() -> bool + Sync,
         pacer: CompactionPacer,
     ) -> Result<CompactionRewrite, RewriteError> {
-        self.inner.replica.rewrite_by_compaction(from, || self.cancellation_state(wanted()), pacer)
+        self.inner.replica.rewrite_by_compaction(from, || self.is_stopped() || !wanted(), pacer)
     }
 
-    fn cancellation_state(&self, wanted: bool) -> Cancellation {
-        let is_running = self.supervisor().fault().is_none() && self.metrics().running_state.is_ok();
-        match (is_running, wanted) {
-            (false, _) => Cancellation::StoreClosing,
-            (true, false) => Cancellation::Requested,
-            (true, true) => Cancellation::NotRequested,
-        }
+    fn is_stopped(&self) -> bool {
+        self.supervisor().fault().is_some() || self.metrics().running_state.is_err()
     }
 
     /// Deletes the files of all current log entries. Returns true if no plaintext command arrived meanwhile.
@@ -187,29 +177,18 @@ impl GroupHandle {
 
     fn remove_leftovers(&self) -> Result<Vec<String>, EraseError> {
         let mut removed = self.inner.snapshots.remove_leftovers().map_err(TakeSnapshotError::from)?;
-        let (files, dir) = (&self.inner.files, &self.inner.dir);
-        let failed = |error| EraseError::Aside { dir: dir.display().to_string(), error };
-        for name in self.set_aside_stores().map_err(failed)? {
-            files.remove_dir_all(&dir.join(&name)).map_err(failed)?;
-            files.sync_dir(dir).map_err(failed)?;
-            removed.push(name);
-        }
+        removed.extend(self.inner.snapshots.remove_set_aside_stores().map_err(TakeSnapshotError::from)?);
         if let Some(keys) = self.inner.replica.keys.store().filter(|_| !self.inner.replica.is_data_group()) {
             removed.extend(keys.remove_asides()?);
         }
         Ok(removed)
     }
 
-    fn set_aside_stores(&self) -> std::io::Result<Vec<String>> {
-        let names = self.inner.files.list(&self.inner.dir)?;
-        Ok(names.into_iter().filter(|name| name.starts_with(SET_ASIDE_PREFIX)).collect())
-    }
-
     /// Names of files that may contain old rows or keys. If a directory cannot be read, the error text is added to the
     /// list. Otherwise the caller could wrongly conclude that no files are left.
     pub fn leftovers(&self) -> Vec<String> {
         let failed = |error: &dyn std::fmt::Display| vec![error.to_string()];
-        let stores = self.set_aside_stores().unwrap_or_else(|error| failed(&error));
+        let stores = self.inner.snapshots.set_aside_stores().unwrap_or_else(|error| failed(&error));
         let mut snapshots = self.inner.snapshots.leftovers().unwrap_or_else(|error| failed(&error));
         if self.inner.replica.is_data_group() {
             // Transfers are routine here, and `snapshot_key_version` covers them. The control group reports sidecars.

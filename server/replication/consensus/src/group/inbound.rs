@@ -8,14 +8,14 @@ use elastickv_sys::task;
 use elastickv_types::{LogId, LogIndex};
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 
-use super::GroupHandle;
+use super::{GroupHandle, SnapshotCopy};
 use crate::convert::{self, TypeConfig};
 use crate::entry;
 use crate::log_space;
 use crate::peer_transport::{
     AppendAnswer, AppendCall, SnapshotOffer, TakeLeadershipCall, VoteAnswer, VoteCall,
 };
-use crate::snapshots::{SnapshotError, SnapshotId};
+use crate::snapshots::{Download, SnapshotContent, SnapshotError, SnapshotFile, SnapshotId};
 use crate::state_machine::raft_snapshot;
 use crate::term_limit::{TermTooHigh, check_term};
 
@@ -193,18 +193,50 @@ impl GroupHandle {
     }
 
     async fn install_received(&self, offer: SnapshotOffer) -> Result<Vote, InboundError> {
+        let _installing = self.inner.install_lock.lock().await;
+        if self.inner.snapshots.has_arrived(offer.id) {
+            return Ok(self.current_vote());
+        }
         let (group, id) = (self.clone(), offer.id);
         task::blocking(move || group.adopt_keys_of(id)).await.map_err(stopped)??;
-        let (snapshots, bytes, crc32c) = (self.inner.snapshots.clone(), offer.bytes, offer.crc32c);
-        let complete = move || snapshots.complete(id, bytes, crc32c);
-        let file = task::blocking(complete).await.map_err(stopped)??;
+        let file = self.complete_snapshot(&offer).await?;
         if (offer.last, offer.membership_id) != (file.last(), file.head.membership.id) {
             return Err(InboundError::Invalid("the snapshot differs from the announced one".to_owned()));
         }
         let snapshot = raft_snapshot(file).map_err(|error| InboundError::Invalid(error.to_string()))?;
         let vote = convert::raft_vote(offer.vote);
         let answer = self.inner.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+        // The Raft library may have refused the snapshot, for example after a change of the leader.
+        task::in_place(|| self.replica().drop_other_generations()).map_err(SnapshotError::from)?;
         Ok(convert::vote(&answer.vote))
+    }
+
+    async fn complete_snapshot(&self, offer: &SnapshotOffer) -> Result<SnapshotFile, InboundError> {
+        let SnapshotOffer { id, bytes, crc32c, is_streamed, .. } = *offer;
+        let snapshots = self.inner.snapshots.clone();
+        if !is_streamed {
+            return Ok(task::blocking(move || snapshots.complete(id, bytes, crc32c, SnapshotContent::Rows))
+                .await
+                .map_err(stopped)??);
+        }
+        let listed =
+            |leader| entry::decode_membership(offer.membership.clone()).ok()?.members.remove(&leader);
+        let source = offer
+            .vote
+            .voted_for
+            .and_then(listed)
+            .ok_or_else(|| InboundError::Invalid("the sender is no member".to_owned()))?;
+        let download = Download {
+            snapshots,
+            replica: self.replica().clone(),
+            transport: self.inner.transport.clone(),
+            me: self.me(),
+            source,
+        };
+        let file = download.rows(SnapshotCopy { id, bytes, crc32c, is_streamed }).await;
+        *self.inner.copy_failure.lock() =
+            file.as_ref().err().map(|error| (LogIndex::of(offer.last), error.to_string()));
+        Ok(file?)
     }
 
     /// Waits if an earlier call is already installing this snapshot. Returns true only if that call has installed it.

@@ -3,61 +3,77 @@
 //! Its log and its vote are intact, so it has broken no promise. It only needs a snapshot from any other member before
 //! it starts. The start then continues like one after a crash during the installation of a snapshot.
 
-use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
-use elastickv_engine::SharedEngine;
-use elastickv_log::Log;
-use elastickv_sys::files::SharedFiles;
-use elastickv_sys::random::SharedRandom;
-use elastickv_types::{GroupId, LogIndex};
+use elastickv_types::LogIndex;
 
+use super::GroupParts;
 use crate::member::Member;
-use crate::snapshots::{self, SnapshotError, SnapshotId, Snapshots};
+use crate::replica::{GroupWaitReason, Replica};
+use crate::snapshots::{Download, SnapshotFile, Snapshots};
 use crate::stored_group::StoredGroup;
 
+/// The pause after all members have failed. Each attempt makes a member verify its snapshot.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+
 #[derive(Debug)]
-pub struct LostStore {
-    snapshots: Snapshots,
+pub(super) struct LostStore {
     /// The new snapshot must contain this entry.
-    pub needed: LogIndex,
-    /// The members of the group, according to the log. They include this node.
-    pub members: Vec<Member>,
+    needed: LogIndex,
+    /// The other members of the group, according to the log.
+    sources: Vec<Member>,
 }
 
 impl LostStore {
     /// Returns `None` if another member cannot help. Opening the group reports any problem.
-    pub fn find(
-        (group, dir): (GroupId, &Path),
-        (engine, log): (&SharedEngine, &Log),
-        files: &SharedFiles,
-        random: &SharedRandom,
-        reserve: u64,
-    ) -> Option<Self> {
-        let stored = StoredGroup::read(group, engine, files, dir).ok()?;
-        let (applied, head) = (stored.applied.last, stored.snapshot.as_ref()?.applied.last?);
-        let is_log_intact = log.vote().is_some() && log.last_id() >= Some(head);
-        if applied >= Some(head) || !is_log_intact {
+    pub(super) fn find(parts: &GroupParts, replica: &Replica, snapshots: &Snapshots) -> Option<Self> {
+        let GroupParts { group, me, dir, engine, log, files, .. } = parts;
+        let snapshot =
+            snapshots.current().filter(|file| !file.has_rows() && file.last() > replica.applied().last)?;
+        // A received snapshot may be ahead of the log.
+        if log.vote().is_none() || (log.last_id() < snapshot.last() && !snapshot.was_streamed()) {
             return None;
         }
-        let snapshots =
-            Snapshots::open(group, &snapshots::dir(dir), files.clone(), random.clone(), reserve).ok()?;
-        snapshots.current().filter(|file| !file.has_rows())?;
-        let members = stored.replay_log(log, &[]).ok()?.membership.members.into_values().collect();
-        Some(Self { snapshots, needed: head.index, members })
+        let mut members =
+            StoredGroup::read(*group, engine, files, dir).ok()?.replay_log(log, &[]).ok()?.membership.members;
+        members.remove(me);
+        (!members.is_empty())
+            .then(|| Self { needed: LogIndex::of(snapshot.last()), sources: members.into_values().collect() })
     }
 
-    /// Returns the offset of the first chunk that is missing.
-    pub fn begin(&self, id: SnapshotId, bytes: u64) -> Result<u64, SnapshotError> {
-        self.snapshots.offer(id, bytes)
-    }
-
-    /// Returns the offset of the next chunk.
-    pub fn write(&self, id: SnapshotId, offset: u64, chunk: &[u8]) -> Result<u64, SnapshotError> {
-        self.snapshots.receive(id, offset, chunk)
-    }
-
-    /// Verifies the snapshot. The group installs it when it starts.
-    pub fn finish(&self, id: SnapshotId, bytes: u64, crc32c: u32) -> Result<(), SnapshotError> {
-        self.snapshots.make_current(self.snapshots.complete(id, bytes, crc32c)?).map(drop)
+    /// Returns when one of the members has sent its data.
+    pub(super) async fn download(
+        &self,
+        parts: &GroupParts,
+        replica: &Arc<Replica>,
+        snapshots: &Arc<Snapshots>,
+    ) -> SnapshotFile {
+        let group = parts.group;
+        let mut delay = FIRST_RETRY_DELAY;
+        loop {
+            for source in &self.sources {
+                replica.set_waiting(Some(GroupWaitReason::Copy));
+                let download = Download {
+                    snapshots: snapshots.clone(),
+                    replica: replica.clone(),
+                    transport: parts.transport.clone(),
+                    me: parts.me,
+                    source: source.clone(),
+                };
+                match download.snapshot(self.needed).await {
+                    Ok(file) => {
+                        tracing::warn!(%group, from = %source.name, "received the rows of a lost store");
+                        return file;
+                    }
+                    Err(error) => {
+                        tracing::warn!(%group, from = %source.name, %error, "cannot get the rows of a lost store yet")
+                    }
+                }
+            }
+            tokio::time::sleep(delay).await;
+            delay = MAX_RETRY_DELAY.min(delay * 2);
+        }
     }
 }

@@ -4,16 +4,18 @@ mod copy;
 mod erase;
 mod force;
 mod inbound;
+mod lag;
 mod lost_store;
 mod membership;
 mod new_member;
 mod open;
 mod propose;
+mod repair;
 mod snapshot;
 mod step_down;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -26,7 +28,6 @@ use elastickv_fsm::{
 };
 use elastickv_log::{Log, Vote};
 use elastickv_mvcc::RecentChanges;
-use elastickv_sys::files::SharedFiles;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_sys::worker::{Worker, WorkerError};
@@ -35,11 +36,13 @@ use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ForwardReason, ForwardToLeader, InitializeError, LinearizableReadError, RaftError};
 use openraft::{Instant, LinearizerOption, RaftMetrics, ServerState};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::config::GroupConfig;
 use crate::convert::{self, TypeConfig};
 use crate::log_space;
+use crate::log_store::SyncDelay;
 use crate::member::Member;
 use crate::peer_transport::SharedTransport;
 use crate::quorum::Quorum;
@@ -48,10 +51,10 @@ use crate::snapshots::Snapshots;
 use crate::state_machine::StateMachine;
 use crate::status::{GroupRole, GroupStatus, MemberProgress};
 
-pub use copy::SnapshotCopy;
+pub use copy::{CopyRequest, CopyResponse, SnapshotCopy};
 pub use erase::EraseError;
 pub use inbound::{InboundError, SnapshotOfferAnswer};
-pub use lost_store::LostStore;
+pub use lag::Lag;
 pub use membership::{LeaderTransferError, MemberAdmission, MembershipChangeError};
 pub use open::{GroupParts, OpenGroupError, PreparedGroup, StartProgress, open_log};
 pub use propose::{ProposalAnswer, ProposalCallback, ProposeError};
@@ -96,8 +99,7 @@ pub struct GroupHandle {
 struct GroupInner {
     group: GroupId,
     me: FullNodeId,
-    files: SharedFiles,
-    dir: PathBuf,
+
     raft: RaftHandle,
     transport: SharedTransport,
     log: Log,
@@ -105,6 +107,12 @@ struct GroupInner {
     snapshots: Arc<Snapshots>,
     /// Held while a snapshot is built and handed to the Raft library.
     snapshot_lock: tokio::sync::Mutex<()>,
+    /// Held while a received snapshot is completed and installed.
+    install_lock: tokio::sync::Mutex<()>,
+    /// The index of the last snapshot whose rows have not arrived, and the reason.
+    copy_failure: Mutex<Option<(LogIndex, String)>>,
+    commits: Mutex<lag::CommitHistory>,
+    sync_delay: Arc<Mutex<SyncDelay>>,
     /// Held during a membership change.
     membership_lock: tokio::sync::Mutex<()>,
     /// Held while a node joins, and while the keys or the encryption stage change. So the keys and the stage cannot
@@ -331,6 +339,9 @@ impl GroupHandle {
 
     /// Like [`Self::stale_view`], but may block the calling thread while the store writes a batch.
     pub fn view(&self) -> Result<ReadView, GroupError> {
+        if self.replica().lacks_rows() {
+            return Err(GroupError::NotLeader { leader: self.leader() });
+        }
         self.inner.replica.read_view().map_err(|error| GroupError::Stopped(error.to_string()))
     }
 
@@ -457,11 +468,39 @@ impl GroupHandle {
     /// A node that is not electable starts no elections, and declines transfers of the leadership.
     pub fn set_electable(&self, is_electable: bool) {
         self.inner.is_electable.store(is_electable, Ordering::SeqCst);
-        self.inner.raft.runtime_config().elect(is_electable);
+        self.inner.raft.runtime_config().elect(self.is_electable());
     }
 
     pub fn is_electable(&self) -> bool {
-        self.inner.is_electable.load(Ordering::SeqCst)
+        self.inner.is_electable.load(Ordering::SeqCst) && !self.replica().lacks_rows()
+    }
+
+    fn avoid_elections_without_rows(&self) {
+        let group = self.clone();
+        let mut lacks_rows = self.replica().lacks_rows.subscribe();
+        lacks_rows.mark_changed();
+        self.supervisor().start("dropped rows", async move {
+            while lacks_rows.changed().await.is_ok() {
+                group.inner.raft.runtime_config().elect(group.is_electable());
+            }
+        });
+    }
+
+    pub fn copy_failure(&self) -> Option<String> {
+        self.inner
+            .copy_failure
+            .lock()
+            .clone()
+            .filter(|(index, _)| *index >= self.applied_end())
+            .map(|(_, reason)| reason)
+    }
+
+    /// The longest time that a recent entry has waited for the disk.
+    pub fn sync_delay(&self) -> Duration {
+        /// Shorter waits for the store are its normal backpressure.
+        const STALL: Duration = Duration::from_secs(10);
+        let stall = self.inner.replica.write_delay().filter(|delay| *delay >= STALL);
+        self.inner.sync_delay.lock().longest().max(stall.unwrap_or_default())
     }
 
     /// Whether the log definitely has space for a command of `bytes` encoded bytes.

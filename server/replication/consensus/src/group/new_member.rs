@@ -21,7 +21,6 @@ use tokio::sync::Notify;
 
 use super::{GroupHandle, InboundError};
 use crate::peer_transport::AppendCall;
-use crate::snapshots::SnapshotContent;
 
 const NO_SNAPSHOT: u64 = 0;
 /// Pause after a failed attempt. An immediate retry could fill an almost full disk.
@@ -36,6 +35,9 @@ impl GroupHandle {
     /// Rejects entries that arrive before the required snapshot. There is one exception: the entry `call.previous` is
     /// missing in this log. Then the Raft library stores nothing, and only tells the leader where the log ends.
     pub(crate) fn check_required_snapshot(&self, call: &AppendCall) -> Result<(), InboundError> {
+        if self.replica().lacks_rows() {
+            self.require_snapshot(self.applied_end());
+        }
         let raw = self.inner.required_snapshot.load(SeqCst);
         if raw == NO_SNAPSHOT {
             return Ok(());
@@ -60,7 +62,7 @@ impl GroupHandle {
         self.supervisor().start("snapshots for new members", async move {
             loop {
                 wanted.notified().await;
-                if let Err(error) = handle.snapshot_and_purge(0, SnapshotContent::Rows).await {
+                if let Err(error) = handle.snapshot_and_purge(0, handle.content_to_send()).await {
                     let group = handle.id().get();
                     tracing::warn!(group, %error, "cannot take a snapshot; trying again later");
                     // Another leader may have an intact store, or more space.

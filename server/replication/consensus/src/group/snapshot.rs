@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerError;
 use elastickv_sys::{periodic, task};
 use elastickv_types::{LogId, LogIndex};
 use openraft::async_runtime::WatchReceiver;
 
 use super::GroupHandle;
-use crate::snapshots::{LogHold, SnapshotContent, SnapshotError};
+use crate::snapshots::{CHUNK_BYTES, LogHold, SnapshotContent, SnapshotError};
 
 /// How often to check whether a snapshot is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,6 +19,11 @@ const COPY_IDLE_CHECKS: u64 = 300;
 const CONTENT_CHECKS: u64 = 60;
 /// The log may grow to the size of the store divided by this number. So a member that restarts needs no snapshot.
 const STORE_PER_LOG: u64 = 10;
+/// The entries between two snapshots, and the copy in a snapshot, may use the spare space divided by these numbers.
+const SPARE_PER_LOG: u64 = 8;
+const SPARE_PER_COPY: u64 = 8;
+/// Even on a full disk, the entries may use the reserve divided by this number.
+const RESERVE_PER_LOG: u64 = 16;
 /// How long to wait for the Raft library to accept a snapshot, before the request is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for a purge. After the timeout, an unfinished purge no longer delays the next snapshot.
@@ -57,15 +63,36 @@ impl GroupHandle {
 
     /// Like [`Self::take_snapshot`], but always with the rows.
     pub(super) async fn take_snapshot_to_send(&self) -> Result<SnapshotTaken, TakeSnapshotError> {
-        self.build_snapshot(self.inner.snapshots.reserve, SnapshotContent::Rows).await
+        self.build_snapshot(self.inner.snapshots.reserve, self.content_to_send()).await
     }
 
-    /// A copy of the rows is worth its cost if the store is small, or if no other voter has them.
+    fn spare_bytes(&self) -> u64 {
+        self.inner.snapshots.free_bytes().saturating_sub(self.inner.snapshots.reserve)
+    }
+
+    fn is_small(&self, store_bytes: u64) -> bool {
+        store_bytes < self.config().snapshot_copy_limit.min(self.spare_bytes() / SPARE_PER_COPY)
+    }
+
+    /// A copy of the rows is worth its cost if the store is small, or if no other voter has them and there is room.
     fn usual_content(&self) -> SnapshotContent {
         let is_alone = self.metrics().membership_config.voter_ids().count() <= 1;
-        match is_alone || self.store_bytes().unwrap_or(0) < self.config().snapshot_copy_limit {
-            true => SnapshotContent::Rows,
-            false => SnapshotContent::HeadOnly,
+        let bytes = self.store_bytes().unwrap_or(0);
+        // A first copy needs room for its successor too.
+        let copies =
+            if self.inner.snapshots.current().is_some_and(|current| current.has_rows()) { 1 } else { 3 };
+        if self.is_small(bytes) || (is_alone && copies * bytes < self.spare_bytes()) {
+            SnapshotContent::Rows
+        } else {
+            SnapshotContent::HeadOnly
+        }
+    }
+
+    pub(super) fn content_to_send(&self) -> SnapshotContent {
+        if self.is_small(self.store_bytes().unwrap_or(0)) || SafetyRule::StreamedCopies.is_disabled() {
+            SnapshotContent::Rows
+        } else {
+            SnapshotContent::Streamed
         }
     }
 
@@ -156,7 +183,9 @@ impl GroupHandle {
     fn purge_limit_of_transfers(&self) -> LogIndex {
         let log = &self.inner.log;
         let last = LogIndex::of(log.last_id());
-        let limit = |hold: &LogHold| hold.bytes.max(self.inner.config.snapshot_bytes);
+        let limit = |hold: &LogHold| {
+            hold.bytes.max(self.inner.config.snapshot_bytes).min(self.room_for_lagging_members())
+        };
         let holds = self.inner.snapshots.log_holds().into_iter();
         let relevant = holds.filter(|hold| log.bytes_between(hold.snapshot, last) <= limit(hold));
         relevant.map(|hold| hold.snapshot).min().unwrap_or(LogIndex::new(u64::MAX))
@@ -188,9 +217,10 @@ impl GroupHandle {
     }
 
     fn is_snapshot_due(&self, max_entries: u64) -> bool {
-        let (snapshots, min_bytes) = (&self.inner.snapshots, self.config().snapshot_bytes);
+        let snapshots = &self.inner.snapshots;
+        let min_bytes = self.config().snapshot_bytes.min(self.room_for_log());
         // A new snapshot would replace the one that is being built for a member.
-        if self.inner.snapshot_lock.try_lock().is_err() {
+        if self.inner.snapshot_lock.try_lock().is_err() || self.replica().lacks_rows() {
             return false;
         }
         let (current, idle_checks) = (snapshots.current(), snapshots.count_idle_check());
@@ -210,8 +240,9 @@ impl GroupHandle {
         let has_outgrown_copy = new_bytes >= min_bytes.max(copy.bytes);
         match self.usual_content() {
             SnapshotContent::Rows => has_outgrown_copy || has_enough_entries,
-            SnapshotContent::HeadOnly => {
+            SnapshotContent::HeadOnly | SnapshotContent::Streamed => {
                 has_outgrown_copy
+                    || copy.bytes > self.spare_bytes()
                     || idle_checks >= COPY_IDLE_CHECKS
                     || (has_enough_entries && copy.bytes < min_bytes)
             }
@@ -220,7 +251,21 @@ impl GroupHandle {
 
     /// The size of the entries between two snapshots.
     fn log_limit(&self) -> u64 {
-        self.config().snapshot_bytes.max(self.store_bytes().unwrap_or(0) / STORE_PER_LOG)
+        self.config()
+            .snapshot_bytes
+            .max(self.store_bytes().unwrap_or(0) / STORE_PER_LOG)
+            .min(self.room_for_log())
+    }
+
+    fn room_for_log(&self) -> u64 {
+        (self.spare_bytes() / SPARE_PER_LOG)
+            .max(self.inner.snapshots.reserve / RESERVE_PER_LOG)
+            .max(CHUNK_BYTES)
+    }
+
+    /// The entries that a member still needs must not fill the disk of the leader.
+    fn room_for_lagging_members(&self) -> u64 {
+        self.room_for_log() * SPARE_PER_LOG
     }
 
     /// The number of entries up to `snapshot` that lie within the last `bytes` bytes of the log.
@@ -251,10 +296,11 @@ impl GroupHandle {
         let taken = self.build_snapshot(self.inner.snapshots.reserve, content).await?;
         let (last, bytes) = (taken.last.index, self.log_limit());
         // Keep the entries that slow members need, as long as these entries are smaller than the store.
-        let missing = self
-            .needed_by_followers(last)
-            .min(self.entries_within(self.store_bytes().unwrap_or(0).max(bytes), last));
-        let keep = if keep > 0 { keep.min(self.entries_within(bytes, last)).max(missing) } else { 0 };
+        let missing = self.needed_by_followers(last).min(self.entries_within(
+            self.store_bytes().unwrap_or(0).max(bytes).min(self.room_for_lagging_members()),
+            last,
+        ));
+        let keep = keep.min(self.entries_within(bytes, last)).max(missing);
         // The Raft library delays a purge while it sends the affected entries to a member. If the leader changes,
         // the library may drop the purge.
         match tokio::time::timeout(PURGE_TIMEOUT, self.purge(taken.last, keep)).await {

@@ -7,12 +7,15 @@
 
 mod gc;
 mod key_version;
+mod lost_rows;
 mod open_reads;
 mod rewrite;
+mod scrub;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use elastickv_engine::{Batch, EngineError, KeyspaceName, SharedEngine, View};
 use elastickv_fsm::{
@@ -27,13 +30,17 @@ use elastickv_types::{FullNodeId, GroupId, LogIndex, Purpose, Timestamp};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
+use crate::member::Member;
 use crate::node_keys::{NodeKeys, NodeKeysError};
-use gc::GcProgress;
+use gc::{GcFindings, GcProgress};
 use key_version::KeyVersions;
+use lost_rows::CipherWithCopies;
 use open_reads::{Era, OpenReads};
 use rewrite::{RECORD, RunningCompaction, read_encrypted_only};
 
 pub use gc::GcStepResult;
+pub(crate) use lost_rows::CopyRequests;
+pub use lost_rows::{CopiedRow, LostRows};
 pub use rewrite::{
     CompactionPacer, CompactionRewrite, KeyScan, RewriteError, RewritePhase, RewriteProgress,
     RewriteStepResult,
@@ -54,7 +61,9 @@ pub enum GroupWaitReason {
     /// The node must rebuild its store. It first waits until a majority of the members has acknowledged its restart.
     #[display("waiting for a majority of the members, in order to rebuild the store")]
     Majority,
-    #[display("waiting for a copy of the data from another member, because the store is lost or damaged")]
+    #[display(
+        "waiting for a copy of the data from another member, because the store is lost, damaged or outdated"
+    )]
     Copy,
 }
 
@@ -86,6 +95,7 @@ impl From<EngineError> for ReplicaError {
 #[derive(Debug, Default)]
 struct ApplyActivity {
     applying_since: Option<MonotonicTime>,
+    is_writing: bool,
     waiting: Option<GroupWaitReason>,
 }
 
@@ -101,6 +111,13 @@ pub struct Replica {
     /// installation.
     pub(crate) latch: RowLatch,
     gc_progress: Mutex<GcProgress>,
+    gc_findings: Mutex<GcFindings>,
+    pub(crate) copy_requests: Arc<CopyRequests>,
+    pub(crate) lost_rows: Mutex<LostRows>,
+    /// The rows were dropped to make room for a copy. No entry is applied until that copy is installed.
+    pub(crate) lacks_rows: watch::Sender<bool>,
+    /// Held while entries are applied.
+    pub(crate) applying: tokio::sync::Mutex<()>,
     written_rows: AtomicU64,
     /// `written_rows` may lack the rows up to this timestamp. They come from an earlier process or from a snapshot.
     uncounted_until: Mutex<Timestamp>,
@@ -155,7 +172,11 @@ impl Replica {
         let encrypted_only = EncryptedOnly::default();
         encrypted_only.set(read_encrypted_only(&*view, &keyspaces, applied.generation)?);
         drop(view);
-        engine.create_keyspace(&keyspaces.rows(applied.generation))?;
+        if applied.last.is_none() {
+            engine.create_keyspace(&keyspaces.rows(applied.generation))?;
+        }
+        let lacks_rows = !engine.keyspaces()?.contains(&keyspaces.rows(applied.generation));
+        let copy_requests = Arc::<CopyRequests>::default();
         engine.create_keyspace(&keyspaces.locks(applied.generation))?;
         let tables = read_tables(&*engine.view()?, &keyspaces, applied.generation)?;
         let (applied_end, _) = watch::channel(LogIndex::after(applied.last));
@@ -165,7 +186,15 @@ impl Replica {
             group,
             keyspaces,
             engine,
-            cipher: keys.cipher(encrypted_only.clone()),
+            cipher: Arc::new(CipherWithCopies {
+                local: keys.cipher(encrypted_only.clone()),
+                requests: copy_requests.clone(),
+            }),
+            copy_requests,
+            lost_rows: Mutex::default(),
+            lacks_rows: watch::Sender::new(lacks_rows),
+            applying: tokio::sync::Mutex::default(),
+            gc_findings: Mutex::new(GcFindings::new(applied.state.oldest)),
             keys,
             clock,
             latch: RowLatch::default(),
@@ -205,6 +234,37 @@ impl Replica {
 
     pub(crate) fn membership(&self) -> MembershipRecord {
         self.membership.read().clone()
+    }
+
+    /// Looks up a member in the applied membership.
+    pub fn member(&self, id: FullNodeId) -> Option<Member> {
+        crate::entry::decode_membership(self.membership.read().body.clone()).ok()?.members.remove(&id)
+    }
+
+    pub(crate) fn has_one_voter(&self) -> bool {
+        crate::entry::decode_membership(self.membership().body)
+            .is_ok_and(|membership| membership.voters.iter().all(|voters| voters.len() == 1))
+    }
+
+    pub fn lacks_rows(&self) -> bool {
+        *self.lacks_rows.borrow()
+    }
+
+    /// Also true after [`Self::drop_rows`] has failed.
+    pub(crate) fn has_rows_to_drop(&self) -> Result<bool, EngineError> {
+        let applied = self.applied();
+        Ok(applied.last.is_some()
+            && self.engine.keyspaces()?.contains(&self.keyspaces.rows(applied.generation)))
+    }
+
+    /// Drops the rows, but keeps the rest of the store. After a restart, the missing keyspace shows this state.
+    pub(crate) async fn drop_rows(&self) -> Result<(), EngineError> {
+        self.lacks_rows.send_replace(true);
+        let _applying = self.applying.lock().await;
+        task::in_place(|| {
+            let _latch = self.latch.hold();
+            self.engine.drop_keyspace(&self.keyspaces.rows(self.applied().generation))
+        })
     }
 
     pub(crate) fn is_member(&self, id: FullNodeId) -> bool {
@@ -267,6 +327,7 @@ impl Replica {
         *self.uncounted_until.lock() = ready.applied.state.last_commit_ts;
         self.write(ready.batch, ready.applied, Some(membership))?;
         self.return_tables(ready.tables);
+        self.lacks_rows.send_replace(false);
         Ok(())
     }
 
@@ -383,7 +444,21 @@ impl Replica {
     pub(crate) fn set_applying(&self, busy: bool) {
         let mut activity = self.activity.lock();
         activity.applying_since = busy.then(|| self.clock.now());
+        activity.is_writing = false;
         activity.waiting = None;
+    }
+
+    /// A slow disk is no hang. It makes a leader step down, and shows as lag.
+    pub(crate) fn begin_writing(&self) {
+        *self.activity.lock() =
+            ApplyActivity { applying_since: Some(self.clock.now()), is_writing: true, waiting: None };
+    }
+
+    /// How long the current batch has waited for the disk.
+    pub(crate) fn write_delay(&self) -> Option<Duration> {
+        let activity = self.activity.lock();
+        let since = activity.applying_since.filter(|_| activity.is_writing && activity.waiting.is_none())?;
+        Some(self.clock.now().since(since))
     }
 
     pub(crate) fn set_waiting(&self, waiting: Option<GroupWaitReason>) {
@@ -394,12 +469,12 @@ impl Replica {
     }
 
     pub(crate) fn waiting(&self) -> Option<GroupWaitReason> {
-        self.activity.lock().waiting
+        self.activity.lock().waiting.or(self.lacks_rows().then_some(GroupWaitReason::Copy))
     }
 
     /// Since when the state machine has been applying entries without reporting a wait.
     pub(crate) fn applying_since(&self) -> Option<MonotonicTime> {
         let activity = self.activity.lock();
-        activity.applying_since.filter(|_| activity.waiting.is_none())
+        activity.applying_since.filter(|_| !activity.is_writing && activity.waiting.is_none())
     }
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_crypto::Storage;
-use elastickv_engine::{Direction, KeyRange};
+use elastickv_engine::{Direction, KeyRange, LOST_VALUE};
 use elastickv_fsm::{SnapshotHead, SnapshotWriter, StoredRequests, StoredTransactions};
-use elastickv_keyring::KeyState;
-use elastickv_mvcc::RowCipher;
+use elastickv_keyring::{KeyState, Keyring};
+use elastickv_mvcc::RowError;
 use elastickv_mvcc::rewrite::key_of_row;
 use elastickv_sys::{pause_point, task};
 use elastickv_types::KeyId;
 
 use super::{BUILDING, SnapshotContent, SnapshotError, SnapshotFile, SnapshotId, Snapshots};
-use crate::replica::Replica;
+use crate::replica::{ReadView, Replica};
 
 /// After this many bytes, a build syncs its file and checks the free disk space. A single sync of a large snapshot
 /// would block the syncs of the log.
@@ -96,10 +96,17 @@ impl Snapshots {
                 "cannot remove an unfinished snapshot before the next start"
             );
         }
-        let (head, bytes) = written?;
-        let path = self.finished_path(&head, id, content);
+        let (head, bytes, rows) = written?;
+        let is_streamed = content == SnapshotContent::Streamed;
+        // After a restart of the sender, only the head of a streamed snapshot is of use.
+        let path =
+            self.finished_path(&head, id, if is_streamed { SnapshotContent::HeadOnly } else { content });
         self.rename_durably(&building, &path).map_err(|error| self.dir_error(error))?;
-        self.make_current(SnapshotFile { id, path, bytes, head, received: None })
+        let file = SnapshotFile { id, path, bytes, head, filled_at: None, _received: None };
+        if is_streamed {
+            self.begin_stream(&file, rows, replica.engine.disk_bytes()?)?;
+        }
+        self.make_current(file)
     }
 
     fn write(
@@ -108,22 +115,23 @@ impl Snapshots {
         path: &std::path::Path,
         reserve: u64,
         content: SnapshotContent,
-    ) -> Result<(SnapshotHead, u64), SnapshotError> {
+    ) -> Result<(SnapshotHead, u64, OutgoingRows), SnapshotError> {
         let (read, membership) = replica.consistent_view()?;
         pause_point!(SnapshotBegun);
-        if read.applied.last.is_none() {
+        if read.applied.last.is_none() || replica.lacks_rows() {
             return Err(SnapshotError::Nothing);
+        }
+        // The previous snapshot and the log may have the only copy of a lost row. A restart rebuilds the store from them.
+        let replaces_only_copy = replica.has_one_voter() && self.current().is_none_or(|file| file.has_rows());
+        if replaces_only_copy && !replica.engine.lost_values(&read.rows, &Bytes::new(), 1)?.is_empty() {
+            return Err(RowError::Lost.into());
         }
         // The receiver knows the keys in the snapshot. For a data group, it waits for the keys that this node uses now.
         let keyring = replica.keys.store().map(|store| Arc::clone(&store.keyring()));
         let control = read.applied.state.control.as_deref();
         let keyring_version =
             control.map_or_else(|| keyring.as_ref()?.version(), |state| state.keyring_version);
-        let is_known = |key| match (control, &keyring) {
-            (Some(control), _) => control.keys.get(key).is_some(),
-            (None, Some(keyring)) => keyring.state::<Storage>(key) > Some(KeyState::Installed),
-            (None, None) => false,
-        };
+        let outgoing = OutgoingRows { read: read.clone(), keyring };
         let (keyspaces, generation) = (&replica.keyspaces, read.applied.generation);
         let head =
             SnapshotHead { group: self.group, applied: read.applied.clone(), membership, keyring_version };
@@ -131,7 +139,7 @@ impl Snapshots {
         if content == SnapshotContent::HeadOnly {
             // Without its last section, the file cannot be mistaken for the snapshot of an empty store.
             writer.sync()?;
-            return Ok((head, writer.bytes()));
+            return Ok((head, writer.bytes(), outgoing));
         }
         for pair in (StoredRequests { keyspaces, generation }).read(&*read.view)? {
             let (request, first) = pair?;
@@ -144,12 +152,19 @@ impl Snapshots {
         let locks = keyspaces.locks(generation);
         for pair in read.view.range(&locks, KeyRange::ALL, Direction::Forward)? {
             let (key, value) = pair?;
-            writer.lock(&key, &row_for_snapshot(&*read.cipher, &key, value, is_known)?)?;
+            writer.lock(&key, &outgoing.prepare(&key, value)?)?;
+        }
+        if content == SnapshotContent::Streamed {
+            return Ok((head, writer.finish()?.bytes, outgoing));
         }
         let mut checked = 0;
-        for pair in read.view.scan(&read.rows)? {
+        for pair in read.view.range(&read.rows, KeyRange::ALL, Direction::Forward)? {
             let (key, value) = pair?;
-            writer.row(&key, &row_for_snapshot(&*read.cipher, &key, value, is_known)?)?;
+            let value = outgoing.prepare(&key, value)?;
+            if value == LOST_VALUE && replaces_only_copy {
+                return Err(RowError::Lost.into());
+            }
+            writer.row(&key, &value)?;
             if writer.bytes() >= checked + STEP_BYTES {
                 checked = writer.bytes();
                 writer.sync()?;
@@ -157,21 +172,33 @@ impl Snapshots {
             }
         }
         let summary = writer.finish()?;
-        Ok((head, summary.bytes))
+        Ok((head, summary.bytes, outgoing))
     }
 }
 
-/// Returns the bytes of a row for the snapshot. A plaintext row may have to be encrypted first, with the latest key.
-/// Fails if the receiver may not know that key.
-fn row_for_snapshot(
-    cipher: &dyn RowCipher,
-    row_key: &[u8],
-    value: Bytes,
-    is_known: impl Fn(KeyId) -> bool,
-) -> Result<Bytes, SnapshotError> {
-    let value = cipher.prepare_outgoing(row_key, value)?;
-    match key_of_row(&value)? {
-        Some(key) if !is_known(key) => Err(SnapshotError::NewerKey { key }),
-        _ => Ok(value),
+/// The rows of a snapshot, and the keys that this node had when it took the snapshot.
+#[derive(Debug)]
+pub(super) struct OutgoingRows {
+    pub(super) read: ReadView,
+    keyring: Option<Arc<Keyring>>,
+}
+
+impl OutgoingRows {
+    /// A plaintext row may have to be encrypted first, with the latest key. Fails if the receiver may not know that key.
+    pub(super) fn prepare(&self, row_key: &[u8], value: Bytes) -> Result<Bytes, SnapshotError> {
+        let value = self.read.cipher.prepare_outgoing(row_key, value)?;
+        match key_of_row(&value) {
+            Ok(Some(key)) if !self.is_known(key) => Err(SnapshotError::NewerKey { key }),
+            Ok(_) | Err(RowError::Lost) => Ok(value),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn is_known(&self, key: KeyId) -> bool {
+        match (&self.read.applied.state.control, &self.keyring) {
+            (Some(control), _) => control.keys.get(key).is_some(),
+            (None, Some(keyring)) => keyring.state::<Storage>(key) > Some(KeyState::Installed),
+            (None, None) => false,
+        }
     }
 }

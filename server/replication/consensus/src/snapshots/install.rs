@@ -1,12 +1,13 @@
 //! Installs a snapshot. The rows go into new keyspaces (a new *generation*), and the replica then switches to them.
 
-use elastickv_engine::{Batch, EngineError, KeyspaceName};
+use elastickv_engine::{Batch, EngineError, KeyValue, KeyspaceName};
 use elastickv_fsm::{
-    AppliedState, PerformError, SnapshotReader, SnapshotRows, SnapshotSection, StoredRequests,
-    StoredTransactions, read_tables,
+    AppliedState, PerformError, SnapshotReader, SnapshotSection, StoredRequests, StoredTransactions,
+    read_tables,
 };
 use elastickv_mvcc::RowError;
 use elastickv_sys::{failpoint, task};
+use elastickv_types::LogIndex;
 
 use super::{SnapshotError, SnapshotFile, Snapshots};
 use crate::replica::{GroupWaitReason, Replica};
@@ -23,6 +24,18 @@ impl Snapshots {
     /// unfinished generation when it restarts. If the installation fails later, the store has either the new state or
     /// the old state. A node with the old state installs the snapshot again when it restarts.
     pub fn install(&self, replica: &Replica, file: SnapshotFile) -> Result<(), SnapshotError> {
+        let key_version = if file.has_rows() {
+            self.fill(replica, &file)?
+        } else {
+            file.filled_at.ok_or(SnapshotError::Replaced)?
+        };
+        wait_for_space(replica, || replica.engine.persist())?;
+        failpoint!(SnapshotFilled);
+        self.switch(replica, file, key_version)
+    }
+
+    /// Writes the content of the file to the next generation. Returns the key version of the node before that.
+    pub(super) fn fill(&self, replica: &Replica, file: &SnapshotFile) -> Result<LogIndex, SnapshotError> {
         // The next step may remove old keys from the sidecar. So rows that were re-encrypted must be durable first.
         wait_for_space(replica, || replica.engine.persist())?;
         replica.adopt_keys(&file.head.applied.state)?;
@@ -59,10 +72,18 @@ impl Snapshots {
             }
         }
         write(replica, batch)?;
-        wait_for_space(replica, || replica.engine.persist())?;
-        failpoint!(SnapshotFilled);
-        let tables = read_tables(&*replica.engine.view()?, keyspaces, next)?;
-        let head = reader.head();
+        Ok(key_version)
+    }
+
+    fn switch(
+        &self,
+        replica: &Replica,
+        file: SnapshotFile,
+        key_version: LogIndex,
+    ) -> Result<(), SnapshotError> {
+        let next = replica.applied().generation.next();
+        let tables = read_tables(&*replica.engine.view()?, &replica.keyspaces, next)?;
+        let head = file.head.clone();
         let applied = AppliedState { generation: next, ..head.applied.clone() };
         // At startup, a store that is ahead of the log is accepted only if the snapshot exists. The switch below can
         // put the store ahead of the log. So the snapshot must be kept from now on, even if a later step fails.
@@ -80,13 +101,21 @@ impl Snapshots {
     }
 }
 
+/// Adds streamed rows to the next generation.
+pub(super) fn add_rows(replica: &Replica, rows: Vec<KeyValue>) -> Result<(), SnapshotError> {
+    let mut batch = Batch::default();
+    put_rows(replica, &replica.keyspaces.rows(replica.applied().generation.next()), rows, &mut batch)?;
+    Ok(replica.engine.write(batch)?)
+}
+
 fn put_rows(
     replica: &Replica,
     keyspace: &KeyspaceName,
-    rows: SnapshotRows,
+    rows: impl IntoIterator<Item = KeyValue>,
     batch: &mut Batch,
 ) -> Result<(), RowError> {
     for (key, value) in rows {
+        let value = replica.own_value_if_lost(&key, value);
         let value = wait_for_key(replica, || replica.cipher.prepare_incoming(&key, value.clone()))?;
         batch.put(keyspace, key, value);
     }

@@ -3,6 +3,7 @@
 //! ```text
 //! snapshots/<index>-<id>.snap            complete: synced before it got this name
 //! snapshots/<index>-<id>.head            the same without rows, because the store has them (ADR 81)
+//! snapshots/<index>-<id>.streamed        received without rows, which went directly into the store
 //! snapshots/<id>.building                being built; removed at the next start
 //! snapshots/<id>.incoming                being received; kept over a restart, so that the transfer can continue
 //! snapshots/<name>.damaged               a damaged snapshot that was set aside
@@ -11,43 +12,66 @@
 //! `<index>` has 16 hex digits and `<id>` has 32. Only one complete snapshot is kept.
 
 mod build;
+mod download;
 mod install;
 mod key_version;
 mod receive;
 mod received_files;
 mod send;
+mod stream;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use elastickv_engine::{EngineError, KeyspaceName};
+use elastickv_engine::{EngineError, KeyspaceName, LOST_VALUE};
 use elastickv_fsm::{SnapshotFileError, SnapshotHead, SnapshotReader, SnapshotSection, read_snapshot_head};
 use elastickv_mvcc::{RowError, RowKey};
 use elastickv_sys::files::{File, OpenMode, SharedFiles};
 use elastickv_sys::random::SharedRandom;
 use elastickv_types::{GroupId, KeyId, LogId, LogIndex};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::node_keys::NodeKeysError;
+use crate::peer_transport::PeerError;
 use crate::replica::Replica;
 
+pub use download::Download;
 pub use key_version::is_incoming;
 pub use receive::{CHUNK_BYTES, IncomingSnapshot};
 use received_files::{ReceivedFile, ReceivedFiles};
 pub use send::{LogHold, SnapshotBytes};
+pub use stream::RowPage;
+use stream::RowStream;
 
-const FINISHED: &str = ".snap";
+pub const FINISHED: &str = ".snap";
 const HEAD_ONLY: &str = ".head";
+const STREAMED: &str = ".streamed";
 const BUILDING: &str = ".building";
 const INCOMING: &str = ".incoming";
 const DAMAGED: &str = ".damaged";
+/// A store that cannot be opened is renamed to a directory with this prefix.
+const SET_ASIDE_PREFIX: &str = "state.aside-";
 
 /// Identifies the exact bytes of a snapshot. Snapshots that two replicas take at the same index have different ids.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, derive_more::Display, derive_more::Debug)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+    derive_more::Debug,
+)]
 #[display("{:032x}", u128::from_be_bytes(self.0))]
 #[debug("SnapshotId({self})")]
 pub struct SnapshotId([u8; 16]);
@@ -64,10 +88,12 @@ impl SnapshotId {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotContent {
-    /// A copy of all rows. Only such a snapshot can be sent or installed.
+    /// A copy of all rows.
     Rows,
     /// Only the replicated state. The store is durable up to this snapshot, so the log can be purged.
     HeadOnly,
+    /// Everything except the rows, which go from the store of the sender to that of the receiver.
+    Streamed,
 }
 
 /// A complete snapshot.
@@ -77,15 +103,20 @@ pub struct SnapshotFile {
     pub path: PathBuf,
     pub bytes: u64,
     pub head: SnapshotHead,
+    /// Set if the next generation already has the rows: the key version of the node when it began to write them.
+    filled_at: Option<LogIndex>,
     /// This field is set if the snapshot came from another member. When the last clone is dropped, the file is removed,
     /// unless it has become the current snapshot.
-    #[expect(dead_code, reason = "only kept alive")]
-    received: Option<Arc<ReceivedFile>>,
+    _received: Option<Arc<ReceivedFile>>,
 }
 
 impl SnapshotFile {
     pub fn last(&self) -> Option<LogId> {
         self.head.applied.last
+    }
+
+    pub fn was_streamed(&self) -> bool {
+        content_of(&self.path) == SnapshotContent::Streamed
     }
 
     pub fn has_rows(&self) -> bool {
@@ -121,6 +152,12 @@ pub enum SnapshotError {
     NewerKey { key: KeyId },
     #[error("no log entry has been applied yet")]
     Nothing,
+    #[error("the transfer of the snapshot has ended, or a newer snapshot has replaced it")]
+    Replaced,
+    #[error("the other member cannot send its data: {0}")]
+    Source(String),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
 }
 
 impl SnapshotError {
@@ -155,6 +192,7 @@ pub struct Snapshots {
     transfers: Mutex<Vec<(LogIndex, Weak<dyn File>)>>,
     /// Each transfer keeps the entries after its snapshot in the log, because the receiver will need them.
     log_holds: Mutex<Vec<Weak<LogHold>>>,
+    streams: Mutex<BTreeMap<SnapshotId, Arc<RowStream>>>,
     incoming: Mutex<Option<IncomingSnapshot>>,
     received_files: Arc<ReceivedFiles>,
     received: AtomicU64,
@@ -188,6 +226,7 @@ impl Snapshots {
             ready: Mutex::new(None),
             transfers: Mutex::default(),
             log_holds: Mutex::default(),
+            streams: Mutex::default(),
             incoming: Mutex::new(None),
             received_files,
             received: AtomicU64::new(0),
@@ -214,9 +253,9 @@ impl Snapshots {
         let bytes = self.files.open(&path, OpenMode::Read).and_then(|file| file.len());
         let bytes = bytes.map_err(|error| self.dir_error(error))?;
         match read_snapshot_head(&*self.files, &path, self.group) {
-            Ok(head) if self.finished_path(&head, id, content_of(&path)) == path => {
-                self.make_current(SnapshotFile { id, path, bytes, head, received: None }).map(|_| ())
-            }
+            Ok(head) if self.finished_path(&head, id, content_of(&path)) == path => self
+                .make_current(SnapshotFile { id, path, bytes, head, filled_at: None, _received: None })
+                .map(|_| ()),
             Ok(_) => {
                 let (file, reason) =
                     (path.display().to_string(), "its name does not match its content".to_owned());
@@ -316,6 +355,31 @@ impl Snapshots {
         Ok(names)
     }
 
+    pub fn set_aside_stores(&self) -> Result<Vec<String>, SnapshotError> {
+        let names = self.files.list(self.group_dir()).map_err(|error| self.dir_error(error))?;
+        Ok(names.into_iter().filter(|name| name.starts_with(SET_ASIDE_PREFIX)).collect())
+    }
+
+    pub fn remove_set_aside_stores(&self) -> Result<Vec<String>, SnapshotError> {
+        let names = self.set_aside_stores()?;
+        for name in &names {
+            let removed = self.files.remove_dir_all(&self.group_dir().join(name));
+            removed
+                .and_then(|()| self.files.sync_dir(self.group_dir()))
+                .map_err(|error| self.dir_error(error))?;
+        }
+        Ok(names)
+    }
+
+    fn group_dir(&self) -> &Path {
+        self.dir.parent().unwrap_or(&self.dir)
+    }
+
+    /// Zero if the space cannot be measured.
+    pub fn free_bytes(&self) -> u64 {
+        self.files.space(&self.dir).map_or(0, |space| space.free)
+    }
+
     pub fn take_ready(&self) -> Option<SnapshotFile> {
         self.ready.lock().take()
     }
@@ -337,7 +401,7 @@ impl Snapshots {
         &self,
         replica: &Replica,
     ) -> Result<Option<(SnapshotFile, SnapshotBytes, u32)>, SnapshotError> {
-        let Some(file) = self.current().filter(SnapshotFile::has_rows) else { return Ok(None) };
+        let Some(file) = self.current().filter(|file| self.can_send(file)) else { return Ok(None) };
         // The receiver will need the log after this snapshot, even if a newer snapshot is taken meanwhile.
         let log_hold = self.hold_log(&file);
         log_hold.accept();
@@ -349,7 +413,8 @@ impl Snapshots {
                     group = self.group.get(), %error,
                     "replacing a damaged snapshot with a new one"
                 );
-                self.build(replica, self.reserve).map(|_| None)
+                let content = if file.has_rows() { SnapshotContent::Rows } else { SnapshotContent::Streamed };
+                self.build_with(replica, self.reserve, content).map(|_| None)
             }
             Err(error) => Err(error),
         }
@@ -360,7 +425,7 @@ impl Snapshots {
         let mut reader = SnapshotReader::from_file(file.clone(), path, self.group)?;
         while let Some(section) = reader.next_section()? {
             let (SnapshotSection::Rows(rows) | SnapshotSection::Locks(rows)) = section else { continue };
-            for (key, value) in rows {
+            for (key, value) in rows.into_iter().filter(|(_, value)| value != LOST_VALUE) {
                 if let Err(error) = replica.cipher.decrypt(&key, value) {
                     return Err(explain_damage(replica, &key, error, path, reader.offset())?);
                 }
@@ -400,15 +465,17 @@ impl Snapshots {
         let path = finished_path_in(&self.dir, head, id.0);
         match content {
             SnapshotContent::Rows => path,
+            SnapshotContent::Streamed => path.with_extension(STREAMED.trim_start_matches('.')),
             SnapshotContent::HeadOnly => path.with_extension(HEAD_ONLY.trim_start_matches('.')),
         }
     }
 }
 
 fn content_of(path: &Path) -> SnapshotContent {
-    match path.to_string_lossy().ends_with(HEAD_ONLY) {
-        true => SnapshotContent::HeadOnly,
-        false => SnapshotContent::Rows,
+    match path.to_string_lossy() {
+        name if name.ends_with(HEAD_ONLY) => SnapshotContent::HeadOnly,
+        name if name.ends_with(STREAMED) => SnapshotContent::Streamed,
+        _ => SnapshotContent::Rows,
     }
 }
 
@@ -447,7 +514,10 @@ pub fn dir(group_dir: &Path) -> PathBuf {
 }
 
 pub fn finished_id(name: &str) -> Option<SnapshotId> {
-    let (index, id) = name.strip_suffix(FINISHED).or(name.strip_suffix(HEAD_ONLY))?.split_once('-')?;
+    let (index, id) = [FINISHED, HEAD_ONLY, STREAMED]
+        .into_iter()
+        .find_map(|suffix| name.strip_suffix(suffix))?
+        .split_once('-')?;
     u64::from_str_radix(index, 16).ok().filter(|_| index.len() == 16)?;
     parse_id(id)
 }

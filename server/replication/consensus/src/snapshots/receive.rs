@@ -87,7 +87,10 @@ impl Snapshots {
         let durable = transfer.as_ref().map_or(0, |transfer| transfer.durable);
         let gap = SnapshotError::Gap { id, offset, durable };
         let Some(transfer) = transfer.filter(|transfer| transfer.durable == offset) else { return Err(gap) };
-        self.check_free_space(data.len() as u64, self.reserve)?;
+        // A full node must be able to receive the small file of a streamed snapshot, after which it drops its old rows.
+        let reserve =
+            if offset + (data.len() as u64) < self.reserve / 8 { self.reserve / 32 } else { self.reserve };
+        self.check_free_space(data.len() as u64, reserve)?;
         let synced = transfer.file.write_all_at(data, offset).and_then(|()| transfer.file.sync_data());
         synced.map_err(|error| self.dir_error(error))?;
         self.received.fetch_add(data.len() as u64, Ordering::Relaxed);
@@ -99,14 +102,40 @@ impl Snapshots {
     }
 
     /// Verifies a completely received snapshot and gives it its final name.
-    pub fn complete(&self, id: SnapshotId, bytes: u64, crc32c: u32) -> Result<SnapshotFile, SnapshotError> {
+    pub fn complete(
+        &self,
+        id: SnapshotId,
+        bytes: u64,
+        crc32c: u32,
+        content: SnapshotContent,
+    ) -> Result<SnapshotFile, SnapshotError> {
+        let incoming = self.check_incoming(id, bytes, crc32c)?;
+        self.incoming.lock().take_if(|transfer| transfer.id == id);
+        let path = self.finished_path(&incoming.head, id, content);
+        let rename = |path: &Path| self.rename_durably(&incoming.path, path);
+        let received =
+            self.received_files.add(path.clone(), rename).map_err(|error| self.dir_error(error))?;
+        Ok(SnapshotFile { path, _received: Some(received), ..incoming })
+    }
+
+    pub(super) fn is_receiving(&self, id: SnapshotId) -> bool {
+        self.incoming.lock().as_ref().is_some_and(|transfer| transfer.id == id)
+    }
+
+    /// Verifies a completely received snapshot, and removes it if it is invalid.
+    pub(super) fn check_incoming(
+        &self,
+        id: SnapshotId,
+        bytes: u64,
+        crc32c: u32,
+    ) -> Result<SnapshotFile, SnapshotError> {
         let transfer = self.incoming.lock().clone().filter(|transfer| transfer.id == id);
         let durable = transfer.as_ref().map_or(0, |transfer| transfer.durable);
         let gap = SnapshotError::Gap { id, offset: bytes, durable };
         let Some(transfer) = transfer.filter(|transfer| transfer.durable >= bytes) else { return Err(gap) };
         let checked = self.check_complete(&transfer, bytes, crc32c);
-        *self.incoming.lock() = None;
         if let Err(error) = &checked {
+            *self.incoming.lock() = None;
             tracing::warn!(
                 group = self.group.get(), %error,
                 "removing an invalid snapshot that was received"
@@ -129,10 +158,13 @@ impl Snapshots {
             return Err(SnapshotError::Checksum { id: transfer.id, found, expected: crc32c });
         }
         let head = read_snapshot_head(&*self.files, &transfer.path, self.group)?;
-        let path = self.finished_path(&head, transfer.id, SnapshotContent::Rows);
-        let rename = |path: &Path| self.rename_durably(&transfer.path, path);
-        let received =
-            self.received_files.add(path.clone(), rename).map_err(|error| self.dir_error(error))?;
-        Ok(SnapshotFile { id: transfer.id, path, bytes, head, received: Some(received) })
+        Ok(SnapshotFile {
+            id: transfer.id,
+            path: transfer.path.clone(),
+            bytes,
+            head,
+            filled_at: None,
+            _received: None,
+        })
     }
 }

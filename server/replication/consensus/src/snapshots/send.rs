@@ -55,7 +55,8 @@ impl LogHold {
 impl Snapshots {
     pub fn hold_log(&self, file: &SnapshotFile) -> Arc<LogHold> {
         let snapshot = LogIndex::of(file.last());
-        let hold = Arc::new(LogHold { snapshot, bytes: file.bytes, accepted: AtomicBool::new(false) });
+        let bytes = file.bytes + self.stream(file.id).map_or(0, |stream| stream.store_bytes);
+        let hold = Arc::new(LogHold { snapshot, bytes, accepted: AtomicBool::new(false) });
         let mut holds = self.log_holds.lock();
         holds.retain(|hold| hold.strong_count() > 0);
         holds.push(Arc::downgrade(&hold));
@@ -68,9 +69,16 @@ impl Snapshots {
         alive.filter(|hold| hold.accepted.load(Ordering::Relaxed)).collect()
     }
 
+    pub fn read_chunk(&self, id: SnapshotId, offset: u64) -> Result<Bytes, SnapshotError> {
+        self.bytes_of(id)?
+            .ok_or(SnapshotError::Replaced)?
+            .read_chunk(offset)
+            .map_err(|error| self.dir_error(error))
+    }
+
     /// Opens a snapshot for reading. Returns `None` if a newer snapshot has replaced it.
     pub fn bytes_of(&self, id: SnapshotId) -> Result<Option<SnapshotBytes>, SnapshotError> {
-        let is_current = |found: &SnapshotFile| found.id == id && found.has_rows();
+        let is_current = |found: &SnapshotFile| found.id == id && self.can_send(found);
         let Some(found) = self.current().filter(is_current) else { return Ok(None) };
         let file = match self.files.open(&found.path, OpenMode::Read) {
             // A newer snapshot has just replaced this snapshot.
@@ -86,7 +94,7 @@ impl Snapshots {
         Ok(still_current.then_some(SnapshotBytes { file: Arc::new(file), len: found.bytes }))
     }
 
-    fn track(&self, index: LogIndex, file: &Arc<dyn File>) {
+    pub(super) fn track(&self, index: LogIndex, file: &Arc<dyn File>) {
         let mut sent = self.transfers.lock();
         sent.retain(|(_, file)| file.strong_count() > 0);
         sent.push((index, Arc::downgrade(file)));

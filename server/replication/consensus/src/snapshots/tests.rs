@@ -69,7 +69,7 @@ fn received(local: &Snapshots, sent: &SnapshotFile) -> SnapshotFile {
     let bytes = std::fs::read(&sent.path).unwrap();
     local.offer(sent.id, sent.bytes).unwrap();
     local.receive(sent.id, 0, &bytes).unwrap();
-    local.complete(sent.id, sent.bytes, elastickv_crc::crc32c(&bytes)).unwrap()
+    local.complete(sent.id, sent.bytes, elastickv_crc::crc32c(&bytes), SnapshotContent::Rows).unwrap()
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {

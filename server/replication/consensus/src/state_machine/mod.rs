@@ -276,6 +276,7 @@ impl StateMachine {
             self.replica.return_tables(batch.finish().tables);
             return Ok(());
         };
+        self.replica.begin_writing();
         self.wait_until_durable(last).await?;
         let started = self.stopwatch.now();
         let updates = batch.keyring_updates();
@@ -316,9 +317,7 @@ impl StateMachine {
         }
         self.replica.return_tables(tables);
         self.stopwatch.record_since(WriteStage::Apply, started);
-        if self.replica.waiting().is_some() {
-            self.replica.set_waiting(None);
-        }
+        self.replica.set_applying(true);
         for (responder, result) in responders {
             responder.send(result);
         }
@@ -338,10 +337,10 @@ impl StateMachine {
         }
     }
 
-    /// Waits before a retry. Fails if the group was closed.
+    /// Waits before a retry. Fails if the group was closed, or if its rows are dropped.
     async fn pause(&self, duration: Duration) -> io::Result<()> {
         tokio::time::sleep(duration).await;
-        match self.replica.is_closed.load(Ordering::Relaxed) {
+        match self.replica.is_closed.load(Ordering::Relaxed) || self.replica.lacks_rows() {
             true => Err(io::Error::other("the group was closed")),
             false => Ok(()),
         }
@@ -373,13 +372,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((last, stored_membership(&self.replica.membership())?))
     }
 
-    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        self.replica.set_applying(true);
-        let result = self.apply_all(entries).await;
-        self.replica.set_applying(false);
+        let replica = self.replica.clone();
+        let _applying = replica.applying.lock().await;
+        replica.set_applying(true);
+        let result = if replica.lacks_rows() { Ok(()) } else { self.apply_all(&mut entries).await };
+        replica.set_applying(false);
+        if replica.lacks_rows() {
+            // The next snapshot has the effects of these entries.
+            while entries.try_next().await?.is_some() {}
+            return Ok(());
+        }
         if let Err(error) = &result {
             tracing::error!(group = self.replica.group.get(), %error, "stopped applying entries");
         }

@@ -141,6 +141,7 @@ impl Coordinator {
         let reads =
             ReadCoordinator::new(group.clone(), oracle.clone(), proposer.clone(), lock_waits, retention);
         let collector = GarbageCollector::start(group.clone(), pins.clone(), gc_rate, admission.clone());
+        group.start_repairs(pins.clone());
         lock_cleanup::start(&group, oracle.clock().clone(), proposer.clone());
         Self {
             group,
@@ -424,6 +425,10 @@ impl Coordinator {
     /// Returns a digest of all commits up to a timestamp. Waits until the given log index is applied.
     pub async fn digest(&self, at: Option<DigestPosition>) -> Result<ReplicaDigest, ReadFailure> {
         digest::compute(&self.group, &self.reads, &self.pins, at).await
+    }
+
+    pub async fn digest_position(&self) -> Result<DigestPosition, ReadFailure> {
+        digest::position(&self.reads).await
     }
 }
 

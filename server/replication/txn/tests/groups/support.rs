@@ -73,6 +73,16 @@ impl PeerTransport for SimulatedNetwork {
         Box::pin(self.to(to, move |group| async move { group.handle_append(call).await }))
     }
 
+    fn copy<'a>(
+        &'a self,
+        _: GroupId,
+        _: &'a Member,
+        _: CopyRequest,
+        _: Duration,
+    ) -> TransportFuture<'a, CopyResponse> {
+        Box::pin(std::future::pending())
+    }
+
     fn vote<'a>(
         &'a self,
         _: GroupId,

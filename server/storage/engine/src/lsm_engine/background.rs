@@ -6,18 +6,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use elastickv_sys::task;
-use lsm_tree::AbstractTree;
-use lsm_tree::compaction::{CompactionStrategy, PullDown};
 use parking_lot::Mutex;
 
 use super::POLL_INTERVAL;
-use super::levels::{
-    CompactionStep, LAST_LEVEL, LEVEL0_TRIGGER_RUNS, bytes_on, first_used_level, leveled_strategy,
-    max_level_bytes,
-};
+use super::compaction::Source;
 use super::store::{LsmStore, memory_of};
 use super::tree::KeyspaceTree;
 use crate::{Batch, EngineError, Result};
@@ -27,12 +21,13 @@ const QUICK_WRITE_BYTES: u64 = 256 * 1024;
 /// The smallest background flush is `max_memtable_bytes` divided by this number.
 const MIN_FLUSH_DIVISOR: u64 = 80;
 /// A flush starts early if the spare space is less than `max_memtable_bytes` plus this many flushes. So `persist` needs
-/// little space when the disk is full, and level 0 has room for its compaction.
+/// little space when the disk is full.
 const SPARE_FLUSHES: u64 = 16;
-/// Background flushes wait for compactions when level 0 has this many sorted runs.
-const MAX_LEVEL0_RUNS: usize = 12;
-/// How often to check whether an erasure has released a keyspace that needs compaction.
-const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Background flushes wait for compactions when a tree has this many flushed runs.
+const MAX_FLUSHED_RUNS: usize = 12;
+/// The replaced tables of open views may use the spare space divided by this number, or else that of a few tables.
+const KEPT_SPACE_DIVISOR: u64 = 8;
+const MIN_KEPT_TABLES: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct BackgroundWork {
@@ -42,6 +37,7 @@ pub(super) struct BackgroundWork {
     pub(super) cleaner: OnDemandThread,
     /// Whether a flush or a compaction has failed because the disk was full.
     found_disk_full: AtomicBool,
+    is_closing: AtomicBool,
 }
 
 #[derive(Default)]
@@ -73,15 +69,13 @@ impl OnDemandThread {
 }
 
 impl LsmStore {
-    /// Whether a write only copies a few bytes, without waiting for a sync. Flushes and compactions lock the trees
-    /// while they sync.
+    /// Whether a write only copies a few bytes, without waiting.
     pub(super) fn is_quick_write(&self, batch: &Batch) -> bool {
-        memory_of(batch) <= QUICK_WRITE_BYTES
-            && self.has_memory_for(batch)
-            && !self.background.flusher.is_running()
-            && !self.background.compactor.is_running()
-            && !self.checkpoint.is_locked()
-            && !self.erasing.is_locked()
+        memory_of(batch) <= QUICK_WRITE_BYTES && self.has_memory_for(batch)
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.background.is_closing.load(Ordering::Acquire)
     }
 
     fn has_memory_for(&self, batch: &Batch) -> bool {
@@ -92,11 +86,7 @@ impl LsmStore {
     pub(super) fn wait_for_memory(self: &Arc<Self>, batch: &Batch) -> Result<()> {
         while !self.has_memory_for(batch) {
             self.check_fault()?;
-            if self.disk_reserve.require(0).is_err() {
-                // Views that have closed by now may have kept old tables on the disk.
-                self.record_compactions()?;
-                self.disk_reserve.require(0)?;
-            }
+            self.disk_reserve.require_unused()?;
             // Memtables of less than the normal size are not flushed, so a very large batch must exceed the limit.
             if self.memtable_bytes.load(Ordering::Relaxed) <= self.options.memtable_bytes {
                 break;
@@ -114,10 +104,7 @@ impl LsmStore {
     pub(super) fn flush_and_compact(self: &Arc<Self>) -> Result<()> {
         self.flush()?;
         self.background.found_disk_full.store(false, Ordering::Relaxed);
-        // A compaction would use the space that is reserved for deletes. So it waits until level 0 delays flushes.
-        if self.disk_reserve.spare_bytes()?.is_some_and(|spare| spare >= self.options.max_memtable_bytes) {
-            self.start_compaction();
-        }
+        self.start_compaction();
         Ok(())
     }
 
@@ -136,7 +123,9 @@ impl LsmStore {
             return;
         }
         // A flush must not wait for a compaction that lacks disk space.
-        if !found_disk_full && self.trees().values().any(|tree| tree.lsm.l0_run_count() >= MAX_LEVEL0_RUNS) {
+        if !found_disk_full
+            && self.trees().values().any(|version| version.levels.flushed.len() >= MAX_FLUSHED_RUNS)
+        {
             return self.start_compaction();
         }
         drop(self.change(|| self.run_on("flush", |work| &work.flusher, Self::flush_and_compact)));
@@ -159,7 +148,7 @@ impl LsmStore {
 
     /// Removes the files that a view has kept. An idle store has no later flush that would do this.
     pub(super) fn start_cleanup(self: &Arc<Self>) {
-        drop(self.run_on("cleanup", |work| &work.cleaner, |store| store.record_compactions()));
+        drop(self.run_on("cleanup", |work| &work.cleaner, |store| store.remove_dead_values()));
     }
 
     /// Runs `work` on a thread. If the thread is already running, it repeats its work once more.
@@ -171,7 +160,7 @@ impl LsmStore {
     ) -> Result<()> {
         let mut state = thread(&self.background).0.lock();
         state.is_requested = true;
-        if state.is_running || self.control.is_closing() {
+        if state.is_running || self.is_closing() {
             return Ok(());
         }
         // Join the previous thread, because it may still hold the store. Closing joins only the newest thread.
@@ -197,9 +186,9 @@ impl LsmStore {
         }
     }
 
-    /// Cancels the compactions, and waits until the threads have ended.
+    /// Waits until the threads have ended. A compaction ends after its current step.
     pub(super) fn stop_background_work(&self) {
-        self.control.close();
+        self.background.is_closing.store(true, Ordering::Release);
         self.background.flusher.join();
         self.background.compactor.join();
         self.background.filter_builder.join();
@@ -207,66 +196,41 @@ impl LsmStore {
     }
 
     fn compact_while_needed(&self) -> Result<()> {
-        while !self.control.is_closing() {
-            let (trees, mut has_compacted) = (self.trees(), false);
-            for tree in trees.values() {
-                match self.compact_once(tree) {
-                    Ok(false) => {}
-                    // The compaction filter has cancelled the compaction.
-                    Err(_) if self.control.is_closing() || tree.is_dropped() => {}
-                    result => {
-                        let recorded = self.record_compactions();
-                        has_compacted |= result.map_err(|error| self.table_error(tree, &error))?;
-                        recorded?;
-                    }
-                }
+        loop {
+            let mut has_compacted = false;
+            for tree in self.keyspace_trees() {
+                has_compacted |= self.compact_once(&tree)?;
             }
-            if !has_compacted {
-                if !trees.values().any(|tree| is_level0_full(tree)) {
-                    break;
-                }
-                std::thread::sleep(CHECK_INTERVAL);
+            if !has_compacted || self.is_closing() {
+                return Ok(());
             }
         }
-        Ok(())
     }
 
-    /// Runs the most urgent compaction, and returns whether there was any work. Skips a keyspace that is being erased,
-    /// because the erasure itself compacts the newly flushed tables.
-    ///
-    /// lsm-tree sometimes prefers a deeper level to level 0, but then finds no part of that level that is small enough
-    /// to compact. This happens, for example, after an aborted full compaction. Level 0 would stay full and block
-    /// writers forever. So in that case this function compacts level 0 explicitly.
-    fn compact_once(&self, tree: &KeyspaceTree) -> lsm_tree::Result<bool> {
-        let Some(_locked) = tree.compaction_lock.try_lock() else { return Ok(false) };
-        let run = |strategy: Arc<dyn CompactionStrategy>| {
-            let before = tree.lsm.current_version().id();
-            tree.compact(strategy, self.watermark()).map(|()| tree.lsm.current_version().id() != before)
-        };
-        let bytes: Vec<u64> = tree.lsm.current_version().iter_levels().map(|level| level.size()).collect();
-        if let Some(level) = level_above_gap(&bytes) {
-            return run(CompactionStep::down(&tree.lsm, level).strategy());
+    fn next_compaction(&self, tree: &KeyspaceTree) -> Result<Option<Source>> {
+        if !self.do_views_keep_much_space(tree)? {
+            return Ok(self.levels_of(tree).next_compaction(&self.options));
         }
-        Ok(run(leveled_strategy())?
-            || (is_level0_full(tree) && run(Arc::new(PullDown(0, target_level(&bytes))))?))
+        let mut views = self.views.lock();
+        views.delays_compaction = views.oldest();
+        drop(views);
+        Ok(self.levels_of(tree).urgent_compaction())
     }
-}
 
-fn is_level0_full(tree: &KeyspaceTree) -> bool {
-    tree.lsm.l0_run_count() >= usize::from(LEVEL0_TRIGGER_RUNS)
-}
+    /// While a view stays open, such as that of a copy, each compaction uses more space instead of less.
+    pub(super) fn do_views_keep_much_space(&self, tree: &KeyspaceTree) -> Result<bool> {
+        let kept = tree.table_bytes.load(Ordering::Relaxed).saturating_sub(self.levels_of(tree).bytes());
+        let limit = (self.disk_reserve.spare_bytes()?.unwrap_or(0) / KEPT_SPACE_DIVISOR)
+            .max(MIN_KEPT_TABLES * self.options.table_bytes);
+        Ok(kept > limit && self.views.lock().oldest().is_some())
+    }
 
-/// The deepest non-empty level that is directly above an empty level. Such a gap must be closed, because lsm-tree
-/// expects the levels to be filled from the bottom up.
-fn level_above_gap(bytes: &[u64]) -> Option<u8> {
-    let gap = |level: &u8| matches!(bytes.get(usize::from(*level)..), Some([size, 0, ..]) if *size > 0);
-    (1..LAST_LEVEL).rev().find(gap)
-}
-
-/// The target level for newly flushed tables: the first non-empty level. If that level is large, the target is the
-/// level above it.
-fn target_level(bytes: &[u64]) -> u8 {
-    let first = first_used_level(bytes);
-    let large = bytes_on(bytes, first) > u64::from(LEVEL0_TRIGGER_RUNS) * max_level_bytes(1);
-    if large { (first - 1).max(1) } else { first }
+    /// Runs the most urgent compaction of a tree, and returns whether there was one.
+    fn compact_once(&self, tree: &Arc<KeyspaceTree>) -> Result<bool> {
+        let Some(source) = self.next_compaction(tree)? else { return Ok(false) };
+        let step = || self.compact_step(tree, &tree.lock_for_compaction(), source, &|_| Ok(false));
+        // A new choice of flushed runs would include the latest flush, and begin at the first key again.
+        while !self.is_closing() && step()? && matches!(source, Source::Flushed { .. }) {}
+        Ok(true)
+    }
 }

@@ -1,4 +1,4 @@
-//! Keeps disk space in reserve. Background flushes and erasures do not start if they would need the reserve.
+//! Keeps disk space in reserve. Background flushes do not start if they would need the reserve.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,9 +30,18 @@ impl DiskReserve {
         Self { dir, context, reserve: options.reserve_bytes, files, clock, sample: Mutex::default() }
     }
 
-    /// Fails unless `bytes` are free in addition to the reserve.
-    pub(super) fn require(&self, bytes: u64) -> Result<()> {
-        let (free, reserve) = (self.measure()?, self.reserve);
+    /// Fails if a part of the reserve is used.
+    pub(super) fn require_unused(&self) -> Result<()> {
+        self.require(0, self.reserve)
+    }
+
+    /// A compaction returns its space after each step, so it may borrow half of the reserve.
+    pub(super) fn require_for_compaction(&self, bytes: u64) -> Result<()> {
+        if bytes == 0 { Ok(()) } else { self.require(bytes, self.reserve / 2) }
+    }
+
+    fn require(&self, bytes: u64, reserve: u64) -> Result<()> {
+        let free = self.measure()?;
         if free < reserve.saturating_add(bytes) {
             return Err(self.context.full(format!("{free} bytes are free, {reserve} are kept in reserve")));
         }

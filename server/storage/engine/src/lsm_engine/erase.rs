@@ -1,176 +1,217 @@
-//! Erases overwritten and deleted values from the files.
+//! Erases overwritten and deleted values from the files, and can rewrite the other values on the way.
 //!
-//! An overwritten value stays in a table until that table is compacted and no view uses it. Erasing therefore has these
-//! steps:
+//! 1. Wait until all older views are closed, and flush the memtables.
+//! 2. Move the entries of each level into the next one. An old value is dropped when its successor reaches it.
+//! 3. Rewrite the tables of the last level and the value files, if any of their values changes.
+//! 4. Wait until the old files are removed.
 //!
-//! 1. Wait until all older views and scans are closed, and flush the memtables.
-//! 2. Compact all tables of each keyspace into new tables without the overwritten values
-//!    ([`super::full_compaction`]).
-//! 3. Wait until the old tables and the dead value files are removed.
-//!
-//! Other tasks keep reading and writing during all steps. The erasure does not cover values that these tasks overwrite.
-//! The same compaction can also rewrite values, so that each value is read and written only once. Value files are
-//! rewritten one by one.
+//! Background compactions run between the steps. They cannot undo the progress, because entries only move down.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::ops::Bound;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lsm_tree::AbstractTree;
+use bytes::Bytes;
 
-use super::full_compaction::FullCompaction;
-use super::levels::TableIds;
+use super::compaction::Source;
+use super::entries::Entry;
+use super::levels::{LAST_LEVEL, Table};
 use super::store::LsmStore;
 use super::tree::KeyspaceTree;
-use crate::{Cancellation, CancellationCheck, EngineError, Result, SharedValueRewriter};
+use super::value_files::StoredValue;
+use crate::{CancellationCheck, EngineError, KeyRange, Result, ValueRewriter};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How much free space a compaction requires. It writes the new tables before it deletes the old tables.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum SpacePolicy {
-    /// Start only if there is space for a second copy of the largest keyspace.
-    RequireFullCopy,
-    /// Start even if space is low, and stop when the space runs out.
-    BestEffort,
+pub(super) struct Erasure<'a> {
+    pub(super) store: &'a Arc<LsmStore>,
+    pub(super) is_cancelled: CancellationCheck<'a>,
+    pub(super) rewriter: Option<&'a dyn ValueRewriter>,
 }
 
-impl LsmStore {
-    /// Runs all steps of an erasure. Each wait has a deadline, but the compaction has none.
-    pub(super) fn erase(
-        self: &Arc<Self>,
-        cancellation: CancellationCheck<'_>,
-        rewriter: Option<SharedValueRewriter>,
-        space_policy: SpacePolicy,
-    ) -> Result<()> {
-        let _erasing = self.erasing.lock();
-        // Views that have closed by now may have kept the tables of an earlier attempt on the disk.
-        self.record_compactions()?;
-        self.disk_reserve.require(0)?;
-        let start = self.sequence.next() + 1;
-        self.wait_until(cancellation, || {
-            let mut views = self.views.lock().count_before(start);
-            // A scan opens before its view closes, so the scans are counted last.
-            views += self.trees().values().map(|tree| tree.scans.lock().count_before(start)).sum::<usize>();
+impl Erasure<'_> {
+    /// Each wait has a deadline, but the compactions have none.
+    pub(super) fn run(&self) -> Result<()> {
+        let store = self.store;
+        let _erasing = store.erasing.lock();
+        let start = store.sequence.next() + 1;
+        self.wait_until(|| {
+            let views = store.views.lock().count_before(start);
             Ok((views > 0).then(|| format!("{views} open views")))
         })?;
-        self.flush()?;
-        if space_policy == SpacePolicy::RequireFullCopy {
-            let largest = self.trees().values().map(|tree| tree.lsm.disk_space()).max();
-            self.disk_reserve.require(largest.unwrap_or_default())?;
-        }
-        let dead_values: Vec<_> =
-            self.trees().values().map(|tree| (tree.id, tree.values.list().dead)).collect();
-        let old_tables = self.compact_all(cancellation, rewriter.clone()).and_then(|old_tables| {
-            rewriter.map_or(Ok(()), |rewriter| self.rewrite_value_files(cancellation, &rewriter))?;
-            Ok(old_tables)
+        store.flush()?;
+        let compacted = self.store.keyspace_trees().into_iter().try_for_each(|tree| {
+            self.move_down(&tree, |_| true)?;
+            self.rewriter.map_or(Ok(()), |rewriter| self.rewrite_the_rest(&tree, rewriter))
         });
-        // A compaction rewrites values without a write, so the cache cannot notice these changes by itself.
-        self.row_cache.invalidate_before(self.sequence.next() + 1);
-        self.start_compaction();
-        let old_tables = old_tables?;
-        // The last step frees disk space, so it continues even if the caller cancels because space is low.
-        let finishing = || match cancellation() {
-            Cancellation::Requested if space_policy == SpacePolicy::BestEffort => Cancellation::NotRequested,
-            other => other,
-        };
-        self.wait_until(&finishing, || {
-            self.record_compactions()?;
-            self.remaining_files(&old_tables, &dead_values)
-                .map_err(|error| self.context.system("listing its files", &error))
+        // The values have changed without a write, so the cache cannot notice it.
+        store.row_cache.invalidate_before(store.sequence.next() + 1);
+        store.start_compaction();
+        compacted?;
+        let unused_files =
+            || self.unused_files().map_err(|error| store.context.system("listing its files", &error));
+        let old_files = unused_files()?;
+        self.wait_until(|| {
+            store.remove_dead_values()?;
+            let left = unused_files()?.intersection(&old_files).count();
+            Ok((left > 0).then(|| format!("{left} files to be removed")))
         })
     }
 
-    /// Compacts all keyspaces. Returns the tables that must be removed, by the id of their keyspace.
-    fn compact_all(
-        &self,
-        cancellation: CancellationCheck<'_>,
-        rewriter: Option<SharedValueRewriter>,
-    ) -> Result<Vec<(u64, TableIds)>> {
-        let is_rewriting = rewriter.is_some();
-        self.control.set_erasing_cancelled(false);
-        self.control.set_rewriter(rewriter);
-        let trees = self.trees();
-        let compact =
-            |tree: &Arc<KeyspaceTree>| match (FullCompaction { store: self, tree, cancellation }).run() {
-                // All files of a dropped keyspace are removed anyway.
-                Err(_) if tree.is_dropped() => Ok((tree.id, TableIds::new())),
-                old_tables => Ok((tree.id, old_tables?)),
-            };
-        let old_tables = trees.values().map(compact).collect();
-        self.control.set_rewriter(None);
-        if is_rewriting && cancellation() != Cancellation::StoreClosing {
-            // Wait for background compactions that still rewrite values.
-            self.trees().values().for_each(|tree| drop(tree.compaction_lock.lock()));
+    /// Moves only the tables that hide other entries.
+    pub(super) fn reclaim_space(&self) -> Result<()> {
+        // The compactions may free the space that a flush needs.
+        let flushed = self.store.flush();
+        for tree in self.store.keyspace_trees() {
+            self.move_down(&tree, |table| table.file.info.garbage_bytes > 0 || table.is_partly_moved())?;
         }
-        old_tables
+        flushed
     }
 
-    fn rewrite_value_files(
+    fn move_down(&self, tree: &Arc<KeyspaceTree>, is_wanted: fn(&Table) -> bool) -> Result<()> {
+        let flushed = self.store.levels_of(tree).all_flushed();
+        if let Some(flushed) = flushed {
+            while self.step(tree, flushed)? {}
+        }
+        (0..LAST_LEVEL).try_for_each(|level| self.compact_level(tree, level, is_wanted))
+    }
+
+    /// Passes over the keys of a level once.
+    fn compact_level(
         &self,
-        cancellation: CancellationCheck<'_>,
-        rewriter: &SharedValueRewriter,
+        tree: &Arc<KeyspaceTree>,
+        level: usize,
+        is_wanted: fn(&Table) -> bool,
     ) -> Result<()> {
-        for tree in self.trees().values() {
-            for number in tree.values.numbers().map_err(|error| self.value_error(&error))? {
-                self.check_cancelled(cancellation)?;
-                while let Some(delay) = Some(rewriter.throttle_delay()).filter(|delay| !delay.is_zero()) {
-                    std::thread::sleep(delay.min(CHECK_INTERVAL));
-                    self.check_cancelled(cancellation)?;
-                }
-                let rewritten = tree
-                    .values
-                    .rewrite(number, |key, value| rewriter.rewrite(tree.name.as_str(), key, value));
-                rewritten.map_err(|error| self.value_error(&error))?;
+        let Some(end) = self.store.levels_of(tree).level(level).0.last().map(|table| table.last().clone())
+        else {
+            return Ok(());
+        };
+        let mut rest = KeyRange { start: Bound::Unbounded, end: Bound::Included(end.clone()) };
+        while !rest.is_empty() {
+            self.throttle(|| false)?;
+            self.wait_until(|| {
+                Ok(self.store.do_views_keep_much_space(tree)?.then(|| "open views".to_owned()))
+            })?;
+            let compacting = tree.lock_for_compaction();
+            let next = |rest: &KeyRange| {
+                self.store
+                    .levels_of(tree)
+                    .level(level)
+                    .overlapping(rest)
+                    .iter()
+                    .find(|table| is_wanted(table))
+                    .cloned()
+            };
+            let Some(table) = next(&rest) else { break };
+            let source = Source::Table { level, id: table.id() };
+            self.store
+                .compact_step(tree, &compacting, source, &|entries| self.rewrite_entries(tree, entries))?;
+            match next(&rest).filter(|remainder| remainder.id() == table.id() && level < LAST_LEVEL) {
+                Some(remainder) if rest.starts_after(&remainder.start) => {}
+                Some(remainder) => rest.start = Bound::Included(remainder.start),
+                None => rest.start = Bound::Excluded(table.last().clone()),
             }
+        }
+        self.finish_table_at(tree, level, &end)
+    }
+
+    /// A background compaction may have extended the last table beyond `end`. Its file still has the moved entries.
+    fn finish_table_at(&self, tree: &Arc<KeyspaceTree>, level: usize, end: &Bytes) -> Result<()> {
+        let is_unfinished = |table: &&Table| table.file.info.first <= *end && table.start > *end;
+        let id = self.store.levels_of(tree).level(level).0.iter().find(is_unfinished).map(Table::id);
+        while let Some(id) = id
+            && self.step(tree, Source::Table { level, id })?
+        {}
+        Ok(())
+    }
+
+    fn step(&self, tree: &Arc<KeyspaceTree>, source: Source) -> Result<bool> {
+        self.throttle(|| false)?;
+        self.store.compact_step(tree, &tree.lock_for_compaction(), source, &|entries| {
+            self.rewrite_entries(tree, entries)
+        })
+    }
+
+    fn rewrite_entries(&self, tree: &KeyspaceTree, entries: &mut [Entry]) -> Result<bool> {
+        self.check_cancelled()?;
+        let Some(rewriter) = self.rewriter else { return Ok(false) };
+        let mut has_changed = false;
+        for entry in entries {
+            if !rewriter.throttle_delay().is_zero() && !tree.has_waiting_compaction() {
+                self.throttle(|| tree.has_waiting_compaction())?;
+            }
+            if let Some(StoredValue::Inline(value)) = entry.value.clone().map(StoredValue::decode)
+                && let Some(changed) = rewriter.rewrite(tree.name.as_str(), &entry.key, &value)
+            {
+                entry.value = Some(StoredValue::Inline(changed).encode());
+                has_changed = true;
+            }
+        }
+        Ok(has_changed)
+    }
+
+    fn rewrite_the_rest(&self, tree: &Arc<KeyspaceTree>, rewriter: &dyn ValueRewriter) -> Result<()> {
+        self.compact_level(tree, LAST_LEVEL, |_| true)?;
+        let rewrite = |key: &Bytes, number, value: Bytes| {
+            let Some(changed) = rewriter.rewrite(tree.name.as_str(), key, &value) else { return Ok(()) };
+            tree.values
+                .replace(number, key, &changed)
+                .map_err(|error| tree.context.system("rewriting a value file", &error))
+        };
+        let end = tree.values.next_number();
+        let mut position = Some(Bytes::new());
+        while let Some(after) = position {
+            self.throttle(|| false)?;
+            position = self.store.visit_value_file(tree, &after, end, rewrite)?;
         }
         Ok(())
     }
 
-    /// Describes the old tables, dead value files and dropped keyspaces that are still on the disk.
-    fn remaining_files(
-        &self,
-        old_tables: &[(u64, TableIds)],
-        dead_values: &[(u64, Vec<u64>)],
-    ) -> io::Result<Option<String>> {
-        for tree in self.trees().values() {
-            let (dead, old) = (tree.values.list().dead, dead_values.iter().find(|(id, _)| *id == tree.id));
-            if old.is_some_and(|(_, old)| old.iter().any(|number| dead.binary_search(number).is_ok())) {
-                return Ok(Some(format!("value files of {} to be removed", tree.name)));
+    fn throttle(&self, is_urgent: impl Fn() -> bool) -> Result<()> {
+        loop {
+            self.check_cancelled()?;
+            let delay = self.rewriter.map_or(Duration::ZERO, ValueRewriter::throttle_delay);
+            if delay.is_zero() || is_urgent() {
+                return Ok(());
             }
-            let Some((_, old)) = old_tables.iter().find(|(id, _)| *id == tree.id) else { continue };
-            let left = tree.unlisted_tables()?.intersection(old).count();
-            if left > 0 {
-                return Ok(Some(format!("{left} tables of {} to be removed", tree.name)));
-            }
+            std::thread::sleep(delay.min(CHECK_INTERVAL));
         }
-        let dropped = self.unlisted_keyspaces()?.len();
-        Ok((dropped > 0).then(|| format!("{dropped} dropped keyspaces to be removed")))
+    }
+
+    /// The replaced tables, dead value files and dropped keyspaces on the disk. Also includes unfinished files.
+    fn unused_files(&self) -> io::Result<BTreeSet<PathBuf>> {
+        let mut unused = BTreeSet::from_iter(self.store.unlisted_keyspaces()?);
+        for version in self.store.trees().values() {
+            let values = &version.tree.values;
+            unused.extend(version.unlisted_files()?);
+            unused.extend(values.list().dead.into_iter().map(|number| values.path(number)));
+        }
+        Ok(unused)
     }
 
     /// Polls `waits_for` until it returns `None`.
-    fn wait_until(
-        &self,
-        cancellation: CancellationCheck<'_>,
-        waits_for: impl Fn() -> Result<Option<String>>,
-    ) -> Result<()> {
-        let deadline = self.options.clock.now().after(self.options.erase_deadline);
+    fn wait_until(&self, waits_for: impl Fn() -> Result<Option<String>>) -> Result<()> {
+        let options = &self.store.options;
+        let deadline = options.clock.now().after(options.erase_deadline);
         loop {
-            self.check_cancelled(cancellation)?;
+            self.check_cancelled()?;
             let Some(reason) = waits_for()? else { return Ok(()) };
-            if self.options.clock.now() >= deadline {
-                return Err(self.context.timed_out(reason));
+            if options.clock.now() >= deadline {
+                return Err(self.store.context.timed_out(reason));
             }
             std::thread::sleep(CHECK_INTERVAL);
         }
     }
 
-    pub(super) fn check_cancelled(&self, cancellation: CancellationCheck<'_>) -> Result<()> {
-        match cancellation() {
-            Cancellation::NotRequested => Ok(()),
-            Cancellation::Requested | Cancellation::StoreClosing => {
-                Err(EngineError::Cancelled { dir: self.context.0.to_string() })
-            }
+    fn check_cancelled(&self) -> Result<()> {
+        if (self.is_cancelled)() {
+            Err(EngineError::Cancelled { dir: self.store.context.0.to_string() })
+        } else {
+            Ok(())
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Translates lsm-tree's errors and panics.
 
 use std::any::Any;
-use std::fmt::Display;
+
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -40,15 +40,12 @@ impl ErrorContext {
         }
     }
 
-    /// Converts an error that occurred while opening the store. Only invalid content gives `Unopenable`. A system
-    /// error, such as too many open files, does not mean that the store is damaged.
-    pub(super) fn opening(&self, part: impl Display, error: impl Into<lsm_tree::Error>) -> EngineError {
-        let error = error.into();
-        match system_error(&error) {
-            Some(system) if is_full(system) => self.full(format!("{part}: {system}")),
-            Some(system) if is_about_content(system) => self.unopenable(format!("{part}: {system}")),
-            Some(system) => self.fault(format!("{part}: {system}")),
-            None => self.unopenable(format!("{part}: {error}")),
+    /// Only damage gives `Unopenable`. Other errors, such as too many open files, are no reason to give a store up.
+    pub(super) fn opening(&self, part: &str, error: io::Error) -> EngineError {
+        if is_damage(&error) {
+            self.unopenable(format!("{part}: {error}"))
+        } else {
+            self.system(part, &error)
         }
     }
 
@@ -59,9 +56,12 @@ impl ErrorContext {
         }
     }
 
-    /// Runs code of lsm-tree and turns a panic into a fault.
+    /// Runs work on an open store. A panic of lsm-tree and a table that cannot be salvaged become faults.
     pub(super) fn guard<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(self.fault(text_of(&*panic))))
+        self.guard_opening(work).map_err(|error| match error {
+            EngineError::Unopenable { dir, reason } => EngineError::Fault { dir, reason },
+            other => other,
+        })
     }
 
     /// Runs code of lsm-tree that opens a store. A panic in that code means that the content is invalid.
@@ -86,14 +86,13 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-fn is_about_content(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::NotFound
-            | io::ErrorKind::UnexpectedEof
-            | io::ErrorKind::InvalidData
-            | io::ErrorKind::InvalidInput
-            | io::ErrorKind::AlreadyExists
-            | io::ErrorKind::Other
-    )
+/// Whether a read has failed because of the file, and not because of this process.
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    /// The disk cannot read a sector.
+    const EIO: i32 = 5;
+    error.raw_os_error() == Some(EIO)
+        || matches!(
+            error.kind(),
+            io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData
+        )
 }

@@ -1,69 +1,107 @@
-//! The levels of an LSM tree, and the steps that move data down one level.
+//! The tables of a tree, arranged in *runs*. The tables of a run are sorted and do not overlap.
+//!
+//! Each flush adds a run. Compactions move its entries down through the *levels*, each of which is one run. An entry
+//! hides all entries with the same key in the runs below it.
 
-use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::Arc;
 
-use lsm_tree::compaction::{CompactionStrategy, Leveled, MoveDown, PullDown};
-use lsm_tree::{AbstractTree, AnyTree};
+use bytes::Bytes;
 
-/// The target size of a table. With this size, level 1 holds at most as much data as a full level 0. With lsm-tree's
-/// default of 64 MiB, level 1 would be much larger. Each compaction of level 0 rewrites all of level 1, so a large
-/// level 1 is expensive. Tests use small tables to reach every level.
-pub(super) const TABLE_BYTES: u64 = if cfg!(test) { 128 * 1024 } else { 16 * 1024 * 1024 };
-/// Level 0 is compacted into the next level when it has this many sorted runs.
-pub(super) const LEVEL0_TRIGGER_RUNS: u8 = 4;
-/// With this many sorted runs, level 0 has a backlog, and an erasure runs at full speed. At twelve runs, flushes wait.
-pub(super) const LEVEL0_BACKLOG_RUNS: usize = 8;
-/// The size ratio of consecutive levels.
-const GROWTH: u64 = 10;
+use super::entries::{Entries, Entry, directed};
+use super::table::TableFile;
+use crate::{Direction, KeyRange, Result};
 
-pub(super) const LAST_LEVEL: u8 = 6;
+pub(super) const LEVELS: usize = 6;
+pub(super) const LAST_LEVEL: usize = LEVELS - 1;
 
-/// The maximum size of a level. Above this size, parts of the level are compacted into the next level.
-pub(super) fn max_level_bytes(level: u8) -> u64 {
-    TABLE_BYTES * u64::from(LEVEL0_TRIGGER_RUNS) * GROWTH.pow(u32::from(level.saturating_sub(1)))
+#[derive(Clone)]
+pub(super) struct Table {
+    pub(super) file: Arc<TableFile>,
+    /// The first key that still counts. A compaction has moved the earlier entries down.
+    pub(super) start: Bytes,
 }
 
-/// The first non-empty level below level 0, or the last level. `bytes` has the size of each level.
-pub(super) fn first_used_level(bytes: &[u64]) -> u8 {
-    (1..LAST_LEVEL).find(|level| bytes_on(bytes, *level) > 0).unwrap_or(LAST_LEVEL)
-}
-
-pub(super) fn bytes_on(bytes: &[u64], level: u8) -> u64 {
-    bytes.get(usize::from(level)).copied().unwrap_or_default()
-}
-
-/// The strategy of background compactions.
-pub(super) fn leveled_strategy() -> Arc<dyn CompactionStrategy> {
-    Arc::new(Leveled::default().with_l0_threshold(LEVEL0_TRIGGER_RUNS).with_table_target_size(TABLE_BYTES))
-}
-
-pub(super) type TableIds = BTreeSet<u64>;
-
-/// Moves the data of one level to the next level.
-#[derive(Clone, Copy)]
-pub(super) enum CompactionStep {
-    Merge(u8),
-    /// Only changes the level of the tables, without rewriting them.
-    Move(u8),
-}
-
-impl CompactionStep {
-    /// Chooses `Move` if the next level is empty and the tables do not overlap each other. Overlapping tables must be
-    /// merged, because only level 0 may contain overlapping tables.
-    pub(super) fn down(tree: &AnyTree, level: u8) -> Self {
-        let version = tree.current_version();
-        let runs = |level: u8| version.level(level.into()).map_or(0, |level| level.run_count());
-        match level > 0 && runs(level) == 1 && runs(level + 1) == 0 {
-            true => CompactionStep::Move(level),
-            false => CompactionStep::Merge(level),
-        }
+impl Table {
+    pub(super) fn id(&self) -> u64 {
+        self.file.info.id
     }
 
-    pub(super) fn strategy(self) -> Arc<dyn CompactionStrategy> {
-        match self {
-            CompactionStep::Merge(level) => Arc::new(PullDown(level, level + 1)),
-            CompactionStep::Move(level) => Arc::new(MoveDown(level, level + 1)),
+    pub(super) fn last(&self) -> &Bytes {
+        &self.file.info.last
+    }
+
+    pub(super) fn keys(&self) -> KeyRange {
+        KeyRange { start: Bound::Included(self.start.clone()), end: Bound::Included(self.last().clone()) }
+    }
+
+    pub(super) fn is_partly_moved(&self) -> bool {
+        self.start != self.file.info.first
+    }
+
+    pub(super) fn range(&self, mut range: KeyRange, direction: Direction) -> Entries<'_> {
+        if !range.starts_after(&self.start) {
+            range.start = Bound::Included(self.start.clone());
         }
+        self.file.range(range, direction)
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Run(pub(super) Vec<Table>);
+
+pub(super) fn bytes_of(tables: &[Table]) -> u64 {
+    tables.iter().map(|table| table.file.info.bytes).sum()
+}
+
+impl Run {
+    pub(super) fn overlapping(&self, range: &KeyRange) -> &[Table] {
+        let first = self.0.partition_point(|table| range.starts_after(table.last()));
+        let end = self.0.partition_point(|table| !range.ends_before(&table.start));
+        self.0.get(first..end).unwrap_or_default()
+    }
+
+    pub(super) fn table_of(&self, key: &[u8]) -> Option<&Table> {
+        self.0.get(self.0.partition_point(|table| **table.last() < *key)).filter(|table| *table.start <= *key)
+    }
+
+    pub(super) fn range(&self, range: KeyRange, direction: Direction) -> Entries<'_> {
+        let tables = directed(self.overlapping(&range).iter(), direction);
+        Box::new(tables.flat_map(move |table| table.range(range.clone(), direction)))
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Levels {
+    /// The newest run comes first.
+    pub(super) flushed: Vec<Run>,
+    pub(super) levels: [Run; LEVELS],
+}
+
+impl Levels {
+    /// From the newest to the oldest.
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.flushed.iter().chain(&self.levels)
+    }
+
+    pub(super) fn tables(&self) -> impl Iterator<Item = &Table> {
+        self.runs().flat_map(|run| &run.0)
+    }
+
+    pub(super) fn level(&self, level: usize) -> &Run {
+        static EMPTY: Run = Run(Vec::new());
+        self.levels.get(level).unwrap_or(&EMPTY)
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
+        self.runs().find_map(|run| run.table_of(key)?.file.get(key).transpose()).transpose()
+    }
+
+    pub(super) fn sources(
+        &self,
+        range: &KeyRange,
+        direction: Direction,
+    ) -> impl Iterator<Item = Entries<'_>> {
+        self.runs().filter(|run| !run.0.is_empty()).map(move |run| run.range(range.clone(), direction))
     }
 }

@@ -1,46 +1,51 @@
-//! The manifest lists the tables of all keyspaces at the last checkpoint. See docs/formats/state-store.md.
-//!
-//! lsm-tree makes each tree durable separately. After a crash, the trees could therefore end at different batches. So
-//! the manifest contains a copy of each tree's list of tables, and the store returns to these lists when it is opened.
+//! The manifest lists the files of all keyspaces. See docs/formats/state-store.md.
 
 use std::io;
 use std::path::Path;
 
-use bytes::{Buf, BufMut};
+use bytes::Bytes;
 use elastickv_sys::files::{Files, OpenMode};
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::table::TableInfo;
 use super::value_files::ValueFileList;
-use crate::KeyspaceName;
 
 pub(super) const FILE: &str = "manifest";
 pub(super) const TEMPORARY_FILE: &str = "manifest.tmp";
-const MAGIC: &[u8] = b"EKVS\x02";
-const MAX_BYTES: u64 = 256 << 20;
+const MAGIC: &[u8] = b"EKVS\x03";
+const MAX_BYTES: u64 = 1 << 30;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ManifestEntry {
     pub(super) id: u64,
-    pub(super) name: KeyspaceName,
-    pub(super) list: TableList,
+    pub(super) name: String,
+    pub(super) next_table_id: u64,
+    /// The flushed runs, and then the levels.
+    pub(super) runs: Vec<Vec<ListedTable>>,
     pub(super) values: ValueFileList,
 }
 
-/// The file `v<version>` of lsm-tree, which lists the tables of one tree.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct TableList {
-    pub(super) version: u64,
-    pub(super) bytes: Vec<u8>,
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct ListedTable {
+    pub(super) info: TableInfo,
+    pub(super) moved_before: Option<Bytes>,
 }
 
-pub(super) fn read(files: &dyn Files, dir: &Path) -> io::Result<Vec<ManifestEntry>> {
-    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "its content is invalid");
-    decode(&files.read(&dir.join(FILE), MAX_BYTES)?).ok_or_else(invalid)
+/// The file has its content twice. Also returns whether both copies are intact.
+pub(super) fn read(files: &dyn Files, dir: &Path) -> io::Result<(Vec<ManifestEntry>, bool)> {
+    let bytes = files.read(&dir.join(FILE), MAX_BYTES)?;
+    let (first, second) = bytes.split_at(bytes.len() / 2);
+    let entries = decode(first).or_else(|| decode(second));
+    Ok((
+        entries.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its content is invalid"))?,
+        first == second,
+    ))
 }
 
 /// Replaces the manifest atomically. After an error, the old manifest is still in place. The caller must sync `dir`.
 pub(super) fn replace(files: &dyn Files, dir: &Path, entries: &[ManifestEntry]) -> io::Result<()> {
-    overwrite(files, &dir.join(TEMPORARY_FILE), &encode(entries))?;
+    overwrite(files, &dir.join(TEMPORARY_FILE), &encode(entries)?.repeat(2))?;
     files.rename(&dir.join(TEMPORARY_FILE), &dir.join(FILE))
 }
 
@@ -52,40 +57,14 @@ pub(super) fn overwrite(files: &dyn Files, path: &Path, bytes: &[u8]) -> io::Res
     file.sync_data()
 }
 
-pub(super) fn encode(entries: &[ManifestEntry]) -> Vec<u8> {
-    let mut bytes = MAGIC.to_vec();
-    for ManifestEntry { id, name, list, values } in entries {
-        bytes.put_u64(*id);
-        bytes.put_u64(list.version);
-        bytes.put_u64(values.next);
-        bytes.put_u64(values.live);
-        let dead: Vec<u8> = values.dead.iter().flat_map(|number| number.to_be_bytes()).collect();
-        for part in [name.as_str().as_bytes(), &list.bytes, &dead] {
-            bytes.put_u32(part.len() as u32);
-            bytes.put_slice(part);
-        }
-    }
-    bytes.put_u128(xxh3_128(&bytes));
-    bytes
+pub(super) fn encode(entries: &[ManifestEntry]) -> io::Result<Vec<u8>> {
+    let mut bytes = postcard::to_extend(entries, MAGIC.to_vec()).map_err(io::Error::other)?;
+    bytes.extend(xxh3_128(&bytes).to_be_bytes());
+    Ok(bytes)
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Option<Vec<ManifestEntry>> {
     let (content, checksum) = bytes.split_last_chunk()?;
-    let mut rest =
-        content.strip_prefix(MAGIC).filter(|_| xxh3_128(content) == u128::from_be_bytes(*checksum))?;
-    let mut entries = Vec::new();
-    while !rest.is_empty() {
-        let (id, version) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
-        let (next, live) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
-        let name = KeyspaceName::new(str::from_utf8(take_part(&mut rest)?).ok()?).ok()?;
-        let list = TableList { version, bytes: take_part(&mut rest)?.to_vec() };
-        let dead = take_part(&mut rest)?.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
-        entries.push(ManifestEntry { id, name, list, values: ValueFileList { next, live, dead } });
-    }
-    Some(entries)
-}
-
-fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = rest.try_get_u32().ok()?;
-    rest.split_off(..length as usize)
+    let entries = content.strip_prefix(MAGIC).filter(|_| xxh3_128(content).to_be_bytes() == *checksum)?;
+    postcard::from_bytes(entries).ok()
 }

@@ -1,35 +1,36 @@
-//! The storage engine based on lsm-tree: one log-structured merge tree (LSM tree) per keyspace.
+//! The storage engine: one log-structured merge tree (LSM tree) per keyspace. The library lsm-tree provides the
+//! memtables, the format of tables and the block cache (ADR 92).
 //!
 //! The engine has no write-ahead log, because the Raft log already contains every change. A write only changes the
 //! memtables. A *checkpoint* flushes the memtables to tables and makes all trees durable at the same batch.
 //!
-//! - `store` holds the trees and writes checkpoints. `manifest` is the file that defines the last checkpoint.
-//! - `tree` opens and verifies one tree.
-//! - `value_files` keeps large values outside of the trees.
+//! - `store` holds the trees and writes checkpoints. `manifest` is the file that lists their tables.
+//! - A `tree` consists of memtables and `levels` of tables. `value_files` keeps its large values.
 //! - `background` runs flushes and compactions, and slows down writers if these fall behind.
-//! - `erase` removes overwritten values from the files, and can rewrite values on the way. `full_compaction`
-//!   does the main part without blocking writers.
+//! - `strategy` chooses a compaction, and `compaction` runs one step of it.
+//! - `erase` removes overwritten values from the files, and can rewrite values on the way.
+//! - `scrub` finds damage. `table` and `key_list` limit it to single values.
 //! - `prefix_lookup` finds the newest version of a key, and `row_cache` keeps the results of recent lookups.
 //! - `gaps` lets scans skip long runs of deleted rows.
-//! - `compaction_filter` cancels and throttles compactions, so that closing the store does not wait for them.
-//! - `incremental_sync` syncs new tables in small steps, so that they do not delay the Raft log.
 
 mod background;
-mod compaction_filter;
+mod compaction;
 mod disk_reserve;
 mod disk_usage;
+mod entries;
 mod erase;
 mod error_context;
-mod full_compaction;
 mod gaps;
-mod incremental_sync;
+mod key_list;
 mod levels;
 mod manifest;
 mod options;
 mod prefix_lookup;
 mod row_cache;
+mod scrub;
 mod store;
-mod table_checksums;
+mod strategy;
+mod table;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -41,19 +42,25 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use elastickv_sys::files::Files;
 use elastickv_sys::task;
 
 pub use options::{LsmOptions, StoreCaches};
 
-use erase::SpacePolicy;
+use erase::Erasure;
 use store::LsmStore;
 use view::LsmView;
 
-use crate::{Batch, BatchOp, CancellationCheck, Engine, KeyspaceName, Result, SharedValueRewriter, View};
+use crate::{
+    Batch, BatchOp, CancellationCheck, DamageSummary, Engine, KeyspaceName, Result, ScrubPosition, ScrubStep,
+    ValueRewriter, View,
+};
 
 /// How often to poll when a wait has no notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The usual unit in which a file system allocates and reads.
+const PAGE_BYTES: u64 = 4096;
 
 #[derive(derive_more::Debug)]
 #[debug("LsmEngine({})", store.context.0)]
@@ -114,25 +121,39 @@ impl Engine for LsmEngine {
         Ok(Arc::new(LsmView::open(&self.store)))
     }
 
-    fn erase_cancellable(&self, cancellation: CancellationCheck<'_>) -> Result<()> {
-        self.store.erase(cancellation, None, SpacePolicy::RequireFullCopy)
+    fn erase_cancellable(&self, is_cancelled: CancellationCheck<'_>) -> Result<()> {
+        Erasure { store: &self.store, is_cancelled, rewriter: None }.run()
     }
 
-    fn reclaim_space(&self, cancellation: CancellationCheck<'_>) -> Result<()> {
-        self.store.erase(cancellation, None, SpacePolicy::BestEffort)
+    fn reclaim_space(&self, is_cancelled: CancellationCheck<'_>) -> Result<()> {
+        Erasure { store: &self.store, is_cancelled, rewriter: None }.reclaim_space()
     }
 
     fn rewrite_values(
         &self,
-        cancellation: CancellationCheck<'_>,
-        rewriter: SharedValueRewriter,
+        is_cancelled: CancellationCheck<'_>,
+        rewriter: &dyn ValueRewriter,
     ) -> Result<()> {
-        self.store.erase(cancellation, Some(rewriter), SpacePolicy::RequireFullCopy)
+        self.store
+            .context
+            .guard(|| Erasure { store: &self.store, is_cancelled, rewriter: Some(rewriter) }.run())
+    }
+
+    fn scrub(&self, position: &ScrubPosition) -> Result<ScrubStep> {
+        self.store.context.guard(|| self.store.scrub(position))
+    }
+
+    fn lost_values(&self, keyspace: &KeyspaceName, after: &Bytes, limit: usize) -> Result<Vec<Bytes>> {
+        self.store.context.guard(|| self.store.lost_values(keyspace, after, limit))
+    }
+
+    fn damage(&self) -> DamageSummary {
+        self.store.damage.0.lock().clone()
     }
 
     fn disk_bytes(&self) -> Result<u64> {
         let counted = disk_usage::bytes_below(&*self.store.options.files, &self.store.dir);
-        let values: u64 = self.store.trees().values().map(|tree| tree.values.bytes()).sum();
+        let values: u64 = self.store.keyspace_trees().iter().map(|tree| tree.values.bytes()).sum();
         Ok(values + counted.map_err(|error| self.store.context.system("counting its bytes", &error))?)
     }
 }

@@ -8,6 +8,7 @@ use elastickv_sys::files::{SharedFiles, SystemFiles};
 
 use super::prefix_lookup::{self, SharedFilters};
 use super::row_cache::{self, SharedPairs};
+use crate::KeyspaceName;
 
 const MIB: u64 = 1024 * 1024;
 /// The prefix filters get the memory for rows divided by this number.
@@ -37,6 +38,10 @@ pub struct LsmOptions {
     /// Writers wait if this many bytes are not flushed yet. Below this limit, writes succeed even on a full disk. So
     /// after a crash, a node can always apply the lost writes again.
     pub max_memtable_bytes: u64,
+    /// The size limit of a table. A step of a compaction writes up to four tables.
+    pub table_bytes: u64,
+    /// A mirrored keyspace stores each value twice, and never returns [`LOST_VALUE`](crate::LOST_VALUE) by itself.
+    pub is_mirrored: fn(&KeyspaceName) -> bool,
     /// A value of at least this size gets a file of its own.
     pub value_file_bytes: usize,
     pub caches: StoreCaches,
@@ -56,6 +61,8 @@ impl Default for LsmOptions {
         Self {
             memtable_bytes: 16 * MIB,
             max_memtable_bytes: 80 * MIB,
+            table_bytes: 8 * MIB,
+            is_mirrored: |_| false,
             value_file_bytes: 256 * 1024,
             caches: StoreCaches::new(32 * MIB, 32 * MIB),
             open_files: 256,

@@ -38,7 +38,7 @@ pub(super) fn shared_pairs(bytes: u64) -> SharedPairs {
 
 pub(super) struct RowCache {
     /// Distinguishes this store from the other stores that use the caches.
-    pub(super) store: u64,
+    store: u64,
     pairs: SharedPairs,
     last_writes: Box<[AtomicU64]>,
     /// Pairs that were read before this sequence number are invalid.
@@ -81,12 +81,6 @@ impl RowCache {
             && cached.read_at >= self.valid_from.load(Ordering::Acquire);
         (is_unchanged && cached.tree == tree && split_suffix(&cached.pair.0).0 == prefix)
             .then_some(cached.pair)
-    }
-
-    /// Whether the view certainly sees all writes with this prefix.
-    pub(super) fn is_current(&self, tree: u64, prefix: &[u8], view: SeqNo) -> bool {
-        self.last_write(xxh3_64_with_seed(prefix, tree))
-            .is_some_and(|last| last.load(Ordering::Acquire) < view)
     }
 
     pub(super) fn insert(&self, tree: u64, (key, value): &KeyValue, view: SeqNo) {

@@ -1,8 +1,9 @@
 //! An open store: its trees, and the checkpoints that make them durable.
 //!
-//! Locks are taken in this order: `erasing`, the compaction lock of a tree, `checkpoint`, `trees`, the memtables or the
+//! Locks are taken in this order: `erasing`, `flushing` or the compaction lock of a tree, `committing`, `trees`, the
 //! gaps of a tree, `views`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,48 +11,53 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use elastickv_sys::files::FileLock;
-use lsm_tree::{AbstractTree, SeqNo, SequenceNumberCounter};
+use lsm_tree::{InternalValue, SequenceNumberCounter, ValueType};
 use parking_lot::{Mutex, RwLock};
 
+use super::POLL_INTERVAL;
 use super::background::BackgroundWork;
-use super::compaction_filter::CompactionControl;
 use super::disk_reserve::DiskReserve;
 use super::error_context::ErrorContext;
+use super::levels::Levels;
+use super::manifest::{self, ManifestEntry};
 use super::options::LsmOptions;
 use super::prefix_lookup::WantedFilters;
 use super::row_cache::RowCache;
-use super::tree::{KEYSPACES, KeyspaceTree, PinnedTree, TreesByName};
-use super::value_files::{StoredValue, ValueFileList};
+use super::scrub::DamagedFiles;
+use super::tree::{KEYSPACES, KeyspaceTree, TreeVersion, Trees};
+use super::value_files::{FlushedValues, StoredValue};
 use super::view::OpenViews;
-use super::{POLL_INTERVAL, manifest};
 use crate::{Batch, BatchOp, EngineError, KeyspaceName, Result};
 
 pub(super) const LOCK_FILE: &str = "lock";
-/// If this file exists, a read has found damage. The next start then verifies all files.
+/// If this file exists, a table could not be salvaged. The next start then verifies all tables.
 pub(super) const DAMAGE_MARK: &str = "damaged";
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The memory that a change needs in addition to its key and value.
 const OP_BYTES: u64 = 80;
-/// How many bytes of large tables to verify at startup, in addition to all small tables. Verifying everything would
-/// take too long. The other tables are verified block by block when they are read.
+/// How many bytes of tables a start verifies, beginning with the smallest. Reads and the scrub verify the rest.
 const VERIFY_BUDGET_BYTES: u64 = 256 * 1024 * 1024;
+
+/// The changes of a flush, by the id of each tree.
+type FlushedValuesByTree = BTreeMap<u64, FlushedValues>;
 
 pub(super) struct LsmStore {
     pub(super) dir: PathBuf,
     pub(super) context: ErrorContext,
     pub(super) options: LsmOptions,
     pub(super) disk_reserve: DiskReserve,
-    pub(super) control: Arc<CompactionControl>,
+    pub(super) damage: Arc<DamagedFiles>,
     pub(super) background: BackgroundWork,
     pub(super) row_cache: RowCache,
     pub(super) wanted_filters: WantedFilters,
-    /// Numbers the changes, and the versions of the trees.
+    /// Numbers the changes in the memtables.
     pub(super) sequence: SequenceNumberCounter,
     /// A writer holds the write lock during a batch. So views and checkpoints never contain a part of a batch.
-    pub(super) trees: RwLock<Arc<TreesByName>>,
+    pub(super) trees: RwLock<Arc<Trees>>,
     pub(super) views: Mutex<OpenViews>,
-    /// The trees in the manifest.
-    pub(super) checkpoint: Mutex<Vec<PinnedTree>>,
+    flushing: Mutex<()>,
+    /// Held while `trees` is replaced.
+    committing: Mutex<()>,
     /// The size of all memtables, including those that are being flushed.
     pub(super) memtable_bytes: AtomicU64,
     /// Ensures that only one task erases at a time.
@@ -77,10 +83,11 @@ impl LsmStore {
             // lsm-tree gives the sequence number zero a special meaning.
             sequence: SequenceNumberCounter::new(1),
             wanted_filters: Mutex::default(),
-            control: Arc::default(),
+            damage: Arc::default(),
             trees: RwLock::default(),
             views: Mutex::default(),
-            checkpoint: Mutex::default(),
+            flushing: Mutex::default(),
+            committing: Mutex::default(),
             memtable_bytes: AtomicU64::new(0),
             erasing: Mutex::default(),
             highest_id: AtomicU64::new(0),
@@ -89,9 +96,10 @@ impl LsmStore {
             options,
         };
         store.context.guard_opening(|| store.load())?;
-        store
-            .highest_id
-            .store(store.trees().values().map(|tree| tree.id).max().unwrap_or(0), Ordering::Relaxed);
+        store.highest_id.store(
+            store.trees().values().map(|version| version.tree.id).max().unwrap_or(0),
+            Ordering::Relaxed,
+        );
         Ok(store)
     }
 
@@ -104,51 +112,59 @@ impl LsmStore {
                 .and_then(|()| files.sync_dir(&self.dir))
                 .map_err(failed)?;
         }
-        let is_suspect = names.iter().any(|name| name == DAMAGE_MARK);
-        let (mut budget, mut trees) =
-            (if is_suspect { u64::MAX } else { VERIFY_BUDGET_BYTES }, TreesByName::new());
-        for entry in manifest::read(files, &self.dir).map_err(failed)? {
-            let tree = self.restore_tree(&entry, &mut budget)?;
-            self.checkpoint.lock().push(tree.pin().map_err(failed)?);
-            trees.insert(entry.name, tree);
+        let mut trees = Trees::new();
+        for entry in manifest::read(files, &self.dir).map_err(failed)?.0 {
+            let version = self.open_tree(entry, true)?;
+            trees.insert(version.tree.name.clone(), version);
         }
+        let is_suspect = names.iter().any(|name| name == DAMAGE_MARK);
+        verify_tables(&trees, if is_suspect { u64::MAX } else { VERIFY_BUDGET_BYTES })?;
         *self.trees.write() = Arc::new(trees);
         if is_suspect {
             files.remove(&self.dir.join(DAMAGE_MARK)).map_err(failed)?;
         }
-        self.remove_leftovers().map_err(failed)
+        self.remove_leftovers().map_err(|error| self.context.system("removing unused files", &error))
     }
 
-    /// Removes the keyspaces that are not in the manifest.
+    /// Removes the files that are not in the manifest.
     fn remove_leftovers(&self) -> io::Result<()> {
         let files = &*self.options.files;
         files.create_dir_all(&self.dir.join(KEYSPACES))?;
-        for id in self.unlisted_keyspaces()? {
-            files.remove_dir_all(&self.tree_dir(id))?;
+        for version in self.trees().values() {
+            version.unlisted_files()?.iter().try_for_each(|path| files.remove(path))?;
+            version.tree.values.remove_leftovers()?;
         }
-        Ok(())
+        self.unlisted_keyspaces()?.iter().try_for_each(|dir| files.remove_dir_all(dir))
     }
 
-    fn keyspace_dirs(&self) -> io::Result<Vec<u64>> {
-        Ok(self
-            .options
-            .files
-            .list(&self.dir.join(KEYSPACES))?
-            .iter()
-            .filter_map(|name| name.parse().ok())
+    /// The directories of keyspaces that do not exist.
+    pub(super) fn unlisted_keyspaces(&self) -> io::Result<Vec<PathBuf>> {
+        let names = self.options.files.list(&self.dir.join(KEYSPACES))?;
+        let trees = self.trees();
+        let ids = names.iter().filter_map(|name| name.parse().ok());
+        Ok(ids
+            .filter(|id| trees.values().all(|version| version.tree.id != *id))
+            .map(|id| self.tree_dir(id))
             .collect())
     }
 
-    /// The ids of keyspaces that no longer exist but still have a directory.
-    pub(super) fn unlisted_keyspaces(&self) -> io::Result<Vec<u64>> {
-        // While a keyspace is created, its directory exists before its tree is listed.
-        let _checkpoint = self.checkpoint.lock();
-        let trees = self.trees();
-        Ok(self.keyspace_dirs()?.into_iter().filter(|id| trees.values().all(|tree| tree.id != *id)).collect())
+    pub(super) fn trees(&self) -> Arc<Trees> {
+        self.trees.read().clone()
     }
 
-    pub(super) fn trees(&self) -> Arc<TreesByName> {
-        self.trees.read().clone()
+    /// Unlike [`Self::trees`], the result keeps no table on the disk.
+    pub(super) fn keyspace_trees(&self) -> Vec<Arc<KeyspaceTree>> {
+        self.trees.read().values().map(|version| version.tree.clone()).collect()
+    }
+
+    /// A dropped keyspace has no tables.
+    pub(super) fn levels_of(&self, tree: &KeyspaceTree) -> Arc<Levels> {
+        let trees = self.trees.read();
+        trees
+            .get(&tree.name)
+            .filter(|version| version.tree.id == tree.id)
+            .map(|version| version.levels.clone())
+            .unwrap_or_default()
     }
 
     /// Runs a change. A failure becomes a permanent fault, unless the cause is a full disk.
@@ -175,162 +191,192 @@ impl LsmStore {
             batch.ops().iter().try_for_each(|op| tree_of(op).map(drop))?;
             self.memtable_bytes.fetch_add(memory_of(&batch), Ordering::Relaxed);
             for op in batch.into_ops() {
-                let (KeyspaceTree { id, lsm, gaps, .. }, number) = (&**tree_of(&op)?, self.sequence.next());
+                let TreeVersion { tree, active, .. } = tree_of(&op)?;
+                let number = self.sequence.next();
                 let (BatchOp::Put { key, .. } | BatchOp::Delete { key, .. }) = &op;
-                self.row_cache.record_write(*id, key, number);
-                match op {
+                self.row_cache.record_write(tree.id, key, number);
+                active.insert(match op {
                     BatchOp::Put { key, value, .. } => {
-                        gaps.lock().record_put(&key, number);
-                        lsm.insert(key, StoredValue::Inline(value).encode(), number)
+                        tree.gaps.lock().record_put(&key, number);
+                        InternalValue::from_components(
+                            key,
+                            StoredValue::Inline(value).encode(),
+                            number,
+                            ValueType::Value,
+                        )
                     }
-                    BatchOp::Delete { key, .. } => lsm.remove(key, number),
-                };
+                    BatchOp::Delete { key, .. } => InternalValue::new_tombstone(key, number),
+                });
             }
             Ok(())
         })
     }
 
     pub(super) fn create_keyspace(&self, name: &KeyspaceName) -> Result<()> {
-        let mut checkpoint = self.checkpoint.lock();
-        let existing = self.trees().get(name).cloned();
-        if existing
-            .as_ref()
-            .is_some_and(|tree| checkpoint.iter().any(|pinned| Arc::ptr_eq(&pinned.tree, tree)))
-        {
+        let _flushing = self.flushing.lock();
+        if self.trees().contains_key(name) {
             return Ok(());
         }
-        if existing.is_none() {
-            self.disk_reserve.require(0)?;
-            let tree =
-                self.change(|| self.create_tree(name).map_err(|error| self.context.runtime_error(&error)))?;
-            Arc::make_mut(&mut self.trees.write()).insert(name.clone(), tree);
-        }
-        self.flush_locked(&mut checkpoint)
-    }
-
-    fn create_tree(&self, name: &KeyspaceName) -> lsm_tree::Result<Arc<KeyspaceTree>> {
-        let files = &*self.options.files;
+        self.disk_reserve.require_unused()?;
+        self.checkpoint(None)?;
         let id = self.highest_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let created = self.open_tree(id, name.clone(), &ValueFileList::default()).and_then(|tree| {
-            files.sync_dir(&self.dir.join(KEYSPACES))?;
-            Ok(tree)
-        });
-        created.inspect_err(|_| drop(files.remove_dir_all(&self.tree_dir(id))))
+        self.change(|| {
+            let created = self
+                .open_tree(ManifestEntry { id, name: name.to_string(), ..ManifestEntry::default() }, false)?;
+            self.commit(|trees| drop(trees.insert(name.clone(), created)))
+        })
     }
 
     pub(super) fn drop_keyspace(&self, name: &KeyspaceName) -> Result<()> {
-        let mut checkpoint = self.checkpoint.lock();
-        self.check_fault()?;
-        let removed = Arc::make_mut(&mut self.trees.write()).remove(name);
-        if let Some(tree) = &removed {
-            tree.dropped.store(true, Ordering::Release);
-        }
-        // If an earlier attempt has failed, the keyspace is only in the manifest.
-        let is_needed = removed.is_some() || checkpoint.iter().any(|pinned| pinned.tree.name == *name);
-        if is_needed { self.flush_locked(&mut checkpoint) } else { Ok(()) }
+        let _flushing = self.flushing.lock();
+        let exists = self.trees().contains_key(name);
+        if exists { self.checkpoint(Some(name)) } else { self.check_fault() }
     }
 
     /// Makes all earlier batches durable.
     pub(super) fn flush(&self) -> Result<()> {
-        self.flush_locked(&mut self.checkpoint.lock())
+        let _flushing = self.flushing.lock();
+        self.checkpoint(None)
     }
 
-    fn flush_locked(&self, checkpoint: &mut Vec<PinnedTree>) -> Result<()> {
-        let flushed = self.change(|| {
-            // A failed flush may have left files that use the space that this flush needs.
-            self.remove_unused_files(checkpoint)?;
+    /// Flushes all trees at the same batch. The caller holds `flushing`.
+    fn checkpoint(&self, dropped: Option<&KeyspaceName>) -> Result<()> {
+        self.change(|| {
             let (trees, bytes) = self.seal_memtables();
-            let watermark = self.watermark();
-            for tree in trees.values() {
-                tree.flush(watermark, self.options.value_file_bytes)
-                    .map_err(|error| self.flush_error(tree, &error))?;
+            if bytes == 0 && dropped.is_none() {
+                return Ok(());
             }
-            self.write_manifest(&trees, checkpoint)?;
+            let mut values = FlushedValuesByTree::new();
+            let flushed = self.flush_trees(&trees, dropped, &mut values);
+            // After a fault, the manifest may list the new files.
+            if matches!(flushed, Err(EngineError::Full { .. })) {
+                for (version, values) in
+                    trees.values().filter_map(|version| Some((version, values.get(&version.tree.id)?)))
+                {
+                    version
+                        .tree
+                        .values
+                        .abandon(values)
+                        .map_err(|error| self.context.system("removing a value file", &error))?;
+                }
+            }
+            flushed?;
             self.memtable_bytes.fetch_sub(bytes, Ordering::Relaxed);
             Ok(())
-        });
-        flushed.and(self.change(|| self.remove_unused_files(checkpoint)))
+        })?;
+        self.remove_dead_values()
     }
 
     /// Starts new memtables for all trees at the same batch. Returns the trees, and the size of the old memtables.
-    fn seal_memtables(&self) -> (Arc<TreesByName>, u64) {
-        let trees = self.trees.write();
-        trees.values().for_each(|tree| tree.seal_memtable());
+    fn seal_memtables(&self) -> (Arc<Trees>, u64) {
+        let _committing = self.committing.lock();
+        let mut trees = self.trees.write();
+        Arc::make_mut(&mut trees).values_mut().for_each(TreeVersion::seal_memtable);
         (trees.clone(), self.memtable_bytes.load(Ordering::Relaxed))
     }
 
-    /// Records the results of compactions in the manifest, and removes their input tables. Flushes nothing.
-    pub(super) fn record_compactions(&self) -> Result<()> {
-        let mut checkpoint = self.checkpoint.lock();
-        self.change(|| {
-            let trees = self.trees();
-            // After a failed flush, the tables of the trees end at different batches. After a failed removal of a
-            // keyspace, the batches before the removal are not in tables. Only a flush can then write the manifest.
-            let is_consistent = trees.values().all(|tree| tree.lsm.sealed_memtable_count() == 0)
-                && trees.values().map(|tree| tree.id).eq(checkpoint.iter().map(|pinned| pinned.tree.id));
-            let written = if is_consistent { self.write_manifest(&trees, &mut checkpoint) } else { Ok(()) };
-            self.remove_unused_files(&checkpoint).and(written)
+    fn flush_trees(
+        &self,
+        sealed: &Trees,
+        dropped: Option<&KeyspaceName>,
+        values: &mut FlushedValuesByTree,
+    ) -> Result<()> {
+        let mut runs = BTreeMap::new();
+        for (name, version) in sealed.iter().filter(|(name, _)| Some(*name) != dropped) {
+            runs.insert(name, version.flush(values.entry(version.tree.id).or_default())?);
+        }
+        self.commit_with_values(values, |trees| {
+            trees.retain(|name, _| Some(name) != dropped);
+            for (name, version) in trees {
+                version.sealed.clear();
+                if let Some(run) = runs.remove(name).filter(|run| !run.0.is_empty()) {
+                    Arc::make_mut(&mut version.levels).flushed.insert(0, run);
+                }
+            }
         })
     }
 
-    fn write_manifest(&self, trees: &TreesByName, checkpoint: &mut Vec<PinnedTree>) -> Result<()> {
-        if is_unchanged(trees, checkpoint) {
-            return Ok(());
+    /// Changes the trees: first in the manifest, and then for new views. An error leaves the trees unchanged.
+    pub(super) fn commit(&self, change: impl FnOnce(&mut Trees)) -> Result<()> {
+        self.commit_with_values(&FlushedValuesByTree::new(), change)
+    }
+
+    fn commit_with_values(
+        &self,
+        values: &FlushedValuesByTree,
+        change: impl FnOnce(&mut Trees),
+    ) -> Result<()> {
+        let committing = self.committing.lock();
+        self.check_fault()?;
+        let old = self.trees();
+        let mut new = Trees::clone(&old);
+        change(&mut new);
+        let mut entries = Vec::from_iter(new.values().map(TreeVersion::manifest_entry));
+        for entry in &mut entries {
+            values.get(&entry.id).inspect(|flushed| entry.values.add(flushed));
         }
-        let failed = |error: io::Error| self.context.system("writing its manifest", &error);
-        let pinned = trees.values().map(KeyspaceTree::pin).collect::<io::Result<Vec<_>>>().map_err(failed)?;
-        let entries: Vec<_> = pinned.iter().map(|pinned| pinned.entry.clone()).collect();
-        manifest::replace(&*self.options.files, &self.dir, &entries).map_err(failed)?;
-        if let Err(error) = self.options.files.sync_dir(&self.dir) {
-            // Either manifest may survive a crash, so the tables of both must stay.
-            checkpoint.extend(pinned);
-            return Err(self.context.fault(format!("syncing its directory: {error}")));
+        let files = &*self.options.files;
+        manifest::replace(files, &self.dir, &entries)
+            .map_err(|error| self.context.system("writing its manifest", &error))?;
+        // Until the directory is synced, either manifest may survive a crash.
+        keep_files(&new);
+        files
+            .sync_dir(&self.dir)
+            .map_err(|error| self.context.fault(format!("syncing its directory: {error}")))?;
+        release_files(&old, &new);
+        *self.trees.write() = Arc::new(new);
+        for TreeVersion { tree, .. } in old.values() {
+            values.get(&tree.id).inspect(|flushed| tree.values.finish(flushed, self.sequence.next()));
         }
-        // lsm-tree releases old tables under a lock that blocks all reads and writes. If `replaced` has the last
-        // references, the files are deleted after that lock. The caller repeats the removal and reports any error.
-        let replaced = std::mem::replace(checkpoint, pinned);
-        let _ = self.remove_unused_files(checkpoint);
-        drop(replaced);
+        // Dropping `old` removes files, for which the next commit need not wait.
+        drop(committing);
         Ok(())
     }
 
-    fn remove_unused_files(&self, checkpoint: &[PinnedTree]) -> Result<()> {
+    /// Removes the dead value files that no view can read.
+    pub(super) fn remove_dead_values(&self) -> Result<()> {
         let trees = self.trees();
-        let last_replaced = trees.values().filter_map(|tree| tree.values.last_replaced()).max();
+        let last_replaced = trees.values().filter_map(|version| version.tree.values.last_replaced()).max();
         let watermark = {
             let mut views = self.views.lock();
             let watermark = views.oldest().unwrap_or_else(|| self.sequence.get());
             views.awaited = last_replaced.filter(|replaced| *replaced >= watermark);
             watermark
         };
-        trees.values().try_for_each(|tree| {
-            let pinned = checkpoint.iter().find(|pinned| pinned.tree.id == tree.id);
-            let removed = tree.remove_unused_files(watermark, pinned);
-            removed.map_err(|error| self.context.runtime_error(&error))
-        })
-    }
-
-    /// No view can see a value that was overwritten before this sequence number.
-    pub(super) fn watermark(&self) -> SeqNo {
-        let views = self.views.lock();
-        views.oldest().unwrap_or_else(|| self.sequence.get())
+        let removed = trees.values().try_for_each(|version| version.tree.values.remove_dead(watermark));
+        removed.map_err(|error| self.context.system("removing a value file", &error))
     }
 }
 
-impl Drop for LsmStore {
-    /// If the last checkpoint has failed, the manifest lists tables and keyspaces that were replaced since then.
-    /// Releasing them would delete their files.
-    fn drop(&mut self) {
-        let checkpoint = std::mem::take(self.checkpoint.get_mut());
-        if self.fault.get().is_some() || !is_unchanged(self.trees.get_mut(), &checkpoint) {
-            std::mem::forget(checkpoint);
+fn keep_files(trees: &Trees) {
+    for version in trees.values() {
+        version.tree.is_listed.store(true, Ordering::Release);
+        version.levels.tables().for_each(|table| table.file.is_listed.store(true, Ordering::Release));
+    }
+}
+
+fn release_files(old: &Trees, new: &Trees) {
+    let kept = BTreeSet::from_iter(
+        new.values().flat_map(|version| version.levels.tables()).map(|table| table.file.cache_key()),
+    );
+    for (name, version) in old {
+        version.tree.is_listed.store(new.contains_key(name), Ordering::Release);
+        for table in version.levels.tables() {
+            table.file.is_listed.store(kept.contains(&table.file.cache_key()), Ordering::Release);
         }
     }
 }
 
-fn is_unchanged(trees: &TreesByName, checkpoint: &[PinnedTree]) -> bool {
-    let versions = trees.values().map(|tree| (tree.id, tree.lsm.current_version().id()));
-    versions.eq(checkpoint.iter().map(|pinned| (pinned.entry.id, pinned.entry.list.version)))
+/// The checksums of blocks cannot show that a file was replaced with another valid table.
+fn verify_tables(trees: &Trees, mut budget: u64) -> Result<()> {
+    let mut tables = Vec::from_iter(trees.values().flat_map(|version| version.levels.tables()));
+    tables.sort_by_key(|table| table.file.info.bytes);
+    for table in tables {
+        let Some(rest) = budget.checked_sub(table.file.info.bytes) else { break };
+        budget = rest;
+        table.file.verify()?;
+    }
+    Ok(())
 }
 
 pub(super) fn memory_of(batch: &Batch) -> u64 {
@@ -339,7 +385,7 @@ pub(super) fn memory_of(batch: &Batch) -> u64 {
 
 /// A store that was just closed may still be locked for a moment, if a forked process has not called `exec` yet.
 fn lock_dir(dir: &Path, context: &ErrorContext, options: &LsmOptions) -> Result<FileLock> {
-    let failed = |error: io::Error| context.opening("locking it", error);
+    let failed = |error: io::Error| context.system("locking it", &error);
     options.files.create_dir_all(dir).map_err(failed)?;
     let deadline = options.clock.now().after(LOCK_TIMEOUT);
     loop {

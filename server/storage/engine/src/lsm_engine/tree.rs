@@ -1,79 +1,70 @@
 //! The LSM tree of one keyspace, and its files.
-//!
-//! ```text
-//! current       version u64 | xxh3-128 of v<version> u128 | 00        little-endian
-//! v<version>    the list of tables
-//! tables/<id>   blocks … | toc | "SFA!" 01 00 | xxh3-128 of the toc u128 | its offset u64 | length u64
-//! large/<n>     one large value
-//! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use elastickv_sys::files::{Files, OpenMode, SharedFiles};
-use lsm_tree::compaction::CompactionStrategy;
-use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
-use lsm_tree::merge::Merger;
-use lsm_tree::mvcc_stream::MvccStream;
-use lsm_tree::table::filter::standard_bloom::Builder as BloomBuilder;
-use lsm_tree::{AbstractTree, AnyTree, DescriptorTable, Memtable, SeqNo, SequenceNumberCounter, Table};
-use parking_lot::{Mutex, RwLock};
-use xxhash_rust::xxh3::xxh3_128;
+use bytes::Bytes;
+use elastickv_sys::files::{Files, OpenMode};
+use lsm_tree::{DescriptorTable, Memtable, SeqNo};
+use parking_lot::{Mutex, MutexGuard};
 
-use super::compaction_filter::ControlFilterFactory;
+use super::entries::{self, Entry};
+use super::error_context::{ErrorContext, is_damage};
 use super::gaps::Gaps;
-use super::incremental_sync::{IncrementalSync, TableDir};
-use super::levels::TableIds;
-use super::manifest::{self, ManifestEntry, TableList};
-use super::store::LsmStore;
-use super::value_files::{FlushedValues, StoredValue, ValueFileList, ValueFiles};
-use super::view::OpenViews;
-use crate::{KeyspaceName, Result};
+use super::levels::{LEVELS, Levels, Run, Table};
+use super::manifest::{ListedTable, ManifestEntry};
+use super::options::LsmOptions;
+use super::scrub::DamagedFiles;
+use super::store::{DAMAGE_MARK, LsmStore};
+use super::table::TableFile;
+use super::value_files::{FlushedValues, StoredValue, ValueFiles};
+use crate::{Direction, EngineError, KeyRange, KeyspaceName, LOST_VALUE, Result};
 
 pub(super) const KEYSPACES: &str = "keyspaces";
-const TABLES: &str = "tables";
-/// This name must not start with `v`, like the lists of tables.
+pub(super) const TABLES: &str = "tables";
+pub(super) const KEY_LISTS: &str = "keys";
 pub(super) const VALUES: &str = "large";
-const CURRENT: &str = "current";
-const CURRENT_BYTES: u64 = 25;
-const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
-const MAX_TOC_BYTES: u64 = 64 * 1024;
-const TRAILER_BYTES: u64 = 4 + 1 + 1 + 16 + 8 + 8;
 
-pub(super) type TreesByName = BTreeMap<KeyspaceName, Arc<KeyspaceTree>>;
+static NEXT_CACHE_ID: AtomicU64 = AtomicU64::new(0);
 
-pub(super) struct KeyspaceTree {
-    pub(super) id: u64,
-    pub(super) name: KeyspaceName,
-    pub(super) lsm: AnyTree,
-    pub(super) values: ValueFiles,
-    /// Only one task compacts a keyspace at a time. That task may also compact newly flushed tables in parallel.
-    pub(super) compaction_lock: Mutex<()>,
-    /// Whether the keyspace was dropped. Its directory is then removed together with the last reference to this tree.
-    pub(super) dropped: Arc<AtomicBool>,
-    /// Each flush and compaction holds a read lock, because its new tables are not listed yet.
-    writing_tables: RwLock<()>,
-    /// Whether a failed flush or compaction may have left tables that are not listed.
-    has_orphans: AtomicBool,
-    /// The open scans of this tree, each with the sequence number of its view.
-    pub(super) scans: Mutex<OpenViews>,
-    pub(super) gaps: Mutex<Gaps>,
-    /// The active memtable, and then those that wait for a flush, newest first. lsm-tree does not export its list.
-    /// Only the holder of the checkpoint lock changes it.
-    memtables: Mutex<Arc<[Arc<Memtable>]>>,
-    tables: TableDir,
-    dir: PathBuf,
-    files: SharedFiles,
+pub(super) type Trees = BTreeMap<KeyspaceName, TreeVersion>;
+
+/// The content of a tree. Flushes and compactions create new versions, so a view can keep reading its own.
+#[derive(Clone)]
+pub(super) struct TreeVersion {
+    pub(super) active: Arc<Memtable>,
+    /// The memtables that wait for a flush, newest first.
+    pub(super) sealed: Vec<Arc<Memtable>>,
+    pub(super) levels: Arc<Levels>,
+    pub(super) tree: Arc<KeyspaceTree>,
 }
 
-/// A tree at a checkpoint. lsm-tree does not delete the file of a table while `tables` refers to it.
-pub(super) struct PinnedTree {
-    pub(super) tree: Arc<KeyspaceTree>,
-    pub(super) entry: ManifestEntry,
-    pub(super) tables: Vec<Table>,
+/// What all versions of a tree share.
+pub(super) struct KeyspaceTree {
+    pub(super) id: u64,
+    /// Unique among the trees of all stores, which share their caches.
+    pub(super) cache_id: u64,
+    pub(super) name: KeyspaceName,
+    pub(super) dir: PathBuf,
+    pub(super) options: LsmOptions,
+    pub(super) context: ErrorContext,
+    pub(super) damage: Arc<DamagedFiles>,
+    pub(super) values: ValueFiles,
+    pub(super) gaps: Mutex<Gaps>,
+    pub(super) descriptors: Arc<DescriptorTable>,
+    pub(super) next_table_id: AtomicU64,
+    /// The size of all tables, including the replaced ones that views still read.
+    pub(super) table_bytes: AtomicU64,
+    /// The entries of damaged tables, by their ids.
+    pub(super) salvaged: Mutex<VecDeque<(u64, Arc<[Entry]>)>>,
+    /// Whether the manifest lists the keyspace. If not, its directory is removed with the last reference.
+    pub(super) is_listed: AtomicBool,
+    damage_mark: PathBuf,
+    compacting: Mutex<()>,
+    waiting_compactions: AtomicUsize,
 }
 
 impl LsmStore {
@@ -81,302 +72,226 @@ impl LsmStore {
         self.dir.join(KEYSPACES).join(id.to_string())
     }
 
-    /// Opens a tree, or creates it if its directory does not exist.
-    pub(super) fn open_tree(
-        &self,
-        id: u64,
-        name: KeyspaceName,
-        values: &ValueFileList,
-    ) -> lsm_tree::Result<Arc<KeyspaceTree>> {
-        let (dir, dropped) = (self.tree_dir(id), Arc::<AtomicBool>::default());
-        let filter_tables = Arc::new(OnceLock::new());
-        let filter = ControlFilterFactory {
-            control: self.control.clone(),
-            keyspace: name.clone(),
-            dropped: dropped.clone(),
-            tables: filter_tables.clone(),
-        };
-        // A read may have to ask each table of level 0, so these tables get more precise filters.
-        let blooms =
-            [BloomConstructionPolicy::FalsePositiveRate(0.0001), BloomConstructionPolicy::BitsPerKey(10.0)];
-        // Encrypted values do not shrink. Compression would also hide old values from a search that verifies their
-        // erasure.
-        let lsm = lsm_tree::Config::new(&dir, self.sequence.clone(), SequenceNumberCounter::default())
-            .data_block_compression_policy(CompressionPolicy::disabled())
-            .filter_policy(FilterPolicy::new(blooms.map(FilterPolicyEntry::Bloom)))
-            .use_cache(self.options.caches.blocks.clone())
-            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(self.options.open_files))))
-            .with_compaction_filter_factory(Some(Arc::new(filter)))
-            .open()?;
-        self.sequence.fetch_max(lsm.get_highest_persisted_seqno().map_or(0, |highest| highest + 1));
-        let (compaction_lock, writing_tables, has_orphans, scans, gaps) = Default::default();
-        let memtables = Mutex::new([lsm.active_memtable()].into());
-        let files = self.options.files.clone();
-        let AnyTree::Standard(standard) = &lsm else { return Err(lsm_tree::Error::Unrecoverable) };
-        let next_id = standard.table_id_counter.clone();
-        let tables = filter_tables
-            .get_or_init(|| TableDir { files: files.clone(), path: dir.join(TABLES), next_id })
-            .clone();
-        Ok(Arc::new(KeyspaceTree {
-            id,
-            name,
-            lsm,
-            values: ValueFiles::open(files.clone(), dir.join(VALUES), values)?,
-            compaction_lock,
-            dropped,
-            writing_tables,
-            has_orphans,
-            scans,
-            gaps,
-            memtables,
-            tables,
+    /// Opens or creates a tree. Its unlisted files stay.
+    pub(super) fn open_tree(&self, entry: ManifestEntry, is_listed: bool) -> Result<TreeVersion> {
+        let dir = self.tree_dir(entry.id);
+        let tree = Arc::new(KeyspaceTree {
+            id: entry.id,
+            cache_id: NEXT_CACHE_ID.fetch_add(1, Ordering::Relaxed),
+            name: KeyspaceName::new(&entry.name).map_err(|error| self.context.unopenable(error))?,
+            options: self.options.clone(),
+            context: self.context.clone(),
+            damage: self.damage.clone(),
+            values: ValueFiles::new(self.options.files.clone(), dir.join(VALUES), entry.values),
+            gaps: Mutex::default(),
+            descriptors: Arc::new(DescriptorTable::new(self.options.open_files)),
+            next_table_id: entry.next_table_id.into(),
+            table_bytes: AtomicU64::new(0),
+            salvaged: Mutex::default(),
+            is_listed: is_listed.into(),
+            damage_mark: self.dir.join(DAMAGE_MARK),
+            compacting: Mutex::default(),
+            waiting_compactions: AtomicUsize::new(0),
             dir,
-            files,
-        }))
+        });
+        tree.create_directories().map_err(|error| self.context.system("creating a keyspace", &error))?;
+        let open = |ListedTable { info, moved_before }| {
+            let start = moved_before.unwrap_or_else(|| info.first.clone());
+            Ok(Table { start, file: Arc::new(TableFile::open(&tree, info)?) })
+        };
+        let runs =
+            entry.runs.into_iter().map(|run| run.into_iter().map(open).collect::<Result<_>>().map(Run));
+        let mut flushed = runs.collect::<Result<Vec<_>>>()?;
+        let levels = flushed.split_off(flushed.len().saturating_sub(LEVELS)).try_into().unwrap_or_default();
+        Ok(TreeVersion {
+            active: new_memtable(),
+            sealed: Vec::new(),
+            levels: Arc::new(Levels { flushed, levels }),
+            tree,
+        })
+    }
+}
+
+fn new_memtable() -> Arc<Memtable> {
+    Arc::new(Memtable::new(0))
+}
+
+impl TreeVersion {
+    /// From the newest to the oldest.
+    pub(super) fn memtables(&self) -> impl Iterator<Item = &Memtable> {
+        std::iter::once(&self.active).chain(&self.sealed).map(Arc::as_ref)
     }
 
-    /// Returns a tree to the state in the manifest, opens it and verifies its tables. `budget` limits the verification
-    /// of large tables and of value files, in bytes.
-    pub(super) fn restore_tree(&self, entry: &ManifestEntry, budget: &mut u64) -> Result<Arc<KeyspaceTree>> {
-        let (files, dir) = (&*self.options.files, self.tree_dir(entry.id));
-        let part = format!("{KEYSPACES}/{}", entry.id);
-        let failed = |error: io::Error| self.context.opening(&part, error);
-        for name in files.list(&dir.join(TABLES)).map_err(failed)? {
-            // An unfinished table can end with any bytes of a value. lsm-tree removes unlisted tables unread.
-            if let Err(error) = check_toc(files, &dir.join(TABLES).join(&name))
-                && name.parse().is_ok_and(|id| may_list(&entry.list, id))
+    /// Starts a new memtable. The next flush writes the previous one.
+    pub(super) fn seal_memtable(&mut self) {
+        if !self.active.is_empty() {
+            self.sealed.insert(0, std::mem::replace(&mut self.active, new_memtable()));
+        }
+    }
+
+    /// The encoded value of a key before `sequence`.
+    pub(super) fn get(&self, key: &[u8], sequence: SeqNo) -> Result<Option<Bytes>> {
+        match self.memtables().find_map(|memtable| memtable.get(key, sequence)) {
+            Some(change) => Ok((!change.is_tombstone()).then(|| change.value.into())),
+            None => Ok(self.levels.get(key)?.and_then(|entry| entry.value)),
+        }
+    }
+
+    /// Writes the sealed memtables to a run, and their large values to files.
+    pub(super) fn flush(&self, values: &mut FlushedValues) -> Result<Run> {
+        let tree = &self.tree;
+        let failed = |error: io::Error| tree.context.system("writing a value file", &error);
+        let has_value_files = tree.values.next_number() > 0;
+        let sealed = self
+            .sealed
+            .iter()
+            .map(|memtable| entries::of_memtable(memtable, SeqNo::MAX, &KeyRange::ALL, Direction::Forward));
+        let mut flushed = Vec::new();
+        for entry in entries::newest(entries::merge(sealed, Direction::Forward)) {
+            let mut entry = entry?;
+            // A put rarely replaces a value, so its lookup is only worth a file.
+            if (entry.value.is_none() || has_value_files)
+                && let Some(hidden) = self.levels.get(&entry.key)?.filter(|hidden| hidden.value.is_some())
             {
-                return Err(self.context.opening(format!("{part}/{TABLES}/{name}"), error));
+                entry.hidden_bytes = hidden.bytes();
+                values.dead.extend(hidden.value.and_then(StoredValue::file_of));
+            }
+            if let Some(value) = entry.value.take_if(|value| tree.is_large(value)) {
+                let number =
+                    tree.values.add(values, &entry.key, &tree.resolve(&entry.key, value)?).map_err(failed)?;
+                entry.value = Some(StoredValue::File(number).encode());
+            }
+            if entry.value.is_some() || entry.hidden_bytes > 0 {
+                flushed.push(entry);
             }
         }
-        if read_current_list(files, &dir).ok().as_ref() != Some(&entry.list) {
-            write_current_list(files, &dir, &entry.list).map_err(failed)?;
+        tree.values.sync(values).map_err(failed)?;
+        tree.write_run(&flushed)
+    }
+
+    pub(super) fn manifest_entry(&self) -> ManifestEntry {
+        let listed = |table: &Table| ListedTable {
+            info: table.file.info.clone(),
+            moved_before: table.is_partly_moved().then(|| table.start.clone()),
+        };
+        ManifestEntry {
+            id: self.tree.id,
+            name: self.tree.name.to_string(),
+            next_table_id: self.tree.next_table_id.load(Ordering::Relaxed),
+            runs: self.levels.runs().map(|run| run.0.iter().map(listed).collect()).collect(),
+            values: self.tree.values.list(),
         }
-        let tree = self
-            .open_tree(entry.id, entry.name.clone(), &entry.values)
-            .map_err(|error| self.context.opening(&part, error))?;
-        match super::table_checksums::first_damaged(files, &tree.lsm, budget).map_err(failed)? {
-            None => tree.values.verify(budget).map(|()| tree).map_err(failed),
-            Some(damage) => Err(self.context.unopenable(damage)),
+    }
+
+    /// The tables and key lists on the disk that do not belong to this version.
+    pub(super) fn unlisted_files(&self) -> io::Result<Vec<PathBuf>> {
+        let listed = BTreeSet::from_iter(self.levels.tables().map(Table::id));
+        let mut unlisted = Vec::new();
+        for dir in [TABLES, KEY_LISTS].map(|name| self.tree.dir.join(name)) {
+            let names = self.tree.files().list(&dir)?.into_iter();
+            unlisted.extend(
+                names
+                    .filter(|name| !name.parse().is_ok_and(|id| listed.contains(&id)))
+                    .map(|name| dir.join(name)),
+            );
         }
+        Ok(unlisted)
     }
 }
 
 impl KeyspaceTree {
-    /// Starts a new memtable. The next flush writes the previous one.
-    pub(super) fn seal_memtable(&self) {
-        if self.lsm.rotate_memtable().is_some() {
-            let all = [&[self.lsm.active_memtable()], &*self.memtables()].concat();
-            *self.memtables.lock() = all.into();
+    pub(super) fn files(&self) -> &dyn Files {
+        &*self.options.files
+    }
+
+    fn create_directories(&self) -> io::Result<()> {
+        let dirs = [TABLES, KEY_LISTS, VALUES].map(|name| self.dir.join(name));
+        if dirs.iter().all(|dir| self.files().exists(dir).unwrap_or(false)) {
+            return Ok(());
+        }
+        dirs.iter().try_for_each(|dir| self.files().create_dir_all(dir))?;
+        self.dir.ancestors().take(2).try_for_each(|dir| self.files().sync_dir(dir))
+    }
+
+    pub(super) fn is_mirrored(&self) -> bool {
+        (self.options.is_mirrored)(&self.name)
+    }
+
+    /// Whether a flush writes this value to a file of its own.
+    pub(super) fn is_large(&self, value: &[u8]) -> bool {
+        value.len() >= self.options.value_file_bytes && !self.is_mirrored()
+    }
+
+    /// Writes tables of about equal size.
+    pub(super) fn write_run(self: &Arc<Self>, entries: &[Entry]) -> Result<Run> {
+        if entries.is_empty() {
+            return Ok(Run::default());
+        }
+        let total: u64 = entries.iter().map(Entry::bytes).sum();
+        let table_bytes = total.div_ceil(total.div_ceil(self.options.table_bytes));
+        let mut written = 0;
+        let ends_table = |entry: &Entry| {
+            let before = written;
+            written += entry.bytes();
+            before / table_bytes != written / table_bytes
+        };
+        let mut tables = Vec::new();
+        for part in entries.split_inclusive(ends_table) {
+            let file = TableFile::create(self, part).map_err(|error| self.context.runtime_error(&error))?;
+            tables.push(Table { start: file.info.first.clone(), file: Arc::new(file) });
+        }
+        self.files()
+            .sync_dir(&self.dir.join(KEY_LISTS))
+            .map_err(|error| self.context.system("syncing its key lists", &error))?;
+        Ok(Run(tables))
+    }
+
+    /// Decodes a stored value, and reads its file if it has one.
+    pub(super) fn resolve(&self, key: &[u8], stored: Bytes) -> Result<Bytes> {
+        match StoredValue::decode(stored) {
+            StoredValue::Inline(value) => Ok(value),
+            StoredValue::File(number) => self.read_value_file(key, number),
         }
     }
 
-    pub(super) fn memtables(&self) -> Arc<[Arc<Memtable>]> {
-        self.memtables.lock().clone()
-    }
-
-    /// Writes the sealed memtables to tables. No view is older than `watermark`.
-    ///
-    /// lsm-tree's own flush has no place for an [`IncrementalSync`]. Only the newest value of each key is written,
-    /// because the open views keep reading the memtables.
-    pub(super) fn flush(&self, watermark: SeqNo, value_file_bytes: usize) -> lsm_tree::Result<()> {
-        let memtables = self.memtables();
-        let Some((active, sealed @ [_, ..])) = memtables.split_first() else { return Ok(()) };
-        let (mut sync, mut values) = (IncrementalSync::new(self.tables.clone()), FlushedValues::default());
-        let has_value_files = self.values.bytes() > 0;
-        let ids: Vec<_> = sealed.iter().map(|memtable| memtable.id()).collect();
-        let flushed = self.write_tables(|| {
-            let merged = Merger::new(sealed.iter().map(|memtable| memtable.iter().map(Ok)).collect());
-            let newest = MvccStream::new(merged).map(|item| {
-                let mut item = item?;
-                let key = &item.key.user_key;
-                if has_value_files && let Some(replaced) = self.value_file_in_tables(key)? {
-                    values.dead.push((replaced, item.key.seqno));
+    pub(super) fn read_value_file(&self, key: &[u8], number: u64) -> Result<Bytes> {
+        match self.values.read(number, key) {
+            Err(error) if is_damage(&error) => {
+                if self.values.mark_damaged(number, key) {
+                    self.damage.record(&self.values.path(number));
                 }
-                if item.value.len() >= value_file_bytes {
-                    let value = self.values.resolve(item.value.into())?;
-                    item.value =
-                        StoredValue::File(self.values.add(&mut values, key, &value)?).encode().into();
-                }
-                sync.count(key, &item.value)?;
-                Ok(item)
-            });
-            let (tables, _) = self.lsm.flush_to_tables(newest)?.ok_or(lsm_tree::Error::Unrecoverable)?;
-            self.values.sync(&values)?;
-            self.lsm.register_tables(&tables, None, None, &ids, watermark)
-        });
-        if flushed.is_err() {
-            self.values.abandon(&values)?;
-            return flushed;
-        }
-        self.values.finish(values);
-        *self.memtables.lock() = [active.clone()].into();
-        Ok(())
-    }
-
-    /// The file of the newest flushed value of a key. lsm-tree has no lookup that skips the memtables.
-    fn value_file_in_tables(&self, key: &[u8]) -> lsm_tree::Result<Option<u64>> {
-        let (version, hash) = (self.lsm.current_version(), BloomBuilder::get_hash(key));
-        let runs = version.iter_levels().flat_map(|level| level.iter());
-        for table in runs.filter_map(|run| run.get_for_key(key)) {
-            // The value of a tombstone is empty.
-            match table
-                .get(key, SeqNo::MAX, hash)?
-                .map(|item| StoredValue::decode(item.value.into()))
-                .transpose()?
-            {
-                Some(StoredValue::File(number)) => return Ok(Some(number)),
-                Some(StoredValue::Inline(_)) => break,
-                None => {}
+                Ok(Bytes::from_static(LOST_VALUE))
             }
-        }
-        Ok(None)
-    }
-
-    /// Runs a compaction on the current thread. lsm-tree does nothing if one of the tables is already being compacted.
-    pub(super) fn compact(
-        &self,
-        strategy: Arc<dyn CompactionStrategy>,
-        watermark: SeqNo,
-    ) -> lsm_tree::Result<()> {
-        self.write_tables(|| self.lsm.compact(strategy, watermark))
-    }
-
-    fn write_tables(&self, work: impl FnOnce() -> lsm_tree::Result<()>) -> lsm_tree::Result<()> {
-        let _writing = self.writing_tables.read();
-        work().inspect_err(|_| self.has_orphans.store(true, Ordering::Release))
-    }
-
-    pub(super) fn pin(self: &Arc<Self>) -> io::Result<PinnedTree> {
-        loop {
-            let version = self.lsm.current_version();
-            match self.files.read(&self.dir.join(format!("v{}", version.id())), MAX_LIST_BYTES) {
-                // A compaction has replaced the version and removed its file.
-                Err(_) if self.lsm.current_version().id() != version.id() => {}
-                bytes => {
-                    let list = TableList { version: version.id(), bytes: bytes? };
-                    let entry = ManifestEntry {
-                        id: self.id,
-                        name: self.name.clone(),
-                        list,
-                        values: self.values.list(),
-                    };
-                    return Ok(PinnedTree {
-                        tree: self.clone(),
-                        entry,
-                        tables: version.iter_tables().cloned().collect(),
-                    });
-                }
-            }
+            read => read.map_err(|error| self.context.system("reading a value file", &error)),
         }
     }
 
-    /// Removes the tables and value files that neither a view nor the last checkpoint needs.
-    pub(super) fn remove_unused_files(
-        &self,
-        watermark: SeqNo,
-        checkpoint: Option<&PinnedTree>,
-    ) -> lsm_tree::Result<()> {
-        if let Some(checkpoint) = checkpoint {
-            let oldest_scan = self.scans.lock().oldest().unwrap_or(SeqNo::MAX);
-            self.values.remove_dead(&checkpoint.entry.values, watermark.min(oldest_scan))?;
-        }
-        let pinned = checkpoint.map_or(&[][..], |checkpoint| &checkpoint.tables);
-        if self.lsm.version_free_list_len() > 0 {
-            self.lsm.get_version_history_lock().maintenance(&self.dir, watermark)?;
-        }
-        let Some(_idle) = self.writing_tables.try_write() else { return Ok(()) };
-        // An unlisted table may belong to the older version of a view or a scan. A scan opens before its view closes,
-        // so the scans are checked last.
-        if self.has_orphans.load(Ordering::Acquire)
-            && self.lsm.version_free_list_len() == 0
-            && self.scans.lock().oldest().is_none()
-        {
-            for id in self.unlisted_tables()?.difference(&pinned.iter().map(Table::id).collect()) {
-                ignore_missing(self.files.remove(&self.table_path(*id)))?;
-            }
-            self.has_orphans.store(false, Ordering::Release);
-        }
-        Ok(())
+    /// The store can no longer tell which keys it has. The next start verifies all tables, and gives the store up.
+    pub(super) fn report_lost_keys(&self, table: &Path) -> EngineError {
+        // This fails if the mark exists. After any other failure, a later read tries again.
+        drop(self.files().open(&self.damage_mark, OpenMode::New));
+        self.context.unopenable(format!("{} and its key list are both damaged or missing", table.display()))
     }
 
-    pub(super) fn table_path(&self, id: u64) -> PathBuf {
-        self.tables.path.join(id.to_string())
+    /// Only one step of a compaction runs at a time.
+    pub(super) fn lock_for_compaction(&self) -> MutexGuard<'_, ()> {
+        self.waiting_compactions.fetch_add(1, Ordering::Relaxed);
+        let guard = self.compacting.lock();
+        self.waiting_compactions.fetch_sub(1, Ordering::Relaxed);
+        guard
     }
 
-    /// The table files that do not belong to the current version of the tree.
-    pub(super) fn unlisted_tables(&self) -> io::Result<TableIds> {
-        let names = self.files.list(&self.tables.path)?;
-        let listed: TableIds = self.lsm.current_version().iter_tables().map(Table::id).collect();
-        Ok(names.iter().filter_map(|name| name.parse().ok()).filter(|id| !listed.contains(id)).collect())
-    }
-
-    pub(super) fn is_dropped(&self) -> bool {
-        self.dropped.load(Ordering::Acquire)
+    pub(super) fn has_waiting_compaction(&self) -> bool {
+        self.waiting_compactions.load(Ordering::Relaxed) > 0
     }
 }
 
 impl Drop for KeyspaceTree {
     fn drop(&mut self) {
-        if self.is_dropped()
-            && let Err(error) = self.files.remove_dir_all(&self.dir)
+        if !*self.is_listed.get_mut()
+            && let Err(error) = self.files().remove_dir_all(&self.dir)
         {
             tracing::warn!(%error, dir = %self.dir.display(), "the files of a dropped keyspace stay until the next start");
         }
     }
-}
-
-fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-}
-
-/// Reads the list of tables that lsm-tree would use, and verifies its checksum.
-fn read_current_list(files: &dyn Files, dir: &Path) -> io::Result<TableList> {
-    let current = files.read(&dir.join(CURRENT), CURRENT_BYTES)?;
-    let version = u64::from_le_bytes(*current.first_chunk().ok_or_else(|| invalid(CURRENT))?);
-    let list = TableList { version, bytes: files.read(&dir.join(format!("v{version}")), MAX_LIST_BYTES)? };
-    if current == current_file(&list) { Ok(list) } else { Err(invalid(CURRENT)) }
-}
-
-/// Makes lsm-tree use this list. If a crash interrupts this function, the next start repeats it.
-fn write_current_list(files: &dyn Files, dir: &Path, list: &TableList) -> io::Result<()> {
-    let name = format!("v{}", list.version);
-    // The other lists are removed first, because the disk may be full.
-    for other in files.list(dir)?.iter().filter(|other| other.starts_with('v') && **other != name) {
-        files.remove(&dir.join(other))?;
-    }
-    manifest::overwrite(files, &dir.join(name), &list.bytes)?;
-    manifest::overwrite(files, &dir.join(CURRENT), &current_file(list))
-}
-
-fn current_file(list: &TableList) -> Vec<u8> {
-    [&list.version.to_le_bytes()[..], &xxh3_128(&list.bytes).to_le_bytes(), &[0]].concat()
-}
-
-/// lsm-tree does not export its parser, so this function searches for the encoded id. It never misses a listed table.
-fn may_list(list: &TableList, id: u64) -> bool {
-    list.bytes.windows(size_of::<u64>()).any(|bytes| bytes == id.to_le_bytes())
-}
-
-/// Verifies the table of contents (toc) of a table file. lsm-tree trusts the number of sections in the toc, and
-/// allocates memory for them before it verifies the checksum.
-///
-/// A file without a valid trailer was never completed, and is skipped here. When lsm-tree opens the tree, it removes
-/// the file or reports the table as missing.
-fn check_toc(files: &dyn Files, path: &Path) -> io::Result<()> {
-    let file = files.open(path, OpenMode::Read)?;
-    let mut trailer = [0; TRAILER_BYTES as usize];
-    let Some(end) = file.len()?.checked_sub(TRAILER_BYTES) else { return Ok(()) };
-    file.read_exact_at(&mut trailer, end)?;
-    let [b'S', b'F', b'A', b'!', _, _, rest @ ..] = trailer else { return Ok(()) };
-    let Some((checksum, rest)) = rest.split_first_chunk() else { return Err(invalid("toc")) };
-    let Some((start, _)) = rest.split_first_chunk() else { return Err(invalid("toc")) };
-    let toc = end.checked_sub(u64::from_le_bytes(*start)).filter(|toc| *toc <= MAX_TOC_BYTES);
-    let mut bytes = vec![0; toc.ok_or_else(|| invalid("toc"))? as usize];
-    file.read_exact_at(&mut bytes, u64::from_le_bytes(*start))?;
-    if xxh3_128(&bytes) == u128::from_le_bytes(*checksum) { Ok(()) } else { Err(invalid("toc")) }
-}
-
-fn invalid(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the checksum of {what} does not match"))
 }

@@ -2,18 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::io;
+
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, Guard, IterGuardImpl, SeqNo};
+use itertools::Itertools;
+use lsm_tree::SeqNo;
 
+use super::entries;
 use super::gaps::GapStep;
 use super::store::LsmStore;
-use super::tree::{KeyspaceTree, TreesByName};
+use super::tree::{KeyspaceTree, TreeVersion, Trees};
+use super::value_files::StoredValue;
 use crate::{
-    Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, ValueHead, View,
+    Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, LOST_VALUE, MAX_KEY_BYTES, Result,
+    SUFFIX_BYTES, ValueHead, View,
 };
 
 #[derive(Default)]
@@ -22,6 +26,8 @@ pub(super) struct OpenViews {
     counts: BTreeMap<SeqNo, usize>,
     /// The views up to this sequence number prevent the removal of dead files.
     pub(super) awaited: Option<SeqNo>,
+    /// The compactions continue when the views with this sequence number are closed.
+    pub(super) delays_compaction: Option<SeqNo>,
 }
 
 impl OpenViews {
@@ -52,7 +58,8 @@ impl OpenViews {
 pub(super) struct LsmView {
     /// The view sees all changes with a lower sequence number.
     sequence: SeqNo,
-    trees: Arc<TreesByName>,
+    trees: Arc<Trees>,
+    /// This field comes last, so that the store stays locked until the old tables are removed.
     store: Arc<LsmStore>,
 }
 
@@ -64,7 +71,7 @@ impl LsmView {
         Self { sequence, trees: trees.clone(), store: store.clone() }
     }
 
-    fn tree(&self, name: &KeyspaceName) -> Result<&Arc<KeyspaceTree>> {
+    fn version(&self, name: &KeyspaceName) -> Result<&TreeVersion> {
         self.trees.get(name).ok_or_else(|| self.store.context.no_keyspace(name))
     }
 
@@ -73,38 +80,37 @@ impl LsmView {
         keyspace: &KeyspaceName,
         range: KeyRange,
         direction: Direction,
-        read: impl Fn(&KeyspaceTree, &[u8], Bytes) -> io::Result<T> + Send + 'v,
+        read: impl Fn(&KeyspaceTree, &[u8], Bytes) -> Result<T> + Send + 'v,
     ) -> Result<KeyValueIter<'v, T>> {
-        let tree = self.tree(keyspace)?;
-        if range.is_empty() {
-            return Ok(Box::new(std::iter::from_fn(|| None)));
-        }
-        let bounds = (truncate(range.start, Bound::Excluded), truncate(range.end, Bound::Included));
-        let mut pairs = self.store.context.guard(|| Ok(tree.lsm.range(bounds, self.sequence, None)))?;
-        let mut ended = false;
-        Ok(Box::new(std::iter::from_fn(move || {
-            let next = || match direction {
-                Direction::Forward => pairs.next(),
-                Direction::Backward => pairs.next_back(),
-            };
-            self.store.read_pair(tree, &mut ended, next, &read)
-        })))
+        let version = self.version(keyspace)?;
+        let Some(range) = with_valid_keys(range) else { return Ok(Box::new(std::iter::from_fn(|| None))) };
+        let context = &self.store.context;
+        let memtables = version
+            .memtables()
+            .map(|memtable| entries::of_memtable(memtable, self.sequence, &range, direction));
+        let merged = context.guard(|| {
+            Ok(entries::merge(memtables.chain(version.levels.sources(&range, direction)), direction))
+        })?;
+        let mut pairs = entries::newest(merged).filter_map_ok(|entry| Some((entry.key, entry.value?)));
+        let mut next = move || {
+            let Some((key, stored)) = pairs.next().transpose()? else { return Ok(None) };
+            read(&version.tree, &key, stored).map(|value| Some((key, value)))
+        };
+        Ok(Box::new(
+            std::iter::from_fn(move || context.guard(&mut next).transpose())
+                .take_while_inclusive(Result::is_ok),
+        ))
     }
 
-    /// Only a range can read an older state of a tree, but it seeks in every level.
-    fn read_first(&self, tree: &KeyspaceTree, prefix: &[u8]) -> Result<Option<KeyValue>> {
-        let store = &self.store;
-        let is_current = || store.row_cache.is_current(tree.id, prefix, self.sequence);
-        if (1..=MAX_KEY_BYTES).contains(&prefix.len()) && is_current() {
-            let search = store
-                .context
-                .guard(|| store.search(tree, prefix).map_err(|error| store.read_error(tree, &error)))?;
-            if !search.has_given_up() && is_current() {
-                let Some(item) = search.first else { return Ok(None) };
-                return Ok(Some((item.key.user_key.into(), store.resolve(tree, item.value.into())?)));
+    fn read_first(&self, version: &TreeVersion, prefix: &[u8]) -> Result<Option<KeyValue>> {
+        if (1..=MAX_KEY_BYTES - SUFFIX_BYTES).contains(&prefix.len()) {
+            let search = self.store.context.guard(|| self.store.search(version, self.sequence, prefix))?;
+            if !search.has_given_up() {
+                let Some((key, stored)) = search.first else { return Ok(None) };
+                return version.tree.resolve(&key, stored).map(|value| Some((key, value)));
             }
         }
-        self.range(&tree.name, KeyRange::with_prefix(prefix), Direction::Forward)?.next().transpose()
+        self.range(&version.tree.name, KeyRange::with_prefix(prefix), Direction::Forward)?.next().transpose()
     }
 }
 
@@ -113,36 +119,46 @@ impl Drop for LsmView {
         let mut views = self.store.views.lock();
         views.remove(self.sequence);
         let oldest = views.oldest();
-        if views.awaited.take_if(|awaited| oldest.is_none_or(|oldest| oldest > *awaited)).is_some() {
-            drop(views);
+        let is_closed = |sequence: &mut SeqNo| oldest.is_none_or(|oldest| oldest > *sequence);
+        let frees_files = views.awaited.take_if(is_closed).is_some();
+        let resumes_compaction = views.delays_compaction.take_if(is_closed).is_some();
+        drop(views);
+        if frees_files {
             self.store.start_cleanup();
+        }
+        if resumes_compaction {
+            self.trees = Arc::default();
+            self.store.start_compaction();
         }
     }
 }
 
 impl View for LsmView {
     fn get(&self, keyspace: &KeyspaceName, key: &[u8]) -> Result<Option<Bytes>> {
-        let tree = self.tree(keyspace)?;
+        let version = self.version(keyspace)?;
         if key.len() > MAX_KEY_BYTES {
             return Ok(None);
         }
         self.store.context.guard(|| {
-            let value =
-                tree.lsm.get(key, self.sequence).map_err(|error| self.store.read_error(tree, &error))?;
-            value.map(|value| self.store.resolve(tree, value.into())).transpose()
+            version.get(key, self.sequence)?.map(|stored| version.tree.resolve(key, stored)).transpose()
         })
     }
 
     fn first_with_prefix(&self, keyspace: &KeyspaceName, prefix: &[u8]) -> Result<Option<KeyValue>> {
-        let (cache, tree) = (&self.store.row_cache, self.tree(keyspace)?);
-        if let Some(pair) = cache.get(tree.id, prefix, self.sequence) {
+        let cache = &self.store.row_cache;
+        let version = self.version(keyspace)?;
+        if let Some(pair) = cache.get(version.tree.id, prefix, self.sequence) {
             return Ok(Some(pair));
         }
-        Ok(self.read_first(tree, prefix)?.inspect(|pair| cache.insert(tree.id, pair, self.sequence)))
+        let first = self.read_first(version, prefix)?;
+        if let Some(pair) = first.as_ref().filter(|(_, value)| value != LOST_VALUE) {
+            cache.insert(version.tree.id, pair, self.sequence);
+        }
+        Ok(first)
     }
 
     fn report_gap(&self, keyspace: &KeyspaceName, start: Bytes, end: Bytes, time: u64) {
-        if let Some(tree) = self.trees.get(keyspace) {
+        if let Some(TreeVersion { tree, .. }) = self.trees.get(keyspace) {
             // The sequence number is read under the lock, so it is above every put that was not recorded.
             let mut gaps = tree.gaps.lock();
             gaps.add(start, GapStep { end, view: self.sequence, time }, self.store.sequence.get());
@@ -150,7 +166,7 @@ impl View for LsmView {
     }
 
     fn end_of_gap(&self, keyspace: &KeyspaceName, start: &[u8], time: u64) -> Option<Bytes> {
-        self.trees.get(keyspace)?.gaps.lock().end_of_gap(start, self.sequence, time)
+        self.trees.get(keyspace)?.tree.gaps.lock().end_of_gap(start, self.sequence, time)
     }
 
     fn range<'v>(
@@ -159,7 +175,7 @@ impl View for LsmView {
         range: KeyRange,
         direction: Direction,
     ) -> Result<KeyValueIter<'v>> {
-        self.pairs(keyspace, range, direction, |tree, _, stored| tree.values.resolve(stored))
+        self.pairs(keyspace, range, direction, KeyspaceTree::resolve)
     }
 
     fn heads<'v>(
@@ -169,79 +185,30 @@ impl View for LsmView {
         length: usize,
     ) -> Result<KeyValueIter<'v, ValueHead>> {
         self.pairs(keyspace, range, Direction::Forward, move |tree, key, stored| {
-            let is_large = stored.len() >= self.store.options.value_file_bytes;
-            tree.values
-                .head(key, stored, length)
-                .map(|head| ValueHead { is_large: is_large || head.is_large, ..head })
+            match StoredValue::decode(stored) {
+                StoredValue::Inline(bytes) => Ok(ValueHead { is_large: tree.is_large(&bytes), bytes }),
+                StoredValue::File(number) => {
+                    let bytes = tree
+                        .values
+                        .head(number, key, length)
+                        .or_else(|_| tree.read_value_file(key, number))?;
+                    Ok(ValueHead { bytes, is_large: true })
+                }
+            }
         })
     }
-
-    fn scan(self: Arc<Self>, keyspace: &KeyspaceName) -> Result<KeyValueIter<'static>> {
-        let (store, tree, sequence) = (self.store.clone(), self.tree(keyspace)?.clone(), self.sequence);
-        let pairs = store.context.guard(|| Ok(tree.lsm.iter(sequence, None)))?;
-        tree.scans.lock().add(sequence);
-        Ok(Box::new(LsmScan { pairs, ended: false, sequence, tree, store }))
-    }
 }
 
-/// A view makes lsm-tree keep every later version of each tree, with its memtables. A scan keeps only the version that
-/// it reads, because the iterator owns that version.
-struct LsmScan {
-    pairs: Box<dyn DoubleEndedIterator<Item = IterGuardImpl> + Send>,
-    ended: bool,
-    sequence: SeqNo,
-    tree: Arc<KeyspaceTree>,
-    /// This field comes last, so that the store stays locked until the old tables are removed.
-    store: Arc<LsmStore>,
-}
-
-impl Iterator for LsmScan {
-    type Item = Result<KeyValue>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.store.read_pair(
-            &self.tree,
-            &mut self.ended,
-            || self.pairs.next(),
-            |tree, _, stored| tree.values.resolve(stored),
-        )
-    }
-}
-
-impl Drop for LsmScan {
-    fn drop(&mut self) {
-        self.pairs = Box::new(std::iter::empty());
-        self.tree.scans.lock().remove(self.sequence);
-        // The scan may have delayed the cleanup after a failed compaction. The next checkpoint reports any error.
-        let _ = self.store.record_compactions();
-    }
-}
-
-impl LsmStore {
-    fn resolve(&self, tree: &KeyspaceTree, stored: Bytes) -> Result<Bytes> {
-        tree.values.resolve(stored).map_err(|error| self.value_error(&error))
-    }
-
-    /// Reads the next pair of an iterator. Sets `ended` at the end of the iterator, and after an error.
-    fn read_pair<T>(
-        &self,
-        tree: &KeyspaceTree,
-        ended: &mut bool,
-        next: impl FnOnce() -> Option<IterGuardImpl>,
-        read: impl FnOnce(&KeyspaceTree, &[u8], Bytes) -> io::Result<T>,
-    ) -> Option<Result<(Bytes, T)>> {
-        if *ended {
-            return None;
-        }
-        let pair = self.context.guard(|| {
-            let Some(next) = next() else { return Ok(None) };
-            let (key, value) = next.into_inner().map_err(|error| self.read_error(tree, &error))?;
-            let value = read(tree, &key, value.into()).map_err(|error| self.value_error(&error))?;
-            Ok(Some((Bytes::from(key), value)))
-        });
-        *ended = !matches!(pair, Ok(Some(_)));
-        pair.transpose()
-    }
+/// An equal range whose bounds lsm-tree accepts as keys. Returns `None` if the range is empty.
+fn with_valid_keys(range: KeyRange) -> Option<KeyRange> {
+    const LOWEST_KEY: &[u8] = &[0];
+    let start = if range.starts_after(LOWEST_KEY) {
+        truncate(range.start, Bound::Excluded)
+    } else {
+        Bound::Unbounded
+    };
+    let range = KeyRange { start, end: truncate(range.end, Bound::Included) };
+    (!range.is_empty() && !range.ends_before(LOWEST_KEY)).then_some(range)
 }
 
 /// Truncates a bound that is longer than the maximum key length, because lsm-tree would panic. The truncated key sorts

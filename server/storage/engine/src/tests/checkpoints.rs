@@ -12,7 +12,7 @@ fn copy_of(dir: &Path) -> tempfile::TempDir {
     copy
 }
 
-/// Returns the files of a store that crashed after it had flushed and compacted only one of its two keyspaces.
+/// Returns the files of a store that crashed after it had written its tables, but before the manifest.
 fn interrupted_checkpoint() -> tempfile::TempDir {
     let dir = temp_dir();
     let engine = open_with(dir.path(), LsmOptions { reserve_bytes: 0, ..LsmOptions::default() }, &["a", "b"]);
@@ -21,8 +21,11 @@ fn interrupted_checkpoint() -> tempfile::TempDir {
     engine.persist().unwrap();
     engine.wait_for_background_work();
     write("new");
-    engine.flush_only(&name("a"));
-    copy_of(dir.path())
+    let manifest = fs::read(dir.path().join("manifest")).unwrap();
+    engine.persist().unwrap();
+    let crashed = copy_of(dir.path());
+    fs::write(crashed.path().join("manifest"), manifest).unwrap();
+    crashed
 }
 
 #[test]
@@ -40,13 +43,6 @@ fn an_unfinished_table_is_removed_even_if_its_last_value_looks_like_a_trailer() 
     let engine = LsmEngine::open(dir.path(), small_options()).unwrap();
     assert_eq!(get(&*engine.view().unwrap(), "a", "key").unwrap(), b"old");
     assert!(!unfinished.exists());
-}
-
-#[test]
-fn control_without_the_manifest_the_keyspaces_differ() {
-    let dir = interrupted_checkpoint();
-    let read = |id| open_plain_tree(dir.path(), id).get("key", u64::MAX).unwrap().unwrap();
-    assert_eq!([&*read(1), &*read(2)], [b"new", b"old"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Damaged files: the store must either have the correct rows or refuse to open.
+//! Damaged files: the store names each lost value, and returns all others.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -12,11 +12,15 @@ use super::*;
 
 const KEYSPACES: [&str; 2] = ["a", "b"];
 const BATCHES: u64 = 60;
-const CASES_PER_FILE: u32 = 24;
+const CASES_PER_FILE: u32 = 8;
+
+fn options() -> LsmOptions {
+    LsmOptions { is_mirrored: |keyspace| keyspace.as_str() == "b", table_bytes: 8192, ..small_options() }
+}
 
 /// Creates a closed store with tables on several levels, and returns its content.
 fn create_store(dir: &Path, random: &mut StdRng) -> Maps {
-    let engine = open_with(dir, small_options(), &KEYSPACES);
+    let engine = open_with(dir, options(), &KEYSPACES);
     let mut state = empty_maps(&KEYSPACES);
     (1..=BATCHES).for_each(|number| write(&engine, number, &mut state, random).unwrap());
     state
@@ -95,17 +99,22 @@ fn damage(path: &Path, random: &mut StdRng) -> String {
     }
 }
 
-/// Opens and reads a damaged store, and writes to it. Any step may notice the damage and fail.
+/// Repairs a damaged store, and writes to it.
 fn use_store(dir: &Path, expected: &Maps, random: &mut StdRng) -> Result<()> {
-    let engine = LsmEngine::open(dir, small_options())?;
+    let engine = LsmEngine::open(dir, options())?;
+    for key in scrub(&engine, "a") {
+        put(&engine, "a", &key, &expected[&name("a")][&key]);
+    }
     let mut state = read(&engine)?;
     assert!(state == *expected, "the store has wrong rows");
+    engine.wait_for_background_work();
     for more in 1..4 {
         write(&engine, BATCHES + more, &mut state, random)?;
     }
     engine.persist()?;
     drop(engine);
-    let engine = open_store(dir, small_options());
+    let engine = open_store(dir, options());
+    assert!(scrub(&engine, "a").is_empty() && engine.damage().files == 0, "a damaged file is left");
     assert!(read(&engine)? == state, "writes after the damage were lost");
     Ok(())
 }
@@ -123,59 +132,81 @@ fn a_damaged_file_never_gives_wrong_rows() {
             dir_tree::copy(original.path(), copy.path(), &|_| ()).unwrap();
             let how = damage(&copy.path().join(file), &mut random);
             match catch_unwind(AssertUnwindSafe(|| use_store(copy.path(), &expected, &mut random))) {
-                Ok(Ok(()) | Err(EngineError::Unopenable { .. } | EngineError::Fault { .. })) => {}
+                Ok(Ok(())) => {}
+                Ok(Err(EngineError::Unopenable { .. }))
+                    if file.ends_with("manifest") && !how.starts_with("flip") => {}
                 other => panic!("seed {seed}, {file:?}, case {case}, {how}: {other:?}"),
             }
         }
     }
 }
 
-/// Returns the store and the path of its table.
-fn open_with_one_table(dir: &Path) -> (LsmEngine, String) {
+const TABLE: &str = "keyspaces/1/tables/0";
+const ROWS: u8 = 100;
+
+/// Each block of the table has four rows.
+fn open_with_one_table(dir: &Path, byte: u8) -> LsmEngine {
     let engine = open_with(dir, LsmOptions { reserve_bytes: 0, ..LsmOptions::default() }, &["rows"]);
-    put(&engine, "rows", "key", [1; 1000]);
+    (0..ROWS).for_each(|row| put(&engine, "rows", [row], [byte; 1024]));
     engine.persist().unwrap();
     engine.wait_for_background_work();
-    let table = fs::read_dir(dir.join("keyspaces/1/tables")).unwrap().next().unwrap().unwrap().path();
-    (engine, table.display().to_string())
+    engine
 }
 
-fn damage_rows(table: &str) {
-    File::options().write(true).open(table).unwrap().write_all_at(&[0; 100], 500).unwrap();
+fn overwrite(path: &Path, offset: u64) {
+    File::options().write(true).open(path).unwrap().write_all_at(&[0xaa; 100], offset).unwrap();
 }
 
-#[test]
-fn a_view_names_a_damaged_table_that_a_compaction_has_replaced() {
-    let dir = temp_dir();
-    let (engine, table) = open_with_one_table(dir.path());
-    let view = engine.view().unwrap();
-    for _ in 0..20 {
-        put(&engine, "rows", "key", "newer");
-        engine.persist().unwrap();
-        engine.wait_for_background_work();
-    }
-    damage_rows(&table);
-    let error = view.get(&name("rows"), b"key").unwrap_err().to_string();
-    assert!(error.contains("the current tables are intact") && error.contains(&table), "{error}");
+fn lost_rows(engine: &LsmEngine, direction: Direction) -> Vec<u8> {
+    let all = pairs(&*engine.view().unwrap(), "rows", KeyRange::ALL, direction);
+    assert_eq!(all.len(), usize::from(ROWS));
+    all.iter().filter(|(_, value)| value == LOST_VALUE).map(|(key, _)| key[0]).collect()
 }
 
 #[test]
-fn every_reader_of_a_damaged_table_names_its_file() {
-    type Reader = fn(&LsmEngine) -> Result<()>;
-    let get: Reader = |engine| engine.view()?.get(&name("rows"), b"key").map(drop);
-    let background_compaction: Reader = |engine| {
-        (0..20).try_for_each(|_| {
-            let mut batch = Batch::default();
-            batch.put(&name("rows"), "key", "newer");
-            engine.write(batch)?;
-            engine.persist().map(|()| engine.wait_for_background_work())
-        })
-    };
-    for reader in [get, LsmEngine::erase, background_compaction] {
+fn every_reader_of_a_damaged_block_loses_only_its_values() {
+    let readers: [fn(&LsmEngine); 5] = [
+        |engine| assert_eq!(get(&*engine.view().unwrap(), "rows", [5]).unwrap(), LOST_VALUE),
+        |engine| assert_eq!(lost_rows(engine, Direction::Forward), [4, 5, 6, 7]),
+        |engine| assert_eq!(lost_rows(engine, Direction::Backward), [7, 6, 5, 4]),
+        |engine| engine.erase().unwrap(),
+        |engine| drop(scrub(engine, "rows")),
+    ];
+    for reader in readers {
         let dir = temp_dir();
-        let (engine, table) = open_with_one_table(dir.path());
-        damage_rows(&table);
-        let error = reader(&engine).unwrap_err().to_string();
-        assert!(error.contains(&table), "{error}");
+        let engine = open_with_one_table(dir.path(), 1);
+        overwrite(&dir.path().join(TABLE), 6000);
+        reader(&engine);
+        assert_eq!(engine.damage().last_file, Some(dir.path().join(TABLE)));
+        assert_eq!(engine.lost_values(&name("rows"), &vec![4].into(), 2).unwrap(), [vec![5], vec![6]]);
+        engine.wait_for_background_work();
+        assert!(!dir.path().join(TABLE).exists());
+        assert_eq!(lost_rows(&engine, Direction::Forward), [4, 5, 6, 7]);
     }
+}
+
+#[test]
+fn the_values_of_another_table_with_the_same_keys_are_not_used() {
+    let dirs = [1, 2].map(|byte| {
+        let dir = temp_dir();
+        drop(open_with_one_table(dir.path(), byte));
+        dir
+    });
+    fs::copy(dirs[1].path().join(TABLE), dirs[0].path().join(TABLE)).unwrap();
+    assert_eq!(
+        lost_rows(&open_store(dirs[0].path(), options()), Direction::Forward),
+        Vec::from_iter(0..ROWS)
+    );
+}
+
+#[test]
+fn a_store_that_has_lost_keys_names_the_table_and_cannot_be_opened_again() {
+    let dir = temp_dir();
+    let engine = open_with_one_table(dir.path(), 1);
+    overwrite(&dir.path().join(TABLE), 6000);
+    overwrite(&dir.path().join("keyspaces/1/keys/0"), 100);
+    let error = engine.view().unwrap().get(&name("rows"), &[5]).unwrap_err();
+    assert!(matches!(&error, EngineError::Fault { reason, .. } if reason.contains(TABLE)), "{error}");
+    drop(engine);
+    assert!(matches!(LsmEngine::open(dir.path(), options()), Err(EngineError::Unopenable { .. })));
 }

@@ -14,12 +14,12 @@ const MIB: u64 = 1024 * 1024;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-struct SmallFileSystem {
+pub(super) struct SmallFileSystem {
     dir: tempfile::TempDir,
 }
 
 impl SmallFileSystem {
-    fn new(bytes: u64) -> Self {
+    pub(super) fn new(bytes: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let size = format!("size={bytes}");
         let mut mount = Command::new("mount");
@@ -28,11 +28,11 @@ impl SmallFileSystem {
         Self { dir }
     }
 
-    fn open_store(&self, options: LsmOptions) -> LsmEngine {
+    pub(super) fn open_store(&self, options: LsmOptions) -> LsmEngine {
         open_with(&self.dir.path().join("store"), options, &["rows"])
     }
 
-    fn free_bytes(&self) -> u64 {
+    pub(super) fn free_bytes(&self) -> u64 {
         SystemFiles.space(self.dir.path()).unwrap().free
     }
 
@@ -44,7 +44,7 @@ impl SmallFileSystem {
     /// released all space that it does not need. Otherwise, the free space could grow again.
     fn fill(&self, engine: &LsmEngine, leave: u64) {
         engine.wait_for_background_work();
-        engine.remove_unused_tables();
+
         let mut file = std::fs::OpenOptions::new().create(true).append(true).open(self.foreign()).unwrap();
         // A child process of another test keeps deleted files open until it calls `exec`.
         wait_for("the space of deleted files", || {
@@ -220,17 +220,18 @@ fn writes_resume_after_a_full_disk_during_a_compaction() {
     let small = SmallFileSystem::new(48 * MIB);
     let engine = Arc::new(small.open_store(options(MIB)));
     (0..8).for_each(|number| write(&engine, number, 400_000).unwrap());
-    // `fill` cannot wait for background work while a compaction is paused.
+
     engine.wait_for_background_work();
-    let erasing = start_paused_erase(&engine, || Cancellation::NotRequested);
+    let (rewrite, erasing) = PausedRewrite::start(&engine);
     small.fill(&engine, 0);
     let next = write_until_full(&engine, 8, 400_000);
+    rewrite.is_resumed.store(true, Ordering::SeqCst);
     let error = erasing.recv_timeout(TIMEOUT).unwrap().unwrap_err();
     assert!(matches!(error, EngineError::Full { .. }), "{error}");
     small.free();
     wait_for("writes to resume", || write(&engine, next, 400_000).ok());
     assert_holds(&engine, next + 1, 400_000);
-    engine.pause_compactions(false, false);
+
     engine.erase().unwrap();
     assert_holds(&engine, next + 1, 400_000);
 }

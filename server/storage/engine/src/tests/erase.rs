@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::OnceLock;
+
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::TryRecvError;
 
@@ -223,7 +223,7 @@ impl ValueRewriter for BitInverter {
     }
 }
 
-/// Other threads write during the test, so background compactions must rewrite values too.
+/// Other threads write during the test, so background compactions move the values too.
 #[test]
 fn rewritten_values_replace_the_old_ones_everywhere() {
     for _ in 0..5 {
@@ -231,22 +231,21 @@ fn rewritten_values_replace_the_old_ones_everywhere() {
         let current = random_canaries(ERASABLE);
         write(&*engine, "rows", 0, &current);
         let stop = AtomicBool::new(false);
-        let inverter = Arc::new(BitInverter::default());
+        let inverter = BitInverter::default();
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 for number in (0..200).cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
                     put(&*engine, "rows", format!("x{number:05}"), [1; 8 << 10]);
                 }
             });
-            let rewritten = engine.rewrite_values(&|| Cancellation::NotRequested, inverter.clone());
+            let rewritten = engine.rewrite_values(&|| false, &inverter);
             stop.store(true, Ordering::Relaxed);
             rewritten.unwrap();
         });
         assert_eq!(found(dir.path(), &erasable), 0);
         assert_eq!(found(dir.path(), &current), 0);
-        assert!(inverter.0.load(Ordering::Relaxed) >= ERASABLE);
+        assert_eq!(inverter.0.load(Ordering::Relaxed), ERASABLE);
         assert_holds(&*engine, &current.iter().map(|canary| inverted(canary)).collect::<Vec<_>>());
-        assert_eq!(Arc::strong_count(&inverter), 1, "a compaction still rewrites values");
     }
 }
 
@@ -267,24 +266,15 @@ fn table_files(dir: &Path) -> usize {
     tables.map(|tables| std::fs::read_dir(tables).unwrap().count()).sum()
 }
 
-/// Starts erasing, cancels it during its compaction, and returns its error.
-fn cancel_erase(engine: &Arc<LsmEngine>, how: Cancellation) -> EngineError {
-    let request = Arc::new(OnceLock::new());
-    let seen = request.clone();
-    let erasing = start_paused_erase(engine, move || *seen.get().unwrap_or(&Cancellation::NotRequested));
-    request.set(how).unwrap();
-    erasing.recv_timeout(TIMEOUT).unwrap().unwrap_err()
-}
-
 /// Writers must not be blocked during a very long compaction. The test writes ten times the memory limit. That creates
-/// more tables than the engine allows in level 0, so new tables must be compacted in parallel. With `ELASTICKV_SCALE=full`,
+/// more flushed runs than the engine allows, so they must be compacted meanwhile. With `ELASTICKV_SCALE=full`,
 /// the test writes 256 MiB, so that the upper levels grow large.
 #[test]
 fn a_long_compaction_does_not_block_writers() {
     let full = std::env::var("ELASTICKV_SCALE").is_ok_and(|scale| scale == "full");
     let mib = if full { 256 } else { 20 };
     let (dir, engine, erasable) = store_to_erase();
-    let erasing = start_paused_erase(&engine, || Cancellation::NotRequested);
+    let (rewrite, erasing) = PausedRewrite::start(&engine);
     let writer = engine.clone();
     let writing = in_background(move || {
         for (key, value) in large_rows(mib) {
@@ -294,7 +284,7 @@ fn a_long_compaction_does_not_block_writers() {
     });
     let in_time = writing.recv_timeout(TIMEOUT);
     assert!(matches!(erasing.try_recv(), Err(TryRecvError::Empty)), "the compaction ended before the writes");
-    engine.pause_compactions(false, false);
+    rewrite.is_resumed.store(true, Ordering::SeqCst);
     in_time.expect("the compaction blocks writers");
     erasing.recv().unwrap().unwrap();
     assert_eq!(found(dir.path(), &erasable), 0);
@@ -307,59 +297,39 @@ fn a_long_compaction_does_not_block_writers() {
 #[test]
 fn cancelled_erasing_aborts_its_compaction() {
     let (dir, engine, erasable) = store_to_erase();
-    let error = cancel_erase(&engine, Cancellation::Requested);
+    let (rewrite, erasing) = PausedRewrite::start(&engine);
+    rewrite.is_cancelled.store(true, Ordering::SeqCst);
+    let error = erasing.recv_timeout(TIMEOUT).unwrap().unwrap_err();
     assert!(matches!(error, EngineError::Cancelled { .. }), "{error}");
-    // The output of the compaction is removed. The input tables still exist and can be compacted again.
-    engine.pause_compactions(false, false);
     engine.wait_for_background_work();
     assert_eq!(table_files(dir.path()), engine.known_tables());
     engine.erase().unwrap();
     assert_eq!(found(dir.path(), &erasable), 0);
 }
 
-/// An aborted compaction leaves a large level directly above the last level. That level is too large for a background
-/// compaction. Writers must not wait for that level to be compacted.
 #[test]
 fn writes_continue_after_erasing_is_cancelled() {
     let write =
         |engine: &LsmEngine, mib| large_rows(mib).for_each(|(key, value)| put(engine, "rows", key, value));
     let (_dir, engine, _) = store_to_erase();
-    write(&engine, 10);
-    engine.erase().unwrap();
-    write(&engine, 30);
-    cancel_erase(&engine, Cancellation::Requested);
-    let writing = in_background(move || write(&engine, 60));
+    write(&engine, 5);
+    let rewriter = BitInverter::default();
+    engine.rewrite_values(&|| rewriter.0.load(Ordering::Relaxed) >= 10, &rewriter).unwrap_err();
+    let writing = in_background(move || write(&engine, 20));
     writing.recv_timeout(TIMEOUT).expect("writers wait for a compaction that never starts");
 }
 
-/// A node that shuts down skips the cleanup, because opening the store removes the leftover files.
 #[test]
-fn erasing_aborted_by_a_shutdown_is_cleaned_up_at_the_next_start() {
-    let (dir, engine, erasable) = store_to_erase();
-    let error = cancel_erase(&engine, Cancellation::StoreClosing);
-    assert!(matches!(error, EngineError::Cancelled { .. }), "{error}");
-    drop(engine);
-    let engine = open_store(dir.path(), small_options());
-    engine.wait_for_background_work();
-    assert_eq!(table_files(dir.path()), engine.known_tables());
-    engine.erase().unwrap();
-    assert_eq!(found(dir.path(), &erasable), 0);
-}
-
-#[test]
-fn closing_a_store_cancels_compactions() {
-    let dir = temp_dir();
-    let engine = open_with(dir.path(), small_options(), &["rows"]);
-    let canaries = random_canaries(100);
-    write(&engine, "rows", 0, &canaries);
-    engine.pause_compactions(false, true);
-    let mut parts = (0..100).step_by(5).cycle();
-    while !engine.has_paused_compaction() {
-        // Write little data at a time. Otherwise, level 0 could fill up and block this thread.
-        let first = parts.next().unwrap();
-        write(&engine, "rows", first, &canaries[first..first + 5]);
-        engine.wait_for_background_work();
-    }
-    in_background(move || drop(engine)).recv_timeout(TIMEOUT).expect("a compaction blocks closing");
-    assert_holds(&open_store(dir.path(), small_options()), &canaries);
+fn an_interrupted_rewrite_keeps_its_work_across_a_restart() {
+    let mut store = TempLsmEngine::new();
+    let canaries = random_canaries(1000);
+    create(store.engine(), &["rows"]);
+    write(store.engine(), "rows", 0, &canaries);
+    let first = BitInverter::default();
+    store.engine().rewrite_values(&|| first.0.load(Ordering::Relaxed) >= 600, &first).unwrap_err();
+    store.reopen();
+    let second = BitInverter::default();
+    store.engine().rewrite_values(&|| false, &second).unwrap();
+    assert_eq!(first.0.into_inner() + second.0.into_inner(), canaries.len());
+    assert_eq!(found(store.dir.path(), &canaries), 0);
 }

@@ -52,9 +52,11 @@ fn a_compaction_syncs_in_steps_and_keeps_its_input_after_a_failed_step() {
     let ((store, failures), mut maps) = (store_with_failing_files(), empty_maps(&["rows"]));
     write_rows(store.engine(), 0..ROWS, 1, &mut maps);
     store.engine().persist().unwrap();
+    write_rows(store.engine(), 0..1, 2, &mut maps);
+    store.engine().persist().unwrap();
     store.wait_for_background_work();
     fail_the_seventh_step(&failures);
-    let erase = || store.engine().erase_cancellable(&|| Cancellation::NotRequested);
+    let erase = || store.engine().erase();
     let failed = erase();
     assert!(matches!(failed, Err(EngineError::Full { .. })), "{failed:?}");
     compare(&*store.engine().view().unwrap(), &maps);

@@ -10,17 +10,18 @@ mod killed_process;
 mod prefix_lookup;
 mod random;
 mod row_cache;
-mod scans;
+mod space;
 mod value_files;
+mod views;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lsm_tree::AbstractTree;
 
 use crate::test_support::{
     TempLsmEngine, TestEngine, open_store, options_with_memtable, small_options, temp_dir,
@@ -61,13 +62,6 @@ fn open_with(dir: &Path, options: LsmOptions, keyspaces: &[&str]) -> LsmEngine {
 /// A store for tests in which an erasure times out. If an erasure must succeed, no background work may run before it.
 fn store_with_short_erase_deadline() -> TempLsmEngine {
     TempLsmEngine::with(LsmOptions { erase_deadline: Duration::from_millis(500), ..small_options() })
-}
-
-/// Opens the tree of a keyspace without the engine.
-fn open_plain_tree(store: &Path, id: u64) -> lsm_tree::AnyTree {
-    lsm_tree::Config::new(store.join(format!("keyspaces/{id}")), Default::default(), Default::default())
-        .open()
-        .unwrap()
 }
 
 fn put(engine: &dyn Engine, keyspace: &str, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
@@ -123,18 +117,48 @@ fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     result
 }
 
-/// Starts erasing, and waits until its compaction is paused.
-fn start_paused_erase(
-    engine: &Arc<LsmEngine>,
-    cancellation: impl Fn() -> Cancellation + Send + Sync + 'static,
-) -> Receiver<Result<()>> {
-    engine.pause_compactions(true, false);
-    let erased = engine.clone();
-    let erasing = in_background(move || erased.erase_cancellable(&cancellation));
-    let start = Instant::now();
-    while !engine.has_paused_compaction() {
-        assert!(start.elapsed() < TIMEOUT, "no compaction started");
-        std::thread::yield_now();
+/// Writes all values again, but pauses after the first one.
+#[derive(Debug, Default)]
+struct PausedRewrite {
+    has_begun: AtomicBool,
+    is_resumed: AtomicBool,
+    is_cancelled: AtomicBool,
+}
+
+impl ValueRewriter for PausedRewrite {
+    fn rewrite(&self, _: &str, _: &[u8], value: &Bytes) -> Option<Bytes> {
+        self.has_begun.store(true, Ordering::SeqCst);
+        Some(value.clone())
     }
-    erasing
+
+    fn throttle_delay(&self) -> Duration {
+        let is_paused = self.has_begun.load(Ordering::SeqCst) && !self.is_resumed.load(Ordering::SeqCst);
+        if is_paused { TIMEOUT } else { Duration::ZERO }
+    }
+}
+
+impl PausedRewrite {
+    fn start(engine: &Arc<LsmEngine>) -> (Arc<Self>, Receiver<Result<()>>) {
+        let rewrite = Arc::new(Self::default());
+        let result = in_background({
+            let engine = engine.clone();
+            let rewrite = rewrite.clone();
+            move || engine.rewrite_values(&|| rewrite.is_cancelled.load(Ordering::SeqCst), &*rewrite)
+        });
+        let start = Instant::now();
+        while !rewrite.has_begun.load(Ordering::SeqCst) {
+            assert!(start.elapsed() < TIMEOUT, "the rewrite has not started");
+            std::thread::yield_now();
+        }
+        (rewrite, result)
+    }
+}
+
+/// Runs a whole pass of the scrub, and returns the lost keys.
+fn scrub(engine: &dyn Engine, keyspace: &str) -> Vec<Bytes> {
+    let mut position = Some(ScrubPosition::START);
+    while let Some(at) = position {
+        position = engine.scrub(&at).unwrap().next;
+    }
+    engine.lost_values(&name(keyspace), &Bytes::new(), usize::MAX).unwrap()
 }

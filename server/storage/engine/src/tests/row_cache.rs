@@ -62,7 +62,7 @@ fn the_cache_returns_no_value_from_before_a_rewrite() {
     put(engine, "rows", versioned(1, 0), "old");
     let read = || engine.view().unwrap().first_with_prefix(&name("rows"), &[1]).unwrap().unwrap().1;
     assert_eq!(read(), "old");
-    engine.rewrite_values(&|| Cancellation::NotRequested, Arc::new(ConstantRewriter)).unwrap();
+    engine.rewrite_values(&|| false, &ConstantRewriter).unwrap();
     assert_eq!(read(), "new");
 }
 

@@ -76,16 +76,16 @@ fn compactions_do_not_copy_large_values() {
 }
 
 #[test]
-fn a_file_stays_while_a_view_or_a_scan_can_read_it() {
+fn a_file_stays_while_a_view_can_read_it() {
     let dir = temp_dir();
     let engine = store(dir.path());
     let view = engine.view().unwrap();
     put(&engine, "rows", "a", "small");
     persist_deletion(&engine, "b");
     assert_eq!(get(&*view, "rows", "a"), Some(large(1)));
-    let scan = view.scan(&name("rows")).unwrap();
-    engine.persist().unwrap();
-    assert_eq!(Vec::from_iter(scan.map(|pair| pair.unwrap().1)), [large(1), large(2)]);
+    assert_eq!(get(&*view, "rows", "b"), Some(large(2)));
+    drop(view);
+    engine.wait_for_background_work();
     assert_eq!(file_names(dir.path()), [""; 0]);
 }
 
@@ -149,14 +149,14 @@ fn a_rewrite_leaves_no_old_value() {
     let engine = store(dir.path());
     put(&engine, "rows", "b", large(3));
     assert_eq!([1, 2].map(|byte| files_with(dir.path(), &large(byte))), [1, 1]);
-    engine.rewrite_values(&|| Cancellation::NotRequested, Arc::new(AddTen)).unwrap();
+    engine.rewrite_values(&|| false, &AddTen).unwrap();
     engine.wait_for_background_work();
     assert_eq!([1, 2, 3, 11].map(|byte| files_with(dir.path(), &large(byte))), [0, 0, 1, 1]);
     assert_eq!(get(&*engine.view().unwrap(), "rows", "a"), Some(large(11)));
 }
 
 #[test]
-fn a_damaged_swapped_or_missing_file_is_named_and_makes_the_store_unopenable() {
+fn a_damaged_swapped_or_missing_file_loses_only_its_value() {
     let damages: [fn(&Path) -> std::io::Result<()>; 3] = [
         |file| fs::write(file, large(1)),
         |file| fs::copy(file.with_file_name("1"), file).map(drop),
@@ -166,10 +166,20 @@ fn a_damaged_swapped_or_missing_file_is_named_and_makes_the_store_unopenable() {
         let dir = temp_dir();
         let (engine, file) = (store(dir.path()), dir.path().join(VALUES).join("0"));
         damage(&file).unwrap();
-        let error = engine.view().unwrap().get(&name("rows"), b"a").unwrap_err().to_string();
-        assert!(error.contains(file.to_str().unwrap()), "{error}");
-        assert!(dir.path().join("damaged").exists(), "the next start may verify only some files");
+        assert_eq!(scrub(&engine, "rows"), ["a"]);
+        assert_eq!(engine.damage(), DamageSummary { files: 1, last_file: Some(file) });
+        put(&engine, "rows", "c", "small");
         drop(engine);
-        assert!(matches!(LsmEngine::open(dir.path(), options()), Err(EngineError::Unopenable { .. })));
+
+        let engine = open_store(dir.path(), options());
+        assert_eq!(engine.lost_values(&name("rows"), &Bytes::new(), 10).unwrap(), ["a"]);
+        assert_eq!(
+            ["a", "b"].map(|key| get(&*engine.view().unwrap(), "rows", key).unwrap()),
+            [LOST_VALUE, &large(2)]
+        );
+        put(&engine, "rows", "a", large(1));
+        engine.persist().unwrap();
+        assert_eq!(scrub(&engine, "rows"), [""; 0]);
+        assert_eq!(file_names(dir.path()), ["1", "2"]);
     }
 }

@@ -58,6 +58,7 @@ fn entry(term: u64, index: u64, payload: &[u8]) -> LogEntry {
 /// Options with very small segments.
 fn small() -> LogOptions {
     LogOptions {
+        reserve_bytes: 0,
         first_segment_bytes: 2048,
         max_segment_bytes: 4096,
         cache_bytes: 1024,

@@ -59,6 +59,10 @@ pub struct GcStep {
     pub undecryptable: usize,
     /// A deleted row may have a file of its own, which only the next flush removes.
     pub frees_files: bool,
+    /// The size of the other deleted rows.
+    pub freed_bytes: u64,
+    /// The earliest expiry time of the anchors that stay.
+    pub next_expiry: Option<u64>,
 }
 
 /// Runs one step and deletes its rows in one batch. `extend_batch` can add further writes to the batch.
@@ -173,12 +177,14 @@ impl StepBuilder<'_> {
             return Ok(());
         }
         if self.anchor.is_some() {
-            self.step.frees_files |= is_large;
+            self.count_freed(&row, is_large);
             self.delete(row.raw_key);
             return Ok(());
         }
         let hides = !self.rules.keep_anchors || self.hides(&row, is_large)?;
-        self.step.frees_files |= hides && is_large;
+        if hides {
+            self.count_freed(&row, is_large);
+        }
         if hides && !self.rules.remove_anchors_last {
             self.delete(row.raw_key.clone());
         }
@@ -196,6 +202,11 @@ impl StepBuilder<'_> {
         }
     }
 
+    fn count_freed(&mut self, row: &RawRow, is_large: bool) {
+        self.step.frees_files |= is_large;
+        self.step.freed_bytes += (row.raw_key.len() + row.value.len()) as u64;
+    }
+
     fn delete(&mut self, raw_key: Bytes) {
         self.bytes += raw_key.len();
         self.step.deletions.push(raw_key);
@@ -205,6 +216,10 @@ impl StepBuilder<'_> {
         // An invalid row stays, so that its readers get an error.
         let Ok((header, _)) = RowHeader::split(&row.value[..]) else { return Ok(false) };
         let header_hides = header.tombstone || expiry::is_expired(header.expire_at, self.watermark);
+        if !header_hides && header.expire_at != expiry::NEVER {
+            self.step.next_expiry =
+                Some(self.step.next_expiry.map_or(header.expire_at, |next| next.min(header.expire_at)));
+        }
         if !header_hides || !self.rules.authenticate_headers {
             return Ok(header_hides);
         }

@@ -32,10 +32,6 @@ impl View for CountingView {
         };
         Ok(Box::new(self.view.range(keyspace, range, direction)?.inspect(counted)))
     }
-
-    fn scan(self: Arc<Self>, _: &KeyspaceName) -> elastickv_engine::Result<KeyValueIter<'static>> {
-        panic!("a scan has no bound")
-    }
 }
 
 /// The number of rows by which a page may exceed its limit, in order to finish the current key.

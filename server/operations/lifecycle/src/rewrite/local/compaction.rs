@@ -1,8 +1,7 @@
 //! Encrypts all rows during a compaction of the store, so that each row is read and written only once.
 //!
-//! A compaction does not record its progress, so it starts again after a restart. It is therefore used only if it takes
-//! at most [`MAX_DURATION`] at the configured rate. Larger jobs encrypt the rows in small steps instead. That is
-//! slower, but each step records its progress. Small steps also handle any rows that a compaction has skipped.
+//! An interrupted compaction keeps its work. A new count of the rows then finds out how much is left. Ordinary writes
+//! handle the rows that a compaction has skipped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +15,6 @@ use elastickv_sys::safety_rules::SafetyRule;
 use parking_lot::Mutex;
 
 use super::{LocalRewriter, POLL_INTERVAL, ROWS_PER_STEP, RewriteMemory, Throughput, job_of};
-
-const MAX_DURATION: Duration = Duration::from_secs(12 * 3600);
 
 /// A compaction of all rows has finished.
 #[derive(Clone, Copy, Debug)]
@@ -35,10 +32,8 @@ impl Compacted {
 
 impl LocalRewriter {
     /// Whether to encrypt the rows by compaction instead of in steps.
-    pub(super) fn uses_compaction(&self, job: &RewriteJob, at: &RewriteProgress) -> bool {
-        !SafetyRule::RewriteByCompaction.is_disabled()
-            && at.is_at_start()
-            && job.rate.is_none_or(|rate| at.total.bytes / rate.get() <= MAX_DURATION.as_secs())
+    pub(super) fn uses_compaction(at: &RewriteProgress) -> bool {
+        !SafetyRule::RewriteByCompaction.is_disabled() && at.is_at_start()
     }
 
     pub(super) async fn compact(
@@ -48,6 +43,7 @@ impl LocalRewriter {
         memory: &mut RewriteMemory,
     ) -> Duration {
         self.set_activity(job, "rows");
+        memory.is_counted = false;
         let turn = self.take_turn().await;
         let (throughput, encrypted) = (turn.clone(), RowAmount::default());
         let throttle = Mutex::new(CompactionThrottle {
@@ -62,14 +58,15 @@ impl LocalRewriter {
             move |visited, encrypted| throttle.lock().pause(&local, visited, encrypted)
         });
         let (group, control, id) = (self.group.clone(), self.node.control.clone(), job.id());
-        // If the job is paused, the compaction only waits. Stopping the compaction would lose its progress.
+        // If the job is paused, the compaction only waits.
         let should_continue = move |job: RewriteJob| job.id() == id && job.phase != JobPhase::Cancelled;
         let rewrite =
             move || group.rewrite_by_compaction(at, || job_of(&control).is_some_and(&should_continue), pacer);
         failpoint!(EraseDue);
         let rows = match elastickv_sys::task::blocking(rewrite).await {
             Ok(Ok(rewrite)) => rewrite.complete.then_some(rewrite.progress.done.rows),
-            Ok(Err(error)) if error.is_cancelled() => return POLL_INTERVAL,
+            Ok(Err(error)) if error.is_cancelled() || error.has_timed_out() => return POLL_INTERVAL,
+            Ok(Err(error)) if error.is_full() => return self.handle_error(job, &error),
             Ok(Err(error)) => {
                 tracing::info!(%error, "cannot rewrite rows during compaction; rewriting them step by step");
                 None

@@ -113,6 +113,8 @@ struct RewriteMemory {
     /// The result of the compaction. A new row count resets it to `None`.
     compacted: Option<Compacted>,
     erasing: Erasing,
+    /// No compaction has run since the last count.
+    is_counted: bool,
 }
 
 /// Limits and measures the speed of the work.
@@ -191,8 +193,12 @@ impl LocalRewriter {
         }
         let Some(at) = self.rewrite_progress(&job) else { return self.count(&job, memory).await };
         match at.phase {
-            RewritePhase::Rows if memory.compacted.is_none() && self.uses_compaction(&job, &at) => {
-                self.compact(&job, at, memory).await
+            RewritePhase::Rows if memory.compacted.is_none() && Self::uses_compaction(&at) => {
+                if memory.is_counted {
+                    self.compact(&job, at, memory).await
+                } else {
+                    self.count(&job, memory).await
+                }
             }
             RewritePhase::Rows => self.encrypt(&job, at, "rows").await,
             RewritePhase::Locks => self.encrypt(&job, at, "locks").await,
@@ -209,10 +215,12 @@ impl LocalRewriter {
         }
     }
 
-    /// Why a data group cannot work on the job yet.
+    /// Why a replica cannot work on the job yet.
     fn obstacle(&self) -> Option<(&'static str, &'static str)> {
         let (own, control) = (self.group.applied(), self.node.control.applied());
-        if own.state.control.is_some() {
+        if self.group.replica().lacks_rows() {
+            Some(("NoData", "the replica has not received its data yet"))
+        } else if own.state.control.is_some() {
             None
         } else if own.last.is_none() {
             Some(("NoData", "the replica has not received its data yet"))
@@ -258,6 +266,7 @@ impl LocalRewriter {
                 if counting.is_none() {
                     (memory.compacted, memory.erasing) = (None, Erasing::default());
                 }
+                memory.is_counted = counting.is_none();
                 memory.counting = counting;
                 self.after_step(job, "counting", &mut throughput, (0, began))
             }

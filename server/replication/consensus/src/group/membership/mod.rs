@@ -50,7 +50,7 @@ pub enum MembershipChangeError {
     #[error("{0} is the last voter")]
     LastVoter(String),
     #[error(
-        "without {removed}, only {} of {voters} voters would answer, but {} are needed: start {silent} \
+        "without {removed}, only {} of {voters} voters would be current, but {} are needed: start {silent} \
          again, or remove {silent} first",
         voters - silent.len(), voters / 2 + 1, silent = silent.join(" or ")
     )]
@@ -103,6 +103,10 @@ fn raft_change(change: MembershipChange, membership: &Membership) -> ChangeMembe
             ChangeMembers::AddNodes(BTreeMap::from([(member.id().get(), member)]))
         }
         MembershipChange::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id.get()])),
+        MembershipChange::Swap { learner, voter } => {
+            let staying = membership.voters.iter().flatten().filter(|id| **id != voter);
+            ChangeMembers::ReplaceAllVoters(staying.chain([&learner]).map(|id| id.get()).collect())
+        }
         MembershipChange::Remove(id) if membership.is_voter(id) => {
             ChangeMembers::RemoveVoters(BTreeSet::from([id.get()]))
         }
@@ -128,6 +132,17 @@ impl GroupHandle {
         admission: MemberAdmission,
     ) -> Result<LogIndex, MembershipChangeError> {
         self.change(MembershipChange::Promote(id), expected, Some(admission)).await
+    }
+
+    /// Promotes a learner, and makes a voter a learner.
+    pub async fn swap(
+        &self,
+        learner: FullNodeId,
+        voter: FullNodeId,
+        expected: Option<LogIndex>,
+        admission: MemberAdmission,
+    ) -> Result<LogIndex, MembershipChangeError> {
+        self.change(MembershipChange::Swap { learner, voter }, expected, Some(admission)).await
     }
 
     pub async fn remove(
@@ -222,7 +237,17 @@ impl GroupHandle {
         drop(self.inner.raft.trigger().heartbeat().await);
         loop {
             let since = started.elapsed();
-            match reconfiguration::check(change, membership, &self.answered_within(since)) {
+            let mut live = self.answered_within(since);
+            if matches!(change, MembershipChange::Remove(_)) {
+                // The remaining voters must be able to commit at once.
+                for member in progress(&self.metrics())
+                    .iter()
+                    .filter(|member| member.id != self.me() && !self.is_current(member))
+                {
+                    live.remove(&member.id);
+                }
+            }
+            match reconfiguration::check(change, membership, &live) {
                 // Only a leader gets answers.
                 Err(error) if error.lacks_responses() && !self.is_leader() => {
                     return Err(GroupError::NotLeader { leader: self.leader() }.into());
@@ -267,10 +292,11 @@ impl GroupHandle {
         let unchanged = Precondition::LastMembershipLogId {
             last_membership_log_id: status.membership_id.map(convert::raft_log_id),
         };
-        // An empty change makes the Raft library write the missing second entry. The argument `false` keeps a removed
-        // voter from becoming a learner.
+        // A voter that leaves stays as a learner only in a swap, which also adds a voter.
+        let is_swap = matches!(&status.membership.voters[..], [old, new] if !new.is_subset(old));
+        // An empty change makes the Raft library write the missing second entry.
         let no_voters = ChangeMembers::AddVoterIds(BTreeSet::new());
-        let finished = self.inner.raft.change_membership_if(no_voters, false, [unchanged]);
+        let finished = self.inner.raft.change_membership_if(no_voters, is_swap, [unchanged]);
         let group = self.id().get();
         match tokio::time::timeout(self.config().longest_election_timeout(), finished).await {
             Ok(Ok(done)) => tracing::info!(group, index = done.log_id.index, "completed a membership change"),

@@ -10,14 +10,16 @@ use elastickv_fsm::PerformError;
 use elastickv_log::{Log, LogError, Vote};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::files::SharedFiles;
-use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::supervisor::Supervisor;
+use elastickv_sys::{periodic, task};
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex};
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use super::lost_store::LostStore;
 use super::{GroupHandle, GroupInner};
 use crate::config::GroupConfig;
 use crate::log_store::LogStore;
@@ -94,6 +96,7 @@ pub struct PreparedGroup {
     replica: Arc<Replica>,
     snapshots: Arc<Snapshots>,
     raft_config: Arc<openraft::Config>,
+    lost_store: Option<LostStore>,
 }
 
 /// Reports why the startup of a group is blocked, for example by a missing key.
@@ -213,7 +216,7 @@ pub fn open_log(
 impl PreparedGroup {
     pub fn open(parts: GroupParts) -> Result<Self, OpenGroupError> {
         let raft_config = parts.config.to_raft().map_err(OpenGroupError::Config)?;
-        let GroupParts { group, dir, engine, log, keys, files, clock, random, config, .. } = &parts;
+        let GroupParts { group, dir, engine, keys, files, clock, random, config, .. } = &parts;
         let replica = Arc::new(Replica::open(*group, engine.clone(), keys.clone(), clock.clone())?);
         let snapshots = Snapshots::open(
             *group,
@@ -222,10 +225,31 @@ impl PreparedGroup {
             random.clone(),
             config.storage_reserve,
         )?;
-        check_consistency(&log_dir(dir), log, &replica, &snapshots)?;
-        truncate_conflicting(log, &replica, &snapshots)?;
-        adopt_term(log, &snapshots)?;
-        Ok(Self { parts, replica, snapshots: Arc::new(snapshots), raft_config })
+        let lost_store = LostStore::find(&parts, &replica, &snapshots);
+        let prepared = Self { parts, replica, snapshots: Arc::new(snapshots), raft_config, lost_store };
+        if prepared.lost_store.is_none() {
+            check_consistency(
+                &log_dir(&prepared.parts.dir),
+                &prepared.parts.log,
+                &prepared.replica,
+                &prepared.snapshots,
+            )?;
+            prepared.adjust_log_to_snapshot()?;
+        }
+        Ok(prepared)
+    }
+
+    fn adjust_log_to_snapshot(&self) -> Result<(), LogError> {
+        truncate_conflicting(&self.parts.log, &self.replica, &self.snapshots)?;
+        adopt_term(&self.parts.log, &self.snapshots)
+    }
+
+    async fn replace_lost_store(&self, lost: &LostStore) -> Result<(), OpenGroupError> {
+        let file = lost.download(&self.parts, &self.replica, &self.snapshots).await;
+        task::in_place(|| self.snapshots.make_current(file))?;
+        task::in_place(|| self.adjust_log_to_snapshot())?;
+        // The Raft library installs the snapshot, because it is newer than the store.
+        Ok(())
     }
 
     pub fn progress(&self) -> StartProgress {
@@ -244,10 +268,14 @@ impl PreparedGroup {
     }
 
     async fn start_raft(self) -> Result<GroupHandle, OpenGroupError> {
-        let Self { parts, replica, snapshots, raft_config } = self;
-        let GroupParts { group, me, dir, log, files, transport, config, .. } = parts;
+        if let Some(lost) = &self.lost_store {
+            self.replace_lost_store(lost).await?;
+        }
+        let Self { parts, replica, snapshots, raft_config, .. } = self;
+        let GroupParts { group, me, log, transport, config, .. } = parts;
         let quorum = Arc::new(Quorum::new(&config));
         let log_store = LogStore::new(log.clone());
+        let sync_delay = log_store.sync_delay.clone();
         let state_machine = StateMachine::new(replica.clone(), snapshots.clone(), &log_store, &config);
         let (snapshot_wanted, snapshot_failed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let declined_successor = watch::Sender::new(None);
@@ -272,9 +300,11 @@ impl PreparedGroup {
             inner: Arc::new(GroupInner {
                 group,
                 me,
-                files,
-                dir,
                 raft,
+                sync_delay,
+                commits: Mutex::default(),
+                install_lock: tokio::sync::Mutex::default(),
+                copy_failure: Mutex::default(),
                 transport,
                 log,
                 replica,
@@ -298,6 +328,8 @@ impl PreparedGroup {
         handle.start_periodic_snapshots();
         handle.snapshot_for_new_members(snapshot_wanted);
         handle.finish_changes();
+        handle.start_measuring_lag();
+        handle.avoid_elections_without_rows();
         handle.step_down_while_waiting_for_a_key();
         handle.step_down_if_snapshots_fail();
         Ok(handle)

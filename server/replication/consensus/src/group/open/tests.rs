@@ -14,6 +14,7 @@ use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_types::Term;
 
 use super::*;
+use crate::group::{CopyRequest, CopyResponse};
 use crate::member::Member;
 use crate::peer_transport::{
     AppendAnswer, AppendCall, ChunkSource, PeerTransport, SnapshotOffer, TakeLeadershipCall, TransportFuture,
@@ -40,6 +41,10 @@ impl PeerTransport for NoPeers {
     }
 
     fn vote(&self, _: GroupId, _: &Member, _: VoteCall, _: Duration) -> Never<VoteAnswer> {
+        Box::pin(pending())
+    }
+
+    fn copy(&self, _: GroupId, _: &Member, _: CopyRequest, _: Duration) -> Never<CopyResponse> {
         Box::pin(pending())
     }
 

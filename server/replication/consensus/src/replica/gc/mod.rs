@@ -22,6 +22,8 @@ use elastickv_types::Timestamp;
 use super::Replica;
 
 pub const RECORD: &[u8] = b"gc";
+/// A round that has freed this much ends with a flush.
+const MIN_FLUSHED_GARBAGE: u64 = 1 << 20;
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 17;
 /// See [`Replica::written_rows`].
@@ -43,6 +45,42 @@ pub struct GcProgress {
     generation: Generation,
     collected: Timestamp,
     cursor: Option<GcCursor>,
+}
+
+/// What the steps of this process have found.
+#[derive(Debug, Default)]
+pub struct GcFindings {
+    unflushed_garbage: u64,
+    /// The earliest expiry time in the running round. Zero if an earlier process has begun the round.
+    round_expiry: u64,
+    next_expiry: Option<Timestamp>,
+}
+
+impl GcFindings {
+    /// Before the first round, any value may be about to expire.
+    pub fn new(oldest: Timestamp) -> Self {
+        Self {
+            next_expiry: (oldest > Timestamp::ZERO).then(|| oldest.saturating_add_ms(1)),
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether to flush the store. An idle store would keep the deleted rows forever.
+    fn add(&mut self, step: &gc::GcStep, begins_round: bool, watermark: Timestamp) -> bool {
+        let earlier = if begins_round { u64::MAX } else { self.round_expiry };
+        self.round_expiry = earlier.min(step.next_expiry.unwrap_or(u64::MAX));
+        self.unflushed_garbage += step.freed_bytes;
+        let ends_round = step.cursor.is_none();
+        if ends_round {
+            let expiry = (self.round_expiry < u64::MAX).then(|| Timestamp::from_unix_ms(self.round_expiry));
+            self.next_expiry = expiry.map(|expiry| expiry.max(watermark).saturating_add_ms(1));
+        }
+        let needs_flush = step.frees_files || (ends_round && self.unflushed_garbage >= MIN_FLUSHED_GARBAGE);
+        if needs_flush {
+            self.unflushed_garbage = 0;
+        }
+        needs_flush
+    }
 }
 
 impl GcProgress {
@@ -104,7 +142,7 @@ impl Replica {
         let latch = self.latch.hold();
         // The latch also prevents a change of the generation.
         let applied = self.applied();
-        if is_importing(&applied.state) {
+        if is_importing(&applied.state) || self.lacks_rows() {
             return Ok(GcStepResult::default());
         }
         let mut progress = self.gc_progress.lock();
@@ -121,10 +159,11 @@ impl Replica {
         };
         let step = gc::step(&latch, &*self.engine, &rows, &*self.cipher, &cursor, budget, add_progress)?;
         let (deleted, ends_round) = (step.deletions.len(), step.cursor.is_none());
+        let needs_flush =
+            self.gc_findings.lock().add(&step, progress.cursor.is_none(), cursor.watermark().get());
         *progress = progress.after(cursor.watermark(), step.cursor);
         drop((progress, latch));
-        // Otherwise, an idle store would keep the files forever.
-        if step.frees_files {
+        if needs_flush {
             self.engine.persist()?;
         }
         Ok(GcStepResult { visited: step.visited, deleted, undecryptable: step.undecryptable, ends_round })
@@ -144,12 +183,17 @@ impl Replica {
         progress.generation == generation && progress.collected >= uncounted_until
     }
 
+    /// The watermark from which garbage collection will find an expired value.
+    pub fn next_expiry(&self) -> Option<Timestamp> {
+        self.gc_findings.lock().next_expiry
+    }
+
     pub fn needs_gc(&self, pins: &ReadPins) -> bool {
         let applied = self.applied();
         let progress = self.gc_progress.lock();
         let other_generation = progress.generation != applied.generation;
         let has_garbage = other_generation || progress.next(pins.raise(applied.state.oldest)).is_some();
-        has_garbage && !is_importing(&applied.state)
+        has_garbage && !is_importing(&applied.state) && !self.lacks_rows()
     }
 }
 

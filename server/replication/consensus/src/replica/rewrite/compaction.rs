@@ -4,7 +4,7 @@
 //! disappear with the old tables and need no separate erasure. If the compaction cannot encrypt a row, the parent
 //! module ([`super`]) tries that row again.
 //!
-//! The output of a compaction becomes visible only when the compaction ends. If the active key changes meanwhile, the
+//! The output of a compaction becomes visible only at the end of each step. If the active key changes meanwhile, the
 //! output is still encrypted with the previous key. Before that key is retired, a scan counts the rows that use it. The
 //! scan would miss the invisible output. So a key change cancels the compaction, and a scan waits until the compaction
 //! has ended.
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_engine::{Cancellation, KeyspaceName, ValueRewriter};
+use elastickv_engine::{KeyspaceName, ValueRewriter};
 use elastickv_mvcc::rewrite::RowAmount;
 use elastickv_mvcc::{RowError, SharedRowCipher};
 use elastickv_types::KeyId;
@@ -132,20 +132,21 @@ impl Replica {
     pub(crate) fn rewrite_by_compaction(
         &self,
         from: RewriteProgress,
-        wanted: impl Fn() -> Cancellation + Sync,
+        is_cancelled: impl Fn() -> bool + Sync,
         pacer: CompactionPacer,
     ) -> Result<CompactionRewrite, RewriteError> {
         self.check_progress_unchanged(&from)?;
         let under = self.rewrite_key().ok_or(RewriteError::KeyChanged)?;
         let keyspaces = [self.keyspaces.rows(from.generation), self.keyspaces.locks(from.generation)];
         let rewriter = Arc::new(RowRewriter::new(under, keyspaces, self.cipher.clone(), pacer));
-        let is_outdated =
-            || self.rewrite_key() != Some(under) || self.applied().generation != from.generation;
-        let cancellation = || match wanted() {
-            Cancellation::NotRequested if is_outdated() => Cancellation::Requested,
-            other => other,
+        let is_outdated = || {
+            self.rewrite_key() != Some(under)
+                || self.applied().generation != from.generation
+                || self.lacks_rows()
         };
-        self.compaction.during(&rewriter, || self.engine.rewrite_values(&cancellation, rewriter.clone()))?;
+        self.compaction.during(&rewriter, || {
+            self.engine.rewrite_values(&|| is_cancelled() || is_outdated(), &*rewriter)
+        })?;
         let latch = self.latch.hold();
         self.check_progress_unchanged(&from)?;
         if is_outdated() {
@@ -155,7 +156,7 @@ impl Replica {
         progress.done.add(rewriter.done());
         // The compaction has seen every row that existed at its start, and a later write of an old row would have reset
         // the progress. So a second pass over all rows runs only as a precaution, if the counts differ.
-        if complete && rewriter.done() == progress.total {
+        if complete && progress.done == progress.total {
             progress.phase = RewritePhase::Locks;
         }
         self.save_progress(&latch, progress.clone(), false)?;

@@ -62,6 +62,11 @@ impl RewriteError {
         matches!(self, RewriteError::Row(RowError::Engine(EngineError::Cancelled { .. })))
     }
 
+    /// Whether an open view, such as that of a copy, has delayed a compaction for too long.
+    pub fn has_timed_out(&self) -> bool {
+        matches!(self, RewriteError::Row(RowError::Engine(EngineError::TimedOut { .. })))
+    }
+
     pub fn is_full(&self) -> bool {
         matches!(
             self,
@@ -205,8 +210,19 @@ impl Replica {
         if self.applied().generation != scan.generation {
             return Err(RewriteError::GenerationChanged);
         }
-        let total = scan.tally.total_for(|key| self.is_replaced(key));
-        self.save_progress(&latch, RewriteProgress::new(job, scan.generation, under, total), false)
+        let left = scan.tally.total_for(|key| self.is_replaced(key));
+        let mut progress = RewriteProgress::new(job, scan.generation, under, left);
+        // An interrupted compaction has kept its work, but has not recorded it.
+        if let Some(RewriteProgress { total, .. }) =
+            self.rewrite_progress(job).filter(|earlier| earlier.under == under)
+        {
+            progress.done = RowAmount {
+                rows: total.rows.saturating_sub(left.rows),
+                bytes: total.bytes.saturating_sub(left.bytes),
+            };
+            progress.total.add(progress.done);
+        }
+        self.save_progress(&latch, progress, false)
     }
 
     pub fn rewrite_step(

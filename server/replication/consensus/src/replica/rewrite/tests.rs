@@ -1,6 +1,5 @@
 use std::sync::Arc;
 
-use elastickv_engine::Cancellation::NotRequested;
 use elastickv_engine::model::ModelEngine;
 use elastickv_fsm::{AppliedState, GroupTables, MembershipRecord};
 use elastickv_keyring::{KeyState, KeyTable, Keystore};
@@ -87,7 +86,7 @@ impl Node {
 
     fn compact(&self, from: RewriteProgress) -> CompactionRewrite {
         let no_throttle = Box::new(|_, _| std::time::Duration::ZERO);
-        self.replica.rewrite_by_compaction(from, || NotRequested, no_throttle).unwrap()
+        self.replica.rewrite_by_compaction(from, || false, no_throttle).unwrap()
     }
 
     fn at(&self) -> RewriteProgress {
@@ -231,7 +230,7 @@ fn a_write_under_a_replaced_key_during_a_compaction_restarts_the_job() {
     let from = node.count_and_begin();
     let writing = || {
         node.replica.write_under_replaced_key(Batch::default(), node.replica.applied(), None).unwrap();
-        NotRequested
+        false
     };
     let no_throttle = Box::new(|_, _| std::time::Duration::ZERO);
     let error = node.replica.rewrite_by_compaction(from, writing, no_throttle).unwrap_err();
@@ -255,7 +254,7 @@ fn a_compaction_is_cancelled_if_its_key_is_replaced() {
     let no_throttle = Box::new(|_, _| std::time::Duration::ZERO);
     let rotating = || {
         node.rotate();
-        NotRequested
+        false
     };
     let error = node.replica.rewrite_by_compaction(from.clone(), rotating, no_throttle).unwrap_err();
     assert!(error.is_cancelled(), "{error}");

@@ -22,6 +22,11 @@ pub enum MembershipChange {
     /// Makes a learner a voter.
     Promote(FullNodeId),
     Remove(FullNodeId),
+    /// The two members exchange their roles.
+    Swap {
+        learner: FullNodeId,
+        voter: FullNodeId,
+    },
 }
 
 /// Checks that a change is safe. `live` contains the leader and the members that answer it.
@@ -42,10 +47,13 @@ pub fn check(
     let mut voters: BTreeSet<_> = membership.voters.iter().flatten().copied().collect();
     match change {
         MembershipChange::AddLearner(_) => Ok(()),
-        MembershipChange::Promote(id) => match (name(*id)?, live.contains(id)) {
-            (_, true) => Ok(()),
-            (learner, false) => Err(MembershipChangeError::SilentLearner(learner)),
-        },
+        // The live learner takes the place of one voter, so the new voters have a majority too.
+        MembershipChange::Promote(id) | MembershipChange::Swap { learner: id, .. } => {
+            match (name(*id)?, live.contains(id)) {
+                (_, true) => Ok(()),
+                (learner, false) => Err(MembershipChangeError::SilentLearner(learner)),
+            }
+        }
         MembershipChange::Remove(id) => {
             let removed = name(*id)?;
             if voters.remove(id) && voters.is_empty() {

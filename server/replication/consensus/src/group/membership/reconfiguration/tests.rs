@@ -203,7 +203,7 @@ fn an_error_names_the_members_that_are_down() {
     };
     assert_eq!(
         error_of(3, &[0, 1], MembershipChange::Remove(ids[1])),
-        "without n2, only 1 of 2 voters would answer, but 2 are needed: start n3 again, or remove n3 first"
+        "without n2, only 1 of 2 voters would be current, but 2 are needed: start n3 again, or remove n3 first"
     );
     assert!(
         error_of(5, &[0, 1, 2], MembershipChange::Remove(ids[0]))

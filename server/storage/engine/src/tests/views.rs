@@ -1,11 +1,10 @@
-//! Tests of scans that outlive their views.
+//! Views that stay open while their tables are replaced.
 
 use elastickv_sys::files::SystemFiles;
 use elastickv_test_support::failing_files::{ENOSPC, FailingFiles, FailureRule, FileCall};
 
 use super::*;
 
-/// The rows fill more tables than the store keeps open.
 const ROWS: u32 = 2048;
 
 fn write_rows(engine: &dyn Engine, byte: u8) {
@@ -29,37 +28,18 @@ fn overwrite(engine: &LsmEngine) {
         engine.persist().unwrap();
     }
     engine.wait_for_background_work();
-    engine.remove_unused_tables();
 }
 
-fn scan(view: Arc<dyn View>) -> KeyValueIter<'static> {
-    view.scan(&name("rows")).unwrap()
-}
-
-fn assert_first_rows(scan: KeyValueIter<'_>) {
+fn assert_first_rows(view: Arc<dyn View>) {
     let expected = (0..ROWS).map(|row| (row.to_be_bytes().to_vec().into(), vec![0; 1024].into()));
-    assert!(scan.map(Result::unwrap).eq(expected));
+    assert!(pairs(&*view, "rows", KeyRange::ALL, Direction::Forward).into_iter().eq(expected));
 }
 
 #[test]
-fn a_scan_keeps_no_later_writes_in_memory() {
-    let dir = temp_dir();
-    let engine = filled_store(dir.path(), options_with_memtable(64 << 20));
-    let view = engine.view().unwrap();
-    let rows = scan(view.clone());
-    overwrite(&engine);
-    assert!(engine.retained_memtable_bytes() > 16 << 20, "control: the view keeps all writes");
-    drop(view);
-    overwrite(&engine);
-    assert_eq!(engine.retained_memtable_bytes(), 0);
-    assert_first_rows(rows);
-}
-
-#[test]
-fn the_cleanup_after_a_failed_flush_keeps_the_tables_of_a_scan() {
+fn the_cleanup_after_a_failed_flush_keeps_the_tables_of_a_view() {
     let (dir, (files, failures)) = (temp_dir(), FailingFiles::over(SystemFiles::shared()));
     let engine = filled_store(dir.path(), LsmOptions { files, ..options_with_memtable(64 << 20) });
-    let rows = scan(engine.view().unwrap());
+    let rows = engine.view().unwrap();
     overwrite(&engine);
     write_rows(&engine, 9);
     failures.add(FailureRule::once(FileCall::Sync, ENOSPC).on("/tables/"));
@@ -67,26 +47,16 @@ fn the_cleanup_after_a_failed_flush_keeps_the_tables_of_a_scan() {
     overwrite(&engine);
     assert_first_rows(rows);
     let files = std::fs::read_dir(dir.path().join("keyspaces/1/tables")).unwrap();
-    assert_eq!(files.count(), engine.known_tables(), "the end of the scan completes the cleanup");
+    assert_eq!(files.count(), engine.known_tables(), "the end of the view completes the cleanup");
 }
 
 #[test]
-fn a_scan_survives_the_removal_of_its_keyspace_and_the_end_of_the_engine() {
+fn a_view_survives_the_removal_of_its_keyspace_and_the_end_of_the_engine() {
     let dir = temp_dir();
     let engine = filled_store(dir.path(), options_with_memtable(64 << 20));
-    let rows = scan(engine.view().unwrap());
+    let rows = engine.view().unwrap();
     engine.drop_keyspace(&name("rows")).unwrap();
     drop(engine);
     assert!(LsmEngine::is_in_use(&SystemFiles, dir.path()).unwrap());
     assert_first_rows(rows);
-}
-
-#[test]
-fn an_erasure_waits_for_older_scans() {
-    let store = store_with_short_erase_deadline();
-    create(store.engine(), &["rows"]);
-    put(store.engine(), "rows", "key", "value");
-    let _rows = scan(store.engine().view().unwrap());
-    let result = store.engine().erase();
-    assert!(matches!(result, Err(EngineError::TimedOut { .. })), "{result:?}");
 }

@@ -1,0 +1,88 @@
+use super::*;
+
+const DEAD_AFTER_MS: u64 = 1000;
+
+/// One node for each letter, which is its zone. n0 leads, and the first `voters` nodes vote.
+fn cluster(zones: &str, voters: usize) -> Vec<DescribeResponse> {
+    let member =
+        |number| v1::Member { name: format!("n{number}"), voter: number < voters, ..Default::default() };
+    let node = |(number, zone): (usize, char)| DescribeResponse {
+        node_name: format!("n{number}"),
+        zone: zone.to_string(),
+        ready: true,
+        uptime_ms: u64::MAX,
+        groups: vec![v1::Group {
+            group_id: CONTROL,
+            role: if number == 0 { Role::Leader } else { Role::Follower }.into(),
+            leader: "n0".to_owned(),
+            has_quorum: true,
+            members: (0..zones.len()).map(member).collect(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    zones.chars().enumerate().map(node).collect()
+}
+
+fn judge(nodes: &[DescribeResponse]) -> Health {
+    Health::judge(&Vec::from_iter(nodes))
+}
+
+fn change(nodes: &[DescribeResponse], has_removed_members: bool) -> String {
+    let change = next_voter_change(&Vec::from_iter(nodes), has_removed_members, DEAD_AFTER_MS);
+    change
+        .map(|change| format!("+{} -{}", change.promote, change.demote.unwrap_or_default()))
+        .unwrap_or_default()
+}
+
+#[test]
+fn a_voter_that_could_not_commit_at_once_is_no_spare() {
+    assert!(judge(&cluster("abc", 3)).is_healthy());
+    assert_eq!(judge(&cluster("abc", 3)).tolerated_failures(), Some(1));
+    let faults: [fn(&mut Vec<DescribeResponse>); 8] = [
+        |nodes| nodes.truncate(2),
+        |nodes| nodes[0].groups[0].members[2].lag = Some(v1::Lag::default()),
+        |nodes| nodes[2].groups[0].lag = Some(v1::Lag::default()),
+        |nodes| nodes[2].groups.clear(),
+        |nodes| nodes[2].slow_sync_ms = Some(8000),
+        |nodes| nodes[2].disk = Some(v1::Disk { full: true, ..Default::default() }),
+        |nodes| nodes[2].unreachable_members = vec!["n1".to_owned()],
+        |nodes| nodes[2].draining = true,
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let mut nodes = cluster("abc", 3);
+        fault(&mut nodes);
+        let health = judge(&nodes);
+        assert_eq!((health.tolerated_failures(), health.is_healthy()), (Some(0), false), "{number}");
+        assert!(
+            health.group_that_needs("n1").is_some() && health.group_that_needs("n2").is_none(),
+            "{number}"
+        );
+    }
+}
+
+#[test]
+fn a_group_without_any_answer_is_not_healthy() {
+    let mut nodes = cluster("abc", 3);
+    nodes.iter_mut().for_each(|node| node.used_groups = vec![2]);
+    assert_eq!(judge(&nodes).tolerated_failures(), None);
+    assert!(!judge(&nodes).is_healthy() && !judge(&[]).is_healthy());
+}
+
+#[test]
+fn voters_are_completed_spread_and_replaced() {
+    assert_eq!(change(&cluster("abac", 2), true), "+n3 -");
+    assert_eq!(change(&cluster("abac", 2), false), "");
+    assert_eq!(change(&cluster("aabc", 3), false), "+n3 -n1");
+    assert_eq!(change(&cluster("aabb", 3), true), "");
+    assert_eq!(judge(&cluster("aabb", 3)).critical_zone.as_deref(), Some("a"));
+    assert_eq!(judge(&cluster("abca", 3)).critical_zone, None);
+
+    let mut nodes = cluster("abca", 3);
+    nodes.remove(2);
+    assert_eq!(change(&nodes, false), "");
+    nodes[0].groups[0].members[2].last_contact_ms = Some(DEAD_AFTER_MS);
+    assert_eq!(change(&nodes, false), "+n3 -n2");
+    nodes[2].ready = false;
+    assert_eq!(change(&nodes, false), "");
+}

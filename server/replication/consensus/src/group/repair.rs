@@ -1,0 +1,167 @@
+//! Gets the values that this replica has lost from the other replicas (ADR 93).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_engine::LOST_VALUE;
+use elastickv_fsm::AppliedState;
+use elastickv_mvcc::{ReadPins, RowError, RowKey, newer_version};
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::worker::WorkerError;
+use elastickv_sys::{periodic, task};
+use elastickv_types::LogIndex;
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use tokio::sync::mpsc;
+
+use super::GroupHandle;
+use super::copy::{CopyRequest, CopyResponse};
+use crate::member::Member;
+use crate::replica::{CopiedRow, LostRows};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a round that has left rows unrepaired.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const KEYS_PER_SEARCH: usize = 10_000;
+const KEYS_PER_CALL: usize = 200;
+const MAX_WAITING_READS: usize = 256;
+const MAX_NAMED_KEYS: usize = 10;
+
+impl GroupHandle {
+    /// Starts the repairs, and lets reads use the copies of other replicas.
+    pub fn start_repairs(&self, pins: ReadPins) {
+        // A read blocks its thread, so another thread must get the copy.
+        if task::has_threads() {
+            self.supervisor().start("copies for reads", self.clone().get_copies_for_reads());
+        }
+        let group = self.clone();
+        self.supervisor().start("repair", async move {
+            let worker = group.worker("repair");
+            loop {
+                let is_intact =
+                    worker.record_round(group.repair_rows(&pins).await.map_err(WorkerError::permanent));
+                periodic::sleep(if is_intact == Some(true) { CHECK_INTERVAL } else { RETRY_INTERVAL }).await;
+            }
+        });
+    }
+
+    fn other_members(&self) -> Vec<Member> {
+        self.status().membership.members.into_values().filter(|member| member.id() != self.me()).collect()
+    }
+
+    /// The answers for the first keys. Empty if the member does not answer.
+    async fn ask_for_rows(&self, member: &Member, keys: &[Bytes], own: &AppliedState) -> Vec<CopiedRow> {
+        let keys = keys.iter().take(KEYS_PER_CALL).cloned().collect();
+        let request =
+            CopyRequest::Rows { keys, applied: LogIndex::of(own.last), changed: own.state.ownership.changed };
+        match self.inner.transport.copy(self.id(), member, request, CALL_TIMEOUT).await {
+            Ok(CopyResponse::Rows(rows)) if !SafetyRule::RowRepair.is_disabled() => rows,
+            _ => Vec::new(),
+        }
+    }
+
+    async fn get_copies_for_reads(self) {
+        let (sender, mut requests) = mpsc::channel(MAX_WAITING_READS);
+        self.replica().copy_requests.get_or_init(|| sender);
+        let group = &self;
+        let requests = stream::poll_fn(|context| requests.poll_recv(context));
+        let served = requests.for_each_concurrent(MAX_WAITING_READS, |(key, reader)| async move {
+            if let Some(value) = group.first_intact_copy(key).await {
+                drop(reader.send(value));
+            }
+        });
+        served.await;
+    }
+
+    async fn first_intact_copy(&self, key: Bytes) -> Option<Bytes> {
+        let members = self.other_members();
+        let own = self.applied();
+        let mut answers = FuturesUnordered::new();
+        for member in &members {
+            answers.push(self.ask_for_rows(member, std::slice::from_ref(&key), &own));
+        }
+        while let Some(mut rows) = answers.next().await {
+            if let Some(CopiedRow::Intact(value)) = rows.pop()
+                && value != LOST_VALUE
+                && self.replica().cipher.decrypt(&key, value.clone()).is_ok()
+            {
+                return Some(value);
+            }
+        }
+        None
+    }
+
+    /// Tries to repair each lost row once. Returns whether none is left.
+    async fn repair_rows(&self, pins: &ReadPins) -> Result<bool, RowError> {
+        let replica = self.replica();
+        let mut left = LostRows::default();
+        let mut is_intact = true;
+        let mut after = Bytes::new();
+        while !replica.lacks_rows() {
+            let rows = replica.keyspaces.rows(self.applied().generation);
+            let mut keys = task::in_place(|| replica.engine.lost_values(&rows, &after, KEYS_PER_SEARCH))?;
+            let Some(last) = keys.last() else { break };
+            after = last.clone();
+            for member in self.other_members() {
+                keys = self.repair_from(&member, &keys, pins).await?;
+            }
+            is_intact &= keys.is_empty();
+            task::in_place(|| self.count_current_versions(&keys, &mut left))?;
+        }
+        let mut known = replica.lost_rows.lock();
+        if left.unrepaired > known.unrepaired {
+            tracing::error!(
+                group = self.id().get(),
+                rows = left.unrepaired,
+                "no other replica has sent a copy of damaged rows; run `elastickv-admin doctor`"
+            );
+        }
+        *known = LostRows { repaired: known.repaired, ..left };
+        Ok(is_intact)
+    }
+
+    /// Returns the keys that are still lost.
+    async fn repair_from(
+        &self,
+        member: &Member,
+        keys: &[Bytes],
+        pins: &ReadPins,
+    ) -> Result<Vec<Bytes>, RowError> {
+        let own = self.applied();
+        let mut left = Vec::new();
+        let mut unasked = keys.iter();
+        while unasked.len() > 0 {
+            let copies = self.ask_for_rows(member, unasked.as_slice(), &own).await;
+            if copies.is_empty() {
+                break;
+            }
+            for (copy, key) in copies.into_iter().zip(&mut unasked) {
+                if !task::in_place(|| self.replica().repair_row(key, copy, &own, pins))? {
+                    left.push(key.clone());
+                }
+            }
+        }
+        left.extend(unasked.cloned());
+        if left.len() < keys.len() {
+            // The log cannot repeat a repair after a crash.
+            task::in_place(|| self.replica().persist())?;
+            tracing::warn!(group = self.id().get(), rows = keys.len() - left.len(), from = %member.name, "repaired damaged rows");
+        }
+        Ok(left)
+    }
+
+    /// Garbage collection removes the other lost rows by itself.
+    fn count_current_versions(&self, row_keys: &[Bytes], lost: &mut LostRows) -> Result<(), RowError> {
+        let read = self.replica().read_view()?;
+        for RowKey { user_key, commit_ts } in row_keys.iter().flat_map(|key| RowKey::decode(key)) {
+            if read.applied.state.ownership.owned.contains(&user_key)
+                && newer_version(&*read.view, &read.rows, &user_key, commit_ts)?.is_none()
+            {
+                lost.unrepaired += 1;
+                lost.keys.push(user_key);
+                lost.keys.truncate(MAX_NAMED_KEYS);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! The progress of the scrub, which reads all files of the store to find damage (ADR 93).
+
+use std::time::Duration;
+
+use elastickv_engine::{Batch, DamageSummary, EngineError, ScrubPosition};
+use elastickv_fsm::{PerformError, record};
+use elastickv_types::millis;
+use serde::{Deserialize, Serialize};
+
+use super::Replica;
+
+const RECORD: &str = "scrub";
+
+#[derive(PartialEq, Debug, Default, Serialize, Deserialize)]
+struct ScrubProgress {
+    /// `None` between two passes.
+    position: Option<ScrubPosition>,
+    /// When the last pass has ended.
+    ended_ms: Option<u64>,
+}
+
+impl Replica {
+    fn scrub_progress(&self) -> Result<ScrubProgress, PerformError> {
+        let Some(raw) = self.engine.view()?.get(self.keyspaces.meta(), RECORD.as_bytes())? else {
+            return Ok(ScrubProgress::default());
+        };
+        record::decode(&raw)
+            .map_err(|error| PerformError::Record { record: RECORD, reason: error.to_string() })
+    }
+
+    /// Verifies the next file, and returns its size. Returns `None` during the pause between two passes.
+    pub fn scrub_step(&self, pause: Duration) -> Result<Option<u64>, PerformError> {
+        let mut progress = self.scrub_progress()?;
+        let is_recent = |ended_ms: u64| ended_ms.abs_diff(self.clock.unix_ms()) < millis(pause);
+        if self.applied().last.is_none()
+            || (progress.position.is_none() && progress.ended_ms.is_some_and(is_recent))
+        {
+            return Ok(None);
+        }
+        let step = self.engine.scrub(&progress.position.unwrap_or(ScrubPosition::START))?;
+        progress.position = step.next;
+        if progress.position.is_none() {
+            progress.ended_ms = Some(self.clock.unix_ms());
+        }
+        let mut batch = Batch::default();
+        batch.put(self.keyspaces.meta(), RECORD, record::encode(&progress));
+        match self.engine.write(batch) {
+            Err(EngineError::Full { .. }) => Ok(None),
+            written => Ok(written.map(|()| Some(step.bytes))?),
+        }
+    }
+
+    /// When the last pass has ended. `None` if that is unknown.
+    pub fn scrubbed_ms(&self) -> Option<u64> {
+        self.scrub_progress().ok()?.ended_ms
+    }
+
+    pub fn damaged_files(&self) -> DamageSummary {
+        self.engine.damage()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_progress_keeps_its_format() {
+        let position =
+            [&b"\x94"[..], &b"\xcf\xff\xff\xff\xff\xff\xff\xff\xff".repeat(3), b"\xc4\x00"].concat();
+        record::assert_format(&ScrubPosition::START, &position);
+        let progress = ScrubProgress { position: Some(ScrubPosition::START), ended_ms: Some(7) };
+        record::assert_format(&progress, &[&b"\x92"[..], &position, b"\x07"].concat());
+    }
+}

@@ -1,0 +1,79 @@
+//! Lag, damage, and the judgement of the cluster's health.
+
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use super::MetricsPage;
+use crate::node::Node;
+
+impl MetricsPage {
+    pub(super) fn read_health(&mut self, node: &Node) {
+        let term = node.control_group().leading_term();
+        let health = node
+            .health
+            .lock()
+            .clone()
+            .filter(|(judged_in, _)| Some(*judged_in) == term)
+            .map(|(_, health)| health);
+        let tolerated = health.as_ref().map_or(-1, |health| health.tolerated_failures().unwrap_or(0) as i64);
+        self.gauge(
+            "tolerated_failures",
+            "How many more members can fail; -1 unless this node leads the control group",
+            tolerated,
+        );
+        let help = "1 if all voters are current and no member has a problem, else 0; -1 unless this node leads the control group";
+        self.gauge("healthy", help, health.map_or(-1, |health| health.is_healthy().into()));
+        self.gauge(
+            "disk_slow",
+            "1 while log entries wait too long for the disk",
+            node.hosting.slow_sync().is_some(),
+        );
+        let share = elastickv_health::data_percent(&node.disk()) as f64 / 100.0;
+        self.registry.register(
+            "disk_data_ratio",
+            "The size of the stores, divided by that size plus the free space",
+            ConstGauge::new(share),
+        );
+
+        for hosted in node.hosting.replicas() {
+            let group = hosted.handle();
+            self.group = group.id().get();
+            let members = group
+                .status()
+                .progress
+                .into_iter()
+                .filter_map(|member| Some(group.lag_after(member.matched?)));
+            let lag = members
+                .chain([group.apply_lag()])
+                .max_by_key(|lag| (lag.time, lag.bytes))
+                .unwrap_or_default();
+            self.group_gauge(
+                "lag_seconds",
+                "The lag of this replica, or on a leader that of the slowest member",
+                lag.time.as_secs(),
+            );
+            self.group_gauge("lag_bytes", "The same lag, as the size of the missing log entries", lag.bytes);
+            let rows = group.replica().lost_rows();
+            self.group_counter(
+                "damaged_files",
+                "Damaged files that were found since the start",
+                group.replica().damaged_files().files,
+            );
+            self.group_counter(
+                "repaired_rows",
+                "Rows that were taken from other replicas since the start",
+                rows.repaired,
+            );
+            self.group_gauge(
+                "lost_rows",
+                "Damaged rows of which no replica has sent a copy",
+                rows.unrepaired,
+            );
+            let help = "When the scrub has last finished a pass, in Unix seconds; 0 before the first one";
+            self.group_gauge(
+                "scrubbed_unix_seconds",
+                help,
+                group.replica().scrubbed_ms().unwrap_or(0) / 1000,
+            );
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Finds damaged files before a client needs them, and lists the lost values (ADR 93).
+
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use lsm_tree::SeqNo;
+use parking_lot::Mutex;
+
+use super::levels::Levels;
+use super::store::LsmStore;
+use super::tree::{KeyspaceTree, TreeVersion};
+use super::value_files::StoredValue;
+use super::view::LsmView;
+use super::{entries, manifest};
+use crate::{DamageSummary, Direction, KeyRange, KeyspaceName, LOST_VALUE, Result, ScrubPosition, ScrubStep};
+
+/// One search for value files reads about this much.
+const BYTES_PER_SEARCH: u64 = 1 << 20;
+
+#[derive(Default)]
+pub(super) struct DamagedFiles(pub(super) Mutex<DamageSummary>);
+
+impl DamagedFiles {
+    pub(super) fn record(&self, file: &Path) {
+        tracing::error!(file = %file.display(), "a file of the store is damaged; check the disk");
+        let mut summary = self.0.lock();
+        summary.files += 1;
+        summary.last_file = Some(PathBuf::from(file));
+    }
+}
+
+impl Levels {
+    /// Searches the next value file after a key. Returns the last visited key and its file, or `None` at the end.
+    fn next_value_file(&self, after: &Bytes, end: u64) -> Result<Option<(Bytes, Option<u64>)>> {
+        let rest = KeyRange { start: Bound::Excluded(after.clone()), end: Bound::Unbounded };
+        let mut last = None;
+        let mut bytes = 0;
+        for entry in
+            entries::newest(entries::merge(self.sources(&rest, Direction::Forward), Direction::Forward))
+        {
+            let entry = entry?;
+            bytes += entry.bytes();
+            let file = entry.value.and_then(StoredValue::file_of).filter(|number| *number < end);
+            last = Some((entry.key, file));
+            if file.is_some() || bytes >= BYTES_PER_SEARCH {
+                break;
+            }
+        }
+        Ok(last)
+    }
+}
+
+impl LsmStore {
+    /// Calls `visit` with the key, the number and the content of the next value file, if that is near. Returns the key
+    /// after which to continue. Skips the files from the number `end` on.
+    pub(super) fn visit_value_file(
+        self: &Arc<Self>,
+        tree: &KeyspaceTree,
+        after: &Bytes,
+        end: u64,
+        visit: impl FnOnce(&Bytes, u64, Bytes) -> Result<()>,
+    ) -> Result<Option<Bytes>> {
+        if end == 0 {
+            return Ok(None);
+        }
+        // The view prevents the removal of the file.
+        let _view = LsmView::open(self);
+        let Some((key, file)) = self.levels_of(tree).next_value_file(after, end)? else { return Ok(None) };
+        if let Some(number) = file {
+            visit(&key, number, tree.read_value_file(&key, number)?)?;
+        }
+        Ok(Some(key))
+    }
+
+    /// Verifies one file. The ids descend, so that new keyspaces and tables cannot prolong a pass.
+    pub(super) fn scrub(self: &Arc<Self>, at: &ScrubPosition) -> Result<ScrubStep> {
+        let trees = self.trees();
+        let next = trees
+            .values()
+            .filter(|version| version.tree.id <= at.keyspace)
+            .max_by_key(|version| version.tree.id);
+        let Some(TreeVersion { tree, levels, .. }) = next else {
+            return self.verify_manifest().map(|()| ScrubStep { bytes: 0, next: None });
+        };
+        let has_begun = tree.id == at.keyspace && at.value_files != u64::MAX;
+        let mut at = if has_begun {
+            at.clone()
+        } else {
+            ScrubPosition {
+                keyspace: tree.id,
+                value_files: tree.values.next_number(),
+                ..ScrubPosition::START
+            }
+        };
+        let mut bytes;
+        if let Some(table) =
+            levels.tables().filter(|table| table.id() < at.table).max_by_key(|table| table.id())
+        {
+            table.file.verify()?;
+            at.table = table.id();
+            bytes = table.file.info.bytes;
+        } else {
+            bytes = if at.value_files == 0 { 0 } else { BYTES_PER_SEARCH };
+            let count = |_: &Bytes, _, value: Bytes| {
+                bytes = value.len() as u64;
+                Ok(())
+            };
+            at = match self.visit_value_file(tree, &at.key, at.value_files, count)? {
+                Some(key) => ScrubPosition { key, ..at },
+                None => ScrubPosition { keyspace: tree.id - 1, ..ScrubPosition::START },
+            };
+        }
+        self.replace_damaged_tables();
+        Ok(ScrubStep { bytes, next: Some(at) })
+    }
+
+    fn verify_manifest(&self) -> Result<()> {
+        match manifest::read(&*self.options.files, &self.dir) {
+            Ok((_, true)) => return Ok(()),
+            Err(error) if !super::error_context::is_damage(&error) => {
+                return Err(self.context.system("reading its manifest", &error));
+            }
+            _ => self.damage.record(&self.dir.join(manifest::FILE)),
+        }
+        self.change(|| self.commit(|_| {}))
+    }
+
+    fn replace_damaged_tables(self: &Arc<Self>) {
+        if self
+            .trees()
+            .values()
+            .flat_map(|version| version.levels.tables())
+            .any(|table| table.file.is_damaged())
+        {
+            self.start_compaction();
+        }
+    }
+
+    pub(super) fn lost_values(
+        self: &Arc<Self>,
+        keyspace: &KeyspaceName,
+        after: &Bytes,
+        limit: usize,
+    ) -> Result<Vec<Bytes>> {
+        self.replace_damaged_tables();
+        let trees = self.trees();
+        let version = trees.get(keyspace).ok_or_else(|| self.context.no_keyspace(keyspace))?;
+        let mut keys = Vec::new();
+        for (number, key) in version.tree.values.list().damaged {
+            if key > *after && version.get(&key, SeqNo::MAX)?.and_then(StoredValue::file_of) == Some(number) {
+                if version.tree.values.read(number, &key).is_ok() {
+                    version.tree.values.mark_intact(number);
+                } else {
+                    keys.push(key);
+                }
+            }
+        }
+        for table in
+            version.levels.tables().filter(|table| table.file.may_have_lost_values.load(Ordering::Acquire))
+        {
+            let mut has_any = false;
+            for entry in table.file.load()? {
+                if entry.value.as_deref() == Some(LOST_VALUE)
+                    && version.get(&entry.key, SeqNo::MAX)? == entry.value
+                {
+                    has_any = true;
+                    keys.extend((entry.key > *after).then(|| Bytes::copy_from_slice(&entry.key)));
+                }
+            }
+            table.file.may_have_lost_values.store(has_any, Ordering::Release);
+            keep_first(&mut keys, limit);
+        }
+        keep_first(&mut keys, limit);
+        Ok(keys)
+    }
+}
+
+fn keep_first(keys: &mut Vec<Bytes>, limit: usize) {
+    keys.sort();
+    keys.dedup();
+    keys.truncate(limit);
+}

@@ -1,0 +1,324 @@
+//! A table: an immutable file with sorted entries, in the format of lsm-tree.
+//!
+//! ```text
+//! blocks … | toc | "SFA!" 01 00 | xxh3-128 of the toc u128 | its offset u64 | length u64        little-endian
+//! ```
+//!
+//! If a read finds damage, it continues with the *salvaged* entries: those that the table and its key list still have.
+
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use elastickv_sys::files::{Files, OpenMode};
+use lsm_tree::table::Writer;
+use lsm_tree::table::filter::standard_bloom::Builder as BloomBuilder;
+use lsm_tree::{Checksum, SeqNo, Slice};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::entries::{Entries, Entry, directed};
+use super::error_context::is_damage;
+use super::tree::{KEY_LISTS, KeyspaceTree, TABLES};
+use super::{PAGE_BYTES, key_list, manifest};
+use crate::{Direction, KeyRange, LOST_VALUE, Result};
+
+/// A new table is synced in steps of this size. Each sync of the Raft log would wait behind one large sync.
+const BYTES_PER_SYNC: u64 = 512 * 1024;
+const MAX_TOC_BYTES: u64 = 64 * 1024;
+const TRAILER_BYTES: u64 = 4 + 1 + 1 + 16 + 8 + 8;
+/// Each tree keeps the salvaged entries of this many tables in memory.
+const MAX_SALVAGED_TABLES: usize = 8;
+
+/// What the manifest says about a table.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct TableInfo {
+    pub(super) id: u64,
+    pub(super) first: Bytes,
+    pub(super) last: Bytes,
+    pub(super) entries: u64,
+    /// The sum of [`Entry::bytes`].
+    pub(super) bytes: u64,
+    /// The sum of [`Entry::garbage_bytes`].
+    pub(super) garbage_bytes: u64,
+    pub(super) has_lost_values: bool,
+    pub(super) checksum: [u8; 16],
+    pub(super) key_list_checksum: [u8; 16],
+}
+
+pub(super) struct TableFile {
+    pub(super) info: TableInfo,
+    /// `None` if the file is too damaged to be opened.
+    reader: Option<lsm_tree::Table>,
+    /// Whether the manifest lists the table. If not, its files are removed with the last reference.
+    pub(super) is_listed: AtomicBool,
+    is_damaged: AtomicBool,
+    /// Cleared when newer entries hide all lost values.
+    pub(super) may_have_lost_values: AtomicBool,
+    tree: Arc<KeyspaceTree>,
+}
+
+fn checksum(bytes: &[u8]) -> [u8; 16] {
+    xxh3_128(bytes).to_be_bytes()
+}
+
+impl TableFile {
+    fn unopened(tree: &Arc<KeyspaceTree>, info: TableInfo, is_listed: bool) -> Self {
+        tree.table_bytes.fetch_add(info.bytes, Ordering::Relaxed);
+        Self {
+            may_have_lost_values: info.has_lost_values.into(),
+            info,
+            reader: None,
+            is_listed: is_listed.into(),
+            is_damaged: false.into(),
+            tree: tree.clone(),
+        }
+    }
+
+    /// Opens a table of the manifest.
+    pub(super) fn open(tree: &Arc<KeyspaceTree>, info: TableInfo) -> Result<Self> {
+        let mut table = Self::unopened(tree, info, true);
+        table.reader = table.open_reader().ok();
+        if table.reader.is_none() {
+            table.salvage()?;
+        }
+        Ok(table)
+    }
+
+    /// Writes and syncs a table with at least one entry. The caller must sync the directory of the key lists.
+    pub(super) fn create(tree: &Arc<KeyspaceTree>, entries: &[Entry]) -> lsm_tree::Result<Self> {
+        let key_list = key_list::encode(entries, tree.is_mirrored())?;
+        let key_of =
+            |entry: Option<&Entry>| entry.map_or_else(Bytes::new, |entry| Bytes::copy_from_slice(&entry.key));
+        let info = TableInfo {
+            id: tree.next_table_id.fetch_add(1, Ordering::Relaxed),
+            first: key_of(entries.first()),
+            last: key_of(entries.last()),
+            entries: entries.len() as u64,
+            bytes: entries.iter().map(Entry::bytes).sum(),
+            garbage_bytes: entries.iter().map(Entry::garbage_bytes).sum(),
+            has_lost_values: entries.iter().any(|entry| entry.value.as_deref() == Some(LOST_VALUE)),
+            checksum: [0; 16],
+            key_list_checksum: checksum(&key_list),
+        };
+        let mut table = Self::unopened(tree, info, false);
+        table.info.checksum = table.write(entries)?.into_u128().to_be_bytes();
+        manifest::overwrite(tree.files(), &table.path(KEY_LISTS), &key_list)?;
+        table.reader = Some(table.open_reader()?);
+        Ok(table)
+    }
+
+    /// Nothing is compressed. Encrypted values do not shrink, and a search for leaks must find plaintext.
+    fn write(&self, entries: &[Entry]) -> lsm_tree::Result<Checksum> {
+        let path = self.path(TABLES);
+        let mut writer =
+            Writer::new(path.clone(), self.info.id, 0)?.use_partitioned_index().use_partitioned_filter();
+        let file = self.tree.files().open(&path, OpenMode::Read)?;
+        let mut unsynced = 0;
+        for entry in entries {
+            if unsynced >= BYTES_PER_SYNC {
+                file.sync_data()?;
+                unsynced = 0;
+            }
+            unsynced += entry.bytes();
+            writer.write(entry.clone().into_table())?;
+        }
+        Ok(writer.finish()?.ok_or(lsm_tree::Error::Unrecoverable)?.1)
+    }
+
+    fn open_reader(&self) -> lsm_tree::Result<lsm_tree::Table> {
+        let Self { tree, info, .. } = self;
+        check_toc(tree.files(), &self.path(TABLES))?;
+        let checksum = Checksum::from_raw(u128::from_be_bytes(info.checksum));
+        let blocks = tree.options.caches.blocks.clone();
+        let descriptors = Some(tree.descriptors.clone());
+        let reader = lsm_tree::Table::recover(
+            self.path(TABLES),
+            checksum,
+            0,
+            tree.cache_id,
+            blocks,
+            descriptors,
+            false,
+            false,
+        )?;
+        let is_expected = reader.id() == info.id && reader.metadata.item_count == info.entries;
+        is_expected.then_some(reader).ok_or(lsm_tree::Error::Unrecoverable)
+    }
+
+    fn path(&self, directory: &str) -> PathBuf {
+        self.tree.dir.join(directory).join(self.info.id.to_string())
+    }
+
+    pub(super) fn cache_key(&self) -> (u64, u64) {
+        (self.tree.cache_id, self.info.id)
+    }
+
+    pub(super) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Acquire)
+    }
+
+    fn trusted_reader(&self) -> Option<&lsm_tree::Table> {
+        self.reader.as_ref().filter(|_| !self.is_damaged())
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
+        if let Some(Ok(found)) =
+            self.trusted_reader().map(|reader| reader.get(key, SeqNo::MAX, BloomBuilder::get_hash(key)))
+        {
+            return Ok(found.map(Entry::from_table));
+        }
+        let entries = self.salvage()?;
+        Ok(entries
+            .binary_search_by_key(&key, |entry| &entry.key)
+            .ok()
+            .and_then(|at| entries.get(at).cloned()))
+    }
+
+    pub(super) fn range(&self, mut unread: KeyRange, direction: Direction) -> Entries<'_> {
+        let Some(reader) = self.trusted_reader() else { return self.salvaged_range(&unread, direction) };
+        let mut items = directed(
+            reader.range((unread.start.clone().map(Slice::from), unread.end.clone().map(Slice::from))),
+            direction,
+        );
+        let mut salvaged: Option<Entries<'_>> = None;
+        Box::new(std::iter::from_fn(move || {
+            if salvaged.is_none()
+                && let Ok(entry) = items.next()?.map(Entry::from_table)
+            {
+                let bound = if direction == Direction::Forward { &mut unread.start } else { &mut unread.end };
+                *bound = Bound::Excluded(entry.key.clone());
+                return Some(Ok(entry));
+            }
+            salvaged.get_or_insert_with(|| self.salvaged_range(&unread, direction)).next()
+        }))
+    }
+
+    fn salvaged_range(&self, range: &KeyRange, direction: Direction) -> Entries<'_> {
+        let entries = match self.salvage() {
+            Ok(entries) => entries,
+            Err(error) => return Box::new(std::iter::once(Err(error))),
+        };
+        let first = entries.partition_point(|entry| range.starts_after(&entry.key));
+        let end = entries.partition_point(|entry| !range.ends_before(&entry.key));
+        directed((first..end).filter_map(move |at| entries.get(at).cloned().map(Ok)), direction)
+    }
+
+    /// All entries, without the block cache.
+    pub(super) fn load(&self) -> Result<Vec<Entry>> {
+        let table = self.read_file(TABLES)?;
+        if checksum(&table) == self.info.checksum {
+            Ok(key_list::intact_entries(&table))
+        } else {
+            Ok(self.salvage()?.to_vec())
+        }
+    }
+
+    /// Reads both files. Fails only if their damage cannot be salvaged.
+    pub(super) fn verify(&self) -> Result<()> {
+        let is_intact = checksum(&self.read_file(TABLES)?) == self.info.checksum
+            && checksum(&self.read_file(KEY_LISTS)?) == self.info.key_list_checksum;
+        if is_intact { Ok(()) } else { self.salvage().map(drop) }
+    }
+
+    /// The next read tries the files again. An error of the disk may have been temporary.
+    pub(super) fn forget_salvaged(&self) {
+        if self.is_damaged() {
+            self.tree.salvaged.lock().retain(|(id, _)| *id != self.info.id);
+        }
+    }
+
+    /// Also marks the table, so that a compaction replaces it.
+    fn salvage(&self) -> Result<Arc<[Entry]>> {
+        let mut salvaged = self.tree.salvaged.lock();
+        if let Some((_, entries)) = salvaged.iter().find(|(id, _)| *id == self.info.id) {
+            return Ok(entries.clone());
+        }
+        let table = self.read_file(TABLES)?;
+        let list = self.read_file(KEY_LISTS)?;
+        let is_table_intact = checksum(&table) == self.info.checksum;
+        let is_list_intact = checksum(&list) == self.info.key_list_checksum;
+        let entries: Arc<[Entry]> = if is_table_intact {
+            key_list::intact_entries(&table)
+        } else {
+            key_list::combine(&table, &list, is_list_intact)
+        }
+        .into();
+        let is_complete = entries.len() as u64 == self.info.entries
+            && entries.first().is_some_and(|entry| entry.key == self.info.first)
+            && entries.last().is_some_and(|entry| entry.key == self.info.last);
+        if !is_complete {
+            return Err(self.tree.report_lost_keys(&self.path(TABLES)));
+        }
+        self.may_have_lost_values.store(true, Ordering::Release);
+        if !self.is_damaged.swap(true, Ordering::AcqRel) {
+            for (directory, is_intact) in [(TABLES, is_table_intact), (KEY_LISTS, is_list_intact)] {
+                if !is_intact {
+                    self.tree.damage.record(&self.path(directory));
+                }
+            }
+        }
+        salvaged.truncate(MAX_SALVAGED_TABLES - 1);
+        salvaged.push_front((self.info.id, entries.clone()));
+        Ok(entries)
+    }
+
+    fn read_file(&self, directory: &str) -> Result<Vec<u8>> {
+        let path = self.path(directory);
+        read_what_is_left(self.tree.files(), &path)
+            .map_err(|error| self.tree.context.system(&path.display().to_string(), &error))
+    }
+}
+
+impl Drop for TableFile {
+    fn drop(&mut self) {
+        self.tree.table_bytes.fetch_sub(self.info.bytes, Ordering::Relaxed);
+        self.tree.descriptors.remove_for_table(&self.cache_key().into());
+        self.forget_salvaged();
+        if *self.is_listed.get_mut() {
+            return;
+        }
+        for path in [self.path(KEY_LISTS), self.path(TABLES)] {
+            if let Err(error) = self.tree.files().remove(&path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                tracing::warn!(%error, file = %path.display(), "an unused file stays until the next start");
+            }
+        }
+    }
+}
+
+/// A missing file is empty, and unreadable pages are skipped.
+fn read_what_is_left(files: &dyn Files, path: &Path) -> io::Result<Vec<u8>> {
+    let file = match files.open(path, OpenMode::Read) {
+        Err(error) if is_damage(&error) => return Ok(Vec::new()),
+        file => file?,
+    };
+    let mut bytes = vec![0; file.len()? as usize];
+    if file.read_exact_at(&mut bytes, 0).is_err() {
+        for (number, page) in (0..).zip(bytes.chunks_mut(PAGE_BYTES as usize)) {
+            file.read_exact_at(page, number * PAGE_BYTES)
+                .or_else(|error| if is_damage(&error) { Ok(()) } else { Err(error) })?;
+        }
+    }
+    Ok(bytes)
+}
+
+/// Verifies the table of contents (toc). lsm-tree allocates memory for its sections before it verifies the checksum.
+fn check_toc(files: &dyn Files, path: &Path) -> io::Result<()> {
+    let invalid = || io::Error::from(io::ErrorKind::InvalidData);
+    let file = files.open(path, OpenMode::Read)?;
+    let mut trailer = [0; TRAILER_BYTES as usize];
+    let end = file.len()?.checked_sub(TRAILER_BYTES).ok_or_else(invalid)?;
+    file.read_exact_at(&mut trailer, end)?;
+    let [b'S', b'F', b'A', b'!', _, _, rest @ ..] = trailer else { return Err(invalid()) };
+    let (checksum, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
+    let start = u64::from_le_bytes(*rest.first_chunk().ok_or_else(invalid)?);
+    let length = end.checked_sub(start).filter(|length| *length <= MAX_TOC_BYTES).ok_or_else(invalid)?;
+    let mut toc = vec![0; length as usize];
+    file.read_exact_at(&mut toc, start)?;
+    if xxh3_128(&toc) == u128::from_le_bytes(*checksum) { Ok(()) } else { Err(invalid()) }
+}

@@ -1,0 +1,61 @@
+//! Deleted values return their space, and no work needs much more space than the data.
+
+use super::disk_full::SmallFileSystem;
+use super::*;
+
+const MIB: u64 = 1 << 20;
+const VALUE_BYTES: u64 = 4000;
+
+/// Writes the rows in a scattered order, so that all runs overlap.
+fn fill(engine: &LsmEngine, rows: u64) {
+    (0..rows)
+        .for_each(|row| put(engine, "rows", (row * 7919 % rows).to_be_bytes(), [1; VALUE_BYTES as usize]));
+    settle(engine);
+}
+
+fn delete(engine: &LsmEngine, rows: impl Iterator<Item = u64>) {
+    let mut batch = Batch::default();
+    rows.for_each(|row| batch.delete(&name("rows"), row.to_be_bytes().to_vec()));
+    engine.write(batch).unwrap();
+    settle(engine);
+}
+
+fn settle(engine: &LsmEngine) {
+    engine.persist().unwrap();
+    engine.wait_for_background_work();
+}
+
+#[test]
+fn an_idle_store_frees_dense_garbage_by_itself_and_the_rest_on_request() {
+    const ROWS: u64 = 4000;
+    let dir = temp_dir();
+    let engine = open_with(dir.path(), options_with_memtable(MIB / 2), &["rows"]);
+    fill(&engine, ROWS);
+    let full = engine.disk_bytes().unwrap();
+    let percent = || engine.disk_bytes().unwrap() * 100 / full;
+    delete(&engine, 0..ROWS / 2);
+    assert!(percent() <= 55, "{}", percent());
+    delete(&engine, (ROWS / 2..ROWS).step_by(10));
+    assert!(percent() >= 48, "{}", percent());
+    engine.reclaim_space(&|| false).unwrap();
+    assert!(percent() <= 46, "{}", percent());
+    assert_eq!(
+        pairs(&*engine.view().unwrap(), "rows", KeyRange::ALL, Direction::Forward).len() as u64,
+        ROWS * 45 / 100
+    );
+}
+
+#[test]
+#[ignore = "gate: needs root"]
+fn a_store_that_fills_most_of_its_disk_is_rewritten_and_compacted() {
+    const ROWS: u64 = 40 * MIB / VALUE_BYTES;
+    let disk = SmallFileSystem::new(48 * MIB);
+    let engine = disk.open_store(LsmOptions { reserve_bytes: 2 * MIB, ..options_with_memtable(MIB / 2) });
+    fill(&engine, ROWS);
+    engine
+        .rewrite_values(&|| false, &PausedRewrite { is_resumed: true.into(), ..PausedRewrite::default() })
+        .unwrap();
+    let before = disk.free_bytes();
+    delete(&engine, (0..ROWS).step_by(2));
+    assert!(disk.free_bytes() >= before + 18 * MIB, "{before}, {}", disk.free_bytes());
+}

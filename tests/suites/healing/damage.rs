@@ -1,0 +1,226 @@
+//! Flipped bits in the tables and value files of all replicas.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use elastickv_tests::client::Consistency::{Linearizable, Stale};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::operator::admin_on_cluster;
+use elastickv_tests::test_slots;
+use elastickv_tests::wait::{self, TIMEOUT};
+
+use super::{Layout, YES, key, prepare, run_on, value, wait_until_healthy, write};
+
+const ROWS: u64 = 120;
+const FLIPPED_ROWS: u64 = 60;
+
+/// A small value fills a block of its own, and a large one has a file.
+fn bytes(number: u64) -> usize {
+    if number.is_multiple_of(8) { 260 << 10 } else { 5000 }
+}
+
+async fn start(config: ClusterConfig, layout: Layout) -> Result<Cluster> {
+    let cluster = config.encrypted().setting("snapshot-copy-limit", 0).start().await?;
+    prepare(&cluster, layout).await?;
+    write(&cluster.nodes()[0], 0..ROWS, bytes).await?;
+    cluster.check_group_digests().await?;
+    run_on(&cluster, "cluster snapshot --all --purge").await?;
+    Ok(cluster)
+}
+
+fn files(node: &Node, directory: &str) -> Result<Vec<PathBuf>> {
+    let all = elastickv_sys::dir_tree::list(&node.data_dir).map_err(|error| anyhow!("{error:?}"))?;
+    Ok(all
+        .into_iter()
+        .map(|entry| entry.path)
+        .filter(|path| path.parent().is_some_and(|parent| parent.ends_with(directory)))
+        .collect())
+}
+
+fn flip(path: &Path, offset: u64) -> Result<()> {
+    let file = fs::File::options().read(true).write(true).open(path)?;
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, offset)?;
+    Ok(file.write_all_at(&[byte[0] ^ 4], offset)?)
+}
+
+/// Flips a bit of the value. A block may leave out the beginning of a key, so only its first key can be found.
+fn damage_row(node: &Node, number: u64) -> Result<bool> {
+    let is_large = bytes(number) > 5000;
+    for path in files(node, if is_large { "large" } else { "tables" })? {
+        let content = fs::read(&path)?;
+        let searched = if is_large { &content[..100] } else { &content };
+        // The index has the keys too, but there the next block begins sooner.
+        let has_value = |at: &usize| {
+            content
+                .get(*at..at + bytes(number))
+                .is_some_and(|rest| memchr::memmem::find(rest, b"LSM\x03").is_none())
+        };
+        if let Some(at) = memchr::memmem::find(searched, &key(number)).filter(has_value) {
+            return flip(&path, at as u64 + 1000).map(|()| true);
+        }
+    }
+    Ok(false)
+}
+
+async fn check_rows(cluster: &Cluster, numbers: impl Iterator<Item = u64>) -> Result<()> {
+    for number in numbers {
+        for node in cluster.nodes() {
+            let found = node
+                .client()
+                .get(key(number), Stale)
+                .await
+                .with_context(|| format!("row {number} on {}", node.name))?;
+            ensure!(found == Some(value(number, bytes(number))), "row {number} is wrong on {}", node.name);
+        }
+    }
+    Ok(())
+}
+
+/// Each row loses up to two of its three copies. Returns the number of damaged copies.
+fn damage_all_replicas(cluster: &Cluster) -> Result<u64> {
+    let mut flips = 0;
+    for number in 0..FLIPPED_ROWS {
+        for (_, node) in (0..).zip(cluster.nodes()).filter(|(position, _)| *position != number / 3 % 3) {
+            flips += u64::from(damage_row(node, number)?);
+        }
+    }
+    ensure!(flips >= 100, "only {flips} bits are flipped");
+    Ok(flips)
+}
+
+async fn repair_without_readers(layout: Layout) -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = start(
+        ClusterConfig::for_ranges("scrub").setting("scrub-interval", "1s").setting("scrub-rate", "32MiB"),
+        layout,
+    )
+    .await?;
+    cluster.kill(&cluster.node_indexes())?;
+    let flips = damage_all_replicas(&cluster)?;
+    // No table of n1 can be opened, including those with the state of Raft.
+    for table in files(&cluster.nodes()[0], "tables")? {
+        flip(&table, fs::metadata(&table)?.len() - 20)?;
+    }
+    cluster.start_all()?;
+    wait::until("the repairs", TIMEOUT, || async {
+        let repaired = cluster.sum_of_metric("elastickv_repaired_rows_total").await?;
+        ensure!(repaired >= flips, "{repaired} of {flips} rows are repaired");
+        Ok(())
+    })
+    .await?;
+    println!("{flips} damaged copies were repaired");
+    wait_until_healthy(&cluster).await?;
+    ensure!(run_on(&cluster, "doctor").await?.to_string().contains("FilesDamaged"));
+    run_on(&cluster, &format!("encryption replace-deks {YES}")).await?;
+
+    // Without repairs, each node must have all rows itself.
+    cluster.kill(&cluster.node_indexes())?;
+    for node in cluster.nodes() {
+        ensure!(!node.process.log().contains("set aside"), "{} has given up a store", node.name);
+        node.process.change(|config| config.arguments.push("--testing-without=row-repair".into()));
+    }
+    cluster.start_all()?;
+    wait_until_healthy(&cluster).await?;
+    check_rows(&cluster, 0..ROWS).await?;
+    run_on(&cluster, "cluster digest").await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
+async fn the_scrub_repairs_flipped_bits_on_all_replicas() -> Result<()> {
+    repair_without_readers(Layout::DataGroups).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn the_scrub_repairs_flipped_bits_in_one_group() -> Result<()> {
+    repair_without_readers(Layout::OneGroup).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn reads_use_a_good_copy_and_a_row_without_one_fails_alone() -> Result<()> {
+    const LOST: u64 = 112;
+    for layout in [Layout::OneGroup, Layout::DataGroups] {
+        let _slot = test_slots::acquire().await?;
+        let cluster = start(ClusterConfig::for_ranges("lost-row").setting("scrub-rate", 0), layout).await?;
+        let backup = cluster.scratch().join("backup");
+        run_on(&cluster, &format!("backup create {}", backup.display())).await?;
+        cluster.kill(&cluster.node_indexes())?;
+        damage_all_replicas(&cluster)?;
+        for node in cluster.nodes() {
+            ensure!(damage_row(node, LOST)?);
+        }
+        cluster.start_all()?;
+        run_on(&cluster, "cluster wait --for ready").await?;
+        check_rows(&cluster, (0..ROWS).filter(|number| *number != LOST)).await?;
+        ensure!(cluster.nodes()[0].client().get(key(LOST), Linearizable).await.is_err());
+
+        let name = String::from_utf8(key(LOST).into())?;
+        wait::until("doctor to name the row", TIMEOUT, || async {
+            let report = admin_on_cluster(&cluster, "doctor").await?.expect_status(9)?;
+            ensure!(report.to_string().contains(&format!("key {name}")), "{report}");
+            Ok(())
+        })
+        .await?;
+        run_on(&cluster, &format!("backup restore {} --prefix {name} --at newest {YES}", backup.display()))
+            .await?;
+        wait_until_healthy(&cluster).await?;
+        wait::until("the restored row", TIMEOUT, || check_rows(&cluster, LOST..=LOST)).await?;
+        // The lost version stays until garbage collection removes it, and has no digest.
+        cluster.abandon();
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn a_lost_store_is_copied_from_two_damaged_ones_without_their_plaintext() -> Result<()> {
+    const CANARY: &str = "a plaintext that no repair may bring back";
+    let _slot = test_slots::acquire().await?;
+    let cluster = ClusterConfig::for_ranges("three-faults")
+        .encrypted()
+        .setting("snapshot-copy-limit", 0)
+        .start()
+        .await?;
+    let [first, second, third] = cluster.nodes() else { anyhow::bail!("not three nodes") };
+    for number in [0, 8] {
+        first
+            .client()
+            .put(
+                key(number),
+                [CANARY.as_bytes(), &value(number, bytes(number))].concat().into(),
+                Default::default(),
+            )
+            .await?;
+    }
+    for command in ["bootstrap", "enable-storage-envelope", "enable-raft-envelope"] {
+        run_on(&cluster, &format!("encryption {command} {YES}")).await?;
+    }
+    run_on(&cluster, "cluster snapshot --all --purge").await?;
+    cluster.kill(&cluster.node_indexes())?;
+    ensure!(damage_row(first, 0)? && damage_row(second, 8)?);
+    third.remove_state()?;
+    cluster.start_all()?;
+    wait_until_healthy(&cluster).await?;
+    run_on(&cluster, "cluster digest").await?;
+    let files_with_plaintext = |node| -> Result<usize> {
+        let contents = files(node, "large")?.into_iter().map(fs::read).collect::<Result<Vec<_>, _>>()?;
+        Ok(contents
+            .iter()
+            .filter(|content| memchr::memmem::find(content, CANARY.as_bytes()).is_some())
+            .count())
+    };
+    wait::until("the repairs", TIMEOUT, || async {
+        let counts =
+            [files_with_plaintext(first)?, files_with_plaintext(second)?, files_with_plaintext(third)?];
+        ensure!(counts == [1, 1, 0], "only the two undamaged files may have plaintext: {counts:?}");
+        Ok(())
+    })
+    .await?;
+    cluster.finish().await
+}

@@ -1,0 +1,260 @@
+//! Copies, key changes and deletes on disks that are mostly full. The long versions have disks of 512 MiB.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use elastickv_proto::v1;
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::operator::admin_on_cluster;
+use elastickv_tests::tmpfs::Tmpfs;
+use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_tests::{scale, test_slots};
+use serde_json::json;
+
+use super::{Layout, YES, key, prepare, run_on, under_load, value, write};
+
+const VALUE_BYTES: usize = 32 << 10;
+const DISK_PER_RESERVE: u64 = 32;
+
+fn disk_bytes() -> u64 {
+    scale::pick(128, 512) << 20
+}
+
+fn move_to_new_disk(node: &Node) -> Result<Tmpfs> {
+    let disk = Tmpfs::mount("healing", disk_bytes())?;
+    node.process.change(|config| {
+        config.arguments.retain(|flag| !flag.to_string_lossy().starts_with("--data-dir"));
+        config.arguments.push(format!("--data-dir={}/data", disk.dir().display()).into());
+    });
+    Ok(disk)
+}
+
+async fn start(config: ClusterConfig, layout: Layout) -> Result<(Vec<Tmpfs>, Cluster)> {
+    let config = config.encrypted().storage_reserve(&(disk_bytes() / DISK_PER_RESERVE).to_string());
+    let cluster = config.setting("gc-retention", "2s").prepare().await?;
+    let disks = cluster.nodes().iter().map(move_to_new_disk).collect::<Result<_>>()?;
+    cluster.start_all()?;
+    cluster.settle(TIMEOUT).await?;
+    prepare(&cluster, layout).await?;
+    Ok((disks, cluster))
+}
+
+async fn maintain_at_70_percent(config: ClusterConfig, layout: Layout) -> Result<()> {
+    let _slot = test_slots::acquire_all().await?;
+    let (_disks, mut cluster) = start(config, layout).await?;
+    let new = cluster.add_joining_node().await?;
+    let _new_disk = move_to_new_disk(cluster.node(new))?;
+    let [first, second, third, new] = cluster.nodes() else { anyhow::bail!("not four nodes") };
+    let rows = disk_bytes() * 7 / 10 / VALUE_BYTES as u64;
+    write(first, 0..rows, |_| VALUE_BYTES).await?;
+    let report = admin_on_cluster(&cluster, "doctor").await?.document.to_string();
+    ensure!(report.contains("of its space with data"), "{report}");
+
+    let maintenance = async {
+        cluster.terminate(third.index).await?;
+        write(first, 0..9, |_| VALUE_BYTES).await?;
+        run_on(&cluster, "cluster snapshot --purge --member n1 --member n2").await?;
+        cluster.start(third.index)?;
+        run_on(&cluster, "cluster wait --for ready --deadline 100s").await?;
+        ensure!(layout == Layout::DataGroups || third.process.log().contains("dropping the outdated rows"));
+
+        cluster.start(new.index)?;
+        run_on(&cluster, &format!("cluster add n4={}", new.address)).await?;
+        run_on(&cluster, &format!("cluster remove n2 {YES}")).await?;
+        cluster.kill(&[second.index])?;
+        run_on(&cluster, "cluster wait --for member=n4:voter --for ready --deadline 100s").await?;
+        run_on(&cluster, &format!("encryption replace-deks {YES}")).await?;
+        run_on(&cluster, "cluster digest").await.map(drop)
+    };
+    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let overwrite = async |number| {
+        pace.tick().await;
+        write(first, std::iter::once(number % rows), |_| VALUE_BYTES).await
+    };
+    under_load(overwrite, maintenance).await?;
+    cluster.abandon();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: needs root"]
+async fn one_group_is_copied_and_rewritten_on_disks_that_are_70_percent_full() -> Result<()> {
+    maintain_at_70_percent(ClusterConfig::for_ranges("mostly-full"), Layout::OneGroup).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn data_groups_are_copied_and_rewritten_on_disks_that_are_70_percent_full() -> Result<()> {
+    maintain_at_70_percent(ClusterConfig::for_ranges("mostly-full-groups"), Layout::DataGroups).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow control"]
+async fn control_a_copy_in_a_file_does_not_fit() -> Result<()> {
+    let config = ClusterConfig::for_ranges("file-copy").setting("testing-without", "streamed-copies");
+    let result = maintain_at_70_percent(config, Layout::OneGroup).await;
+    ensure!(format!("{result:?}").contains("n3 is not ready"), "{result:?}");
+    Ok(())
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Protocol {
+    Grpc,
+    Redis,
+    Dynamodb,
+    Sqs,
+    S3,
+}
+
+impl Protocol {
+    async fn create(self, node: &Node) -> Result<()> {
+        match self {
+            Self::Grpc | Self::Redis => Ok(()),
+            Self::Dynamodb => {
+                let table = json!({
+                    "TableName": "data", "BillingMode": "PAY_PER_REQUEST",
+                    "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
+                    "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+                });
+                node.dynamodb().run("CreateTable", table).await.map(drop)
+            }
+            Self::Sqs => node.sqs().create("data", json!({})).await,
+            Self::S3 => node.s3().run("PUT /data", "").await.map(drop),
+        }
+    }
+
+    async fn put(self, node: &Node, number: u64, text: &str) -> Result<()> {
+        match self {
+            Self::Grpc => {
+                Ok(node.client().put(key(number), text.to_owned().into(), Bytes::new()).await.map(drop)?)
+            }
+            Self::Redis => node.redis().await?.run(&format!("SET {number} {text}")).await?.text().map(drop),
+            Self::Dynamodb => {
+                let item = json!({"id": {"S": number.to_string()}, "text": {"S": text}});
+                node.dynamodb().run("PutItem", json!({"TableName": "data", "Item": item})).await.map(drop)
+            }
+            Self::Sqs => node.sqs().send("data", text).await,
+            Self::S3 => node.s3().run(&format!("PUT /data/{number}"), text).await.map(drop),
+        }
+    }
+
+    async fn delete(self, node: &Node, number: u64) -> Result<()> {
+        match self {
+            Self::Grpc => Ok(node.client().delete(key(number), Bytes::new()).await.map(drop)?),
+            Self::Redis => node.redis().await?.run(&format!("DEL {number}")).await?.integer().map(drop),
+            Self::Dynamodb => {
+                let request = json!({"TableName": "data", "Key": {"id": {"S": number.to_string()}}});
+                node.dynamodb().run("DeleteItem", request).await.map(drop)
+            }
+            Self::Sqs => {
+                let [message] = &node.sqs().receive("data", json!({"MaxNumberOfMessages": 1})).await?[..]
+                else {
+                    anyhow::bail!("no message")
+                };
+                node.sqs().delete("data", message).await
+            }
+            Self::S3 => node.s3().run(&format!("DELETE /data/{number}"), "").await.map(drop),
+        }
+    }
+
+    /// Fills the disks, deletes half of the data, and writes 80 % of that again.
+    async fn check_space_returns(self) -> Result<()> {
+        let text =
+            String::from_iter(value(0, 4 * VALUE_BYTES).iter().map(|byte| char::from(b'a' + byte % 26)));
+        for layout in scale::pick(&[Layout::DataGroups][..], &[Layout::DataGroups, Layout::OneGroup]) {
+            let _slot = test_slots::acquire().await?;
+            let config =
+                ClusterConfig::for_ranges("refill").with_redis().with_dynamodb().with_sqs().with_s3();
+            let (disks, cluster) = start(config, *layout).await?;
+            let node = &cluster.nodes()[0];
+            self.create(node).await?;
+            let mut written = 0;
+            // A purge of the log can end a first shortage.
+            while wait::until("a write", Duration::from_secs(4), || self.put(node, written, &text))
+                .await
+                .is_ok()
+            {
+                written += 1;
+            }
+            let percent = written * text.len() as u64 * 100 / disk_bytes();
+            ensure!(percent >= 75, "{self:?} stops at {percent} % with {} free bytes", disks[0].free()?);
+            for number in (0..written).step_by(2) {
+                wait::until("a delete", TIMEOUT, || self.delete(node, number)).await?;
+            }
+            for number in 0..written * 4 / 10 {
+                wait::until(&format!("write {number} after {written}"), TIMEOUT, || {
+                    self.put(node, written + number, &text)
+                })
+                .await?;
+            }
+            // A follower that was full first must have caught up.
+            wait::until("all voters to be current", 2 * TIMEOUT, || async {
+                let status = run_on(&cluster, "cluster status").await?;
+                ensure!(status["tolerated_failures"] == 1, "{status}");
+                Ok(())
+            })
+            .await?;
+            println!("{self:?} has filled {percent} % of the disks, and 80 % of the deleted half again");
+            cluster.abandon();
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: needs root"]
+async fn deletes_of_grpc_clients_free_a_full_disk() -> Result<()> {
+    Protocol::Grpc.check_space_returns().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn deletes_of_redis_clients_free_a_full_disk() -> Result<()> {
+    Protocol::Redis.check_space_returns().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn deletes_of_dynamodb_clients_free_a_full_disk() -> Result<()> {
+    Protocol::Dynamodb.check_space_returns().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn deletes_of_sqs_clients_free_a_full_disk() -> Result<()> {
+    Protocol::Sqs.check_space_returns().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn deletes_of_s3_clients_free_a_full_disk() -> Result<()> {
+    Protocol::S3.check_space_returns().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn expired_values_and_flushall_free_the_space_of_an_idle_cluster() -> Result<()> {
+    const VALUES: u64 = 300;
+    let _slot = test_slots::acquire().await?;
+    let (_disks, cluster) =
+        start(ClusterConfig::for_ranges("idle-space").with_redis(), Layout::DataGroups).await?;
+    let node = &cluster.nodes()[0];
+    let text = hex::encode(value(0, VALUE_BYTES));
+    let stored = async || anyhow::Ok(node.client().describe().await?.disk.unwrap_or_default().used_bytes);
+    for number in 0..VALUES {
+        Protocol::Redis.put(node, number, &text).await?;
+        let change = Some(v1::mutation::Change::Put(text.clone().into()));
+        let mutations = vec![v1::Mutation { key: key(number), change, ttl_ms: 20_000, ..Default::default() }];
+        node.client().commit(v1::CommitRequest { mutations, ..Default::default() }).await?;
+    }
+    let before = stored().await?;
+    node.redis().await?.run("FLUSHALL").await?;
+    wait::until("the space to return", TIMEOUT, || async {
+        let now = stored().await?;
+        ensure!(now < before / 5, "{now} of {before} bytes are left");
+        Ok(())
+    })
+    .await?;
+    cluster.finish().await
+}
