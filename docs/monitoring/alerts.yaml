@@ -32,6 +32,13 @@ groups:
         annotations:
           summary: "a member of group {{ $labels.group }} cannot reach a majority"
           action: "See which members answer: elastickv-admin cluster status"
+      - alert: ElastickvUnhealthy
+        expr: max by (job) (elastickv_healthy) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "a member is down, behind or cut off, so the cluster may survive fewer failures"
+          action: "See the cause: elastickv-admin doctor"
       - alert: ElastickvRangesUnavailable
         expr: max by (job) (elastickv_unavailable_groups) > 0
         for: 1m
@@ -98,12 +105,12 @@ groups:
           summary: "{{ $labels.instance }} cannot load its access file or certificates and keeps using the previous ones"
           action: "Fix the file named in the log of the node. Until then, removed identities still have access, and the node cannot restart"
       - alert: ElastickvReplicaBehind
-        expr: max by (job, group) (elastickv_raft_committed_index) - on (job, group) group_right elastickv_raft_applied_index > 100000
+        expr: elastickv_lag_seconds > 60
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has been more than 100,000 log entries behind for 10 minutes"
-          action: "Check the disk of the node, and look for the reason: elastickv-admin cluster status -o wide"
+          summary: "a replica of group {{ $labels.group }} is {{ $value }} seconds behind"
+          action: "See the member and the reason: elastickv-admin doctor"
       - alert: ElastickvLeaderChangesOften
         expr: max by (job, group) (increase(elastickv_raft_term[15m])) > 5
         labels: {severity: warning}
@@ -152,6 +159,34 @@ groups:
 
   - name: elastickv-disk-and-clock
     rules:
+      - alert: ElastickvRowsLost
+        expr: elastickv_lost_rows > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} finds no intact copy of {{ $value }} rows"
+          action: "See what to restore: elastickv-admin doctor"
+      - alert: ElastickvFilesDamaged
+        expr: elastickv_damaged_files_total > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged files, so its disk may be failing"
+          action: "See the files: elastickv-admin doctor"
+      - alert: ElastickvDiskSlow
+        expr: elastickv_disk_slow == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "writes on {{ $labels.instance }} wait seconds for the disk"
+          action: "See which members are affected: elastickv-admin doctor"
+      - alert: ElastickvMuchData
+        expr: elastickv_disk_data_ratio >= 0.65
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "the data of {{ $labels.instance }} is near 70 % of its disk; above that, copies and key changes may not fit"
+          action: "Add space or delete data. See the sizes: elastickv-admin cluster status -o wide"
       - alert: ElastickvDiskFull
         expr: elastickv_disk_full == 1
         labels: {severity: critical}
