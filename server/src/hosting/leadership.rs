@@ -37,6 +37,8 @@ pub enum LeadershipObstacle {
     FailedWriter,
     #[display("its disk is slow")]
     SlowDisk,
+    #[display("one of its stores is damaged beyond repair")]
+    BrokenStore,
     #[display("its disk is full")]
     FullDisk,
     #[display("it does not know the cluster's time")]
@@ -49,9 +51,12 @@ impl LeadershipObstacle {
     /// Whether the node starts no elections and declines transfers. Otherwise, such a leader is better than no leader.
     fn forbids_election(self) -> bool {
         match self {
-            Self::WrongClock | Self::FailedWriter | Self::SlowDisk | Self::FullDisk | Self::UnknownTime => {
-                false
-            }
+            Self::WrongClock
+            | Self::FailedWriter
+            | Self::SlowDisk
+            | Self::BrokenStore
+            | Self::FullDisk
+            | Self::UnknownTime => false,
             Self::Draining => true,
         }
     }
@@ -108,9 +113,13 @@ impl Hosting {
             .filter(|delay| *delay >= SLOW_SYNC)
     }
 
-    pub(super) async fn follow_sync_delay(self: Arc<Self>) {
-        while !SafetyRule::SlowDiskStepDown.is_disabled() {
-            self.set_obstacle(LeadershipObstacle::SlowDisk, self.slow_sync().is_some());
+    pub(super) async fn follow_disk_problems(self: Arc<Self>) {
+        loop {
+            let is_slow = self.slow_sync().is_some() && !SafetyRule::SlowDiskStepDown.is_disabled();
+            self.set_obstacle(LeadershipObstacle::SlowDisk, is_slow);
+            let is_broken =
+                self.replicas().iter().any(|hosted| hosted.handle().replica().damaged_files().has_lost_keys);
+            self.set_obstacle(LeadershipObstacle::BrokenStore, is_broken);
             periodic::sleep(CHECK_INTERVAL).await;
         }
     }

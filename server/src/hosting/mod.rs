@@ -100,7 +100,7 @@ impl Hosting {
         supervisor.start("unfit leader", hosting.clone().step_down_while_unfit());
         supervisor.start("control group", hosting.clone().report_control_fault());
         supervisor.start("scrub", hosting.clone().scrub());
-        supervisor.start("slow disk", hosting.clone().follow_sync_delay());
+        supervisor.start("disk problems", hosting.clone().follow_disk_problems());
         time_sync::start(&hosting);
         Ok(hosting)
     }

@@ -109,7 +109,11 @@ fn group(group: &GroupHandle) -> v1::Group {
         fault: status.fault.clone().unwrap_or_default(),
         lag: Some(group.apply_lag()).filter(|lag| !lag.is_current()).and_then(lag),
         obstacle: group
-            .copy_failure()
+            .replica()
+            .damaged_files()
+            .has_lost_keys
+            .then(|| "its store is damaged beyond repair; restart the node to replace it".to_owned())
+            .or(group.copy_failure())
             .or(status.waiting.map(|reason| reason.to_string()))
             .unwrap_or_default(),
         damage: Some(damage(group)),

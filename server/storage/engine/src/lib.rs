@@ -91,6 +91,8 @@ pub struct ScrubStep {
 pub struct DamageSummary {
     pub files: u64,
     pub last_file: Option<PathBuf>,
+    /// Whether the store cannot tell which values it has lost. It must then be replaced.
+    pub has_lost_keys: bool,
 }
 
 /// Rewrites stored values without changing their meaning, for example by encrypting them with another key.

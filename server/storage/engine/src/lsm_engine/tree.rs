@@ -268,6 +268,10 @@ impl KeyspaceTree {
 
     /// The store can no longer tell which keys it has. The next start verifies all tables, and gives the store up.
     pub(super) fn report_lost_keys(&self, table: &Path) -> EngineError {
+        let was_known = std::mem::replace(&mut self.damage.0.lock().has_lost_keys, true);
+        if !was_known {
+            self.damage.record(table);
+        }
         // This fails if the mark exists. After any other failure, a later read tries again.
         drop(self.files().open(&self.damage_mark, OpenMode::New));
         self.context.unopenable(format!("{} and its key list are both damaged or missing", table.display()))

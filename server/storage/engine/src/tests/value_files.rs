@@ -167,7 +167,7 @@ fn a_damaged_swapped_or_missing_file_loses_only_its_value() {
         let (engine, file) = (store(dir.path()), dir.path().join(VALUES).join("0"));
         damage(&file).unwrap();
         assert_eq!(scrub(&engine, "rows"), ["a"]);
-        assert_eq!(engine.damage(), DamageSummary { files: 1, last_file: Some(file) });
+        assert_eq!(engine.damage(), DamageSummary { files: 1, last_file: Some(file), has_lost_keys: false });
         put(&engine, "rows", "c", "small");
         drop(engine);
 
