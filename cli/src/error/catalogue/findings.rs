@@ -122,11 +122,11 @@ super::entries! {
     }
     RowsLost 2022 Warnings {
         title: "rows are damaged, and no replica has sent an intact copy",
-        state: "requests that need these rows fail, and so do full backups; all other data is available",
+        state: "requests that need these rows fail, and so do backups and moves; all other data is available",
         hint: "start the members that are down, or restart a single node; else restore the data: {cli} backup restore --help",
         story: "A replica repairs a damaged row from any other replica, and keeps trying. The only member of a group \
                 rebuilds its store from its snapshot and its log when it restarts. If no copy is left, restore the \
-                key, database, table, queue or bucket from a backup. You can also overwrite or delete a key.",
+                key, database, table, queue or bucket from a backup. You can also overwrite a key.",
     }
     FilesDamaged 2023 Warnings {
         title: "a member has found damaged files",

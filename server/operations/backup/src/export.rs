@@ -175,6 +175,15 @@ pub(crate) fn read<T>(
             StoredRowsError::Rows(RowError::ReadTimestampCompacted { .. }) => {
                 return ErrorKind::VersionsCollected.with(format!("group {}: {error}", group.id()));
             }
+            // A new full backup does not need the version.
+            StoredRowsError::Rows(RowError::Lost)
+                if group.handle().replica().lost_rows().has_only_old_versions =>
+            {
+                return ErrorKind::VersionsCollected
+                    .with(format!("group {}: an old version was lost to damage", group.id()));
+            }
+            // The other members have no copy either.
+            StoredRowsError::Rows(RowError::Lost) => {}
             StoredRowsError::Rows(damage) if damage.is_damage() => group.handle().report_damaged_store(),
             _ => {}
         }

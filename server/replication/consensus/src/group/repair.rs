@@ -116,7 +116,11 @@ impl GroupHandle {
                 "no other replica has sent a copy of damaged rows; run `elastickv-admin doctor`"
             );
         }
-        *known = LostRows { repaired: known.repaired, ..left };
+        *known = LostRows {
+            repaired: known.repaired,
+            has_only_old_versions: !is_intact && left.unrepaired == 0,
+            ..left
+        };
         Ok(is_intact)
     }
 

@@ -40,7 +40,9 @@ pub struct LostRows {
     pub repaired: u64,
     /// The current versions for which no replica has sent a copy.
     pub unrepaired: u64,
-    /// The first of their user keys.
+    /// Whether rows have no copy, but newer versions have replaced all of them.
+    pub has_only_old_versions: bool,
+    /// The first user keys of the unrepaired rows.
     pub keys: Vec<Bytes>,
 }
 
