@@ -142,12 +142,19 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         };
         let PeerClients { group, transport, append_timeout, snapshot_wanted, .. } = &self.peers;
         let timeout = call_timeout(&call, option.hard_ttl(), *append_timeout);
-        let is_heartbeat = call.entries.is_empty();
+        let first = call.entries.first().map(|entry| entry.id.index);
         let answer = transport.append(*group, &self.member, call, timeout).await;
         self.committed_at_response.store(self.peers.quorum.committed_index(), Ordering::Relaxed);
         // Heartbeats continue while a snapshot is being sent. A rejected heartbeat must not trigger another snapshot.
-        if matches!(answer, Err(PeerError::NeedsSnapshot { .. })) && !is_heartbeat {
-            snapshot_wanted.notify_one();
+        if let Some(first) = first {
+            if matches!(answer, Err(PeerError::NeedsSnapshot { .. })) {
+                snapshot_wanted.notify_one();
+            }
+            self.peers.snapshots.full_members.record_append(
+                self.member.id(),
+                first,
+                answer.as_ref().is_err_and(is_full),
+            );
         }
         Ok(match answer.map_err(rpc_error)? {
             AppendAnswer::Matched => {
@@ -341,9 +348,7 @@ impl PeerClient {
                 tracing::info!(group, %snapshot, %to, "the other member has installed the snapshot");
                 return answer;
             };
-            if offer.is_streamed
-                && matches!(&error, PeerError::Refused { reason, .. } if reason.starts_with("StorageFull"))
-            {
+            if offer.is_streamed && is_full(&error) {
                 tracing::warn!(group, %snapshot, %to, %error, "stopped sending a snapshot");
                 peers.snapshots.release_stream(offer.id);
                 tokio::time::sleep(FULL_RECEIVER_BACKOFF).await;
@@ -365,6 +370,10 @@ impl PeerClient {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
+}
+
+fn is_full(error: &PeerError) -> bool {
+    matches!(error, PeerError::Refused { reason, .. } if reason.starts_with("StorageFull"))
 }
 
 /// The time limit of a call. For heartbeats, the Raft library sets the limit. For entries, the limit grows with their

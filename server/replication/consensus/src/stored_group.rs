@@ -11,7 +11,7 @@ use elastickv_engine::SharedEngine;
 use elastickv_fsm::{
     AppliedState, Command, ControlState, EntryForm, EntryHeader, GroupKeyspaces, GroupState,
     MembershipRecord, NoCommittedData, OperationStep, Payload, PerformError, PlanningRules, SnapshotHead,
-    SnapshotReader, StepCommand, decode_command, plan, read_applied, read_membership, read_snapshot_head,
+    StepCommand, decode_command, plan, read_applied, read_membership, read_snapshot_head,
 };
 use elastickv_log::{Log, LogEntry, LogError};
 use elastickv_sys::files::SharedFiles;
@@ -69,19 +69,18 @@ impl StoredGroup {
         dir: &Path,
     ) -> bool {
         let rows = GroupKeyspaces::new(self.group).rows(self.applied.generation);
-        if self.membership.members.len() != 1
+        if self.membership.voters.iter().flatten().count() != 1
             || engine.lost_values(&rows, &Bytes::new(), 1).unwrap_or_default().is_empty()
         {
             return false;
         }
         let dir = snapshots::dir(dir);
-        let is_intact = |name: &String| {
-            let mut reader = SnapshotReader::open(&**files, &dir.join(name), self.group)?;
-            std::iter::from_fn(|| reader.next_section().transpose()).try_for_each(|section| section.map(drop))
-        };
         match files.list(&dir).unwrap_or_default().iter().rfind(|name| snapshots::finished_id(name).is_some())
         {
-            Some(name) => name.ends_with(snapshots::FINISHED) && is_intact(name).is_ok(),
+            Some(name) => {
+                name.ends_with(snapshots::FINISHED)
+                    && snapshots::is_intact(files, &dir.join(name), self.group)
+            }
             None => log.purged().is_none(),
         }
     }

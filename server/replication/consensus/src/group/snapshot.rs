@@ -207,6 +207,12 @@ impl GroupHandle {
         self.supervisor().start("snapshots", async move {
             loop {
                 periodic::sleep(CHECK_INTERVAL).await;
+                if let Some(index) = group.inner.snapshots.full_members.take_entry_to_purge()
+                    && group.is_leader()
+                    && index < group.applied_end()
+                {
+                    worker.record_round(group.purge_for_full_member(index).await);
+                }
                 // Only an attempt is a round. In a quiet group, the checks between two failures would hide them.
                 if group.config().snapshot_entries.is_some_and(|entries| group.is_snapshot_due(entries)) {
                     let keep = group.config().keep_log_entries;
@@ -214,6 +220,12 @@ impl GroupHandle {
                 }
             }
         });
+    }
+
+    async fn purge_for_full_member(&self, index: LogIndex) -> Result<(), TakeSnapshotError> {
+        let last = self.take_snapshot().await?.last;
+        let purged = self.purge(last, last.index.get().saturating_sub(index.get()));
+        tokio::time::timeout(PURGE_TIMEOUT, purged).await.map_err(stopped)?.map(drop)
     }
 
     fn is_snapshot_due(&self, max_entries: u64) -> bool {

@@ -122,8 +122,11 @@ impl Snapshots {
             return Err(SnapshotError::Nothing);
         }
         // The previous snapshot and the log may have the only copy of a lost row. A restart rebuilds the store from them.
-        let replaces_only_copy = replica.has_one_voter() && self.current().is_none_or(|file| file.has_rows());
-        if replaces_only_copy && !replica.engine.lost_values(&read.rows, &Bytes::new(), 1)?.is_empty() {
+        let can_rebuild =
+            |file: SnapshotFile| file.has_rows() && super::is_intact(&self.files, &file.path, self.group);
+        let replaces_only_copy =
+            std::cell::LazyCell::new(|| replica.has_one_voter() && self.current().is_none_or(can_rebuild));
+        if !replica.engine.lost_values(&read.rows, &Bytes::new(), 1)?.is_empty() && *replaces_only_copy {
             return Err(RowError::Lost.into());
         }
         // The receiver knows the keys in the snapshot. For a data group, it waits for the keys that this node uses now.
@@ -161,7 +164,7 @@ impl Snapshots {
         for pair in read.view.range(&read.rows, KeyRange::ALL, Direction::Forward)? {
             let (key, value) = pair?;
             let value = outgoing.prepare(&key, value)?;
-            if value == LOST_VALUE && replaces_only_copy {
+            if value == LOST_VALUE && *replaces_only_copy {
                 return Err(RowError::Lost.into());
             }
             writer.row(&key, &value)?;

@@ -13,6 +13,7 @@
 
 mod build;
 mod download;
+mod full_members;
 mod install;
 mod key_version;
 mod receive;
@@ -124,6 +125,13 @@ impl SnapshotFile {
     }
 }
 
+/// Reads a whole snapshot file.
+pub(crate) fn is_intact(files: &SharedFiles, path: &Path, group: GroupId) -> bool {
+    SnapshotReader::open(&**files, path, group).is_ok_and(|mut reader| {
+        std::iter::from_fn(|| reader.next_section().transpose()).all(|section| section.is_ok())
+    })
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error(transparent)]
@@ -175,6 +183,7 @@ impl SnapshotError {
 
 #[derive(Debug)]
 pub struct Snapshots {
+    pub(crate) full_members: full_members::FullMembers,
     group: GroupId,
     dir: PathBuf,
     files: SharedFiles,
@@ -227,6 +236,7 @@ impl Snapshots {
             transfers: Mutex::default(),
             log_holds: Mutex::default(),
             streams: Mutex::default(),
+            full_members: full_members::FullMembers::default(),
             incoming: Mutex::new(None),
             received_files,
             received: AtomicU64::new(0),

@@ -1,0 +1,35 @@
+//! A member with a full disk cannot receive the deletes that would free its space. Only a copy helps, because the member
+//! may drop its rows for that. The leader therefore purges the entry that such a member waits for.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use elastickv_types::{FullNodeId, LogIndex};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// A shortage may end by itself, and a copy is expensive.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The entry that each member has refused for lack of space, and the time of its first refusal.
+#[derive(Debug, Default)]
+pub struct FullMembers(Mutex<BTreeMap<FullNodeId, (LogIndex, Instant)>>);
+
+impl FullMembers {
+    pub fn record_append(&self, member: FullNodeId, first: LogIndex, is_full: bool) {
+        let mut members = self.0.lock();
+        if is_full {
+            members.entry(member).or_insert_with(|| (first, Instant::now()));
+        } else {
+            members.remove(&member);
+        }
+    }
+
+    pub fn take_entry_to_purge(&self) -> Option<LogIndex> {
+        self.0
+            .lock()
+            .extract_if(.., |_, (_, since)| since.elapsed() >= PATIENCE)
+            .map(|(_, (index, _))| index)
+            .max()
+    }
+}
