@@ -31,11 +31,10 @@ fn normalize_output(body: &str) -> String {
     let plain = placeholders::text(body);
     let error = plain.find("error EK-").unwrap_or(plain.len());
     let (result, error) = plain.split_at(error);
-    let (rows, texts): (Vec<&str>, Vec<&str>) =
-        result.lines().partition(|line| line.contains(COLUMN_SEPARATOR));
-    // The first scrub of a replica may end before or after a run of `doctor`.
-    let texts =
-        Vec::from_iter(texts.into_iter().filter(|line| !line.starts_with("Not checked: stored files")));
+    let (rows, texts): (Vec<&str>, Vec<&str>) = result
+        .lines()
+        .filter(|line| !is_found_in_background(line))
+        .partition(|line| line.contains(COLUMN_SEPARATOR));
     let text = texts.join(" ").replace(", stored files", "");
     let words = text.split_whitespace();
     let rows = rows.into_iter().map(with_canonical_values);
@@ -43,6 +42,13 @@ fn normalize_output(body: &str) -> String {
     result.sort_unstable();
     result.dedup();
     result.join("\n") + "\n" + error
+}
+
+/// The first scrub, a test of a link, or the first answer to a new leader may come before or after a command.
+fn is_found_in_background(line: &str) -> bool {
+    let is_about_link =
+        line.contains("although this command can") || line.contains("has not confirmed its log");
+    line.starts_with("Not checked: stored files") || (line.starts_with("! ") && is_about_link)
 }
 
 /// Replace equivalent values in a table row.

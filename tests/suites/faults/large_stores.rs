@@ -126,8 +126,8 @@ async fn a_member_catches_up_and_a_damaged_store_is_repaired_from_another() -> R
         fs::write(manifest, "")?;
     }
     cluster.start(node.index)?;
-    wait::until_true("the node to wait for a copy", TIMEOUT, || async {
-        node.http("/readyz").await.is_ok_and(|page| page.body.contains("waiting for a copy of the data"))
+    wait::until_true("the node to wait for the others", TIMEOUT, || async {
+        node.http("/readyz").await.is_ok_and(|page| page.body.contains("in order to rebuild the store"))
     })
     .await?;
     cluster.others(node.index).into_iter().try_for_each(|other| cluster.start(other))?;

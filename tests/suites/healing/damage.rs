@@ -224,3 +224,55 @@ async fn a_lost_store_is_copied_from_two_damaged_ones_without_their_plaintext() 
     .await?;
     cluster.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn a_store_beyond_repair_does_not_count_until_a_restart_has_replaced_it() -> Result<()> {
+    let cluster =
+        start(ClusterConfig::for_ranges("broken-store").setting("scrub-interval", "1s"), Layout::OneGroup)
+            .await?;
+    let broken = cluster.node(cluster.leader(TIMEOUT).await?);
+    let tables = files(broken, "tables")?.into_iter();
+    let table = tables.max_by_key(|path| fs::metadata(path).map_or(0, |it| it.len())).context("no table")?;
+    fs::write(table.to_string_lossy().replace("/tables/", "/keys/"), "")?;
+    fs::write(table, "")?;
+    wait::until("another leader", TIMEOUT, || async {
+        ensure!(cluster.leader(TIMEOUT).await? != broken.index);
+        ensure!(run_on(&cluster, "doctor").await?.to_string().contains("restart the node"));
+        Ok(())
+    })
+    .await?;
+    ensure!(run_on(&cluster, "cluster status").await?["tolerated_failures"] == 0);
+    cluster.kill(&[broken.index])?;
+    cluster.start(broken.index)?;
+    wait_until_healthy(&cluster).await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn scheduled_backups_continue_after_a_lost_row_is_overwritten() -> Result<()> {
+    let cluster = start(ClusterConfig::for_ranges("lost-increment"), Layout::DataGroups).await?;
+    let url = format!("file://{}/backups", cluster.scratch().display());
+    let wait_for_backups = async |count| {
+        wait::until("a full backup", TIMEOUT, || async {
+            let list = run_on(&cluster, "backup list").await?;
+            ensure!(list["backups"].as_array().map(Vec::len) == Some(count), "{list}");
+            Ok(())
+        })
+        .await
+    };
+    run_on(&cluster, &format!("backup schedule {url} --every 1h")).await?;
+    wait_for_backups(1).await?;
+    write(&cluster.nodes()[0], ROWS..=ROWS, bytes).await?;
+    cluster.check_group_digests().await?;
+    run_on(&cluster, "cluster snapshot --all --purge").await?;
+    for node in cluster.nodes() {
+        ensure!(damage_row(node, ROWS)?);
+    }
+    write(&cluster.nodes()[0], ROWS..=ROWS, bytes).await?;
+    run_on(&cluster, &format!("backup schedule {url} --every 1s")).await?;
+    wait_for_backups(2).await?;
+    cluster.abandon();
+    Ok(())
+}

@@ -12,7 +12,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{scale, test_slots};
 use serde_json::json;
 
-use super::{Layout, YES, key, prepare, run_on, under_load, value, write};
+use super::{Layout, YES, key, prepare, run_on, under_load, value, wait_until_healthy, write};
 
 const VALUE_BYTES: usize = 32 << 10;
 const DISK_PER_RESERVE: u64 = 32;
@@ -95,6 +95,25 @@ async fn control_a_copy_in_a_file_does_not_fit() -> Result<()> {
     let config = ClusterConfig::for_ranges("file-copy").setting("testing-without", "streamed-copies");
     let result = maintain_at_70_percent(config, Layout::OneGroup).await;
     ensure!(format!("{result:?}").contains("n3 is not ready"), "{result:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn a_follower_that_is_full_alone_heals_after_deletes() -> Result<()> {
+    const BYTES: usize = 100 << 10;
+    let (disks, cluster) = start(ClusterConfig::for_ranges("full-follower"), Layout::OneGroup).await?;
+    run_on(&cluster, "cluster transfer-leader n1").await?;
+    std::fs::write(disks[2].dir().join("other"), vec![0; (disk_bytes() / 8 * 7) as usize])?;
+    let node = &cluster.nodes()[0];
+    let rows = disk_bytes() / 6 / BYTES as u64;
+    write(node, 0..rows, |_| BYTES).await?;
+    ensure!(run_on(&cluster, "cluster status").await?["tolerated_failures"] == 0);
+    for number in rows / 10..rows {
+        Protocol::Grpc.delete(node, number).await?;
+    }
+    wait_until_healthy(&cluster).await?;
+    cluster.abandon();
     Ok(())
 }
 
