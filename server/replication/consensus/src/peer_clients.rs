@@ -348,9 +348,14 @@ impl PeerClient {
                 tracing::info!(group, %snapshot, %to, "the other member has installed the snapshot");
                 return answer;
             };
-            if offer.is_streamed && is_full(&error) {
+            if is_full(&error) {
                 tracing::warn!(group, %snapshot, %to, %error, "stopped sending a snapshot");
-                peers.snapshots.release_stream(offer.id);
+                peers.snapshots.full_members.record_refused_snapshot();
+                if offer.is_streamed {
+                    peers.snapshots.release_stream(offer.id);
+                } else {
+                    peers.snapshot_wanted.notify_one();
+                }
                 tokio::time::sleep(FULL_RECEIVER_BACKOFF).await;
                 return Err(error);
             }

@@ -30,7 +30,7 @@ pub struct LogOptions {
     /// If true, an append waits for free space on a full disk, and later calls wait behind it. If false, the append
     /// fails.
     pub wait_when_full: bool,
-    /// A new segment must leave this much disk space free. Otherwise, the disk counts as full.
+    /// The log reports a full disk if its next segment would leave less space than this.
     pub reserve_bytes: u64,
     /// The source of segment ids.
     pub random: SharedRandom,

@@ -116,14 +116,26 @@ impl Preallocator {
     /// `min_size` bytes.
     pub(crate) fn create_blocking(&mut self, min_size: u64) -> Result<(), LogError> {
         self.retry_now();
-        let created = match self.pending.take() {
-            Some(pending) => pending.created.recv().unwrap_or(Err(LogError::WriterStopped)),
-            None => {
-                let header = self.header(self.size().max(min_size))?;
-                create_segment(&self.log_dir, header, self.preallocation, self.options.reserve_bytes)
+        let pending =
+            self.pending.take().map(|pending| pending.created.recv().unwrap_or(Err(LogError::WriterStopped)));
+        let has_reserve = self.options.reserve_bytes > 0;
+        let created = match pending {
+            Some(created) if !(has_reserve && created.as_ref().is_err_and(LogError::is_full)) => created,
+            // An accepted entry may use the reserve, because all later calls would wait behind it.
+            _ => {
+                create_segment(&self.log_dir, self.header(self.size().max(min_size))?, self.preallocation, 0)
             }
         };
-        self.accept(created)
+        self.accept(created)?;
+        if has_reserve && self.free_bytes() < self.options.reserve_bytes {
+            self.full = true;
+            self.create_in_background(self.options.retry_allocation_after)?;
+        }
+        Ok(())
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.log_dir.files.space(&self.log_dir.dir).map_or(u64::MAX, |space| space.free)
     }
 
     fn create_in_background(&mut self, pause: Duration) -> Result<(), LogError> {
@@ -165,8 +177,7 @@ impl Preallocator {
     /// The size of the next segment. Segments get smaller as the disk fills up, because deleting data also needs free
     /// space.
     fn size(&self) -> u64 {
-        let free = self.log_dir.files.space(&self.log_dir.dir).map_or(u64::MAX, |space| space.free);
-        self.next_size.min((free / FREE_SPACE_DIVISOR).max(self.options.first_segment_bytes))
+        self.next_size.min((self.free_bytes() / FREE_SPACE_DIVISOR).max(self.options.first_segment_bytes))
     }
 
     fn header(&self, size: u64) -> Result<SegmentHeader, LogError> {

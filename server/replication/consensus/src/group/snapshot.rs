@@ -72,6 +72,7 @@ impl GroupHandle {
 
     fn is_small(&self, store_bytes: u64) -> bool {
         store_bytes < self.config().snapshot_copy_limit.min(self.spare_bytes() / SPARE_PER_COPY)
+            && !self.inner.snapshots.full_members.need_streams()
     }
 
     /// A copy of the rows is worth its cost if the store is small, or if no other voter has them and there is room.

@@ -11,13 +11,19 @@ use tokio::time::Instant;
 /// A shortage may end by itself, and a copy is expensive.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The entry that each member has refused for lack of space, and the time of its first refusal.
+/// For this long after a refusal, even a small store is streamed. A file would not fit.
+const STREAMING_TIME: Duration = Duration::from_secs(60);
+
 #[derive(Debug, Default)]
-pub struct FullMembers(Mutex<BTreeMap<FullNodeId, (LogIndex, Instant)>>);
+pub struct FullMembers {
+    /// The entry that each member has refused for lack of space, and the time of its first refusal.
+    refused_entries: Mutex<BTreeMap<FullNodeId, (LogIndex, Instant)>>,
+    refused_snapshot: Mutex<Option<Instant>>,
+}
 
 impl FullMembers {
     pub fn record_append(&self, member: FullNodeId, first: LogIndex, is_full: bool) {
-        let mut members = self.0.lock();
+        let mut members = self.refused_entries.lock();
         if is_full {
             members.entry(member).or_insert_with(|| (first, Instant::now()));
         } else {
@@ -26,10 +32,18 @@ impl FullMembers {
     }
 
     pub fn take_entry_to_purge(&self) -> Option<LogIndex> {
-        self.0
+        self.refused_entries
             .lock()
             .extract_if(.., |_, (_, since)| since.elapsed() >= PATIENCE)
             .map(|(_, (index, _))| index)
             .max()
+    }
+
+    pub fn record_refused_snapshot(&self) {
+        *self.refused_snapshot.lock() = Some(Instant::now());
+    }
+
+    pub fn need_streams(&self) -> bool {
+        self.refused_snapshot.lock().is_some_and(|at| at.elapsed() < STREAMING_TIME)
     }
 }
