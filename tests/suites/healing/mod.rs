@@ -55,7 +55,7 @@ async fn write(node: &Node, numbers: impl Iterator<Item = u64>, bytes: impl Fn(u
             || async { Ok(node.client().put(key(number), value(number, bytes(number)), id.clone()).await?) };
         wait::until("a write", TIMEOUT, attempt).await.map(drop)
     };
-    stream::iter(numbers).map(|number| put(number)).buffer_unordered(8).try_collect().await
+    stream::iter(numbers).map(put).buffer_unordered(8).try_collect().await
 }
 
 /// Repeats `request` until `work` has ended. No request may fail.
