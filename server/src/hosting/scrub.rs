@@ -28,7 +28,7 @@ impl Hosting {
         }
     }
 
-    /// Verifies one file of each replica that is due. A replica that fails does not stop the others.
+    /// Verifies one file of each replica, unless its scrub pauses. A replica that fails does not stop the others.
     fn scrub_next_files(&self) -> Result<u64, WorkerError> {
         let replicas = self.replicas();
         let steps = replicas
