@@ -10,11 +10,14 @@
 use elastickv_log::{Log, LogSpace};
 
 use crate::entry;
+use crate::snapshots::Snapshots;
 
 /// The space that is reserved for memberships and for the blank entries of new leaders.
 const RESERVED_BYTES: u64 = 16 << 10;
 /// Maximum size of an entry in the log, without its payload.
 const ENTRY_BYTES: u64 = 128;
+/// The free space is measured before an append of this size.
+const LARGE_APPEND_BYTES: u64 = 256 << 10;
 
 /// Whether the log definitely has space for entries with these payloads.
 pub fn has_space_for<'p>(log: &Log, payloads: impl Iterator<Item = &'p [u8]>) -> bool {
@@ -26,6 +29,14 @@ pub fn has_space_for<'p>(log: &Log, payloads: impl Iterator<Item = &'p [u8]>) ->
     }
     let reserved = if has_command { RESERVED_BYTES } else { 0 };
     needed == 0 || log.stats().queued_bytes.saturating_add(needed).saturating_add(reserved) <= left
+}
+
+/// The log notices a full disk only one segment ahead, but a member that catches up gets more than that at once. It must
+/// keep the space that it needs to exchange its rows for a copy.
+pub fn would_fill_disk<'p>(snapshots: &Snapshots, payloads: impl Iterator<Item = &'p [u8]>) -> bool {
+    let bytes: u64 = payloads.map(|payload| payload.len() as u64).sum();
+    bytes >= LARGE_APPEND_BYTES
+        && snapshots.check_free_space(bytes, snapshots.reserve / 4).is_err_and(|error| error.is_full())
 }
 
 /// Whether the log definitely has space for a command of `bytes` encoded bytes.

@@ -346,6 +346,7 @@ impl PeerClient {
             let answer = peers.transport.snapshot(peers.group, member, offer.clone(), chunks.clone()).await;
             let Err(error) = answer else {
                 tracing::info!(group, %snapshot, %to, "the other member has installed the snapshot");
+                peers.snapshots.release_stream(offer.id);
                 return answer;
             };
             if is_full(&error) {

@@ -70,7 +70,10 @@ impl GroupHandle {
         let invalid = |error: std::io::Error| InboundError::Invalid(error.to_string());
         self.check_terms(call.vote, call.entries.iter().map(|entry| entry.id).chain(call.committed))?;
         self.check_required_snapshot(&call)?;
-        if !log_space::has_space_for(&self.inner.log, call.entries.iter().map(|entry| &*entry.payload)) {
+        let payloads = call.entries.iter().map(|entry| &*entry.payload);
+        if !log_space::has_space_for(&self.inner.log, payloads.clone())
+            || log_space::would_fill_disk(&self.inner.snapshots, payloads)
+        {
             return Err(InboundError::Full);
         }
         let entries: Result<_, _> = call.entries.into_iter().map(entry::decode).collect();

@@ -462,7 +462,7 @@ impl Snapshots {
     }
 
     /// Fails if fewer than `reserve` bytes would remain free.
-    fn check_free_space(&self, bytes: u64, reserve: u64) -> Result<(), SnapshotError> {
+    pub(crate) fn check_free_space(&self, bytes: u64, reserve: u64) -> Result<(), SnapshotError> {
         let free = self.files.space(&self.dir).map_err(|error| self.dir_error(error))?.free;
         let needed = reserve.saturating_add(bytes);
         if free >= needed {

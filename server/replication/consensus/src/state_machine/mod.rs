@@ -159,6 +159,8 @@ impl StateMachine {
             let durable = self.durable_end.wait_for(|end| *end > index);
             match tokio::time::timeout(SPACE_RETRY_INTERVAL, durable).await {
                 Ok(reached) => return reached.map(|_| ()).map_err(closed),
+                // The log may be waiting for the space of these rows.
+                Err(_) if self.replica.lacks_rows() => return Err(io::Error::other("the rows are dropped")),
                 Err(_) if self.log.space() != LogSpace::Available => {
                     self.replica.set_waiting(Some(GroupWaitReason::DiskSpace))
                 }
