@@ -73,7 +73,7 @@ async fn compare_group(session: &Session, survey: &Survey, group_id: u64) -> Res
         group_id,
         at_index: at.index,
         at_ts: at.ts,
-        at_oldest: at.oldest,
+        at_oldest: Some(at.oldest),
         position_only: false,
     };
     let hashing =

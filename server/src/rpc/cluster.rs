@@ -238,7 +238,7 @@ impl Cluster for ClusterService {
             (index, ts) => Some(DigestPosition {
                 index: LogIndex::new(index),
                 ts: Timestamp::from_u64(ts),
-                oldest: Some(Timestamp::from_u64(request.at_oldest)).filter(|at| *at > Timestamp::ZERO),
+                oldest: request.at_oldest.map(Timestamp::from_u64),
             }),
         };
         let digested = replica.digest(at).await;

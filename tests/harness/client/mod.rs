@@ -188,7 +188,7 @@ impl Client {
             position_only: false,
             at_index,
             at_ts,
-            at_oldest,
+            at_oldest: Some(at_oldest).filter(|oldest| *oldest > 0),
         })
         .await
     }

@@ -157,8 +157,12 @@ impl Cluster {
         let leader = self.node(self.group_leader(group.group_id).await?);
         let request = v1::DigestRequest { group_id: group.group_id, ..Default::default() };
         let first = leader.client().group_digest(request).await?;
-        let request =
-            v1::DigestRequest { at_index: first.index, at_ts: first.ts, at_oldest: first.oldest, ..request };
+        let request = v1::DigestRequest {
+            at_index: first.index,
+            at_ts: first.ts,
+            at_oldest: Some(first.oldest),
+            ..request
+        };
         for replica in &group.replicas {
             let node = self.named(&replica.node)?;
             if node.index == leader.index || !node.is_running() {

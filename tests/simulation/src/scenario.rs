@@ -281,7 +281,7 @@ async fn digests(group_id: u64, replicas: &[Client]) -> Result<Vec<Bytes>> {
             group_id,
             at_index: response.index,
             at_ts: response.ts,
-            at_oldest: response.oldest,
+            at_oldest: Some(response.oldest),
             position_only: false,
         };
         digests.push(response.digest);
