@@ -126,6 +126,12 @@ fn merge(catalog: &Catalog, left: RangeId, right: RangeId) -> Changes {
 fn begin_move(catalog: &Catalog, id: MoveId, span: Span, to: GroupId) -> Changes {
     catalog.groups.get(&to).ok_or(RangeRejection::UnknownGroup(to))?;
     let from = catalog.range_of(&span.start).group;
+    // A move with a group that was given up could never end, and would keep a recovery from assigning its keys.
+    if let Some(lost) =
+        [from, to].into_iter().find(|group| catalog.hosted_groups().all(|hosted| hosted != *group))
+    {
+        return Err(RangeRejection::UnknownGroup(lost));
+    }
     let is_whole = |range: &RangeDescriptor| range.group == from && span.keys().covers(range.span.keys());
     if span.keys().is_empty() || from == to || !catalog.ranges_in(span.keys()).all(is_whole) {
         return Err(RangeRejection::InvalidMove);

@@ -351,3 +351,22 @@ fn only_the_first_attempt_of_a_request_gets_a_record() {
     group.step(TransactionCommand::Forget { ids: vec![TransactionId::new(1)] }).unwrap();
     assert!(group.state().transactions.records.is_empty());
 }
+
+#[test]
+fn a_group_that_was_given_up_gets_no_replica_and_no_move() {
+    let mut control = Group::new(GroupId::CONTROL);
+    let node = FullNodeId::of_name("n1");
+    let lost = data_group();
+    for group in [lost, lost.next()] {
+        control.catalog(CatalogCommand::CreateGroup { group, nodes: vec![node] }).unwrap();
+    }
+    control.catalog(CatalogCommand::Assign { span: span("", ""), group: lost }).unwrap();
+    let replica = control.state().catalog.replica(lost, node).unwrap().id;
+    control.catalog(CatalogCommand::RemoveReplica { group: lost, node, replica }).unwrap();
+    for command in [
+        CatalogCommand::AddReplica { group: lost, node },
+        CatalogCommand::BeginMove { span: span("", ""), to: lost.next() },
+    ] {
+        assert_eq!(control.catalog(command), Err(RangeRejection::UnknownGroup(lost)));
+    }
+}
