@@ -110,8 +110,16 @@ impl Backups {
         request: &P::Request,
         time_limit: Duration,
     ) -> Result<T> {
-        let answer = self.store().call_group(procedure, group, request, time_limit).await;
-        answer.map_err(|error| group_unavailable(group, error))?
+        let control = self.store().groups().control().handle();
+        let given_up =
+            control.wait_for_state(|state| state.catalog.hosted_groups().all(|hosted| hosted != group));
+        tokio::select! {
+            biased;
+            answer = self.store().call_group(procedure, group, request, time_limit) => {
+                answer.map_err(|error| group_unavailable(group, error))?
+            }
+            Ok(()) = given_up => Err(group_unavailable(group, "it has no replicas")),
+        }
     }
 
     pub(crate) fn state(&self) -> Result<BackupState> {
