@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_elastickv_global_optspecs
-    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= s3-listen= s3-domain= tls-cert= tls-key= tls-ca= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= scrub-rate= scrub-interval= shutdown-delay= shutdown-timeout= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= no-compression rotate-on-startup accept-exhausted-epoch h/help
+    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= s3-listen= s3-domain= tls-cert= tls-key= tls-ca= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= scrub-rate= scrub-interval= shutdown-delay= shutdown-timeout= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= kms-env-file= accept-kek-beside-data no-compression rotate-on-startup accept-exhausted-epoch h/help
 end
 
 function __fish_elastickv_needs_command
@@ -69,11 +69,13 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -l memory -d 'Memory f
 complete -c elastickv -n "__fish_elastickv_needs_command" -l worker-threads -d 'Number of threads that handle connections and replication [default: the number of cores]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l kek -d 'Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests), or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:)' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l kek-previous -d 'Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l kms-env-file -d 'File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l bootstrap -d 'Create a cluster that contains only this node'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add-learner`'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l allow-insecure -d 'Allow other machines to connect without TLS and authentication'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l encryption-enabled -d 'Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l require-encryption -d 'Accept no write until the cluster encrypts it, and enable encryption when this node leads. This cannot be undone'
+complete -c elastickv -n "__fish_elastickv_needs_command" -l accept-kek-beside-data -d 'Do not warn if the KEK is on the same disk as the data. A stolen disk then reveals everything'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l no-compression -d 'Do not compress values before they are encrypted, so that their stored size reveals only their length'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l rotate-on-startup -d 'When this node becomes the leader, rotate all DEKs that were created before this node started'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l accept-exhausted-epoch -d 'Start even if this node has reached the maximum number of restarts for a DEK. You must then rotate the DEK'
@@ -127,11 +129,13 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l memory -d 'M
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l worker-threads -d 'Number of threads that handle connections and replication [default: the number of cores]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kek -d 'Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests), or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:)' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kek-previous -d 'Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kms-env-file -d 'File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l bootstrap -d 'Create a cluster that contains only this node'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add-learner`'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l allow-insecure -d 'Allow other machines to connect without TLS and authentication'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l encryption-enabled -d 'Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l require-encryption -d 'Accept no write until the cluster encrypts it, and enable encryption when this node leads. This cannot be undone'
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l accept-kek-beside-data -d 'Do not warn if the KEK is on the same disk as the data. A stolen disk then reveals everything'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l no-compression -d 'Do not compress values before they are encrypted, so that their stored size reveals only their length'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l rotate-on-startup -d 'When this node becomes the leader, rotate all DEKs that were created before this node started'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l accept-exhausted-epoch -d 'Start even if this node has reached the maximum number of restarts for a DEK. You must then rotate the DEK'
@@ -193,11 +197,13 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_s
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l worker-threads -d 'Number of threads that handle connections and replication [default: the number of cores]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l kek -d 'Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests), or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:)' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l kek-previous -d 'Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l kms-env-file -d 'File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l bootstrap -d 'Create a cluster that contains only this node'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add-learner`'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l allow-insecure -d 'Allow other machines to connect without TLS and authentication'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l encryption-enabled -d 'Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l require-encryption -d 'Accept no write until the cluster encrypts it, and enable encryption when this node leads. This cannot be undone'
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l accept-kek-beside-data -d 'Do not warn if the KEK is on the same disk as the data. A stolen disk then reveals everything'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l no-compression -d 'Do not compress values before they are encrypted, so that their stored size reveals only their length'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l rotate-on-startup -d 'When this node becomes the leader, rotate all DEKs that were created before this node started'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l accept-exhausted-epoch -d 'Start even if this node has reached the maximum number of restarts for a DEK. You must then rotate the DEK'

@@ -25,7 +25,7 @@ services:
     command:
       - sh
       - -c
-      - test -d trial || elastickv-admin cluster init trial n1=n1 n2=n2 n3=n3 --also-host localhost --generate-kek
+      - test -d trial || elastickv-admin cluster init trial n1=n1 n2=n2 n3=n3 --also-host localhost --generate-kek --kek-in bundle
     volumes: ["operator:/home/elastickv"]
   admin:
     <<: *common

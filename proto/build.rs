@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 20] = [
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",
@@ -17,6 +17,7 @@ const FILES: [&str; 19] = [
     "elastickv/v1/dynamodb.proto",
     "elastickv/v1/encryption.proto",
     "elastickv/v1/jobs.proto",
+    "elastickv/v1/key_upkeep.proto",
     "elastickv/v1/peer.proto",
     "elastickv/v1/ranges.proto",
     "elastickv/v1/recovery.proto",

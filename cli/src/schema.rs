@@ -71,6 +71,8 @@ kinds! {
     encryption::reports::CheckReport,
     encryption::reports::DisableReport,
     encryption::reports::EnableReport,
+    encryption::reports::KekReport,
+    encryption::reports::PolicyReport,
     encryption::reports::EvidenceReport,
     encryption::reports::ForecastReport,
     encryption::reports::OperationHistoryReport,

@@ -269,6 +269,27 @@ groups:
         annotations:
           summary: "the rewrite on {{ $labels.instance }} has made no progress for half an hour"
           action: "See what the rewrite is waiting for: elastickv-admin encryption rewrite status"
+      - alert: ElastickvDekOverdue
+        expr: max by (job) (elastickv_encryption_overdue_seconds) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "a DEK of {{ $labels.job }} is older than the policy allows"
+          action: "See what the replacement waits for: elastickv-admin encryption policy"
+      - alert: ElastickvExposed
+        expr: max by (job) (elastickv_encryption_exposure_findings) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "a stolen disk or backup of {{ $labels.job }} would reveal data, or would give access"
+          action: "See the causes: elastickv-admin doctor"
+      - alert: ElastickvKekSettingsRefused
+        expr: elastickv_kek_settings_refused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the KEKs in its settings, so its next start may fail"
+          action: "See the cause: elastickv-admin encryption status"
       - alert: ElastickvGateRefused
         expr: increase(elastickv_encryption_gate_refusals_total[10m]) > 0
         labels: {severity: info}

@@ -225,3 +225,16 @@ in_sync() {
     say "the sidecar of $1 is $sidecar"
     return 9
 }
+
+# replace_kek NEW OLD [--leaked]
+replace_kek() {
+    new=$1 old=$2
+    shift 2
+    right_cluster
+    all_in_service start
+    order=$(in_order)
+    for name in $order; do on_node "$name" configure --kek "$new" --kek-previous "$old"; done
+    again step encryption replace-kek "$@" --deadline "$EK_REWRITE_PATIENCE"
+    for name in $order; do on_node "$name" configure --kek "$new"; done
+    say "every data key needs $new: KEEP IT"
+}

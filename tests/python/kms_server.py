@@ -14,6 +14,7 @@ Each service has the key "kek", and keys that are named after their problem. The
   /control/calls?service=S                   the number of all calls, and of the calls with a fault
   /control/listen?address=HOST:PORT          start another proxy, which has its own faults and counters
   /control/vault-token                       a new Vault token that expires
+  /control/ACTION-vault-key                  disable, enable or delete the key "kek" in Vault
   /control/move-alias                        point the AWS alias "kek" to a new key; returns the old ARN
 """
 
@@ -185,6 +186,15 @@ class Vault(Service):
 
     def error(self, status, code, message):
         return status, json.dumps({"errors": [message]})
+
+    def change_key(self, action):
+        """Vault cannot disable a key, but it can refuse its older versions."""
+        if action == "disable":
+            self.administer("transit/keys/kek/rotate")
+        oldest = 2 if action == "disable" else 1
+        self.administer("transit/keys/kek/config", min_decryption_version=oldest, deletion_allowed=True)
+        if action == "delete":
+            assert self.serve("DELETE", "/v1/transit/keys/kek", {"x-vault-token": "root"}, "")[0] < 300
 
     def serve(self, method, path, headers, body):
         connection = HTTPSConnection(urlsplit(VAULT_URL).netloc, context=self.tls)
@@ -398,6 +408,8 @@ def control(server, page, service=None, fault=None, after=None, address=None):
         aws = SERVICES["aws-kms"]
         old, aws.arn = aws.arn, aws.new_key("UpdateAlias", "kek")
         return old
+    if page.endswith("-vault-key"):
+        return SERVICES["vault-transit"].change_key(page.partition("-")[0])
     if page == "fault":
         server.faults[service].ended.set()
         server.faults[service] = Faults(fault, int(after))

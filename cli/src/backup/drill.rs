@@ -108,6 +108,7 @@ fn start_node(
     let mut plan = ClusterPlan {
         name: NAME.parse().map_err(invalid)?,
         kek: args.keks.uri().unwrap_or_else(|| BUNDLED_KEK.to_owned()),
+        generated_kek: args.keks.uri().is_none(),
         data_dir: None,
         also_hosts: Vec::new(),
         redis_port: 0,

@@ -9,6 +9,7 @@ use elastickv_proto::v1::data_client::DataClient;
 use elastickv_proto::v1::dynamodb_client::DynamodbClient;
 use elastickv_proto::v1::encryption_client::EncryptionClient;
 use elastickv_proto::v1::jobs_client::JobsClient;
+use elastickv_proto::v1::key_upkeep_client::KeyUpkeepClient;
 use elastickv_proto::v1::ranges_client::RangesClient;
 use elastickv_proto::v1::recovery_client::RecoveryClient;
 use elastickv_proto::v1::s3_client::S3Client;
@@ -101,6 +102,11 @@ pub mod encryption_rpc {
         history: EncryptionClient(v1::EncryptionHistoryRequest) -> v1::EncryptionHistoryResponse;
         get_operation: EncryptionClient(v1::GetOperationRequest) -> v1::GetOperationResponse;
         sidecar_state: EncryptionClient(v1::SidecarStateRequest) -> v1::SidecarStateResponse;
+        report: KeyUpkeepClient(v1::KeyReportRequest) -> v1::KeyReport;
+        set_policy: KeyUpkeepClient(v1::SetKeyPolicyRequest) -> v1::KeyPolicyStatus;
+        inspect_kek: KeyUpkeepClient(v1::KekChangeRequest) -> v1::KekInspection;
+        rewrap_backups: KeyUpkeepClient(v1::KekChangeRequest) -> v1::RewrappedBackups;
+        record_leak: KeyUpkeepClient(v1::KekChangeRequest) -> v1::LeakStatus;
         watch_operation: EncryptionClient(v1::WatchOperationRequest) -> Streaming<v1::WatchOperationResponse>;
     }
 }

@@ -5,13 +5,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use elastickv_proto::RaftAdminAddLearnerRequest;
+use futures_util::future::OptionFuture;
 
 use super::args::setup::{AddNodeArgs, DEFAULT_PORT, NewNode};
 use super::args::{PreviousIndexArgs, PromoteArgs, WaitArgs, WaitCondition};
-use super::bundles::ClusterPlan;
+use super::bundles::{ClusterPlan, KEK_FILE};
 use super::reports::{AddNodeReport, BundleView};
 use super::{membership, wait};
 use crate::client::{CallPlan, Session, Survey, TimeLimit, rpc};
+use crate::encryption::keys;
+use crate::encryption::reports::KekView;
 use crate::error::{CliError, Code};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
@@ -30,7 +33,10 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
         return Err(CliError::new(Code::AlreadyAMember, text));
     }
     let dir = args.dir.as_deref().filter(|_| member.is_none());
-    let (files, has_written) = dir.map(|dir| prepare_files(session, &survey, args, dir)).transpose()?.unzip();
+    let (files, has_written) = OptionFuture::from(dir.map(|dir| prepare_files(session, &survey, args, dir)))
+        .await
+        .transpose()?
+        .unzip();
     let mut report = AddNodeReport {
         cluster_name: survey.cluster_name.clone(),
         node: node.name.to_string(),
@@ -78,10 +84,10 @@ fn is_at(node: &NewNode, address: &str) -> bool {
 }
 
 /// Also returns whether the files are new.
-fn prepare_files(
+async fn prepare_files(
     session: &Session,
     survey: &Survey,
-    AddNodeArgs { new_node: new, zone, .. }: &AddNodeArgs,
+    AddNodeArgs { new_node: new, zone, kek, .. }: &AddNodeArgs,
     dir: &Path,
 ) -> Result<(BundleView, bool), CliError> {
     let mut plan = ClusterPlan::load(dir)?;
@@ -90,9 +96,16 @@ fn prepare_files(
             format!("{} belongs to the cluster {}, not to {}", dir.display(), plan.name, survey.cluster_name);
         return Err(CliError::new(Code::ClusterMismatch, text).hint("correct --dir or --context"));
     }
+    if let Some(kek) = kek {
+        plan.kek.clone_from(kek);
+        plan.generated_kek = false;
+    }
+    check_kek(session, survey, &plan, dir).await?;
     if let Some(known) =
         plan.nodes.iter().find(|node| node.name == new.name && is_at(new, node.address.as_str()))
     {
+        plan.check_bundle(dir, known)?;
+        plan.save(dir)?;
         return Ok((plan.view(dir, known), false));
     }
     // A new node may take the address of a removed one.
@@ -107,6 +120,29 @@ fn prepare_files(
     Ok((plan.view(dir, &node), true))
 }
 
+/// A replaced KEK may have leaked, so it must not reach a new node. The leader later tests the KEK that the node has.
+async fn check_kek(
+    session: &Session,
+    survey: &Survey,
+    plan: &ClusterPlan,
+    dir: &Path,
+) -> Result<(), CliError> {
+    let keys = keys::table(session, survey, false).await?.keys;
+    let used = keys.iter().find_map(|key| key.kek.as_ref());
+    let Some((used, _)) = used.zip(plan.kek_version(dir)?).filter(|(used, planned)| used.version != *planned)
+    else {
+        return Ok(());
+    };
+    let file = dir.join(KEK_FILE).display().to_string();
+    let planned = if plan.generated_kek { &file } else { &plan.kek };
+    let or_replace = if plan.generated_kek { format!(", or replace {file} with it") } else { String::new() };
+    Err(CliError::new(
+        Code::KekMismatch,
+        format!("the cluster uses the KEK {}, but {planned} is another one", KekView::from(used)),
+    )
+    .hint(format!("name the current KEK with --kek URI{or_replace}")))
+}
+
 async fn add_when_started(
     session: &Session,
     survey: &Survey,
@@ -115,7 +151,10 @@ async fn add_when_started(
 ) -> Result<(), CliError> {
     let given = || format!("{}:{}", node.host, node.port.unwrap_or(DEFAULT_PORT));
     let address = files.map_or_else(given, |files| files.address.clone());
-    let instruction = files.map_or("start it with --join".to_owned(), BundleView::instruction);
+    let mut instruction = files.map_or("start it with --join".to_owned(), BundleView::instruction);
+    if files.is_some_and(|files| !files.kek_commands.is_empty()) {
+        instruction += " (--no-wait prints how to give it the KEK)";
+    }
     let request = RaftAdminAddLearnerRequest { id: node.name.to_string(), address, previous_index: 0 };
     let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::write(leader_target(survey)) };
     loop {

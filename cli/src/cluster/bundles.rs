@@ -4,14 +4,17 @@
 //! cluster.yaml                    what a new bundle must contain
 //! ca.crt ca.key                   the certificate authority
 //! operator.crt operator.key       the identity in the context
-//! access.yaml kek                 copied into each bundle
+//! access.yaml                     copied into each bundle
+//! kek                             a generated KEK; it is in the bundles only if the operator has chosen that
 //! nodes/NAME/elastickv.yaml …     a bundle
 //! ```
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use elastickv_kek::{Kek, KekUri};
 use elastickv_sys::private_files::{self, OthersAccess};
+use elastickv_sys::random::SystemRandom;
 use elastickv_types::{ClusterName, NodeName, PeerAddress};
 use serde::{Deserialize, Serialize};
 use serde_yaml::{Mapping, Value};
@@ -27,6 +30,10 @@ pub const ACCESS_FILE: &str = "access.yaml";
 pub const KEK_FILE: &str = "kek";
 /// The server resolves this URI in the directory of its configuration.
 pub const BUNDLED_KEK: &str = "file:./kek";
+/// systemd decrypts the credential to this place in memory.
+pub const SEALED_KEK: &str = "file:/run/credentials/elastickv.service/kek";
+const UNIT_SETTINGS: &str =
+    "[Service]\nLoadCredentialEncrypted=kek:/etc/elastickv/kek.cred\nDeviceAllow=/dev/tpmrm0 rw\n";
 pub const CERTIFICATE_DAYS: u32 = 365;
 const PLAN_FILE: &str = "cluster.yaml";
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -36,6 +43,8 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 pub struct ClusterPlan {
     pub name: ClusterName,
     pub kek: String,
+    /// Whether the directory has the KEK.
+    pub generated_kek: bool,
     pub data_dir: Option<String>,
     pub also_hosts: Vec<String>,
     /// Zero turns a port off.
@@ -67,7 +76,7 @@ impl PlannedNode {
         self.host().trim_matches(['[', ']'])
     }
 
-    fn is_local(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         self.host() == "localhost" || self.bare_host().parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
@@ -138,7 +147,56 @@ impl ClusterPlan {
             s3: address(self.s3_port),
             dir: node.bundle(dir).display().to_string(),
             local: node.is_local(),
+            kek_commands: self.kek_commands(dir, node),
         }
+    }
+
+    /// The KEK goes through a pipe, so that it never touches the node's main disk.
+    fn kek_commands(&self, dir: &Path, node: &PlannedNode) -> Vec<String> {
+        let source = dir.join(KEK_FILE).display().to_string();
+        let ssh = format!("ssh root@{}", node.bare_host());
+        match self.kek.trim_start_matches("file:") {
+            _ if !self.generated_kek || self.kek == BUNDLED_KEK => Vec::new(),
+            _ if self.kek == SEALED_KEK => vec![
+                format!(
+                    "{ssh} systemd-creds encrypt --with-key=tpm2 --name=kek - /etc/elastickv/kek.cred < {source}"
+                ),
+                format!(
+                    "{ssh} 'install -Dm644 -t /etc/systemd/system/elastickv.service.d /etc/elastickv/kek.conf && systemctl daemon-reload'"
+                ),
+            ],
+            path if node.is_local() => vec![format!("install -Dm400 {source} {path}")],
+            path => vec![format!("{ssh} install -Dm400 -o elastickv /dev/stdin {path} < {source}")],
+        }
+    }
+
+    /// The version in the label of the KEK. `None` if only the nodes can read the KEK.
+    pub fn kek_version(&self, dir: &Path) -> Result<Option<String>, CliError> {
+        let uri = if self.generated_kek { KekUri::File(dir.join(KEK_FILE)) } else { self.kek.parse()? };
+        Ok(match &uri {
+            KekUri::Kms(uri) => Some(uri.fingerprint()),
+            _ => Kek::open(&uri, SystemRandom::shared()).ok().map(|kek| kek.label().version),
+        })
+    }
+
+    /// Fails if an existing bundle has another KEK than the plan.
+    pub fn check_bundle(&self, dir: &Path, node: &PlannedNode) -> Result<(), CliError> {
+        let bundle = node.bundle(dir);
+        let read = |path: PathBuf| private_files::read(&path, OthersAccess::Read, MAX_FILE_BYTES).ok();
+        let settings = read(bundle.join("elastickv.yaml"))
+            .and_then(|bytes| serde_yaml::from_slice::<Mapping>(&bytes).ok());
+        let names_other =
+            settings.is_some_and(|settings| settings.get("kek").and_then(Value::as_str) != Some(&self.kek));
+        let has_other = read(bundle.join(KEK_FILE))
+            .is_some_and(|kek| !self.generated_kek || Some(kek) != read(dir.join(KEK_FILE)));
+        if names_other || has_other {
+            return Err(CliError::new(
+                Code::KekMismatch,
+                format!("{} was written for an earlier KEK", bundle.display()),
+            )
+            .hint("correct kek in its elastickv.yaml, and delete or replace its file kek"));
+        }
+        Ok(())
     }
 
     /// A founder creates the cluster together with all nodes of the plan. Any other node joins.
@@ -172,6 +230,10 @@ impl ClusterPlan {
                 let content = private_files::read(&original, OthersAccess::Read, MAX_FILE_BYTES);
                 let content = content.map_err(file_error(original.display()))?;
                 private_files::create(&bundle.join(name), &content).map_err(file_error(bundle.display()))?;
+            }
+            if self.kek == SEALED_KEK {
+                private_files::create(&bundle.join("kek.conf"), UNIT_SETTINGS.as_bytes())
+                    .map_err(file_error(bundle.display()))?;
             }
             let header =
                 "# `man elastickv` lists all settings. Relative paths start at the directory of this file.";
@@ -211,7 +273,8 @@ impl ClusterPlan {
             ("kek", self.kek.as_str().into()),
         ];
         let zone = node.zone.as_ref().map(|zone| ("locality", format!("zone={zone}").into()));
-        settings.into_iter().chain(zone).map(|(name, value)| (name.into(), value)).collect()
+        let choice = (self.kek == BUNDLED_KEK).then(|| ("accept-kek-beside-data", true.into()));
+        settings.into_iter().chain(choice).chain(zone).map(|(name, value)| (name.into(), value)).collect()
     }
 }
 

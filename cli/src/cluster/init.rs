@@ -9,7 +9,7 @@ use elastickv_sys::private_files;
 use elastickv_sys::random::SystemRandom;
 
 use super::args::setup::InitArgs;
-use super::bundles::{ACCESS_FILE, BUNDLED_KEK, CERTIFICATE_DAYS, ClusterPlan, KEK_FILE};
+use super::bundles::{ACCESS_FILE, CERTIFICATE_DAYS, ClusterPlan, KEK_FILE, SEALED_KEK};
 use super::reports::InitReport;
 use crate::args::ContextName;
 use crate::certs::args::{CaArgs, ClientCertificateArgs};
@@ -64,7 +64,8 @@ pub(crate) async fn run(session: &Session, args: &InitArgs) -> CommandResult<Ini
 fn plan(args: &InitArgs) -> Result<ClusterPlan, CliError> {
     let mut plan = ClusterPlan {
         name: args.name.clone(),
-        kek: args.kek.clone().unwrap_or_else(|| BUNDLED_KEK.to_owned()),
+        kek: args.kek.as_deref().or(args.kek_in.as_deref()).unwrap_or(SEALED_KEK).to_owned(),
+        generated_kek: args.generate_kek,
         data_dir: args.data_dir.clone(),
         also_hosts: args.also_host.clone(),
         redis_port: args.redis_port,
@@ -82,6 +83,13 @@ fn plan(args: &InitArgs) -> Result<ClusterPlan, CliError> {
         .iter()
         .enumerate()
         .try_for_each(|(number, node)| plan.add(node, args.zones.get(number)).map(drop))?;
+    if args.generate_kek && plan.kek == SEALED_KEK && plan.nodes.iter().any(|node| node.is_local()) {
+        return Err(CliError::new(
+            Code::Usage,
+            "nodes on this machine need --kek-in with a directory, or with bundle",
+        )
+        .hint("for a trial, add --kek-in bundle; a stolen disk then reveals everything"));
+    }
     Ok(plan)
 }
 
@@ -129,7 +137,7 @@ pub fn write_files(plan: &ClusterPlan, dir: &Path, now_ms: u64) -> Result<(), Cl
         ClientCertificateArgs { name: OPERATOR.to_owned(), dir: dir.to_owned(), days: CERTIFICATE_DAYS };
     certs::issue::client(&operator, now_ms)?;
     private_files::create(&dir.join(ACCESS_FILE), ACCESS.as_bytes()).map_err(file_error(dir.display()))?;
-    if plan.kek == BUNDLED_KEK {
+    if plan.generated_kek {
         elastickv_kek::file::generate(&dir.join(KEK_FILE), &*SystemRandom::shared())?;
     }
     plan.nodes.iter().try_for_each(|node| plan.write_bundle(dir, node, true, now_ms))?;

@@ -61,7 +61,7 @@ pub const STEPS: &[GuidedStep] = &[
     step("retire", "Retire replaced DEKs", "encryption retire-dek --all --prepare",
         "Rewrites the data that needs a replaced DEK, and removes that DEK."),
     step("rewrap", "Rewrap the DEKs", "encryption rewrap-deks",
-        "Wraps all DEKs with the KEK that the nodes now use.").checked("encryption check rewrap-deks"),
+        "Wraps all DEKs with the KEK that the nodes now use. For the backups too, run `encryption replace-kek`.").checked("encryption check rewrap-deks"),
     step("storage", "Encrypt new values", "encryption enable-storage-envelope",
         "Creates the DEKs. Older values stay in plaintext.").checked(CHECK_STORAGE),
     step("raft", "Encrypt new log entries", "encryption enable-raft-envelope",

@@ -66,7 +66,12 @@ impl DemoNode {
             ["--storage-reserve", "64MiB"],
         ];
         let mut all = Vec::from_iter(usual.into_iter().flatten().map(OsString::from));
-        all.extend(["--encryption-enabled".into(), "--data-dir".into(), self.data_dir.clone().into()]);
+        all.extend([
+            "--encryption-enabled".into(),
+            "--accept-kek-beside-data".into(),
+            "--data-dir".into(),
+            self.data_dir.clone().into(),
+        ]);
         self.spawn(sandbox, &[&all, flags].concat())
     }
 

@@ -77,6 +77,13 @@ fn examine_keys(session: &Session, report: &EncryptionStatusReport, examination:
         true => examination.examined(what, reports::of_encryption(report)),
         false => examination.not_examined(what, "no member has answered"),
     }
+    let unknown = report.exposure.causes.iter().find(|cause| cause.name.ends_with("Unknown"));
+    if let Some(why) = unknown
+        .map(|cause| cause.message.as_str())
+        .or((!report.exposure.judged).then_some("this needs a leader and an operator role"))
+    {
+        examination.not_named("what a thief would get", why);
+    }
     if let Some(running) = &report.running {
         examination.examined("the running operation", reports::of_operation(running, session.unix_ms()));
     }

@@ -10,7 +10,9 @@ pub(crate) mod history;
 pub(crate) mod keys;
 pub mod kms;
 pub(crate) mod operation;
+mod policy;
 mod replace;
+mod replace_kek;
 pub mod reports;
 mod resync_sidecar;
 mod retire;
@@ -55,6 +57,10 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &EncryptionCommand) 
         EncryptionCommand::ReplaceDeks(args) => {
             runner.show(replace::run(session, runner.ui, args, runner.default_rate())).await
         }
+        EncryptionCommand::ReplaceKek(args) => {
+            runner.show(replace_kek::run(session, runner.ui, args, runner.default_rate())).await
+        }
+        EncryptionCommand::Policy(args) => runner.show(policy::run(session, args)).await,
         EncryptionCommand::RewrapDeks(args) => step(runner, EncryptionStep::Rewrap, args).await,
         EncryptionCommand::Rewrite(args) => run_rewrite(runner, args).await,
         EncryptionCommand::RetireDek(args) => run_retire(runner, args).await,

@@ -13,7 +13,7 @@ use super::retire::{is_resolved_by_prepare, prepare};
 use crate::args::ChangeArgs;
 use crate::args::sizes::RateLimit;
 use crate::client::{Session, Survey};
-use crate::error::CliError;
+use crate::error::{CliError, Code};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::confirm::{IrreversibleStep, confirm};
@@ -25,7 +25,7 @@ const REPLACE: &str = "encryption replace-deks";
 const RESUME: &str = "encryption replace-deks --resume";
 
 /// The operations of one command.
-struct KeyOperations<'a> {
+pub(super) struct KeyOperations<'a> {
     session: &'a Session,
     survey: Survey,
     args: &'a OperationArgs,
@@ -63,6 +63,21 @@ pub(crate) async fn retire_all(
 }
 
 impl<'a> KeyOperations<'a> {
+    /// The operator has confirmed the operations.
+    pub(super) fn new(
+        session: &'a Session,
+        survey: Survey,
+        args: &'a OperationArgs,
+        command: &'static str,
+    ) -> Self {
+        Self { session, survey, args, resume_command: command, done: Vec::new() }
+    }
+
+    /// Fails if an operation has failed. Otherwise, returns whether there was one.
+    pub(super) fn outcome(&self) -> Result<bool, CliError> {
+        self.done.iter().find_map(|output| output.problem.clone()).map_or(Ok(!self.done.is_empty()), Err)
+    }
+
     /// Asks for one confirmation that covers all operations.
     async fn begin(
         session: &'a Session,
@@ -79,7 +94,7 @@ impl<'a> KeyOperations<'a> {
         let consequences = consequences.map(str::to_owned).to_vec();
         let step = IrreversibleStep::of_operation(&survey, args, consequences, command.to_owned());
         confirm(session, ui, &step).await?;
-        Ok(Self { session, survey, args, resume_command: command, done: Vec::new() })
+        Ok(Self::new(session, survey, args, command))
     }
 
     async fn replace(&mut self, resume: bool, rate: RateLimit) -> Result<(), CliError> {
@@ -94,7 +109,7 @@ impl<'a> KeyOperations<'a> {
     }
 
     /// Retires all replaced keys. If `rate` is given, also re-encrypts the data that still needs these keys.
-    async fn retire(&mut self, rate: Option<RateLimit>) -> Result<(), CliError> {
+    pub(super) async fn retire(&mut self, rate: Option<RateLimit>) -> Result<(), CliError> {
         let last_rotation = self.done.last().and_then(|output| output.report.operation.ended_index);
         let keys =
             keys::table_since(self.session, &self.survey, last_rotation.map_or(0, |index| index.0)).await?;
@@ -116,12 +131,20 @@ impl<'a> KeyOperations<'a> {
 
     /// Runs an operation until it ends. Returns false if a key cannot be retired yet. The caller must then call
     /// `retire::prepare` and retry.
-    async fn perform(&mut self, step: EncryptionStep, prepares: bool) -> Result<bool, CliError> {
+    pub(super) async fn perform(&mut self, step: EncryptionStep, prepares: bool) -> Result<bool, CliError> {
         let (run, ended) = loop {
             let id = self.session.new_request_id();
             let run =
                 OperationRun::new(self.session, step, self.args, id).with_resume_command(self.resume_command);
-            let ended = run.perform(&self.survey).await?;
+            let ended = match run.perform(&self.survey).await {
+                // It belongs to an interrupted command, or to the policy.
+                Err(error)
+                    if error.code() == Code::OperationRunning && self.session.sleep(RETRY_INTERVAL).await =>
+                {
+                    continue;
+                }
+                ended => ended?,
+            };
             if !is_lost_with_its_leader(&ended) || !self.session.sleep(RETRY_INTERVAL).await {
                 break (run, ended);
             }

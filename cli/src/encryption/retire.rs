@@ -109,13 +109,15 @@ pub(crate) async fn prepare(
     }
 }
 
+pub(super) async fn purge(session: &Session, group: GroupArgs) -> Result<(), CliError> {
+    let all_members =
+        SnapshotArgs { purge: true, member: Vec::new(), all: true, group, expect: ExpectArgs::default() };
+    cluster::snapshot::run(session, &all_members).await?.problem.map_or(Ok(()), Err)
+}
+
 async fn purge_logs(session: &Session) -> Result<(), CliError> {
-    let (group, expect) = (GroupArgs { group: None }, ExpectArgs::default());
-    let all_members = SnapshotArgs { purge: true, member: Vec::new(), all: true, group, expect };
-    match cluster::snapshot::run(session, &all_members).await?.problem {
-        Some(problem) => Err(problem),
-        None => count(session, &session.survey_with_leader().await?).await,
-    }
+    purge(session, GroupArgs { group: None }).await?;
+    count(session, &session.survey_with_leader().await?).await
 }
 
 async fn count(session: &Session, survey: &Survey) -> Result<(), CliError> {

@@ -42,8 +42,25 @@ pub(crate) async fn of(session: &Session, survey: &Survey) -> EncryptionStatusRe
         let address = member.address()?;
         Some(async move { (member.entry.name.clone(), query(session, address).await) })
     });
-    let replies = join_all(queries).await.into_iter().collect();
-    EncryptionStatusReport::of(survey, &replies, session.unix_ms())
+    let (replies, upkeep) = tokio::join!(join_all(queries), query_upkeep(session, survey));
+    let upkeep = upkeep.unwrap_or_default();
+    EncryptionStatusReport {
+        exposure: upkeep.exposure.map(Into::into).unwrap_or_default(),
+        policy: upkeep.policy.map(Into::into),
+        ..EncryptionStatusReport::of(survey, &replies.into_iter().collect(), session.unix_ms())
+    }
+}
+
+/// Without a leader, the state of a member may be outdated.
+async fn query_upkeep(session: &Session, survey: &Survey) -> Option<v1::KeyReport> {
+    let leader = survey.working_leader()?.address()?;
+    Some(
+        session
+            .ask(&leader, TimeLimit::Probe, &v1::KeyReportRequest {}, encryption_rpc::report)
+            .await
+            .ok()?
+            .message,
+    )
 }
 
 pub(crate) async fn query(

@@ -166,6 +166,8 @@ mod tests {
         "encryption enable-storage-envelope",
         "encryption register-writer n4",
         "encryption replace-deks",
+        "encryption replace-kek",
+        "encryption policy --max-age 30d",
         "encryption retire-dek --key-id 7",
         "encryption rewrap-deks",
         "encryption rewrite",

@@ -17,7 +17,7 @@ use elastickv_types::{GroupId, StoreId};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use super::keys::{KeyStartup, StartedKeys, load_keks};
+use super::keys::{KeyStartup, StartedKeys};
 use super::{BootContext, StartInfo, Startup, checks};
 use crate::config::Config;
 use crate::environment::{Environment, RealMachine};
@@ -25,6 +25,7 @@ use crate::exit::StopReason;
 use crate::hosting::disk_space::DiskSpaceMonitor;
 use crate::hosting::{GroupOpener, Hosting, ReplicaServices};
 use crate::identity::LocalIdentity;
+use crate::keys::KekSettings;
 use crate::keys::KeyManager;
 use crate::logging::LogLimit;
 use crate::node::ranges::BalancerHost;
@@ -123,7 +124,10 @@ pub(crate) async fn assemble(
     checks::check_has_data(&files, &dir, &identity)?;
     config.encryption.check()?;
     let metrics = Arc::new(MetricsRecorder::new(clock.clone()));
-    let keks = load_keks(&config, &random, metrics.clone())?;
+    let keks = KekSettings::load(&config, &random, metrics.clone())?;
+    if let Some(keks) = keks.clone().filter(|_| !elastickv_sys::task::is_simulated()) {
+        startup.supervisor.start("KEK settings", keks.reload_regularly());
+    }
     startup.set_identity(&identity, config.encryption.enabled);
     let space = DiskSpaceMonitor::new(files.clone(), dir.clone(), config.storage_reserve)
         .map_err(|error| refusal::data_dir(&dir, &error))?;
@@ -228,6 +232,8 @@ pub(crate) async fn assemble(
         space,
         metrics,
         health: Mutex::default(),
+        exposure: Mutex::default(),
+        policy_obstacle: Mutex::default(),
         slow_request_log: LogLimit::default(),
         authorizer: startup.authorizer.clone(),
         started: clock.now(),

@@ -35,6 +35,7 @@ pub fn check_files(config: &Config) -> Result<String, StopReason> {
             "set kek; `elastickv-admin kms generate` creates one",
         ));
     }
+    crate::keys::read_variables(&config.encryption)?;
     for uri in config.encryption.kek.iter().chain(&config.encryption.kek_previous) {
         lines.push(if let KekUri::Kms(_) = uri {
             format!("the KEK {uri} was not contacted; test it with `elastickv-admin kms check`")

@@ -19,56 +19,38 @@ use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_datadir::{StoreLoadMark, log_load_mark_path};
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::{ControlState, GroupState};
+use elastickv_kek::KekError;
 use elastickv_kek::kms::KmsService;
-use elastickv_kek::{Kek, KekError, KekUri};
+use elastickv_keyring::Sidecar;
 use elastickv_keyring::{
     CheckedStart, DataDirPart, DurableSidecar, ExhaustedEpochPolicy, KeyLookupError, Keystore, LoadMarkFile,
     NodeStart, SidecarFile, SidecarKey, SidecarOwner, StoreAndLog, WriterRegistration,
 };
-use elastickv_lifecycle::{EncryptionMetrics, Keks, RequestedRegistration};
+use elastickv_lifecycle::{Keks, RequestedRegistration};
 use elastickv_log::Log;
-use elastickv_sys::random::SharedRandom;
 use elastickv_sys::task::in_place;
 use elastickv_types::{GroupId, KekLabel, KeyId, LocalEpoch, Purpose};
 use futures_util::future::join_all;
 
 use super::BootContext;
 use super::consistency::{check_behind, check_cutovers, check_exhausted, check_short_ids};
-use crate::config::Config;
 use crate::exit::StopReason;
-use crate::ffi;
+use crate::keys::KekSettings;
 use crate::keys::{KeyPeers, kek_name, later_load, registration_rejected};
 use crate::refusal::{self, OTHER_KEK};
 
+/// How often a locked node asks whether its KEK is back.
+const UNLOCK_INTERVAL: Duration = Duration::from_secs(3);
 /// A wait is reported only if it takes longer than this.
 const REPORT_AFTER: Duration = Duration::from_millis(500);
 /// How long the startup waits for objections from other members.
 const OBJECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub fn load_keks(
-    config: &Config,
-    random: &SharedRandom,
-    metrics: Arc<dyn EncryptionMetrics>,
-) -> Result<Option<Keks>, StopReason> {
-    let open = |uri: &KekUri| {
-        let kek = Kek::open(uri, random.clone()).map_err(|error| refusal::kek(uri, &error))?;
-        Ok::<_, StopReason>(config.testing.kek(kek))
-    };
-    let Some(current) = config.encryption.kek.as_ref().map(open).transpose()? else { return Ok(None) };
-    let previous = config.encryption.kek_previous.as_ref().map(open).transpose()?;
-    for uri in [&config.encryption.kek, &config.encryption.kek_previous] {
-        if let Some(KekUri::Environment(name)) = uri {
-            ffi::erase_variable(name);
-        }
-    }
-    Ok(Some(Keks { metrics: Some(metrics), ..Keks::new(current, previous) }))
-}
-
 /// The keys, ready for use, and the membership in the data directory.
 #[derive(Clone, Debug)]
 pub struct StartedKeys {
     pub store: Arc<Keystore>,
-    pub keks: Keks,
+    pub keks: Arc<KekSettings>,
     pub members: Membership,
     /// The state of the control group, as stored in the data directory.
     pub control: Option<Arc<ControlState>>,
@@ -98,7 +80,7 @@ impl KeyStartup<'_> {
             return Ok(None);
         };
         let found = in_place(|| self.sidecar(&file, &stored))?;
-        let open = self.unwrap_encrypting_keys(keks, found.as_ref(), &stored).await?;
+        let open = self.unwrap_unless_revoked(keks, found.as_ref(), &stored).await?;
         let replayed = self.replay_log(&stored, &open)?;
         let rebuilds = found.is_some() && stored.applied.last.is_none();
         let replaced = self.replaced_keys(found.as_ref(), &replayed.membership).await;
@@ -149,7 +131,11 @@ impl KeyStartup<'_> {
 
     /// Returns the KEKs, or `None` without encryption. A node that has ever had keys must not start without KEKs. It
     /// would store plaintext in an encrypted cluster.
-    fn keks(&self, file: &SidecarFile, stored: &StoredGroup) -> Result<Option<&Keks>, StopReason> {
+    fn keks(
+        &self,
+        file: &SidecarFile,
+        stored: &StoredGroup,
+    ) -> Result<Option<&Arc<KekSettings>>, StopReason> {
         if self.context.config.encryption.enabled {
             let what = "encryption is enabled, but no KEK is set: this node could not unwrap any key";
             let missing =
@@ -229,15 +215,40 @@ impl KeyStartup<'_> {
         used_up.into_iter().filter(is_replaced).collect()
     }
 
-    /// Unwraps the keys that this node would encrypt with. Fails if the KEK is wrong. If the KEK is unavailable, the
-    /// keys are unwrapped later.
-    async fn unwrap_encrypting_keys(
+    /// Unwraps the keys that this node would encrypt with. Fails if the KEK is wrong, and waits while it is revoked. If
+    /// the KEK is unavailable, the keys are unwrapped later.
+    async fn unwrap_unless_revoked(
         &self,
-        keks: &Keks,
+        settings: &KekSettings,
         found: Option<&DurableSidecar>,
         stored: &StoredGroup,
     ) -> Result<Vec<KeyMaterial>, StopReason> {
         let Some(sidecar) = found.map(DurableSidecar::sidecar) else { return Ok(Vec::new()) };
+        let startup = self.context.startup;
+        let is_encrypted = sidecar.storage_cutover.is_some() || !sidecar.raft_cutovers.is_empty();
+        loop {
+            let results = self.unwrap_encrypting_keys(&settings.keks.get(), sidecar, stored).await?;
+            let errors = Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()));
+            if let Some(revocation) = errors.iter().find(|error| is_encrypted && error.is_revocation()) {
+                startup.set_locked(Some(revocation.to_string()));
+            } else if errors.is_empty() || startup.locked.borrow().is_none() {
+                startup.set_locked(None);
+                errors
+                    .iter()
+                    .for_each(|error| tracing::warn!(%error, "cannot unwrap a key yet; startup continues"));
+                return Ok(results.into_iter().flatten().collect());
+            }
+            drop(results);
+            tokio::time::sleep(UNLOCK_INTERVAL).await;
+        }
+    }
+
+    async fn unwrap_encrypting_keys(
+        &self,
+        keks: &Keks,
+        sidecar: &Sidecar,
+        stored: &StoredGroup,
+    ) -> Result<Vec<Result<KeyMaterial, KekError>>, StopReason> {
         let key_peers = KeyPeers::new(self.context.peers.clone(), stored.membership.clone());
         let encrypting = sidecar.keys.iter().filter(|(_, entry)| entry.state.may_encrypt());
         let first = encrypting.clone().next();
@@ -255,7 +266,7 @@ impl KeyStartup<'_> {
                 results
             }
         };
-        results.into_iter().filter_map(Result::transpose).collect()
+        results.into_iter().collect()
     }
 
     fn check<'a>(
@@ -306,21 +317,21 @@ fn stage_with_keys(state: &GroupState) -> Option<&'static str> {
     stage.bootstrap().map(|_| stage.as_str())
 }
 
-/// Returns `None` if the KEK is unavailable.
+/// The outer error means that the KEK is wrong.
 async fn unwrap(
     keks: &Keks,
     key_peers: &KeyPeers,
     context: WrapContext,
     entry: &SidecarKey,
-) -> Result<Option<KeyMaterial>, StopReason> {
+) -> Result<Result<KeyMaterial, KekError>, StopReason> {
     match key_peers.unwrap(keks, context, &entry.wrapped, entry.commitment).await {
-        Ok(material) => Ok(Some(material)),
         Err(KekError::Mismatch { .. }) => Err(mismatch(context.key, entry, keks)),
-        Err(error) => {
-            let (key, purpose) = (context.key, context.purpose);
-            tracing::warn!(%key, %purpose, %error, "cannot unwrap a key yet; startup continues");
-            Ok(None)
-        }
+        Err(error) if keks.previous.is_some() => Ok(Err(keks
+            .refusal(context, &entry.wrapped, &entry.kek)
+            .await
+            .filter(KekError::is_revocation)
+            .unwrap_or(error))),
+        result => Ok(result),
     }
 }
 

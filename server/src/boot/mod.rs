@@ -10,19 +10,19 @@ mod startup;
 
 use std::sync::Arc;
 
-use elastickv_lifecycle::Keks;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::random::SharedRandom;
 
 use crate::config::Config;
 use crate::hosting::GroupOpener;
 use crate::identity::LocalIdentity;
+use crate::keys::KekSettings;
 use crate::peers::Peers;
 
 pub(crate) use assemble::{assemble, lock_data_dir};
 pub(crate) use bootstrap::create_or_join_cluster;
 pub use config_check::check_files;
-pub use startup::{StartInfo, StartingNode, Startup};
+pub use startup::{LOCKED, StartInfo, StartingNode, Startup};
 
 /// The parts of a node that exist before its Raft group is opened.
 #[derive(Debug)]
@@ -33,6 +33,6 @@ pub struct BootContext<'a> {
     peers: &'a Arc<Peers>,
     opener: &'a GroupOpener,
     identity: &'a Arc<LocalIdentity>,
-    keks: Option<&'a Keks>,
+    keks: Option<&'a Arc<KekSettings>>,
     startup: &'a Startup,
 }

@@ -9,12 +9,15 @@ use elastickv_store::MemoryBudget;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::LoadToken;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::listener::Authorizer;
 use crate::node::{Node, NotReadyReason};
+
+pub const LOCKED: &str = "the data is locked, because its KEK is revoked";
 
 /// The token that identifies this process, and the stored information about other members.
 #[derive(Debug)]
@@ -45,6 +48,8 @@ pub struct Startup {
     /// The information that this node gives to other members during its startup.
     pub starting: Mutex<Option<StartingNode>>,
     pub waiting: Mutex<Option<GroupWaitReason>>,
+    /// While the KEK is revoked: the answer of the KMS.
+    pub locked: watch::Sender<Option<String>>,
 }
 
 impl Startup {
@@ -59,6 +64,7 @@ impl Startup {
             node: OnceLock::new(),
             starting: Mutex::default(),
             waiting: Mutex::default(),
+            locked: watch::Sender::default(),
         }
     }
 
@@ -101,6 +107,16 @@ impl Startup {
         }
     }
 
+    pub fn set_locked(&self, cause: Option<String>) {
+        match (self.locked.send_replace(cause.clone()), cause) {
+            (None, Some(cause)) => {
+                tracing::error!(cause, "the data is locked until the KEK is enabled again")
+            }
+            (Some(_), None) => tracing::info!("the KEK is back; startup continues"),
+            _ => {}
+        }
+    }
+
     /// Why the process is not ready. Empty if it is ready.
     pub fn reasons(&self) -> Vec<NotReadyReason> {
         self.reasons_for(true)
@@ -108,6 +124,10 @@ impl Startup {
 
     /// The error of a KMS can name accounts and files, so anonymous callers do not get it.
     pub fn reasons_for(&self, is_authenticated: bool) -> Vec<NotReadyReason> {
+        if let Some(cause) = &*self.locked.borrow() {
+            let cause = if is_authenticated { format!(": {cause}") } else { String::new() };
+            return vec![NotReadyReason { name: "Locked", message: format!("{LOCKED}{cause}") }];
+        }
         let keys = self.keys.get().filter(|_| is_authenticated);
         match self.node() {
             Some(node) => node.reasons(),

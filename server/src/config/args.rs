@@ -113,6 +113,7 @@ impl DevFlags {
             (SettingName::EncryptionEnabled, "true"),
             (SettingName::RequireEncryption, if self.encrypted { "true" } else { "false" }),
             (SettingName::Kek, &files.kek.to_string()),
+            (SettingName::AcceptKekBesideData, "true"),
             (SettingName::LogLevel, "warn"),
             // The default would cause a warning if the limit for open files is low.
             (SettingName::MaxConnections, "1000"),

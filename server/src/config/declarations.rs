@@ -149,6 +149,10 @@ settings! {
     Kek "kek" Value("URI"),
     /// Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK.
     KekPrevious "kek-previous" Value("URI"),
+    /// File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs.
+    KmsEnvFile "kms-env-file" Value("FILE"),
+    /// Do not warn if the KEK is on the same disk as the data. A stolen disk then reveals everything.
+    AcceptKekBesideData "accept-kek-beside-data" Switch,
     /// Do not compress values before they are encrypted, so that their stored size reveals only their length.
     NoCompression "no-compression" Switch,
     /// When this node becomes the leader, rotate all DEKs that were created before this node started.

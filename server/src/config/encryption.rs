@@ -1,5 +1,7 @@
 //! The encryption settings of a node. The replicated state of the cluster determines which data is encrypted.
 
+use std::path::PathBuf;
+
 use elastickv_crypto::Compression;
 use elastickv_kek::KekUri;
 
@@ -12,6 +14,8 @@ pub struct EncryptionConfig {
     pub required: bool,
     pub kek: Option<KekUri>,
     pub kek_previous: Option<KekUri>,
+    pub kms_env_file: Option<PathBuf>,
+    pub accepts_kek_beside_data: bool,
     pub compression: Compression,
     pub rotate_on_startup: bool,
     pub accept_exhausted_epoch: bool,
@@ -33,6 +37,8 @@ impl EncryptionConfig {
             required: settings.parse(SettingName::RequireEncryption)?,
             kek: kek_uri(settings, SettingName::Kek)?,
             kek_previous: kek_uri(settings, SettingName::KekPrevious)?,
+            kms_env_file: settings.optional(SettingName::KmsEnvFile)?,
+            accepts_kek_beside_data: settings.parse(SettingName::AcceptKekBesideData)?,
             compression: if is_uncompressed { Compression::Never } else { Compression::IfSmaller },
             rotate_on_startup: settings.parse(SettingName::RotateOnStartup)?,
             accept_exhausted_epoch: settings.parse(SettingName::AcceptExhaustedEpoch)?,

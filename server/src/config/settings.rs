@@ -65,6 +65,7 @@ impl FromArgMatches for SettingFlags {
 pub struct ServerSettings {
     /// The value of each setting, and the name of its source.
     values: BTreeMap<SettingName, (String, &'static str)>,
+    file: Option<PathBuf>,
 }
 
 impl ServerSettings {
@@ -94,9 +95,22 @@ impl ServerSettings {
         Ok(settings)
     }
 
+    /// The settings with the current content of the configuration file.
+    pub fn read_again(&self) -> Result<Self, StopReason> {
+        let mut settings = Self::defaults();
+        self.file.iter().try_for_each(|path| settings.read_file(path))?;
+        settings.values.extend(
+            self.values
+                .clone()
+                .into_iter()
+                .filter(|(_, (_, source))| matches!(*source, "flag" | "environment")),
+        );
+        Ok(settings)
+    }
+
     fn defaults() -> Self {
         let default = |name: &SettingName| Some((*name, (name.default()?.to_owned(), "default")));
-        Self { values: SettingName::ALL.iter().filter_map(default).collect() }
+        Self { values: SettingName::ALL.iter().filter_map(default).collect(), file: None }
     }
 
     /// The defaults, overridden by these flags.
@@ -107,6 +121,7 @@ impl ServerSettings {
     }
 
     fn read_file(&mut self, path: &Path) -> Result<(), StopReason> {
+        self.file = Some(path.to_owned());
         let shown = path.display();
         let bytes = SystemFiles.read(path, MAX_FILE_BYTES).map_err(|error| {
             StopReason::usage(format!("cannot read the configuration file {shown}: {error}"))
@@ -197,9 +212,11 @@ impl Display for ServerSettings {
 
 /// Makes a relative path start at the directory of the configuration file, so that this directory can be moved.
 fn resolve_path(name: SettingName, text: String, file: &Path) -> String {
-    use SettingName::{AccessFile, DataDir, Kek, KekPrevious, TlsCa, TlsCert, TlsKey};
+    use SettingName::{AccessFile, DataDir, Kek, KekPrevious, KmsEnvFile, TlsCa, TlsCert, TlsKey};
     let (scheme, path) = match (name, text.strip_prefix("file:./")) {
-        (DataDir | TlsCert | TlsKey | TlsCa | AccessFile, _) if !text.is_empty() => ("", text.as_str()),
+        (DataDir | TlsCert | TlsKey | TlsCa | AccessFile | KmsEnvFile, _) if !text.is_empty() => {
+            ("", text.as_str())
+        }
         // Without the dot, the text could be the key itself, and an error must not show it as a part of a path.
         (Kek | KekPrevious, Some(path)) => ("file:", path),
         _ => return text,

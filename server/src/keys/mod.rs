@@ -2,6 +2,7 @@
 //! node that may encrypt with them).
 
 mod peers;
+mod settings;
 mod unwrapper;
 mod writers;
 
@@ -17,6 +18,7 @@ use elastickv_types::KekLabel;
 use crate::peers::Peers;
 
 pub use peers::KeyPeers;
+pub use settings::{KekSettings, read_variables};
 pub use unwrapper::KeyUnwrapper;
 pub use writers::{WriterRegistrar, later_load, registration_rejected};
 
@@ -24,7 +26,7 @@ pub use writers::{WriterRegistrar, later_load, registration_rejected};
 #[derive(Clone, Debug)]
 pub struct KeyManager {
     pub store: Arc<Keystore>,
-    pub keks: Keks,
+    pub settings: Arc<KekSettings>,
     pub unwrapper: Arc<KeyUnwrapper>,
     pub writers: Arc<WriterRegistrar>,
 }
@@ -33,17 +35,22 @@ impl KeyManager {
     /// Starts the background tasks. `stored` is the membership in the store.
     pub fn start(
         store: Arc<Keystore>,
-        keks: Keks,
+        settings: Arc<KekSettings>,
         peers: Arc<Peers>,
         stored: Membership,
         random: SharedRandom,
         supervisor: &Supervisor,
     ) -> Self {
         let key_peers = KeyPeers::new(peers, stored);
-        let unwrapper = KeyUnwrapper::new(store.clone(), keks.clone(), key_peers.clone());
+        settings.keystore.get_or_init(|| store.clone());
+        let unwrapper = KeyUnwrapper::new(store.clone(), settings.keks.clone(), key_peers.clone());
         supervisor.start("key unwrapping", unwrapper.clone().run(random));
         let writers = WriterRegistrar::new(store.clone(), key_peers);
-        Self { store, keks, unwrapper, writers }
+        Self { store, settings, unwrapper, writers }
+    }
+
+    pub fn keks(&self) -> Keks {
+        self.settings.keks.get()
     }
 }
 

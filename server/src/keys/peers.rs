@@ -146,6 +146,10 @@ impl KeyPeers {
         match keks.unwrap(context, wrapped, commitment, KEK_TIMEOUT).await {
             Ok((material, _)) => Ok(material),
             Err(KekError::Mismatch { .. }) => self.unwrap_current_form(context, commitment, keks).await,
+            // The KMS may refuse the previous KEK because it was replaced.
+            Err(error) if !error.is_transient() && keks.previous.is_some() => {
+                self.unwrap_current_form(context, commitment, keks).await.map_err(|_| error)
+            }
             Err(error) => Err(error),
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use elastickv_crypto::WrapContext;
 use elastickv_keyring::{KeyringError, Keystore, PendingKey};
-use elastickv_lifecycle::Keks;
+use elastickv_lifecycle::SharedKeks;
 use elastickv_sys::failpoint;
 use elastickv_sys::random::SharedRandom;
 use elastickv_types::KeyId;
@@ -25,14 +25,14 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct KeyUnwrapper {
     store: Arc<Keystore>,
-    keks: Keks,
+    keks: SharedKeks,
     key_peers: Arc<KeyPeers>,
     /// The last error for each key that is still wrapped.
     failures: Mutex<BTreeMap<KeyId, String>>,
 }
 
 impl KeyUnwrapper {
-    pub fn new(store: Arc<Keystore>, keks: Keks, key_peers: Arc<KeyPeers>) -> Arc<Self> {
+    pub fn new(store: Arc<Keystore>, keks: SharedKeks, key_peers: Arc<KeyPeers>) -> Arc<Self> {
         Arc::new(Self { store, keks, key_peers, failures: Mutex::default() })
     }
 
@@ -88,7 +88,7 @@ impl KeyUnwrapper {
         let cluster =
             self.store.recorded().ok_or("the keys of this node are not recorded yet")?.sidecar().cluster;
         let context = WrapContext { cluster, key: key.key, purpose: key.purpose };
-        let unwrapped = self.key_peers.unwrap(&self.keks, context, &key.wrapped, key.commitment).await;
+        let unwrapped = self.key_peers.unwrap(&self.keks.get(), context, &key.wrapped, key.commitment).await;
         let material = unwrapped.map_err(|error| error.to_string())?;
         failpoint!(KeyUnwrapped);
         match self.store.add_unwrapped(material) {

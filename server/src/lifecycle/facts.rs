@@ -39,7 +39,7 @@ async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, String) {
     let Some((context, wrapped, commitment)) = decode_probe(node, probe) else {
         return (Outcome::Mismatch, "cannot decode the KEK probe".to_owned());
     };
-    match keys.keks.unwrap(context, &wrapped, commitment, PROBE_TIMEOUT).await {
+    match keys.keks().unwrap(context, &wrapped, commitment, PROBE_TIMEOUT).await {
         Ok((_, UsedKek::Current)) => (Outcome::Unwrapped, String::new()),
         Ok((_, UsedKek::Previous)) => (Outcome::UnwrappedByPrevious, String::new()),
         Err(error @ KekError::Mismatch { .. }) => (Outcome::Mismatch, error.to_string()),
@@ -70,8 +70,9 @@ pub fn member_facts(node: &Node) -> v1::MemberFacts {
         address: node.config.advertise.to_string(),
         build: Some(build::own(node.config.testing.versions())),
         encryption_enabled: node.config.encryption.enabled,
-        kek: manager.map(|keys| encryption::kek(&keys.keks.current.label())),
-        previous_kek: manager.and_then(|keys| Some(encryption::kek(&keys.keks.previous.as_ref()?.label()))),
+        kek: manager.map(|keys| encryption::kek(&keys.keks().current.label())),
+        previous_kek: manager.and_then(|keys| Some(encryption::kek(&keys.keks().previous.as_ref()?.label()))),
+        kek_settings_error: manager.and_then(|keys| keys.settings.error()).unwrap_or_default(),
         kek_last_success_ms: node.metrics.kek_last_success_ms(),
         sidecar_present: sidecar.is_some(),
         sidecar_index: sidecar.map_or(0, |recorded| recorded.sidecar().applied.get()),

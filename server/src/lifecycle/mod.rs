@@ -1,10 +1,13 @@
 //! Connects the `lifecycle` crate, which runs encryption operations, to the Raft groups and members of the cluster.
 
+pub mod exposure;
 mod facts;
 mod groups;
 mod members;
+mod policy;
 mod replicas;
 mod required;
+mod revocation;
 mod sidecars;
 
 use std::sync::Arc;
@@ -16,6 +19,7 @@ use crate::node::Node;
 
 pub(crate) use facts::{capability, key_wraps, member_facts};
 pub(crate) use replicas::{count_rows, last_row_count, rewrite_part};
+pub(crate) use revocation::lock_when_revoked;
 pub use sidecars::sidecar_state;
 
 /// Starts the task that runs encryption operations while this node is the leader. `started_ms` is the start time of the
@@ -24,13 +28,15 @@ pub fn start(node: &Arc<Node>, started_ms: u64) -> Arc<Operations> {
     let operations = Operations::new(OperationsParts {
         cluster: node.clone(),
         members: node.clone(),
-        keks: node.keys.as_ref().map(|keys| keys.keks.clone()),
+        keks: node.keys.as_ref().map(|keys| keys.settings.keks.clone()),
         clock: node.clock.clone(),
         random: node.random.clone(),
         metrics: node.metrics.clone(),
         rotate_older_than: node.config.encryption.rotate_on_startup.then(|| UnixMillis::new(started_ms)),
     });
     node.store.supervisor().start("encryption operations", operations.clone().run());
+    exposure::start(node);
+    policy::start(node, &operations);
     if node.config.encryption.required {
         node.store
             .supervisor()

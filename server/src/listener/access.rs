@@ -98,6 +98,8 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
         AccessClass::State,
         "Status Check ListKeys History GetOperation WatchOperation",
     ),
+    ("elastickv.v1.KeyUpkeep", AccessClass::State, "Report"),
+    ("elastickv.v1.KeyUpkeep", AccessClass::Admin, "SetPolicy InspectKek RewrapBackups RecordLeak"),
     ("elastickv.v1.Jobs", AccessClass::State, "Get Watch"),
     ("elastickv.v1.Jobs", AccessClass::Operate, "StartRewrite Change Verify"),
     ("elastickv.v1.Backup", AccessClass::State, "ListBackups"),

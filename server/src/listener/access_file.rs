@@ -163,6 +163,15 @@ impl AccessFile {
         self.file.entries()
     }
 
+    /// The secret of each access key, with its file.
+    pub fn secrets(&self) -> impl Iterator<Item = (&PathBuf, &[u8])> {
+        self.file
+            .access_keys
+            .iter()
+            .zip(&self.access_keys)
+            .map(|(entry, key)| (&entry.secret_file, key.secret.as_slice()))
+    }
+
     pub fn access_key(&self, id: &str) -> Option<&AccessKey> {
         self.access_keys.iter().find(|key| key.identity.name() == Some(id))
     }

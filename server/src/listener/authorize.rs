@@ -94,6 +94,10 @@ impl Authorizer {
         Ok(Self { clock, authentication, users: Users::new(changes), audit_limits: Mutex::default() })
     }
 
+    pub fn authentication(&self) -> Option<&Authentication> {
+        self.authentication.as_ref()
+    }
+
     pub fn certificates(&self) -> Option<Arc<ReloadingCertificates>> {
         self.authentication.as_ref().map(|authentication| authentication.certificates.clone())
     }

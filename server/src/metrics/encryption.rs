@@ -2,6 +2,8 @@
 
 use elastickv_crypto::ENVELOPE_OVERHEAD_BYTES;
 use elastickv_keyring::{DecryptionFailure, Keystore};
+use elastickv_lifecycle::exposure::Theft;
+use elastickv_lifecycle::policy;
 use elastickv_types::Purpose;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -13,6 +15,7 @@ impl MetricsPage {
     pub fn read_encryption(&mut self, node: &Node) {
         self.read_state(node);
         self.read_rows(node);
+        self.read_upkeep(node);
         let store = node.keys.as_ref().map(|keys| &keys.store);
         let overhead = store.filter(|store| store.encrypts_rows()).map_or(0, |_| ENVELOPE_OVERHEAD_BYTES);
         let help = "Bytes that encryption currently adds to a stored value";
@@ -26,6 +29,44 @@ impl MetricsPage {
         if let Some(store) = store {
             self.read_keys(store);
         }
+    }
+
+    fn read_upkeep(&mut self, node: &Node) {
+        let overdue = policy::overdue(&node.control_state(), node.wall_time()).unwrap_or_default();
+        self.gauge(
+            "encryption_overdue_seconds",
+            "By how much the oldest DEK exceeds the maximum age of the policy",
+            overdue.as_secs(),
+        );
+        let is_refused = node.keys.as_ref().is_some_and(|keys| keys.settings.error().is_some());
+        self.gauge(
+            "kek_settings_refused",
+            "1 if the node cannot use the KEKs that its settings name now",
+            is_refused,
+        );
+
+        let term = node.control_group().leading_term();
+        let exposure = node
+            .exposure
+            .lock()
+            .clone()
+            .filter(|(judged_in, _)| Some(*judged_in) == term)
+            .map(|(_, exposure)| exposure);
+        let level = |theft| exposure.as_ref().map_or(-1, |exposure| exposure.revealed_by(theft) as i64);
+        let help = "What a theft reveals: 0 no values, 1 some, 2 unknown, 3 everything; -1 unless this node leads the control group";
+        self.family(
+            "encryption_exposure",
+            help,
+            "stolen",
+            [("disk", level(Theft::Disk)), ("backup", level(Theft::Backup))],
+        );
+        let open = exposure
+            .map_or(-1, |exposure| exposure.0.iter().filter(|cause| cause.needs_action).count() as i64);
+        self.gauge(
+            "encryption_exposure_findings",
+            "Causes of exposure that need an operator; -1 unless this node leads the control group",
+            open,
+        );
     }
 
     fn read_state(&mut self, node: &Node) {

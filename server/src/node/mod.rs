@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use elastickv_consensus::GroupHandle;
+use elastickv_fsm::{ControlState, UnixMillis};
 use elastickv_health::Health;
+use elastickv_lifecycle::exposure::Exposure;
 use elastickv_proto::v1;
 use elastickv_ranges::Balancer;
 use elastickv_store::{Group, HostNode, Store, StoreError};
@@ -61,6 +63,10 @@ pub struct Node {
     pub balancer: Arc<Balancer>,
     /// The last judgement, and the term in which this node has made it as the leader of the control group.
     pub health: Mutex<Option<(Term, Health)>>,
+    /// Like `health`.
+    pub exposure: Mutex<Option<(Term, Exposure)>>,
+    /// What the key policy has last waited for on this node.
+    pub policy_obstacle: Mutex<Option<String>>,
     pub space: Arc<DiskSpaceMonitor>,
     pub metrics: Arc<MetricsRecorder>,
     /// Limits the log lines about slow requests.
@@ -167,6 +173,16 @@ impl Node {
     /// The group that stores the membership and the encryption state of the cluster.
     pub fn control_group(&self) -> &GroupHandle {
         self.store.groups().control().handle()
+    }
+
+    /// The encryption state, as far as this node has applied it.
+    pub fn control_state(&self) -> Arc<ControlState> {
+        self.control_group().with_state(|state| state.control.clone()).unwrap_or_default()
+    }
+
+    /// The time of the majority.
+    pub fn wall_time(&self) -> UnixMillis {
+        UnixMillis::new(self.store.groups().control().clock().wall_time().unix_ms())
     }
 
     pub fn refusal(&self, error: StoreError) -> Status {

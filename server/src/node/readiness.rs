@@ -69,6 +69,8 @@ impl Node {
             reasons.push(NotReadyReason::waiting(waiting, self.keys.as_ref()));
         } else if let Some(key) = self.missing_key().or_else(|| self.missing_older_key()) {
             reasons.push(NotReadyReason::new("Waiting", key));
+        } else if state.awaits_encryption() && self.control_state().rewritten().is_some() {
+            reasons.push(NotReadyReason::new("Waiting", "the node is confirming that encryption is enabled"));
         } else if state.awaits_encryption() {
             let text = "require-encryption is set, and the cluster is still enabling encryption; \
                         `elastickv-admin encryption check storage-envelope` shows what prevents it";

@@ -2,6 +2,7 @@
 
 mod aws;
 pub mod http;
+pub mod locked;
 mod redis;
 
 use std::net::SocketAddr;

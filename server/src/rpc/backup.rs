@@ -28,10 +28,7 @@ pub(super) const REDIS_DATABASES: u8 = 16;
 const MAX_DIRECTORY_BYTES: usize = 1024;
 
 pub fn start(node: &Arc<Node>) -> Arc<Backups> {
-    let kek = node.keys.as_ref().map(|keys| match keys.keks.previous.clone() {
-        Some(previous) => keys.keks.current.clone().with_previous(previous),
-        None => keys.keks.current.clone(),
-    });
+    let keys = node.keys.clone();
     let identity = node.identity.clone();
     let machine = node.environment.machine.clone();
     Backups::start(BackupParts {
@@ -39,7 +36,7 @@ pub fn start(node: &Arc<Node>) -> Arc<Backups> {
         balancer: node.balancer.clone(),
         node: node.config.node_name.clone(),
         cluster_id: Box::new(move || identity.cluster_id()),
-        kek,
+        kek: Box::new(move || Some(keys.as_ref()?.keks().combined())),
         compresses: node.config.encryption.compression != Compression::Never,
         formats: Box::new(ProtocolRows),
         open_repository: Box::new(move |location| machine.open_backups(location)),
@@ -54,7 +51,7 @@ pub struct BackupService {
     pub backups: Arc<Backups>,
 }
 
-fn refusal(BackupError { kind, message }: BackupError) -> ErrorResponse {
+pub(super) fn refusal(BackupError { kind, message }: BackupError) -> ErrorResponse {
     let code = if kind == ErrorKind::BadTarget { Code::InvalidArgument } else { Code::FailedPrecondition };
     ErrorResponse::new(code, kind.reason(), message)
 }

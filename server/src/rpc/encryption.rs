@@ -31,6 +31,13 @@ const SETTLING_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl OperationRunner {
+    pub(super) fn not_checked(&self, error: GateError) -> ErrorResponse {
+        match error {
+            GateError::Propose(error) => self.not_proposed(error),
+            GateError::Key(error) => ErrorResponse::new(Code::Unavailable, error.reason(), error),
+        }
+    }
+
     fn keys(&self, state: &GroupState, retired: bool) -> Vec<v1::EncryptionKey> {
         let Some(control) = state.control.as_deref() else { return Vec::new() };
         let group = self.node.control_group();
@@ -84,10 +91,7 @@ impl Encryption for OperationRunner {
     async fn check(&self, request: Request<v1::CheckRequest>) -> RpcResult<v1::CheckResponse> {
         let unknown = || ErrorResponse::malformed("this build does not know the requested preflight checks");
         let gate = encryption::gate_from_wire(request.get_ref()).ok_or_else(unknown)?;
-        let judgement = self.operations.check(gate).await.map_err(|error| match error {
-            GateError::Propose(error) => self.not_proposed(error),
-            GateError::Key(error) => ErrorResponse::new(Code::Unavailable, error.reason(), error),
-        })?;
+        let judgement = self.operations.check(gate).await.map_err(|error| self.not_checked(error))?;
         Ok(Response::new(v1::CheckResponse { judgement: Some(encryption::judgement(&judgement)) }))
     }
 

@@ -11,6 +11,7 @@ mod encryption;
 mod encryption_admin;
 mod health;
 mod jobs;
+mod key_upkeep;
 mod middleware;
 mod operations;
 mod peer;
@@ -45,6 +46,7 @@ use elastickv_proto::v1::backup_server::BackupServer;
 use elastickv_proto::v1::cluster_server::ClusterServer;
 use elastickv_proto::v1::encryption_server::EncryptionServer;
 use elastickv_proto::v1::jobs_server::JobsServer;
+use elastickv_proto::v1::key_upkeep_server::KeyUpkeepServer;
 use elastickv_proto::v1::peer_server::PeerServer;
 use elastickv_proto::v1::ranges_server::RangesServer;
 use elastickv_proto::v1::recovery_server::RecoveryServer;
@@ -109,6 +111,11 @@ pub fn start_services(
             backups: backups.clone(),
         }))
         .with(JobsServer::new(runner.clone()))
+        .with(KeyUpkeepServer::new(key_upkeep::KeyUpkeepService {
+            runner: runner.clone(),
+            backups: backups.clone(),
+            changing: Default::default(),
+        }))
         .with(large!(BackupServer::new(backup::BackupService {
             node: node.clone(),
             backups: backups.clone()

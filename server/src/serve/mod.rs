@@ -111,7 +111,8 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     let (stop_serving, stopped) = watch::channel(false);
     let server = elastickv_sys::task::spawn(grpc(gateway.clone(), listener, stopped.clone()));
     let node = tokio::select! {
-        node = elastickv_sys::task::spawn(boot::assemble(environment, startup)) => node??,
+        node = elastickv_sys::task::spawn(boot::assemble(environment, startup.clone())) => node??,
+        never = ports::locked::refuse_clients(&startup, &redis_sockets, &aws_sockets) => match never {},
         () = &mut stop_requested => {
             tracing::info!("stopping during startup");
             return Ok(());
@@ -135,6 +136,7 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     systemd::started(&node);
     tokio::select! {
         stop = run_until_failure(&node) => return Err(stop.into()),
+        stop = crate::lifecycle::lock_when_revoked(&node) => return Err(stop.into()),
         () = stop_requested => {}
     }
     systemd::stopping();

@@ -62,7 +62,7 @@ impl ClusterConfig {
             data_parent: std::env::temp_dir(),
             encrypted: false,
             shared_kek: None,
-            environment: Vec::new(),
+            environment: vec![("ELASTICKV_ACCEPT_KEK_BESIDE_DATA".to_owned(), "true".into())],
             fault_points: false,
             tls: false,
             redis: false,

@@ -132,7 +132,7 @@ async fn judge(cluster: &Cluster) -> Health {
     Health::judge(&Vec::from_iter(join_all(ask).await.iter().flatten()))
 }
 
-async fn wait_until_healthy(cluster: &Cluster) -> Result<()> {
+pub async fn wait_until_healthy(cluster: &Cluster) -> Result<()> {
     wait::until("the cluster to heal", TIMEOUT, || async {
         let health = judge(cluster).await;
         ensure!(health.is_healthy(), "{health:?}");

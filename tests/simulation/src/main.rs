@@ -22,6 +22,7 @@ mod healing;
 mod keys;
 mod network;
 mod objects;
+mod policy;
 mod process;
 mod queues;
 mod read_order;
@@ -89,6 +90,8 @@ enum Clients {
     Backups,
     /// Slow, full and damaged disks. Tests whether the cluster survives what it claims to survive.
     Healing,
+    /// A year of the key policy, with a second for each day.
+    Policy,
 }
 
 impl RunOptions {

@@ -123,6 +123,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         Clients::Sqs => cluster.run(queues::exercise(cluster.clone(), plan, random)),
         Clients::Backups => cluster.run(backups::exercise(cluster.clone(), plan, random)),
         Clients::Healing => cluster.run(healing::exercise(cluster.clone(), plan, random)),
+        Clients::Policy => cluster.run(crate::policy::exercise(cluster.clone(), plan, random)),
         Clients::S3 => cluster.run(objects::exercise(cluster.clone(), plan, random)),
     };
     let mut report =

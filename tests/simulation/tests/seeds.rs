@@ -237,3 +237,13 @@ fn control_a_slow_leader_that_stays_stops_the_writes() -> Result<()> {
 fn control_damaged_rows_do_not_heal_without_repairs() -> Result<()> {
     control_with("--clients=healing", "row-repair", "crash", &["the cluster to heal"])
 }
+
+#[test]
+#[ignore = "release: slow"]
+fn the_policy_keeps_the_deks_young_for_a_year() -> Result<()> {
+    ensure!(
+        simulate(&["many", "--clients=policy", "--seeds", elastickv_tests::scale::pick("2", "20")])?
+            .has_passed
+    );
+    control_with("--clients=policy", "key-policy", "crash", &["overdue DEK"])
+}

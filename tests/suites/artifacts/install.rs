@@ -101,7 +101,16 @@ fn settings<'a>(unit: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
 fn node_from_unit(prefix: &Path, scratch: &Path, socket: &Path) -> Result<ProcessConfig> {
     let node = format!("n1={}", ports::free()?);
     let mut init = Command::new(prefix.join("bin/elastickv-admin"));
-    init.args(["cluster", "init", "prod", &node, "--generate-kek", "--redis-port=0", "--dynamodb-port=0"]);
+    init.args([
+        "cluster",
+        "init",
+        "prod",
+        &node,
+        "--generate-kek",
+        "--kek-in=bundle",
+        "--redis-port=0",
+        "--dynamodb-port=0",
+    ]);
     run(init
         .args(["--sqs-port=0", "--s3-port=0", "--http-port=0"])
         .current_dir(scratch)

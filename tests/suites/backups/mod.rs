@@ -11,7 +11,7 @@ mod recovery;
 mod resync;
 mod schedule;
 mod undo;
-mod users;
+pub mod users;
 
 use std::path::{Path, PathBuf};
 
@@ -33,7 +33,7 @@ pub async fn run_on(cluster: &Cluster, line: &str) -> Result<Value> {
     Ok(admin_on_cluster(cluster, line).await?.expect_status(0)?["data"].take())
 }
 
-fn number(value: &Value) -> Result<u64> {
+pub fn number(value: &Value) -> Result<u64> {
     Ok(value.as_str().with_context(|| format!("{value} is not a number"))?.parse()?)
 }
 
@@ -45,7 +45,7 @@ fn counts(restore: &Value) -> Result<Vec<u64>> {
         .collect()
 }
 
-fn items(value: &Value) -> &[Value] {
+pub fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
@@ -101,7 +101,7 @@ async fn content(cluster: &Cluster) -> Result<Vec<KeyValue>> {
 }
 
 /// All files below a directory, sorted by name.
-fn objects(dir: &Path) -> Result<Vec<PathBuf>> {
+pub fn objects(dir: &Path) -> Result<Vec<PathBuf>> {
     let all = dir_tree::list(dir).map_err(|error| anyhow!("{error:?}"))?;
     let mut files = Vec::from_iter(all.into_iter().map(|entry| entry.path).filter(|path| path.is_file()));
     files.sort();

@@ -13,18 +13,12 @@ use crate::artifacts::setup::Trial;
 
 const YES: &str = "--yes --expect-cluster trial";
 
-fn run(trial: &Trial, line: &str) -> Result<Value> {
-    let mut document = trial.operator.run_json(line)?;
-    ensure!(document["error"].is_null(), "{line}: {document}");
-    Ok(document["data"].take())
-}
-
 /// Returns the flags with which a command runs as this user.
 fn add_user(trial: &Trial, name: &str, grants: &str) -> Result<String> {
     let file = trial.operator.home().join(format!("{name}.token"));
     fs::write(
         &file,
-        run(trial, &format!("user add {name} {grants}"))?["token"].as_str().context("no token")?,
+        trial.run(&format!("user add {name} {grants}"))?["token"].as_str().context("no token")?,
     )?;
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600))?;
     Ok(format!(
@@ -34,11 +28,11 @@ fn add_user(trial: &Trial, name: &str, grants: &str) -> Result<String> {
 }
 
 fn user_names(trial: &Trial) -> Result<Vec<Value>> {
-    Ok(items(&run(trial, "user list")?["users"]).iter().map(|user| user["name"].clone()).collect())
+    Ok(items(&trial.run("user list")?["users"]).iter().map(|user| user["name"].clone()).collect())
 }
 
-async fn wait_until_covered(trial: &Trial) -> Result<u64> {
-    let now = number(&run(trial, "kv put marker now")?["commit_ts"])?;
+pub async fn wait_until_covered(trial: &Trial) -> Result<u64> {
+    let now = number(&trial.run("kv put marker now")?["commit_ts"])?;
     let until = |list: &Value| number(&items(&list["data"]["windows"]).last()?["until_ts"]).ok();
     trial.wait_for("backup list", |list| until(list) >= Some(now)).await?;
     until(&trial.operator.run_json("backup list")?).context("no window")
@@ -49,17 +43,17 @@ async fn wait_until_covered(trial: &Trial) -> Result<u64> {
 async fn a_recovery_takes_the_keys_and_the_users_from_a_newer_backup() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut trial = Trial::new("newer-backup")?;
-    run(&trial, &trial.init_line("trial"))?;
+    trial.run(&trial.init_line("trial"))?;
     trial.start_nodes().await?;
     let target = format!("file://{}/backups", trial.operator.home().display());
-    run(&trial, &format!("cluster rebalance --replicas 3 --pause {YES}"))?;
-    run(&trial, "range split key/50")?;
-    run(&trial, &format!("range move --key key/50 --to n1,n2,n3 {YES}"))?;
+    trial.run(&format!("cluster rebalance --replicas 3 --pause {YES}"))?;
+    trial.run("range split key/50")?;
+    trial.run(&format!("range move --key key/50 --to n1,n2,n3 {YES}"))?;
     let as_leaver = add_user(&trial, "leaver", "read=*")?;
     let as_auditor = add_user(&trial, "auditor", "read=kv:copy/*")?;
-    run(&trial, &format!("backup schedule {target} --every 1s"))?;
+    trial.run(&format!("backup schedule {target} --every 1s"))?;
     let with_leaver = wait_until_covered(&trial).await?;
-    let backup = run(&trial, &format!("backup list {as_leaver}"))?["backups"][0].take();
+    let backup = trial.run(&format!("backup list {as_leaver}"))?["backups"][0].take();
     ensure!(backup["id"].is_string() && backup["increment_bytes"].is_null(), "a user sees sizes: {backup}");
 
     trial.nodes[2].terminate(TIMEOUT).await?;
@@ -67,29 +61,29 @@ async fn a_recovery_takes_the_keys_and_the_users_from_a_newer_backup() -> Result
         // The groups may still be electing new leaders.
         trial.wait_for(&format!("kv put key/{number:02} acknowledged"), |put| put["ok"] == true).await?;
     }
-    run(&trial, "user remove leaver")?;
+    trial.run("user remove leaver")?;
     let before_loss = wait_until_covered(&trial).await?;
     trial.nodes[0].kill()?;
     trial.nodes[1].kill()?;
     trial.nodes[2].start()?;
 
     trial.wait_for("doctor", |report| report.to_string().contains("recover --lost n1,n2 --dry-run")).await?;
-    let report = run(&trial, &format!("recover --lost n1,n2 {YES}"))?;
+    let report = trial.run(&format!("recover --lost n1,n2 {YES}"))?;
     let [_, last] = items(&report["ranges"]) else { anyhow::bail!("{report}") };
     ensure!(last["source"] == "backup" && number(&last["complete_up_to_ts"])? >= before_loss, "{report}");
     ensure!(items(&last["data"]).contains(&"the users".into()), "{report}");
-    ensure!(items(&run(&trial, "kv scan --prefix key/")?["pairs"]).len() == 100, "{report}");
+    ensure!(items(&trial.run("kv scan --prefix key/")?["pairs"]).len() == 100, "{report}");
     ensure!(user_names(&trial)? == ["auditor"]);
-    ensure!(run(&trial, &format!("kv get key/00 {as_leaver}")).is_err(), "the removed user can log in");
+    ensure!(trial.run(&format!("kv get key/00 {as_leaver}")).is_err(), "the removed user can log in");
 
     // The new backup leaves the old one alone. Grants apply to the name of a copy.
     wait_until_covered(&trial).await?;
-    let copy = run(&trial, &format!("backup restore --prefix key/ --as copy/ --at {before_loss} {YES}"))?;
+    let copy = trial.run(&format!("backup restore --prefix key/ --as copy/ --at {before_loss} {YES}"))?;
     ensure!(counts(&copy)? == [100, 0, 0, 0], "{copy}");
-    run(&trial, &format!("kv get copy/00 {as_auditor}"))?;
-    ensure!(run(&trial, &format!("kv get key/00 {as_auditor}")).is_err());
+    trial.run(&format!("kv get copy/00 {as_auditor}"))?;
+    ensure!(trial.run(&format!("kv get key/00 {as_auditor}")).is_err());
 
-    let restored = run(&trial, &format!("backup restore --at {with_leaver} {YES}"))?;
+    let restored = trial.run(&format!("backup restore --at {with_leaver} {YES}"))?;
     ensure!(
         user_names(&trial)? == ["auditor"] && restored["effects"].to_string().contains("leaver"),
         "{restored}"
@@ -101,13 +95,13 @@ async fn a_recovery_takes_the_keys_and_the_users_from_a_newer_backup() -> Result
 async fn check_new_cluster(original: &Trial, restore: &str) -> Result<()> {
     let mut new = Trial::new("restored-users")?;
     let kek = format!("--kek file:{}/trial/nodes/n1/kek", original.operator.home().display());
-    run(&new, &new.init_line("trial").replace("--generate-kek", &kek))?;
+    new.run(&new.init_line("trial").replace("--generate-kek --kek-in bundle", &kek))?;
     new.start_nodes().await?;
     add_user(&new, "ops", "monitor")?;
-    run(&new, restore)?;
+    new.run(restore)?;
     ensure!(user_names(&new)? == ["auditor", "ops"]);
-    run(&new, "user remove auditor")?;
-    run(&new, restore)?;
+    new.run("user remove auditor")?;
+    new.run(restore)?;
     ensure!(user_names(&new)? == ["ops"], "a second restore has brought back a removed user");
     Ok(())
 }

@@ -26,3 +26,4 @@ mod rewrite;
 mod runbooks;
 mod shell_completion;
 mod starts;
+mod upkeep;

@@ -7,6 +7,7 @@ use clap::{Args, ValueHint};
 use elastickv_types::{ClusterName, NodeName, PeerAddress};
 
 use crate::args::ChangeArgs;
+use crate::cluster::bundles::{BUNDLED_KEK, KEK_FILE, SEALED_KEK};
 
 pub const DEFAULT_PORT: u16 = 50051;
 
@@ -18,10 +19,11 @@ no node. The cluster uses TLS, and encrypts its data from the first write on.
 If several nodes have the same host, each further node gets the next ports.
 
 Examples:
-  elastickv-admin cluster init prod n1=10.0.0.11 n2=10.0.0.12 n3=10.0.0.13 --generate-kek
   elastickv-admin cluster init prod n1=a.example.com n2=b.example.com n3=c.example.com \\
       --kek vault-transit://transit/elastickv --also-host kv.example.com
-  elastickv-admin cluster init trial n1=localhost n2=localhost n3=localhost --generate-kek";
+  elastickv-admin cluster init prod n1=10.0.0.11 n2=10.0.0.12 n3=10.0.0.13 --generate-kek
+  elastickv-admin cluster init trial n1=localhost n2=localhost n3=localhost \\
+      --generate-kek --kek-in bundle";
 
 pub(super) const ADD_HELP: &str = "\
 With --dir, the command first writes the files of the new node. It waits until
@@ -49,6 +51,20 @@ pub struct NewNode {
 impl NewNode {
     pub fn address(&self, default_port: u16) -> Option<PeerAddress> {
         format!("{}:{}", self.host, self.port.unwrap_or(default_port)).parse().ok()
+    }
+}
+
+fn uri_of_place(place: &str) -> Result<String, &'static str> {
+    let in_directory = format!("file:{}/{KEK_FILE}", place.trim_end_matches('/'));
+    match place {
+        "tpm" => Ok(SEALED_KEK.to_owned()),
+        "bundle" => Ok(BUNDLED_KEK.to_owned()),
+        _ if place.starts_with('/')
+            && place.chars().all(|letter| letter.is_alphanumeric() || "/-_.".contains(letter)) =>
+        {
+            Ok(in_directory)
+        }
+        _ => Err("expected tpm, bundle, or an absolute path without spaces or special characters"),
     }
 }
 
@@ -88,9 +104,12 @@ pub struct InitArgs {
     // Not parsed by clap: a user may pass the secret itself by mistake, and clap would print the value in its error.
     #[arg(long, value_name = "URI", required_unless_present = "generate_kek", value_hint = ValueHint::Other)]
     pub kek: Option<String>,
-    /// Create a KEK file, and put a copy into the directory of each node
+    /// Create a KEK file, apart from the directories of the nodes
     #[arg(long, conflicts_with = "kek")]
     pub generate_kek: bool,
+    /// Where the nodes keep the generated KEK: tpm (the default: a systemd credential), a directory on another disk, or bundle (beside the data, so a stolen disk reveals everything)
+    #[arg(long, value_name = "PLACE", conflicts_with = "kek", value_parser = uri_of_place, value_hint = ValueHint::Other)]
+    pub kek_in: Option<String>,
     /// Do not test the KEK, because only the nodes can reach it
     #[arg(long, conflicts_with = "generate_kek")]
     pub no_kek_check: bool,
@@ -131,6 +150,9 @@ pub struct AddNodeArgs {
     /// The zone of the node
     #[arg(long, value_name = "ZONE", requires = "dir", value_parser = parse_zone)]
     pub zone: Option<String>,
+    /// The KEK of the node, if the cluster has replaced its KEK; later nodes get it too
+    #[arg(long, value_name = "URI", requires = "dir", value_hint = ValueHint::Other)]
+    pub kek: Option<String>,
     /// Give the node a vote
     #[arg(long)]
     pub voter: bool,

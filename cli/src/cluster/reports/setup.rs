@@ -20,6 +20,8 @@ pub struct BundleView {
     pub dir: String,
     /// True if the node runs on this machine, so that its files can stay where they are.
     pub local: bool,
+    /// The commands that bring a generated KEK to the node. They run after the copy, and before the start.
+    pub kek_commands: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -44,6 +46,13 @@ pub struct AddNodeReport {
 }
 
 impl BundleView {
+    fn lines(&self) -> Vec<String> {
+        let mut lines = vec![format!("  {}", self.instruction())];
+        lines.extend(self.kek_commands.first().map(|_| "    before the start, give it the KEK:".to_owned()));
+        lines.extend(self.kek_commands.iter().map(|command| format!("    {command}")));
+        lines
+    }
+
     pub fn instruction(&self) -> String {
         if self.local {
             format!("elastickv --config {}/elastickv.yaml", self.dir)
@@ -81,7 +90,7 @@ impl Report for InitReport {
             .grid(grid)
             .line("")
             .line("Start the nodes:")
-            .lines(nodes.iter().map(|node| format!("  {}", node.instruction())));
+            .lines(nodes.iter().flat_map(BundleView::lines));
         let on_each = [
             "On each node, the last step is:",
             "  chown -R elastickv: /etc/elastickv && systemctl enable --now elastickv",
@@ -111,7 +120,7 @@ impl Report for AddNodeReport {
             }
             (None, files) => Table::new()
                 .line(format!("Wrote the files of {node}. It is not a member yet. Start it:"))
-                .lines(files.iter().map(|files| format!("  {}", files.instruction())))
+                .lines(files.iter().flat_map(BundleView::lines))
                 .line("Then run this command again, without --no-wait."),
         }
     }

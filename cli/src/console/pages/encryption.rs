@@ -12,7 +12,7 @@ use crate::console::run::CommandLine;
 use crate::console::steps::{COUNT, GuidedStep, STEPS};
 use crate::encryption::reports::{
     EncryptionStatusReport, EvidenceReport, FULLY_ENCRYPTED, JobReport, KeyView, KeysReport,
-    NEW_DATA_ENCRYPTED, SimulationReport, VISIBLE, Verification,
+    NEW_DATA_ENCRYPTED, Revealed, SimulationReport, VISIBLE, Verification,
 };
 use crate::output::ColumnVisibility::Always;
 use crate::output::amounts::{Decimal, Millis};
@@ -39,30 +39,23 @@ pub fn page() -> ConsolePage {
 
 /// The stage, and what a stolen disk would reveal.
 pub fn exposure(status: &EncryptionStatusReport) -> (Cell, String) {
-    let (tone, stage, exposure) = match status.stage.as_deref() {
-        Some("cleartext" | "bootstrapped") => {
-            (Tone::Bad, "Not encrypted", "would reveal everything: all keys and all values")
-        }
-        Some("storage-encrypted") => (
-            Tone::Warn,
-            "Partly encrypted",
-            "would reveal the recent writes in the log, and values from before the encryption",
-        ),
-        Some("raft-encrypted") => {
-            (Tone::Bad, "Partly encrypted", "would reveal all values. Only new log entries are encrypted")
-        }
-        // The cluster remembers only its last rewrite, so it also has this stage during a replacement of the keys.
-        Some(NEW_DATA_ENCRYPTED) => (
-            Tone::Warn,
-            "New data encrypted",
-            "may reveal data from before the encryption. A finished rewrite rules this out",
-        ),
-        Some(FULLY_ENCRYPTED) => {
-            (Tone::Good, "Encrypted", "would reveal no values, as long as the KEK is stored elsewhere")
-        }
-        _ => (Tone::Bad, "Unknown", "may reveal everything. No member has reported its stage"),
+    let exposure = &status.exposure;
+    let worst = exposure.disk.max(exposure.backup);
+    let is_exposed = worst == Revealed::Everything || exposure.needs_action().next().is_some();
+    let stage = match status.stage.as_deref() {
+        Some("cleartext" | "bootstrapped") => "Not encrypted",
+        Some("storage-encrypted" | "raft-encrypted") => "Partly encrypted",
+        Some(NEW_DATA_ENCRYPTED) => "New data encrypted",
+        Some(FULLY_ENCRYPTED) if is_exposed => "Encrypted, but exposed",
+        Some(FULLY_ENCRYPTED) => "Encrypted",
+        _ => "Unknown",
     };
-    (Cell::new(tone, stage), format!("A stolen disk {exposure}."))
+    let tone = match worst {
+        _ if is_exposed => Tone::Bad,
+        Revealed::NoValues => Tone::Good,
+        _ => Tone::Warn,
+    };
+    (Cell::new(tone, stage), exposure.disk.sentence("disk").text)
 }
 
 fn is_replaced(key: &KeyView) -> bool {
@@ -105,6 +98,7 @@ async fn stage(view: &View<'_>) -> Markup {
                 div {
                     (badge(stage.tone, &stage.text))
                     h2 { (exposure) }
+                    @for line in status.exposure.lines().iter().skip(1) { p { (line.text) } }
                     @if !silent.is_empty() { p.warn { "This is not confirmed for " (silent.join(", ")) ": no answer." } }
                     @if let Some(running) = &status.running { p.warn { "Running: " (running.progress()) } }
                 }

@@ -25,13 +25,19 @@ pub fn of_encryption(report: &EncryptionStatusReport) -> Vec<Finding> {
         found.push(Finding::new(Code::PreviousKekNeeded, "cluster", text).with_severity(Severity::Note));
     }
     found.extend(incomplete_encryption(report));
+    for cause in report.exposure.needs_action() {
+        let remedy = cause.remedy.as_deref().unwrap_or_default().replace("elastickv-admin", "{cli}");
+        found.push(Finding::new(Code::Exposed, &cause.name, &cause.message).with_try(remedy));
+    }
     found
 }
 
 /// Inserts the affected node or key into the suggested command.
 fn specialize_command(report: &EncryptionStatusReport, finding: &mut Finding) {
     let mut keys = report.keys.iter().map(|standing| &standing.key);
-    if let Some(key) = keys.find(|key| finding.subject == format!("key {}", key.key_id)) {
+    if let Some(key) = keys.find(|key| finding.subject == format!("key {}", key.key_id))
+        && finding.code != Code::KeyOld
+    {
         finding.r#try = format!("{{cli}} encryption rotate-dek --purpose {}", key.purpose);
     }
     if finding.code == Code::SidecarMissing {

@@ -2,6 +2,7 @@
 
 pub mod keys;
 pub mod rewrite;
+pub mod upkeep;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use elastickv_types::NodeName;
 
 use self::keys::KeysCommand;
 use self::rewrite::{RewriteArgs, RewriteCommand};
+use self::upkeep::{POLICY_HELP, PolicyArgs, REPLACE_KEK_HELP, ReplaceKekArgs};
 use crate::args::sizes::RateLimit;
 use crate::args::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs, duration};
 
@@ -39,8 +41,10 @@ To encrypt a cluster:
   encryption rewrite                    encrypt older data
   encryption status                     show what is encrypted, and the next step
 
-To replace all DEKs later:
+To replace keys later:
+  encryption policy                     the cluster replaces its DEKs by itself
   encryption replace-deks               rotate, rewrite and retire in one command
+  encryption replace-kek                change the KEK of the DEKs and the backups
 
 Examples:
   elastickv-admin encryption status
@@ -132,17 +136,23 @@ Examples:
   elastickv-admin encryption replace-deks --yes --expect-cluster prod-tokyo --reason 'every quarter'")]
     ReplaceDeks(ReplaceArgs),
 
-    /// Wrap all DEKs with a new KEK; first restart the nodes with that KEK
+    /// Replace the KEK of the DEKs and of all backups, without a restart
+    #[command(after_help = REPLACE_KEK_HELP)]
+    ReplaceKek(ReplaceKekArgs),
+
+    /// Show or set when the cluster replaces its DEKs, and whether a revoked KEK locks the data
+    #[command(after_help = POLICY_HELP)]
+    Policy(PolicyArgs),
+
+    /// Wrap all DEKs with a new KEK; this is one step of `replace-kek`
     #[command(after_help = "\
-To replace the KEK, restart every node with --kek NEW --kek-previous OLD. Then
-run this command. When `encryption status` says that the previous KEK can be
-removed, restart the nodes without --kek-previous.
+First set `kek: NEW` and `kek-previous: OLD` on every node. Backups keep
+their KEK.
 
 The command is refused unless all members have the same --kek. Its result
 names the KEK that wraps the DEKs.
 
-If the KEK has leaked, a rewrap is not enough: also rotate, rewrite and retire
-the DEKs.
+If the KEK has leaked, a rewrap is not enough: use `replace-kek --leaked`.
 
 Examples:
   elastickv-admin encryption rewrap-deks --dry-run
@@ -303,6 +313,8 @@ impl EncryptionCommand {
             Self::RotateDek(rotate) => rotate.step.safety(),
             Self::Enable(enable) => Some(SafetyOptions::of_many(&enable.expect).asking()),
             Self::ReplaceDeks(replace) => Some(SafetyOptions::of_many(&replace.expect).asking()),
+            Self::ReplaceKek(replace) => Some(SafetyOptions::of_many(&replace.expect).asking()),
+            Self::Policy(policy) => policy.change().map(|_| SafetyOptions::of_many(&policy.expect)),
             Self::RetireDek(retire) if retire.simulate => None,
             Self::RetireDek(retire) => retire.step.safety().map(SafetyOptions::asking),
             Self::Rewrite(rewrite) => rewrite.safety(),
@@ -321,7 +333,7 @@ impl EncryptionCommand {
             },
             Self::Status(status) => status.verify || status.watching.watch,
             Self::RetireDek(retire) => retire.prepare,
-            Self::Enable(_) | Self::ReplaceDeks(_) => true,
+            Self::Enable(_) | Self::ReplaceDeks(_) | Self::ReplaceKek(_) => true,
             _ => false,
         }
     }

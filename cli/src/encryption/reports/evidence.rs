@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::status::{EncryptionMember, EncryptionStatusReport};
+use super::{ExposureView, PolicyView};
 use super::{KeyView, OperationView};
 use crate::args::OutputFormat;
 use crate::backup::reports::KekNeed;
@@ -30,7 +31,7 @@ pub const VISIBLE: &[&str] = &[
     "S3: the names and the approximate sizes of objects, and which objects share a bucket. Bucket names, metadata and \
      tags are not visible.",
     "The cluster: its name, the names and addresses of its members, and the wrapped DEKs.",
-    "Backups reveal none of the above: only the id of the cluster, the name of the KEK, and the sizes and times of objects.",
+    "An encrypted backup: the id of the cluster, the name of the KEK, and the sizes and times of objects.",
 ];
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -61,6 +62,9 @@ pub struct EvidenceReport {
     pub leak_scans: Vec<LeakEvidence>,
     /// The KEKs that the backups of the cluster need; null if that is unknown.
     pub backup_keks: Option<Vec<KekNeed>>,
+    pub exposure: ExposureView,
+    /// Null if no member has reported it.
+    pub policy: Option<PolicyView>,
     /// What a stolen disk or backup reveals even if all data is encrypted.
     pub visible: &'static [&'static str],
 }
@@ -166,6 +170,8 @@ impl EvidenceReport {
             operations_cut,
             leak_scans,
             backup_keks,
+            exposure: status.exposure.clone(),
+            policy: status.policy.clone(),
             visible: VISIBLE,
         }
     }

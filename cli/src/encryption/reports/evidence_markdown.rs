@@ -39,16 +39,18 @@ impl EvidenceReport {
             true => "Older operations are not listed.\n\n",
             false => "",
         };
+        let exposure = Vec::from_iter(self.exposure.lines().into_iter().map(|line| line.text)).join("\n\n");
         let backups =
             self.backup_keks.as_ref().map_or("Unknown.".to_owned(), |needs| KekNeed::lines(needs).join("\n"));
         format!(
             "# Encryption of {}\n\n{}\n\
+             ## What a thief would get\n\n{exposure}\n\n\
              ## Members\n\n{attested} of {} members reported their state. {agreement}\n\n{}\n\
              ## Data encryption keys (DEKs)\n\n{}\n\
              ## Operations\n\n{cut}{}\n\
              ## Leak scans\n\n{}\n\
              ## Backups\n\n{backups}\n\n\
-             ## What stays visible on disks and in backups\n\n{}",
+             ## What the encryption does not hide\n\n{}",
             escaped(&self.cluster_name),
             self.facts(),
             self.members.len(),

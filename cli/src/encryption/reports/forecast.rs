@@ -13,7 +13,7 @@ use elastickv_types::LocalEpoch;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::status::{EncryptionStatusReport, KeyStanding, MAX_KEY_AGE, MemberKeyView, ROTATION_NONCES};
+use super::status::{EncryptionStatusReport, KeyStanding, MemberKeyView, ROTATION_NONCES};
 use crate::client::{Survey, SurveyedMember};
 use crate::error::{Code, Warning};
 use crate::output::ColumnVisibility::{Always, IfRoom};
@@ -172,14 +172,14 @@ impl KeyUsage<'_> {
     fn age(&self) -> KeyBudget {
         let days = |time: Duration| time.as_secs() / 86_400;
         let age = self.key_age();
-        let left = MAX_KEY_AGE.saturating_sub(age);
+        let left = self.status.max_key_age().saturating_sub(age);
         KeyBudget {
             used: Decimal(days(age)),
             rate: Some(1.0),
             rate_is: Some("calendar"),
             full_at: Some(self.date(left)),
             left: Some(left),
-            ..self.blank("age", days(MAX_KEY_AGE))
+            ..self.blank("age", days(self.status.max_key_age()))
         }
     }
 

@@ -45,7 +45,7 @@ impl RewrapView {
                 "the nodes need the previous KEK {old} until `encryption status` says that it can be removed"
             )
         });
-        let advice = "to replace the KEK, first restart all nodes with --kek NEW --kek-previous OLD";
+        let advice = "to replace the KEK, see `encryption replace-kek --help`";
         [result].into_iter().chain(replaced).chain(self.keeps_kek().then(|| advice.to_owned())).collect()
     }
 }
@@ -53,6 +53,11 @@ impl RewrapView {
 impl KekView {
     fn is_local(&self) -> bool {
         matches!(self.provider.as_str(), "file" | "env")
+    }
+
+    /// Whether a node can find out that the KEK is disabled.
+    pub fn is_revocable(&self) -> bool {
+        !self.is_local() && self.provider != "pkcs11"
     }
 
     /// The version of a local KEK is its fingerprint. Members may keep the same KEK in different places.

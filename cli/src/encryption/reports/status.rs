@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use super::enum_names::{KekView, NEW_DATA_ENCRYPTED, purpose_word, stage_word};
 use super::operation::WaitingView;
+use super::{ExposureView, PolicyView};
 use super::{KeyView, OperationView, Verification, key_hex};
 use crate::client::{BuildView, RpcFailure, Survey, SurveyedMember, role_name};
 use crate::cluster::reports::last_contact_text;
@@ -27,8 +28,8 @@ pub type MemberReply = BTreeMap<String, Result<v1::EncryptionStatusResponse, Rpc
 pub const NONCE_BUDGET: u64 = 1 << 32;
 /// The leader rotates a key automatically after this number of nonces.
 pub const ROTATION_NONCES: u64 = NONCE_BUDGET / 10 * 9;
-/// Active keys should be replaced after this time.
-pub const MAX_KEY_AGE: Duration = Duration::from_secs(90 * 86_400);
+/// The maximum age of a key if the policy has none.
+const MAX_KEY_AGE: Duration = Duration::from_secs(90 * 86_400);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct EncryptionStatusReport {
@@ -44,8 +45,7 @@ pub struct EncryptionStatusReport {
     pub bootstrap_index: Option<Decimal>,
     pub storage_index: Option<Decimal>,
     pub raft_index: Option<Decimal>,
-    /// The log index at which a rewrite finished encrypting all older data. Null if no rewrite has done this yet. Also
-    /// null while a later rewrite is unfinished.
+    /// The log index at which a rewrite finished encrypting all older data. Null if no rewrite has done this yet.
     pub rewritten_index: Option<Decimal>,
     /// The member from which the keys and the stage were read.
     pub told_by: Option<String>,
@@ -54,6 +54,9 @@ pub struct EncryptionStatusReport {
     pub running: Option<OperationView>,
     /// Whether the previous KEK is still needed; null if the KEK was never replaced.
     pub previous_kek: Option<PreviousKekView>,
+    pub exposure: ExposureView,
+    /// Null if no member has reported it.
+    pub policy: Option<PolicyView>,
     /// The recommended next command.
     pub next: Option<String>,
     /// The row counts of all members. Present only with `--verify`.
@@ -80,6 +83,8 @@ pub struct EncryptionMember {
     pub build: Option<BuildView>,
     pub kek: Option<KekView>,
     pub previous_kek: Option<KekView>,
+    /// Why the node does not use the KEKs that its settings name now.
+    pub kek_settings_error: Option<String>,
     /// When the node last wrapped or unwrapped a key with a KEK; null if this has not happened since the node started.
     pub kek_last_success_at: Option<String>,
     pub stage: Option<String>,
@@ -179,7 +184,13 @@ impl EncryptionStatusReport {
             }),
             members,
             verification: None,
+            exposure: ExposureView::default(),
+            policy: None,
         }
+    }
+
+    pub fn max_key_age(&self) -> Duration {
+        self.policy.as_ref().and_then(PolicyView::max_age).unwrap_or(MAX_KEY_AGE)
     }
 
     /// The time since a key was created. `None` if its creation time is invalid.
@@ -292,6 +303,7 @@ fn with_facts(base: EncryptionMember, facts: &v1::MemberFacts) -> EncryptionMemb
         incapable_because: because,
         kek: facts.kek.as_ref().map(KekView::from),
         previous_kek: facts.previous_kek.as_ref().map(KekView::from),
+        kek_settings_error: non_empty(&facts.kek_settings_error),
         kek_last_success_at: facts.kek_last_success_ms.map(utc),
         stage: facts.stage.as_ref().map(stage_word),
         sidecar: Some(sidecar(facts)),

@@ -36,6 +36,8 @@ impl Report for EncryptionStatusReport {
         let needs_purge = waiting.any(|reason| RESOLVED_BY_PURGE.contains(&reason.name.as_str()));
         let next = self.next.as_ref().filter(|_| self.running.is_none());
         table
+            .lines(self.exposure.lines())
+            .lines(self.policy.as_ref().and_then(|policy| policy.progress()))
             .lines(self.previous_kek_line())
             .lines(needs_purge.then_some("Try: elastickv-admin cluster snapshot --all --purge"))
             .lines(next.map(|next| format!("Next: {next}")))

@@ -3,7 +3,7 @@
 use elastickv_types::LocalEpoch;
 
 use super::enum_names::KekView;
-use super::status::{EncryptionMember, EncryptionStatusReport, MAX_KEY_AGE, ROTATION_NONCES};
+use super::status::{EncryptionMember, EncryptionStatusReport, ROTATION_NONCES};
 use crate::cluster::reports::different_values;
 use crate::error::{Code, Warning};
 
@@ -14,7 +14,8 @@ impl EncryptionStatusReport {
             let warning = |(code, text): (Code, String)| Warning::new(code, text).about(&member.name);
             found.extend(member_warnings(member).into_iter().map(warning));
         }
-        let keks = self.members.iter().filter_map(|member| member.kek.as_ref()).map(KekView::to_string);
+        let all = || self.members.iter().filter_map(|member| member.kek.as_ref());
+        let keks = all().filter_map(|kek| all().find(|first| first.is_same(kek))).map(KekView::to_string);
         found.extend(different_values(Code::KeksDiffer, "members use different KEKs", keks));
         for standing in self.keys.iter().filter(|standing| standing.key.state == "active") {
             let (id, purpose) = (standing.key.key_id, &standing.key.purpose);
@@ -23,11 +24,19 @@ impl EncryptionStatusReport {
                 found.push(Warning::new(Code::NonceBudgetLow, text).about(format!("key {id}")));
             }
             let created = &standing.key.created_at;
-            if let Some(age) = self.age_of(&standing.key).filter(|age| *age > MAX_KEY_AGE) {
+            if let Some(age) = self.age_of(&standing.key).filter(|age| *age > self.max_key_age()) {
                 let (days, date) = (age.as_secs() / 86_400, created.get(..10).unwrap_or(created));
                 let text = format!("{purpose} DEK {id} has been active for {days} days (since {date})");
                 found.push(Warning::new(Code::KeyOld, text).about(format!("key {id}")));
             }
+        }
+        if self.policy.as_ref().is_some_and(|policy| policy.overdue)
+            && found.iter().all(|it| it.code != Code::KeyOld)
+        {
+            found.push(Warning::new(
+                Code::KeyOld,
+                "a replaced DEK has exceeded the maximum age, and is not retired",
+            ));
         }
         found
     }
@@ -48,6 +57,9 @@ fn member_warnings(member: &EncryptionMember) -> Vec<(Code, String)> {
             other => other,
         };
         found.push((Code::NotCapable, format!("{name} cannot take part in encryption: {reason}")));
+    }
+    if let Some(error) = &member.kek_settings_error {
+        found.push((Code::KekSettingsRefused, format!("{name} cannot use its KEK settings: {error}")));
     }
     match member.sidecar {
         Some("behind") => found.push((Code::SidecarBehind, format!("the sidecar of {name} is outdated"))),

@@ -45,11 +45,11 @@ super::entries! {
                 a set.",
     }
     KeyOld 1311 Warnings {
-        title: "a DEK has been active for more than 90 days",
+        title: "a DEK is older than the maximum age of the policy",
         state: "data is safe",
-        hint: "{cli} encryption rotate-dek --purpose storage   # or --purpose raft",
-        story: "Regular rotation limits how much data can be read with a leaked DEK. A rotation takes only seconds, \
-                because it does not encrypt old data again.",
+        hint: "{cli} encryption policy   # shows what the replacement waits for",
+        story: "Regular replacement limits how much data can be read with a leaked DEK. The cluster replaces its DEKs \
+                only while it is healthy. If the policy has no maximum age, this warning comes after 90 days.",
     }
     PlaintextRow 1313 FaultFound {
         title: "a plaintext value was found in a fully encrypted store",

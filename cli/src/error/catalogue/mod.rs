@@ -97,7 +97,7 @@ codes! {
     }
     wrapping_keys {
         KekUnusable KekUnavailable BadKekUri KekFileExists KekInEnvironment KekMismatch KeksDiffer
-        PreviousKekNeeded
+        PreviousKekNeeded Exposed KekSettingsRefused NoNewKek OldKekNeeded
     }
     jobs {
         WaitEnded SnapshotFailed OperationGoesOn JobGoesOn NoSuchJob JobRunning JobOver RowsNotEncrypted

@@ -51,9 +51,9 @@ super::entries! {
     KeksDiffer 1508 Warnings {
         title: "members use different KEKs",
         state: "data is safe; this is normal while the KEK is being replaced",
-        hint: "{cli} encryption rewrap-deks   # run it when all nodes have both the new and the previous KEK",
-        story: "To replace the KEK, restart the nodes one by one with --kek NEW --kek-previous OLD. Then rewrap the \
-                DEKs, and restart the nodes without --kek-previous.",
+        hint: "{cli} encryption replace-kek   # run it when all nodes have both the new and the previous KEK",
+        story: "To replace the KEK, set `kek: NEW` and `kek-previous: OLD` in the configuration file of each node. The \
+                nodes load these settings while they run.",
     }
     PreviousKekNeeded 1509 Warnings {
         title: "the KEK was replaced, but the previous KEK is still needed",
@@ -62,5 +62,34 @@ super::entries! {
         story: "`encryption rewrap-deks` has wrapped the DEKs with the new KEK. But some nodes still have copies that \
                 were wrapped with the previous KEK, for example in a snapshot. These nodes need the previous KEK to \
                 start. `cluster snapshot --all --purge` replaces old logs and snapshots.",
+    }
+    Exposed 1510 Warnings {
+        title: "a stolen disk or backup would reveal data, or would give access",
+        state: "the cluster works, but the encryption does not protect against this theft",
+        hint: "{cli} encryption status   # lists all causes",
+        story: "Encryption helps only if a thief cannot get the KEK. It also does not protect older backups in \
+                plaintext, or credentials that a thief may already have. If the KEK must stay on the data's disk, the \
+                setting accept-kek-beside-data ends the warning about it.",
+    }
+    KekSettingsRefused 1511 Warnings {
+        title: "a node cannot use the KEKs that its settings name now",
+        state: "the node keeps its earlier KEKs, but its next start may fail",
+        hint: "correct kek, kek-previous or kms-env-file on the node; it loads them within five seconds",
+        story: "A node tests changed KEK settings before it uses them. They must unwrap all its DEKs, and the new KEK \
+                must be able to wrap a key.",
+    }
+    NoNewKek 1512 Refused {
+        title: "the nodes have no new KEK",
+        state: "nothing was changed; do not destroy any KEK",
+        hint: "set `kek: NEW` and `kek-previous: OLD` in the configuration file of each node, then run this again",
+        story: "A node uses only the KEKs in its own settings, so no command can give it another one. Flags and \
+                environment variables override the configuration file, and change only with a restart.",
+    }
+    OldKekNeeded 1513 Refused {
+        title: "the old KEK cannot be destroyed yet",
+        state: "the DEKs have the new KEK; keep the old KEK too",
+        hint: "remove the causes, then run the same command again",
+        story: "A member or a backup still needs the old KEK. The nodes can rewrap only the backups that they reach \
+                through a URL, and only while kek-previous names the KEK of the backup.",
     }
 }

@@ -75,6 +75,10 @@ encryption-enabled: true
 require-encryption: true
 kek: "${KEK_URI:-file:./kek}"
 END
+    if [ -e /secret/kek-previous ]; then
+        cp /secret/kek-previous $node
+        echo "kek-previous: file:./kek-previous" >>$node/elastickv.yaml
+    fi
     echo "this pod is the member $name"
 }
 

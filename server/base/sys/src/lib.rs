@@ -8,6 +8,7 @@
 
 pub mod atomic_file;
 pub mod clock;
+pub mod devices;
 pub mod dir_tree;
 #[cfg(feature = "testing")]
 pub mod failpoints;

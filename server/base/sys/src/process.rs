@@ -1,6 +1,7 @@
 //! Functions for the current process and its children.
 
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,6 +20,17 @@ pub fn end_with_parent(parent: u32) -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other(format!("process {parent} is not the parent of this process")))
+}
+
+/// Runs this program again in this process, with the same arguments and none of its memory. Returns only an error.
+pub fn execute_again() -> io::Error {
+    // An upgrade may have removed the file.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut arguments = std::env::args_os();
+    std::process::Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()))
+        .arg0(arguments.next().unwrap_or_default())
+        .args(arguments)
+        .exec()
 }
 
 /// Makes new files and directories of this process accessible only to its user, regardless of the inherited

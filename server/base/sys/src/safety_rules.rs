@@ -32,6 +32,8 @@ pub enum SafetyRule {
     HealthEvidence,
     /// The cluster promotes learners, so that its voters stay complete and spread over the zones.
     VoterUpkeep,
+    /// The leader replaces old DEKs.
+    KeyPolicy,
     /// A rewrite encrypts rows during compaction.
     RewriteByCompaction,
     /// A rewrite erases the old copies of the rows that it has re-encrypted.

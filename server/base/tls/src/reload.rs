@@ -130,6 +130,11 @@ impl ReloadingCertificates {
         self.loaded.load().clients.verify_client_cert(own, intermediates, now).is_ok()
     }
 
+    /// The public keys of the trusted authorities.
+    pub fn authority_keys(&self) -> Vec<Vec<u8>> {
+        self.loaded.load().roots.roots.iter().map(|root| root.subject_public_key_info.to_vec()).collect()
+    }
+
     /// The expiry time of the certificate in use.
     pub fn not_after_ms(&self) -> u64 {
         self.loaded.load().not_after_ms

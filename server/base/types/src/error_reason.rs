@@ -39,6 +39,7 @@ reasons! {
     BadKeyId,
     BadLogLevel,
     BadNodeName,
+    BadPolicy,
     BadRequestId,
     BadSplitKey,
     BadTarget,

@@ -173,6 +173,18 @@ pub struct KekLabel {
     pub version: String,
 }
 
+impl KekLabel {
+    /// Equal for the same KEK. The version of a local KEK is its fingerprint, and its name can differ between members.
+    pub fn identity(&self) -> String {
+        let Self { provider, key, version } = self;
+        if matches!(provider.as_str(), "file" | "env") {
+            version.clone()
+        } else {
+            format!("{provider}:{key}:{version}")
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use elastickv_types::{KeyId, Purpose};
 
-use crate::kms::{KmsError, KmsService, KmsUri};
+use crate::kms::{KmsError, KmsProblem, KmsService, KmsUri};
 
 const SUPPORTED_URIS: &str =
     "file:/path, env:NAME, aws-kms://, gcp-kms://, vault-transit://, azure-kv:// or pkcs11:";
@@ -98,6 +98,12 @@ impl KekError {
 
     pub(crate) fn io(doing: &'static str, path: &std::path::Path, error: &io::Error) -> Self {
         Self::Io { doing, path: path.to_owned(), kind: error.kind(), text: error.to_string() }
+    }
+
+    /// Whether the KMS says that the owner of the key has withdrawn it. A missing permission or an unknown key does not
+    /// count, because expired credentials and a wrong endpoint can look the same.
+    pub fn is_revocation(&self) -> bool {
+        matches!(self, Self::Kms { error, .. } if matches!(error.problem, KmsProblem::KeyDisabled | KmsProblem::KeyDeleted))
     }
 
     /// Whether a retry may succeed without any change by an operator.

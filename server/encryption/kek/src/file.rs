@@ -49,7 +49,8 @@ fn read(path: &Path, key: &mut [u8; WrappingKey::BYTES]) -> Result<()> {
     Ok(())
 }
 
-fn is_credential(path: &Path) -> bool {
+/// Whether systemd has provided the file.
+pub fn is_credential(path: &Path) -> bool {
     let dir = std::env::var_os(CREDENTIALS_VARIABLE).filter(|dir| Path::new(dir).is_absolute());
     dir.is_some_and(|dir| path.parent() == Some(Path::new(&dir)))
 }

@@ -94,7 +94,7 @@ impl Backups {
             return Err(ErrorKind::BackupAltered
                 .with(format!("the header of {} in {repository} was replaced", reference.id)));
         }
-        Ok(Backup::open(repository, description, self.parts.kek.as_ref())
+        Ok(Backup::open(repository, description, self.kek().as_ref())
             .await?
             .with_compression(self.parts.compresses))
     }

@@ -171,15 +171,20 @@ impl Backups {
                 .map_err(unavailable)?;
             repository.delete(&old.header.id).await?;
         }
-        let kek = match (self.cluster_kek(), &self.parts.kek) {
+        let kek = match (self.cluster_kek(), self.kek()) {
             (Some(_), None) => return Err(self.here(ErrorKind::KekRefused.with("the node has no KEK"))),
             (Some(_), Some(kek)) => Some(kek),
             (None, _) => None,
         };
         let cluster = self.cluster_id()?;
         let from = retry(MANUAL_PATIENCE, || self.cluster_timestamp()).await?;
-        let backup = Backup::create(repository.clone(), (cluster, from, is_scheduled), kek).await?;
+        let backup = Backup::create(repository.clone(), (cluster, from, is_scheduled), kek.as_ref()).await?;
         let growing = self.growing_backup(target, backup.description());
+        if self.has_leaked_kek(&growing) {
+            return Err(
+                self.here(ErrorKind::KekRefused.with("the setting kek names the KEK that has leaked"))
+            );
+        }
         // Another cluster may have begun at the same time.
         let checked = async {
             repository.list().await?;

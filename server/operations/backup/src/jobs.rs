@@ -198,6 +198,10 @@ impl FollowedJobs {
         }
     }
 
+    pub fn is_creating_backup(&self) -> bool {
+        self.0.lock().values().any(|job| !job.is_restore() && job.state.lock().outcome.is_none())
+    }
+
     pub fn remove(&self, id: JobId) {
         self.0.lock().remove(&id);
     }

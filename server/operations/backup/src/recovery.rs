@@ -112,7 +112,7 @@ impl Backups {
         if id.is_none() && until.is_none() {
             state.check_newest(target, &description)?;
         }
-        let backup = Backup::open(repository, description, self.parts.kek.as_ref()).await?;
+        let backup = Backup::open(repository, description, self.kek().as_ref()).await?;
         // A long backup must not prevent the recovery. The restore reads the manifests in any case.
         if let Ok(contents) = timeout(TIME_LIMIT / 2, backup.contents(moment)).await {
             contents?;

@@ -338,9 +338,10 @@ impl Backups {
         schedule: &Schedule,
         state: &BackupState,
     ) -> Result<Timestamp> {
-        // A backup needs the KEK of its start. After a change of the KEK, the old one must become dispensable.
+        // The owner of the old KEK may know the key of the current backup.
         if let Some(current) = &state.current
             && current.cluster_kek == self.cluster_kek()
+            && !self.has_leaked_kek(current)
         {
             let due = current.known.from.saturating_add_ms(millis(schedule.full_every));
             if due > self.now() {

@@ -33,7 +33,7 @@ pub struct BackupParts {
     pub node: NodeName,
     pub cluster_id: Box<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     /// `None` on a node without encryption.
-    pub kek: Option<Kek>,
+    pub kek: Box<dyn Fn() -> Option<Kek> + Send + Sync>,
     pub compresses: bool,
     pub formats: Box<dyn RowFormats>,
     pub open_repository: Box<OpenRepository>,
@@ -78,6 +78,10 @@ impl Backups {
 
     pub(crate) fn store(&self) -> &Store {
         &self.parts.store
+    }
+
+    pub(crate) fn kek(&self) -> Option<Kek> {
+        (self.parts.kek)()
     }
 
     pub(crate) fn worker(&self, name: &'static str) -> Worker {

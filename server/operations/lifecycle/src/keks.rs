@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_kek::{Kek, KekError, WrappedDataKey};
+use elastickv_types::KekLabel;
 use elastickv_types::{ClusterId, Commitment, WrappedKey};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::metrics::{EncryptionMetrics, KekCall, KekOperation, KekOutcome};
@@ -22,6 +24,24 @@ pub struct Keks {
     pub metrics: Option<Arc<dyn EncryptionMetrics>>,
 }
 
+/// The KEKs of a running node. They change when the node reloads its settings.
+#[derive(Clone, Debug)]
+pub struct SharedKeks(Arc<Mutex<Keks>>);
+
+impl SharedKeks {
+    pub fn new(keks: Keks) -> Self {
+        Self(Arc::new(Mutex::new(keks)))
+    }
+
+    pub fn get(&self) -> Keks {
+        self.0.lock().clone()
+    }
+
+    pub fn replace(&self, keks: Keks) {
+        *self.0.lock() = keks;
+    }
+}
+
 /// The KEK that unwrapped a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UsedKek {
@@ -32,6 +52,11 @@ pub enum UsedKek {
 impl Keks {
     pub fn new(current: Kek, previous: Option<Kek>) -> Self {
         Self { current, previous, metrics: None }
+    }
+
+    /// One KEK that wraps with the current one, and unwraps with both.
+    pub fn combined(self) -> Kek {
+        self.previous.into_iter().fold(self.current, Kek::with_previous)
     }
 
     pub async fn wrap(&self, cluster: ClusterId, key: &KeyMaterial) -> Result<WrappedDataKey, KekError> {
@@ -70,6 +95,22 @@ impl Keks {
                 Err(other) => Err(error.or_previous(other)),
             },
         }
+    }
+
+    /// Tests only the KEK that has wrapped a key. An error of the other KEK could hide a revocation.
+    pub async fn refusal(
+        &self,
+        context: WrapContext,
+        wrapped: &WrappedKey,
+        wrapped_by: &KekLabel,
+    ) -> Option<KekError> {
+        let previous = self.previous.as_ref().filter(|kek| kek.label().version == wrapped_by.version);
+        let call = previous.unwrap_or(&self.current).unwrap_without_commitment(
+            context,
+            wrapped,
+            Instant::now() + KEK_TIMEOUT,
+        );
+        call.await.err()
     }
 
     async fn measure<T>(

@@ -20,10 +20,12 @@
 
 mod admission;
 mod cluster_version;
+pub mod exposure;
 mod keks;
 mod member_report;
 mod metrics;
 pub mod operations;
+pub mod policy;
 mod ports;
 pub mod preflight;
 mod registration;
@@ -33,16 +35,16 @@ mod tests;
 
 pub use admission::AdmitError;
 pub use cluster_version::RaiseVersionError;
-pub use keks::{KEK_TIMEOUT, Keks, UsedKek};
+pub use keks::{KEK_TIMEOUT, Keks, SharedKeks, UsedKek};
 pub use member_report::{
     DiskHeadroom, JobPart, KekProbeResult, MemberCapabilities, MemberKey, MemberReport, MemberRowCount,
     NoAnswer, ReplicaReport,
 };
 pub use metrics::{EncryptionMetrics, KekCall, KekOperation, KekOutcome};
 pub use operations::{
-    BegunOperation, DekError, GateError, OperationProgress, OperationRequest, OperationRequestError,
-    Operations, OperationsParts, SuppliedError, SuppliedKey, SuppliedProposer, SuppliedValues,
-    SuppliedWriter, WaitReason, new_operation_id,
+    BegunOperation, DekError, GateError, KekStanding, OperationProgress, OperationRequest,
+    OperationRequestError, Operations, OperationsParts, SuppliedError, SuppliedKey, SuppliedProposer,
+    SuppliedValues, SuppliedWriter, WaitReason, new_operation_id,
 };
 pub use ports::{CapabilityRequest, ClusterGroups, ClusterMembers, ClusterView, KekProbe, has_placement};
 pub use preflight::{

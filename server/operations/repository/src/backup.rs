@@ -112,6 +112,49 @@ impl Backup {
         Ok(backup)
     }
 
+    /// Wraps the key of a backup with the KEK `new`, and deletes its other wrapped forms. `all` can unwrap one of them.
+    /// Returns whether it has written a key. An interruption leaves at least one form.
+    pub async fn rewrap(
+        repository: &Repository,
+        description: &Description,
+        (new, label): (&Kek, &KekLabel),
+        all: &Kek,
+    ) -> Result<bool> {
+        let BackupHeader { id, cluster_id, .. } = &description.header;
+        let is_new = |key: &WrappedBackupKey| key.kek.identity() == label.identity();
+        let is_needed = !description.keys.iter().any(is_new);
+        if is_needed && let Some(key) = unwrap_any(repository, description, Some(all)).await? {
+            let wrapping = new.wrap(*cluster_id, &key, kek_deadline()).await?;
+            let wrapped = WrappedBackupKey {
+                id: id.clone(),
+                wrapped: wrapping.key.as_bytes().to_vec(),
+                kek: wrapping.by,
+            };
+            let name = format!("{id}/{KEYS}/{:016x}.json", new_token());
+            repository.execute(Verb::Create, name.clone(), document(&wrapped).0).await?;
+            if repository.get(&format!("{id}/{HEADER}")).await?.is_none() {
+                // The backup has expired meanwhile.
+                return repository.execute(Verb::Delete, name, Bytes::new()).await.map(|_| false);
+            }
+        }
+        let (kept, old): (BTreeMap<_, _>, _) =
+            repository.keys(id).await?.into_iter().partition(|(_, key)| is_new(key));
+        unwrap_any(
+            repository,
+            &Description { keys: kept.into_values().collect(), ..description.clone() },
+            Some(new),
+        )
+        .await?;
+        for name in old.into_keys() {
+            match repository.execute(Verb::Delete, name, Bytes::new()).await {
+                // A target may forbid deletes. The old form is useless once its KEK is destroyed.
+                Err(error) if error.kind != ErrorKind::TargetDenied => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(is_needed)
+    }
+
     pub fn with_compression(mut self, compresses: bool) -> Self {
         self.cipher.compresses = compresses;
         self
@@ -422,6 +465,7 @@ async fn unwrap_any(
         failure = match unwrap(context, wrapped, kek).await {
             Ok(key) if key_check(&key) == identity.check => return Ok(Some(key)),
             Ok(_) => repository.altered(&directory),
+            Err(_) if failure.is_transient() => failure,
             Err(error) => error.context(repository.shown(id)),
         };
     }

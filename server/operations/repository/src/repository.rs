@@ -1,5 +1,6 @@
 //! Finds the backups of a repository. Nothing here needs a KEK, so nothing here is authenticated yet.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,6 +24,7 @@ pub(crate) const SUMMARIES: &str = "summaries";
 /// Without a summary, any object here marks a backup as unfinished.
 pub(crate) const CHECKPOINTS: &str = "checkpoints";
 const MAX_KEYS: usize = 64;
+const KEY_ATTEMPTS: usize = 2;
 /// The writer deletes a summary after it has written the next one, so a reader can miss both.
 const SUMMARY_ATTEMPTS: usize = 8;
 pub(crate) const CONCURRENT_READS: usize = 16;
@@ -221,19 +223,27 @@ impl Repository {
         if header.id != id {
             return Err(self.altered(&name));
         }
-        let keys = if header.key.is_some() { self.keys(id).await? } else { Vec::new() };
+        let keys =
+            if header.key.is_some() { self.keys(id).await?.into_values().collect() } else { Vec::new() };
         Ok(Description { header, header_checksum, keys, signed: None })
     }
 
-    async fn keys(&self, id: &str) -> Result<Vec<WrappedBackupKey>> {
-        let mut keys = Vec::new();
-        for name in self.names(format!("{id}/{KEYS}")).await?.into_iter().take(MAX_KEYS) {
-            let name = format!("{id}/{KEYS}/{name}");
-            let Some((key, _)) = self.read_document::<WrappedBackupKey>(&name).await? else { continue };
-            if key.id != id {
-                return Err(self.altered(&name));
+    /// The wrapped keys of a backup, by the names of their objects.
+    pub(crate) async fn keys(&self, id: &str) -> Result<BTreeMap<String, WrappedBackupKey>> {
+        let mut keys = BTreeMap::new();
+        // A rewrap can delete a key after the listing. It has then written another one.
+        for _ in 0..KEY_ATTEMPTS {
+            for name in self.names(format!("{id}/{KEYS}")).await?.into_iter().take(MAX_KEYS) {
+                let name = format!("{id}/{KEYS}/{name}");
+                let Some((key, _)) = self.read_document::<WrappedBackupKey>(&name).await? else { continue };
+                if key.id != id {
+                    return Err(self.altered(&name));
+                }
+                keys.insert(name, key);
             }
-            keys.push(key);
+            if !keys.is_empty() {
+                break;
+            }
         }
         Ok(keys)
     }

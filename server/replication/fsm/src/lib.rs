@@ -64,11 +64,12 @@ pub use snapshot::{
 };
 pub use state::{
     Catalog, CatalogChange, CatalogReplica, ChangeResult, ClusterVersion, CommitPosition, ControlState,
-    CrossGroupTransactions, DataGroup, EncryptionMilestone, EncryptionStage, Fingerprint, GroupState,
-    GroupTables, JobPhase, KeyLock, KeyRow, KeyRows, KeyState, LockStatistics, LockTable, LogEncryption,
-    MilestoneReached, OperationHistory, OperationRecord, OperationResult, Ownership, PlacementSettings,
-    PlannedAction, PreparedTransaction, RangeDescriptor, RangeMove, RangeRecordKey, Rejection, ReplicaState,
-    RequestTable, RequiredKeyState, Restoring, RewriteJob, RunningOperation, Segment, StagedTransaction,
-    StaleKeys, StateRecordError, StateRecordKey, SupportedVersions, TransactionOutcome, TransactionRecord,
-    Transfer, UnsupportedVersion, WriteRejection, WriterRegistry,
+    CrossGroupTransactions, DailyWindow, DataGroup, EncryptionMilestone, EncryptionStage, Fingerprint,
+    GroupState, GroupTables, JobPhase, KekLeak, KeyLock, KeyPolicy, KeyRow, KeyRows, KeyState, KeyUpkeep,
+    LockStatistics, LockTable, LogEncryption, MilestoneReached, OperationHistory, OperationRecord,
+    OperationResult, Ownership, PlacementSettings, PlannedAction, PreparedTransaction, RangeDescriptor,
+    RangeMove, RangeRecordKey, Rejection, ReplicaState, RequestTable, RequiredKeyState, Restoring,
+    RewriteJob, RunningOperation, SecretFingerprints, Segment, StagedTransaction, StaleKeys,
+    StateRecordError, StateRecordKey, SupportedVersions, TransactionOutcome, TransactionRecord, Transfer,
+    UnsupportedVersion, UpkeepChange, WriteRejection, WriterRegistry,
 };

@@ -20,10 +20,10 @@ pub struct Trial {
     pub nodes: Vec<Process>,
     pub operator: Operator,
     pub port: u16,
-    redis_port: u16,
+    pub redis_port: u16,
     dynamodb_port: u16,
     sqs_port: u16,
-    s3_port: u16,
+    pub s3_port: u16,
     http_port: u16,
     scratch: Scratch,
 }
@@ -54,7 +54,7 @@ impl Trial {
         })
     }
 
-    fn node(&self, number: usize) -> String {
+    pub fn node(&self, number: usize) -> String {
         format!("n{number}=127.0.0.1{number}:{}", self.port)
     }
 
@@ -65,10 +65,10 @@ impl Trial {
             "--redis-port {redis_port} --dynamodb-port {dynamodb_port} --sqs-port {sqs_port} --s3-port {s3_port} \
              --http-port {http_port}"
         );
-        format!("cluster init {name} {nodes} --generate-kek {ports}")
+        format!("cluster init {name} {nodes} --generate-kek --kek-in bundle {ports}")
     }
 
-    fn start_node(&mut self) -> Result<()> {
+    pub fn start_node(&mut self) -> Result<()> {
         let name = format!("n{}", self.nodes.len() + 1);
         let config = self.operator.home().join(format!("trial/nodes/{name}/elastickv.yaml"));
         let process = Process::new(ProcessConfig {
@@ -82,6 +82,13 @@ impl Trial {
         process.start()?;
         self.nodes.push(process);
         Ok(())
+    }
+
+    /// Runs a command that must succeed, and returns its data.
+    pub fn run(&self, line: &str) -> Result<Value> {
+        let mut document = self.operator.run_json(line)?;
+        ensure!(document["error"].is_null(), "{line}: {document}");
+        Ok(document["data"].take())
     }
 
     pub async fn start_nodes(&mut self) -> Result<()> {
@@ -115,7 +122,7 @@ impl Trial {
     }
 
     /// The error must name `value`.
-    fn expect_failure(&self, line: &str, name: &str, value: &str) -> Result<()> {
+    pub fn expect_failure(&self, line: &str, name: &str, value: &str) -> Result<()> {
         let error = self.operator.run_json(line)?["error"].to_string();
         ensure!(error.contains(name) && error.contains(value), "{line}: {error}");
         Ok(())

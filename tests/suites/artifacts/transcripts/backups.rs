@@ -112,7 +112,7 @@ async fn invalid_targets(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-2202", "backup create file:///proc/backups", 6)?;
     fs::create_dir(operator.home().join("used"))?;
     fs::write(operator.home().join("used/notes.txt"), "")?;
-    operator.expect_error("EK-1719", "cluster init other n1=localhost --generate-kek --dir used", 3)?;
+    operator.expect_error("EK-1719", "cluster init other n1=10.0.0.11 --generate-kek --dir used", 3)?;
     operator.expect_error("EK-2203", "backup list nowhere", 2)?;
     operator.set_environment_variable("AWS_ACCESS_KEY_ID", "any");
     operator.set_environment_variable("AWS_SECRET_ACCESS_KEY", "any");

@@ -169,8 +169,9 @@ async fn move_through(
     services: &[KmsService],
     progress: &WorkloadProgress,
 ) -> Result<()> {
-    let mut control = NodeControl::on(cluster)?;
-    control.environment.extend(servers.environment.clone());
+    let control = NodeControl::on(cluster)?;
+    control.use_configuration_files()?;
+    rolling_restart(cluster).await?;
     let file = cluster.kek_file();
     let kek_uri =
         |service: Option<KmsService>| service.map_or(kek::uri(&file), |service| servers.uri(service, KEK));

@@ -4,5 +4,5 @@ mod checks;
 mod lifecycle;
 mod outages;
 mod secrets;
-mod servers;
+pub mod servers;
 mod softhsm;

@@ -23,6 +23,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{operator, ports, test_slots, workspace};
 
 use crate::keys::admin::{admin, check_stage, listed_keys, only_key};
+use crate::keys::common::restart;
 use crate::keys::common::{
     ENCRYPTION_FLAGS, EXIT_START_REFUSED, any_follower, leader_client, put, refused_start, replace_flags,
 };
@@ -138,8 +139,11 @@ async fn rotate_key(cluster: &Cluster, control: &NodeControl<'_>) -> Result<()> 
     control.run("rotate.sh", &[CLUSTER, "1"], 3).await.map(drop)
 }
 
-/// The runbook for a leaked KEK also calls the runbook for the KEK rotation.
 async fn replace_leaked_kek(cluster: &Cluster, control: &NodeControl<'_>) -> Result<()> {
+    control.use_configuration_files()?;
+    for node in &cluster.nodes()[..3] {
+        restart(cluster, node.index).await?;
+    }
     let second = cluster.scratch().join("kek-2");
     kek::create(&second)?;
     let (new, old) = (kek::uri(&second), kek::uri(&cluster.kek_file()));
@@ -147,25 +151,19 @@ async fn replace_leaked_kek(cluster: &Cluster, control: &NodeControl<'_>) -> Res
     let copy = cluster.scratch().join("kek-copy");
     fs::copy(cluster.kek_file(), &copy)?;
     for same in [&old, &kek::uri(&copy)] {
-        control
-            .check_refused("kek-rotation.sh", &[CLUSTER, same, &old], "both are the same wrapping key")
-            .await?;
+        control.check_refused("kek-rotation.sh", &[CLUSTER, same, &old], "are the same key").await?;
     }
-    // Swap the arguments for the old and the new KEK. The runbook then sees a rotation that is already complete. The
-    // runbook must not tell the operator to delete the KEK that is in use.
-    let swapped = control.run("kek-rotation.sh", &[CLUSTER, &old, &new], 0).await?;
-    let last = format!("nothing was changed\nkek-rotation: every data key needs {old}: KEEP IT\n");
-    ensure!(swapped.ends_with(&last) && control.restarts() == 0, "{swapped}");
-    // Simulate an earlier run that was aborted during the restart of a node.
+    // With swapped arguments, the leaked KEK would stay in use.
+    control.check_refused("kek-leak.sh", &[CLUSTER, &old, &new], "already in use").await?;
+    // Simulate an earlier run that was aborted while a node was down.
     cluster.kill(&[any_follower(cluster).await?])?;
     let leaked = control.run("kek-leak.sh", &[CLUSTER, &new, &old], 0).await?;
-    ensure!(leaked.contains(&format!("destroy {old}\n")), "{leaked}");
+    ensure!(leaked.contains("The old KEK can be destroyed"), "{leaked}");
     let after = keys(cluster).await?;
     let kept = after.keys().filter(|id| before.contains_key(*id)).count();
     ensure!(after.len() == 2 && kept == 0, "{after:?} after {before:?}");
-    let restarts = control.restarts();
     let again = control.run("kek-rotation.sh", &[CLUSTER, &new, &old], 0).await?;
-    ensure!(control.restarts() == restarts, "a second run has restarted nodes that already had the new KEK");
+    ensure!(control.restarts() == 0, "a change of the KEK has restarted nodes");
     ensure!(again.ends_with(&format!("every data key needs {new}: KEEP IT\n")), "{again}");
     Ok(())
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
+use elastickv_tests::cluster::kek;
 use elastickv_tests::cluster::{Cluster, Node};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::process::Process;
@@ -37,8 +38,7 @@ pub struct NodeControl<'a> {
     pub other: Option<Process>,
     /// The nodes to which runbooks connect.
     pub endpoints: String,
-    /// Additional variables for runbooks.
-    pub environment: Vec<(String, String)>,
+
     dir: PathBuf,
     /// All requests, in order.
     pub requests: RefCell<Vec<String>>,
@@ -61,7 +61,7 @@ impl<'a> NodeControl<'a> {
             cluster,
             other: None,
             endpoints: endpoints(cluster),
-            environment: Vec::new(),
+
             dir,
             requests: RefCell::default(),
             succeeded: RefCell::default(),
@@ -103,7 +103,7 @@ impl<'a> NodeControl<'a> {
             .env("ELASTICKV_ENDPOINT", &self.endpoints)
             .env("EK_ADMIN", workspace::admin()?);
         command.env("EK_NODE", self.dir.join("on-node")).env("REQUESTS", &self.dir);
-        command.env("EK_PATIENCE", self.timeout.get()).envs(self.environment.clone());
+        command.env("EK_PATIENCE", self.timeout.get());
         command.stdin(Stdio::null()).kill_on_drop(true);
         let output = tokio::select! {
             output = command.output() => output.with_context(|| format!("cannot run {name}"))?,
@@ -150,7 +150,9 @@ impl<'a> NodeControl<'a> {
         if matches!(*action, "stop" | "restart") && process.id().is_some() && process.ended().is_none() {
             ensure!(process.terminate(TIMEOUT).await?.success(), "{name} did not stop cleanly");
         }
-        set_kek_flags(process, settings);
+        if *action == "configure" {
+            self.write_settings(name, settings)?;
+        }
         if matches!(*action, "start" | "restart") && (process.id().is_none() || process.ended().is_some()) {
             process.start()?;
         }
@@ -160,6 +162,27 @@ impl<'a> NodeControl<'a> {
             self.cluster.node(index).process.suspend()?;
         }
         Ok(())
+    }
+
+    /// Moves the KEK of the nodes from a flag to a configuration file. This takes effect at their next start.
+    pub fn use_configuration_files(&self) -> Result<()> {
+        for node in self.cluster.nodes() {
+            let file = self.write_settings(&node.name, &["--kek", &kek::uri(&self.cluster.kek_file())])?;
+            replace_flags(&node.process, &["--kek"], vec![format!("--config={}", file.display()).into()]);
+        }
+        Ok(())
+    }
+
+    /// `settings` contains pairs of a flag and its value.
+    fn write_settings(&self, node: &str, settings: &[&str]) -> Result<PathBuf> {
+        let lines = settings
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .map(|[flag, value]| format!("{}: {value:?}\n", flag.trim_start_matches('-')));
+        let file = self.cluster.scratch().join(format!("{node}.yaml"));
+        fs::write(&file, String::from_iter(lines))?;
+        Ok(file)
     }
 
     pub fn check_all_succeeded(&self) -> Result<()> {
@@ -184,16 +207,6 @@ pub async fn wait_until_ready(node: &Node) -> Result<()> {
         Ok(())
     })
     .await
-}
-
-/// Replace the KEK flags of a node. `settings` contains pairs of a flag and its value. The flag `--join` has no value
-/// and is ignored, because new nodes already have it.
-fn set_kek_flags(process: &Process, settings: &[&str]) {
-    let (pairs, _) = settings.as_chunks::<2>();
-    if !pairs.is_empty() {
-        let flags = pairs.iter().map(|[name, value]| format!("{name}={value}").into());
-        replace_flags(process, &["--kek"], flags.collect());
-    }
 }
 
 pub fn text(path: &Path) -> &str {

@@ -28,6 +28,16 @@ pub struct User {
     pub old_secrets: Option<OldSecrets>,
 }
 
+impl User {
+    /// When the oldest access key that is still valid was created.
+    pub fn oldest_access_key_ms(&self, now_ms: u64) -> Option<u64> {
+        let old = self.old_secrets.iter().filter(|old| old.expires_ms > now_ms).map(|old| &old.secrets);
+        old.chain([&self.secrets])
+            .find(|secrets| secrets.access_key.is_some())
+            .map(|secrets| secrets.created_ms)
+    }
+}
+
 #[derive(Clone, PartialEq, derive_more::Debug, Serialize, Deserialize)]
 #[debug("UserSecrets")]
 pub struct UserSecrets {

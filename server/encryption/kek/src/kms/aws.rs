@@ -136,7 +136,10 @@ fn problem(arn: &str, code: &str, message: &str) -> Option<KmsProblem> {
         "AccessDeniedException" => KmsProblem::PermissionDenied,
         "NotFoundException" => KmsProblem::KeyNotFound,
         "KMSInvalidStateException" if message.contains("deletion") => KmsProblem::KeyDeleted,
-        "DisabledException" | "KMSInvalidStateException" => KmsProblem::KeyDisabled,
+        "KMSInvalidStateException" if message.contains("pending import") => KmsProblem::KeyDisabled,
+        // An outage of a custom key store has this code too.
+        "KMSInvalidStateException" => KmsProblem::Unreachable,
+        "DisabledException" => KmsProblem::KeyDisabled,
         "InvalidKeyUsageException" => KmsProblem::WrongKeyType,
         "InvalidCiphertextException" | "IncorrectKeyException" => KmsProblem::ForeignCiphertext,
         "ThrottlingException" | "LimitExceededException" => KmsProblem::Throttled,

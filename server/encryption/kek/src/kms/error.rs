@@ -77,7 +77,7 @@ impl KmsProblem {
 
     pub fn remedy(self) -> &'static str {
         match self {
-            Self::Settings => "correct the environment of this process",
+            Self::Settings => "correct the environment of this process, or the kms-env-file of a node",
             Self::NoCredentials => "provide credentials to the user that runs this process",
             Self::CredentialsRejected => "renew the credentials",
             Self::ClockSkew => "synchronize the clock",

@@ -18,6 +18,7 @@ mod pkcs11;
 mod pkcs11_uri;
 mod signing;
 mod uri;
+mod variables;
 mod vault;
 
 use std::convert::Infallible;
@@ -36,6 +37,8 @@ use zeroize::Zeroizing;
 use self::error::KmsResult;
 pub use self::error::{KmsError, KmsProblem};
 pub use self::uri::{KmsService, KmsUri};
+pub use self::variables::{KmsVariables, StaticCredential};
+use self::variables::{OVERRIDES, variable};
 use crate::{KekError, KekProvider, Result, WrappedDataKey};
 
 const FORMAT: u8 = 1;
@@ -99,18 +102,27 @@ struct CachedClient {
 pub(crate) struct KmsKek {
     uri: KmsUri,
     random: SharedRandom,
+    variables: Option<Arc<KmsVariables>>,
     cached: Mutex<Option<CachedClient>>,
 }
 
 impl KmsKek {
     /// Checks the settings in the environment, without calling the KMS.
-    pub(crate) fn open(uri: &KmsUri, random: SharedRandom) -> Result<Self> {
-        let kek = Self { uri: uri.clone(), random, cached: Mutex::default() };
+    pub(crate) fn open(
+        uri: &KmsUri,
+        random: SharedRandom,
+        variables: Option<Arc<KmsVariables>>,
+    ) -> Result<Self> {
+        let kek = Self { uri: uri.clone(), random, variables, cached: Mutex::default() };
         kek.client().map_err(|error| kek.error(error))?;
         Ok(kek)
     }
 
     fn client(&self) -> KmsResult<Arc<dyn KmsClient>> {
+        OVERRIDES.sync_scope(self.variables.clone(), || self.cached_or_new_client())
+    }
+
+    fn cached_or_new_client(&self) -> KmsResult<Arc<dyn KmsClient>> {
         let mut cached = self.cached.lock();
         if let Some(cached) = cached.as_ref().filter(|cached| Instant::now() < cached.expires) {
             return Ok(cached.client.clone());
@@ -138,7 +150,8 @@ impl KmsKek {
     {
         let mut backoff = BACKOFF_MS.into_iter();
         loop {
-            let error = match task::spawn(tokio::time::timeout(CALL_TIMEOUT, call(self.client()?))).await {
+            let attempt = OVERRIDES.scope(self.variables.clone(), call(self.client()?));
+            let error = match task::spawn(tokio::time::timeout(CALL_TIMEOUT, attempt)).await {
                 Ok(Ok(Ok(result))) => return Ok(result),
                 Ok(Ok(Err(error))) => error,
                 Ok(Err(_)) | Err(_) => KmsProblem::Unreachable.because("the call did not finish"),
@@ -259,11 +272,6 @@ impl KekProvider for KmsKek {
             })
         })
     }
-}
-
-/// The value of an environment variable. An empty variable counts as not set.
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Reads a credential. If the variable `NAME_FILE` is set, this function reads that file. Otherwise, the credential is

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::{Request, Response, Uri};
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{
-    CommandExecute, CommandOutput, Context, Error, ErrorKind, FileRead, HttpSend, OsEnv, Result, Signer,
+    CommandExecute, CommandOutput, Context, Error, ErrorKind, FileRead, HttpSend, Result, Signer,
     SigningCredential,
 };
 use rustls::pki_types::PrivateKeyDer;
@@ -17,6 +17,7 @@ use rustls::pki_types::pem::PemObject;
 
 use super::error::{KmsError, KmsProblem, KmsResult};
 use super::http::{HttpClient, is_metadata_host};
+use super::variables::AllVariables;
 
 tokio::task_local! {
     /// The error of a token service. `reqsign` discards these errors, so [`sign`] reads the error from here.
@@ -24,7 +25,7 @@ tokio::task_local! {
 }
 
 pub(super) fn context(http: &HttpClient) -> Context {
-    let context = Context::new().with_env(OsEnv).with_http_send(http.clone());
+    let context = Context::new().with_env(AllVariables).with_http_send(http.clone());
     context.with_file_read(System).with_command_execute(System).with_crypto(System)
 }
 

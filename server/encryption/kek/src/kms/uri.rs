@@ -95,7 +95,7 @@ impl KmsUri {
     }
 
     /// A short hash of the URI. It has the same form as the fingerprint of a KEK in a file.
-    pub(super) fn fingerprint(&self) -> String {
+    pub fn fingerprint(&self) -> String {
         let hash = digest(&SHA256, self.to_string().as_bytes());
         hex::encode(hash.as_ref().split_at(FINGERPRINT_BYTES).0)
     }

@@ -158,6 +158,9 @@ impl VaultTransit {
             return Ok(reply);
         }
         let mut error = error(&path, &reply);
+        if error.problem == KmsProblem::KeyDisabled {
+            error.detail += "; lower min_decryption_version";
+        }
         // Older Vault servers return the same error for an expired token and for a missing permission.
         if reply.status == StatusCode::FORBIDDEN && self.has_static_token() {
             error.detail += &format!("; the token may have expired, because {STATIC_TOKEN_ADVICE}");

@@ -244,7 +244,7 @@ impl Backups {
         if source.backup.description().header.key.is_some() && newest.header.key.is_none() {
             return Err(ErrorKind::BackupNotEncrypted.with("it is not encrypted, so it may be forged"));
         }
-        let backup = Backup::open(repository, newest, self.parts.kek.as_ref()).await?;
+        let backup = Backup::open(repository, newest, self.kek().as_ref()).await?;
         let users =
             backup.values(&backup.contents(Moment::Newest).await?, &Span::with_prefix(USERS).into()).await?;
         Ok(Some(row_map(users.into_values())))

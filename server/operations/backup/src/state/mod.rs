@@ -25,7 +25,7 @@ pub(crate) use restore::{ComparedKeys, EndedRestore, RestorePhase, RunningRestor
 pub use restore::{KeyChanges, RestoreOutcome};
 
 /// The cluster remembers this many backups that no schedule deletes, and at least one for each KEK.
-const MAX_UNMANAGED_BACKUPS: usize = 32;
+pub(crate) const MAX_UNMANAGED_BACKUPS: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Schedule {

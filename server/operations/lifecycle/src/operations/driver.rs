@@ -16,16 +16,18 @@ use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::{failpoint, periodic};
 use elastickv_types::{KeyId, OperationId, Purpose};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::activation::{UnreachableMembers, members_without_key};
 use super::data_groups::DataGroupGoal;
 use super::key_usage::{RotationDue, rotation_due};
 use super::keys::{self, DekError, DekGenerator};
+use super::previous_kek::ProvenKeks;
 use super::recent::RecentOperations;
 use super::request::SuppliedValues;
 use super::{NextStep, OperationProgress, WaitReason, next_step, steps};
-use crate::keks::Keks;
+use crate::keks::{Keks, SharedKeks};
 use crate::member_report::MemberReport;
 use crate::metrics::EncryptionMetrics;
 use crate::ports::{CapabilityRequest, ClusterGroups, ClusterMembers, ClusterView};
@@ -47,7 +49,7 @@ pub struct OperationsParts {
     pub cluster: Arc<dyn ClusterGroups>,
     pub members: Arc<dyn ClusterMembers>,
     /// `None` on a node without encryption.
-    pub keks: Option<Keks>,
+    pub keks: Option<SharedKeks>,
     pub clock: SharedClock,
     pub random: SharedRandom,
     pub metrics: Arc<dyn EncryptionMetrics>,
@@ -63,6 +65,8 @@ pub struct Operations {
     /// The values that clients supplied for the operations that began on this node.
     pub(super) begun_here: RecentOperations<SuppliedValues>,
     judgements: RecentOperations<Arc<Judgement>>,
+    pub(crate) ended_job: Mutex<Option<(OperationId, MonotonicTime)>>,
+    pub(super) proven_keks: Mutex<Option<ProvenKeks>>,
 }
 
 /// Why a step was not completed.
@@ -98,7 +102,15 @@ impl Operations {
     pub fn new(parts: OperationsParts) -> Arc<Self> {
         let (progress, _) = watch::channel(Arc::default());
         let (begun_here, judgements) = Default::default();
-        Arc::new(Self { parts, begun: Notify::new(), progress, begun_here, judgements })
+        Arc::new(Self {
+            parts,
+            begun: Notify::new(),
+            progress,
+            begun_here,
+            judgements,
+            ended_job: Mutex::default(),
+            proven_keks: Mutex::default(),
+        })
     }
 
     /// The progress of the operation that runs on this node.
@@ -195,13 +207,15 @@ impl Operations {
             next_step(view, running, self.begun_here.find(operation).as_ref())
         };
         let origin = || self.origin(running);
+        let keks = self.parts.keks.as_ref().map(SharedKeks::get);
         let mut gate = GateAttempt { operation, view, memory, next: next.clone() };
         match next {
             NextStep::Bootstrap { last } => {
                 let proof = self.pass_gate(Gate::Bootstrap, &mut gate).await?;
                 self.set_phase("wrap");
                 let supplied = self.supplied(operation);
-                let keys = self.generator(view)?.generate_pair(&supplied, proof.cohort()).await;
+                let keys =
+                    self.generator(view, keks.as_ref())?.generate_pair(&supplied, proof.cohort()).await;
                 let [storage, raft] = keys.map_err(|error| self.key_error(error))?;
                 failpoint!(KeysMade);
                 self.set_phase("install");
@@ -227,7 +241,8 @@ impl Operations {
                 let proof = self.pass_gate(Gate::Rotate(purpose), &mut gate).await?;
                 self.set_phase("wrap");
                 let supplied = self.supplied(operation);
-                let key = self.generator(view)?.generate(purpose, &supplied, proof.cohort()).await;
+                let key =
+                    self.generator(view, keks.as_ref())?.generate(purpose, &supplied, proof.cohort()).await;
                 let key = key.map_err(|error| self.key_error(error))?;
                 failpoint!(KeysMade);
                 self.set_phase("install");
@@ -243,7 +258,7 @@ impl Operations {
             NextStep::Rewrap => {
                 let proof = self.pass_gate(Gate::Rewrap, &mut gate).await?;
                 self.set_phase("wrap");
-                let keys = self.generator(view)?.rewrap_all().await;
+                let keys = self.generator(view, keks.as_ref())?.rewrap_all().await;
                 let keys = keys.map_err(|error| self.key_error(error))?;
                 failpoint!(KeysMade);
                 self.propose_step(steps::rewrap(proof, origin(), keys)).await
@@ -323,7 +338,7 @@ impl Operations {
     /// Builds a request with a probe. A probe is a wrapped test key. A node unwraps it to prove that it has the KEK.
     pub(crate) async fn probe_request(&self, view: &ClusterView) -> Result<CapabilityRequest, DekError> {
         let probe = match &self.parts.keks {
-            Some(keks) => Some(keys::probe(view, keks, &*self.parts.random).await?),
+            Some(keks) => Some(keys::probe(view, &keks.get(), &*self.parts.random).await?),
             // This leader has no KEK. The leader's own report will show that problem.
             None => None,
         };
@@ -419,10 +434,19 @@ impl Operations {
         }
     }
 
-    fn generator<'a>(&'a self, view: &'a ClusterView) -> Result<DekGenerator<'a>, Halt> {
+    /// `keks` are those from before the preflight checks.
+    fn generator<'a>(
+        &'a self,
+        view: &'a ClusterView,
+        keks: Option<&'a Keks>,
+    ) -> Result<DekGenerator<'a>, Halt> {
         // The preflight checks have already required a KEK on all members, including this node.
         let no_kek = || Halt::Refuse(steps::refusal("NoKek", "the leader has no KEK"));
-        let keks = self.parts.keks.as_ref().ok_or_else(no_kek)?;
+        let keks = keks.ok_or_else(no_kek)?;
+        // After a reload, the checks may have tested another KEK.
+        if self.parts.keks.as_ref().is_some_and(|now| now.get().current.label() != keks.current.label()) {
+            return Err(Halt::Retry(Vec::new()));
+        }
         Ok(DekGenerator { view, keks, random: &*self.parts.random, now: self.now() })
     }
 

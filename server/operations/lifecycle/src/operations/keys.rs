@@ -17,6 +17,8 @@ pub enum DekError {
     Kek(#[from] KekError),
     #[error("a wrapped key was supplied without its key id")]
     WithoutId,
+    #[error("the setting kek names the KEK that has leaked: {0}")]
+    Leaked(String),
     #[error("both supplied keys have id {0}")]
     SameId(KeyId),
     #[error("the KEK label is too long, or has more than one line")]
@@ -32,7 +34,7 @@ impl DekError {
         match self {
             DekError::Kek(KekError::Mismatch { .. }) => ErrorReason::KekMismatch,
             DekError::Kek(error) if error.is_transient() => ErrorReason::KekUnavailable,
-            DekError::Kek(_) => ErrorReason::KekRefused,
+            DekError::Kek(_) | DekError::Leaked(_) => ErrorReason::KekRefused,
             DekError::WithoutId | DekError::SameId(_) => ErrorReason::BadKeyId,
             DekError::Label => ErrorReason::BadKekLabel,
             DekError::Writer(_) => ErrorReason::WriterMismatch,
@@ -147,10 +149,13 @@ impl DekGenerator<'_> {
 }
 
 /// Wraps a random test key. Members unwrap this key to prove that they have the KEK.
-pub async fn probe(view: &ClusterView, keks: &Keks, random: &dyn Random) -> Result<KekProbe, KekError> {
+pub async fn probe(view: &ClusterView, keks: &Keks, random: &dyn Random) -> Result<KekProbe, DekError> {
     let id = unused_id(&view.control.keys, None, random);
     let key = KeyMaterial::generate(id, Purpose::Storage, |bytes| random.fill(bytes));
     let wrapped = keks.wrap(view.cluster, &key).await?;
+    if view.control.upkeep.has_leaked(&wrapped.by) {
+        return Err(DekError::Leaked(wrapped.by.key));
+    }
     Ok(KekProbe { key: id, purpose: key.purpose(), commitment: key.commitment(), wrapped })
 }
 

@@ -6,15 +6,35 @@
 //! Comparing KEK labels is not reliable. So every member must also prove that its current KEK unwraps every key.
 
 use elastickv_consensus::Member;
+use elastickv_crypto::WrapContext;
 use elastickv_fsm::{ControlState, OperationKind};
 use elastickv_kek::WrappedDataKey;
 use elastickv_sys::failpoint;
 use elastickv_types::LogIndex;
+use elastickv_types::{KekLabel, LoadToken};
+use tokio::time::Instant;
 
+use super::keys::{self, DekError};
 use super::{Operations, WaitReason};
+use crate::keks::{KEK_TIMEOUT, Keks};
 use crate::member_report::{KekProbeResult, MemberReport};
 use crate::operations::driver::GateError;
 use crate::ports::{CapabilityRequest, KekProbe};
+
+/// A rewrap, and the process and the KEK of each member that has proven that it no longer needs the previous KEK.
+pub(super) type ProvenKeks = (LogIndex, Vec<Option<(LoadToken, KekLabel)>>);
+
+/// How the KEKs of the leader relate to each other and to the DEKs.
+#[derive(Clone, Debug)]
+pub struct KekStanding {
+    /// For a KMS, it has the permanent id of the key.
+    pub current: KekLabel,
+    pub previous: Option<KekLabel>,
+    /// The previous KEK is another name of the current one, so it must not be destroyed.
+    pub is_same_key: bool,
+    /// The other KEKs that still wrap DEKs.
+    pub outdated: Vec<KekLabel>,
+}
 
 /// The index of the last rewrap in the history.
 fn rewrapped_at(control: &ControlState) -> Option<LogIndex> {
@@ -26,12 +46,48 @@ fn rewrapped_at(control: &ControlState) -> Option<LogIndex> {
 }
 
 impl Operations {
+    /// Tests the KEKs of this node.
+    pub async fn kek_standing(&self, keks: &Keks) -> Result<KekStanding, GateError> {
+        let view = self.cluster_view().await?;
+        let probe = keys::probe(&view, keks, &*self.parts.random).await?;
+        let mut is_same_key = false;
+        if let Some(previous) = &keks.previous {
+            let context = WrapContext { cluster: view.cluster, key: probe.key, purpose: probe.purpose };
+            match previous
+                .unwrap(context, &probe.wrapped.key, probe.commitment, Instant::now() + KEK_TIMEOUT)
+                .await
+            {
+                Err(error) if error.is_transient() => return Err(DekError::from(error).into()),
+                unwrapped => is_same_key = unwrapped.is_ok(),
+            }
+        }
+        let current = probe.wrapped.by;
+        let used = view.control.keys.iter().filter_map(|(_, row)| Some(row.wrapping.as_ref()?.kek().clone()));
+        let outdated = used.filter(|kek| kek.identity() != current.identity()).collect();
+        Ok(KekStanding {
+            current,
+            previous: keks.previous.as_ref().map(|kek| kek.label()),
+            is_same_key,
+            outdated,
+        })
+    }
+
     /// The members that still need the previous KEK, and why. `None` if keys were never rewrapped.
     pub async fn members_needing_previous_kek(&self) -> Result<Option<Vec<WaitReason>>, GateError> {
         let view = self.cluster_view().await?;
         let Some(at) = rewrapped_at(&view.control) else { return Ok(None) };
         let now = self.now_ms();
-        let mut waiting: Vec<WaitReason> = Vec::new();
+        let reports = self.ask_members(&view).await;
+        let process = |report: &MemberReport| {
+            report.answer.as_ref().ok().and_then(|facts| facts.load.zip(facts.kek.clone()))
+        };
+        let proof = Some((at, Vec::from_iter(reports.iter().map(process))));
+        // A proof costs each member calls to its KMS.
+        if *self.proven_keks.lock() == proof {
+            return Ok(Some(Vec::new()));
+        }
+        let silent = reports.iter().filter(|report| report.answer.is_err());
+        let mut waiting = Vec::from_iter(silent.filter_map(|report| needs_previous_kek(report, at, now)));
         for (key, row) in view.control.keys.unretired() {
             let Some(wrapping) = &row.wrapping else { continue };
             let wrapped = WrappedDataKey { key: wrapping.wrapped().clone(), by: wrapping.kek().clone() };
@@ -44,6 +100,8 @@ impl Operations {
             waiting.extend(reports.iter().filter_map(|report| needs_previous_kek(report, at, now)));
         }
         failpoint!(WrappingsProven);
+        *self.proven_keks.lock() =
+            proof.filter(|(_, members)| waiting.is_empty() && members.iter().all(Option::is_some));
         Ok(Some(waiting))
     }
 }

@@ -44,7 +44,8 @@ impl Operations {
             return Err(Rejection::KeyIdUsed { key }.into());
         }
         let Some(keks) = &self.parts.keks else { return Ok(()) };
-        let generator = DekGenerator { view, keks, random: &*self.parts.random, now: self.now() };
+        let generator =
+            DekGenerator { view, keks: &keks.get(), random: &*self.parts.random, now: self.now() };
         match generator.check_supplied(supplied).await {
             Err(error) if !error.is_transient() => Err(error.into()),
             Err(_) | Ok(()) => Ok(()),

@@ -234,7 +234,7 @@ impl Sim {
         Operations::new(OperationsParts {
             cluster: handle.clone(),
             members: handle,
-            keks,
+            keks: keks.map(crate::SharedKeks::new),
             clock: self.clock.clone(),
             random: SeededRandom::shared(position as u64 + 1),
             metrics: Arc::new(self.clone()),

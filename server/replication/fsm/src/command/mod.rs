@@ -14,6 +14,7 @@
 //! Ownership         one step of a move of keys between groups               any group
 //! Transaction       one step of a transaction across groups                 any group
 //! RaiseVersion      raises the cluster version                              control group
+//! Upkeep            sets the key policy, or records a leak                  control group
 //! ```
 //!
 //! The types enforce the same size limits as the decoder. So a proposer cannot build a command that is too large to
@@ -38,6 +39,7 @@ use elastickv_types::LogId;
 use serde::{Deserialize, Serialize};
 
 use crate::state::ClusterVersion;
+use crate::state::UpkeepChange;
 
 pub use bounded::{BoundedList, BoundedText, KeyIdSet};
 pub use elastickv_types::KeySpan;
@@ -83,6 +85,7 @@ pub enum Command {
         to: ClusterVersion,
         membership: LogId,
     },
+    Upkeep(UpkeepChange),
 }
 
 impl Command {

@@ -40,7 +40,7 @@ use elastickv_mvcc::RowError;
 use elastickv_types::{KeyId, LogIndex};
 
 use crate::command::{Command, GroupChange, GroupCommand};
-use crate::state::{GroupState, Rejection};
+use crate::state::{GroupState, PlannedAction, Rejection};
 
 pub use answer::{CommandAnswer, CommittedWrite, Decision, RegistryUpdate, TransactionResolution};
 pub use committed_data::{ChangedKey, CommittedData, NoCommittedData};
@@ -100,6 +100,10 @@ pub fn plan(
         Command::Job(command) => into_decision(job::plan(state, header.index, &command)),
         Command::RaiseVersion { to, membership } => {
             into_decision(cluster_version::plan(state, header.index, to, membership))
+        }
+        Command::Upkeep(change) => {
+            let planned = answer::PlannedChange::new(header.index, vec![PlannedAction::ChangeUpkeep(change)]);
+            into_decision(checks::control_group(state).map(|_| planned))
         }
         Command::Catalog(command) => {
             range_answer::decision(header.index, catalog::plan(state, header.index, command))

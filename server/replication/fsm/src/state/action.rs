@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use elastickv_types::{KeyId, LogIndex, RequestId, Span, Timestamp, TransactionId};
 
+use super::UpkeepChange;
 use super::{
     CatalogChange, ClusterVersion, CommitPosition, ControlState, EncryptionStage, GroupState, KeyLock,
     KeyRow, LogEncryption, OperationRecord, Ownership, PreparedTransaction, RangeRecordKey, RewriteJob,
@@ -82,6 +83,7 @@ pub enum PlannedAction {
 
     #[debug("RaiseVersion({_0})")]
     RaiseVersion(ClusterVersion),
+    ChangeUpkeep(UpkeepChange),
     #[debug("SetStage({})", _0.as_str())]
     SetStage(EncryptionStage),
     #[debug("PutKey({key} {} {})", row.purpose, row.state)]
@@ -201,12 +203,31 @@ impl GroupState {
                 self.control_mut().cluster_version = *version;
                 touched.extend([StateRecordKey::Control, StateRecordKey::ClusterVersion]);
             }
+            PlannedAction::ChangeUpkeep(change) => {
+                let upkeep = &mut self.control_mut().upkeep;
+                match change {
+                    UpkeepChange::Policy(policy) => upkeep.policy = *policy,
+                    UpkeepChange::Leak(leak) => upkeep.leak = Some(leak.clone()),
+                }
+                touched.extend([StateRecordKey::Control, StateRecordKey::Upkeep]);
+            }
             PlannedAction::SetStage(stage) => {
                 self.control_mut().stage = *stage;
                 touched.insert(StateRecordKey::Control);
             }
             PlannedAction::PutKey { key, row } => {
-                self.control_mut().keys.put(*key, row.clone());
+                let control = self.control_mut();
+                // A rewrap changes the KEK, and so can a rotation.
+                let earlier =
+                    control.keys.get(*key).or_else(|| control.keys.get(control.keys.active(row.purpose)?));
+                let wrappings = earlier.and_then(|old| old.wrapping.as_ref()).zip(row.wrapping.as_ref());
+                if let Some((old, _)) =
+                    wrappings.filter(|(old, new)| old.kek().identity() != new.kek().identity())
+                {
+                    control.upkeep.replaced_kek = Some(old.kek().clone());
+                    touched.insert(StateRecordKey::Upkeep);
+                }
+                control.keys.put(*key, row.clone());
                 touched.insert(StateRecordKey::Key(*key));
             }
             PlannedAction::PutWriter(registration) => {
@@ -223,11 +244,19 @@ impl GroupState {
                 touched.insert(StateRecordKey::Control);
             }
             PlannedAction::SetJob(job) => {
-                self.control_mut().job = Some((**job).clone());
-                touched.insert(StateRecordKey::Job);
+                let control = self.control_mut();
+                control.upkeep.rewritten = control.rewritten();
+                control.job = Some((**job).clone());
+                touched.extend([StateRecordKey::Job, StateRecordKey::Upkeep]);
             }
             PlannedAction::Remember { at, record } => {
-                self.control_mut().history.put(*at, (**record).clone());
+                let control = self.control_mut();
+                // The operation ends when the data groups have followed.
+                if matches!(control.stage, EncryptionStage::FullyEncrypted { .. }) {
+                    control.upkeep.encrypted_at.get_or_insert(record.at);
+                    touched.insert(StateRecordKey::Upkeep);
+                }
+                control.history.put(*at, (**record).clone());
                 touched.extend([StateRecordKey::Control, StateRecordKey::History(*at)]);
             }
             PlannedAction::Forget { at } => {

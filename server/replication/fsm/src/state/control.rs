@@ -3,6 +3,7 @@
 use elastickv_types::{FullNodeId, KeyId, LocalEpoch, LogIndex, OperationId, Purpose};
 use serde::{Deserialize, Serialize};
 
+use super::KeyUpkeep;
 use super::{
     ClusterVersion, EncryptionStage, JobPhase, KeyRows, OperationHistory, Rejection, RewriteJob,
     RunningOperation, WriterRegistry,
@@ -22,6 +23,8 @@ pub struct ControlState {
     pub running: Option<RunningOperation>,
     #[serde(skip)]
     pub job: Option<RewriteJob>,
+    #[serde(skip)]
+    pub upkeep: KeyUpkeep,
     pub history: OperationHistory,
     /// The index of the last entry that changed the keys or the encryption stage. A node uses this index to
     /// check whether its local key file is up to date. Other entries, such as registrations and rejected
@@ -36,13 +39,15 @@ impl ControlState {
         self.running.as_ref().filter(|running| running.origin.operation == operation)
     }
 
-    /// The log index at which the latest rewrite (re-encryption of old data) finished. Returns `None` if plaintext user
-    /// data may remain on a member. Plaintext may remain if the latest rewrite is unfinished. It may also remain if the
-    /// rewrite finished before both rows and log entries were encrypted.
+    /// The log index at which a rewrite (re-encryption of old data) has last confirmed that no member has plaintext user
+    /// data. A rewrite does not confirm that if it finishes before both rows and log entries are encrypted.
     pub fn rewritten(&self) -> Option<LogIndex> {
         let cutover = self.stage.storage()?.max(self.stage.raft()?);
         let job = self.job.as_ref().filter(|job| job.changed > cutover)?;
-        matches!(job.phase, JobPhase::Finished { log_encrypted: true, .. }).then_some(job.changed)
+        match job.phase {
+            JobPhase::Finished { log_encrypted, .. } => log_encrypted.then_some(job.changed),
+            _ => self.upkeep.rewritten,
+        }
     }
 
     /// The stage name for operators. A cluster is shown as `fully-encrypted` only after a rewrite has encrypted

@@ -97,6 +97,7 @@ impl StateLoader {
                 history.put(at, record);
             }
             StateRecordKey::Job => control?.job = Some(decode(raw)?),
+            StateRecordKey::Upkeep => control?.upkeep = decode(raw)?,
             StateRecordKey::ClusterVersion => control?.cluster_version = decode(raw)?,
             StateRecordKey::Ranges(key) => self.read_range_record(key, raw)?,
         }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use elastickv_types::{KeyId, LogIndex, RangeId, ShortNodeId, TransactionId};
 use serde::{Deserialize, Serialize};
 
+use super::KeyUpkeep;
 use super::{ClusterVersion, GroupState};
 use crate::encoding::{self, encode};
 
@@ -24,6 +25,7 @@ pub enum StateRecordKey {
     Writer(KeyId, ShortNodeId),
     History(LogIndex),
     Job,
+    Upkeep,
     ClusterVersion,
     Ranges(RangeRecordKey),
 }
@@ -71,9 +73,11 @@ impl GroupState {
 
     /// The keys of all records. The state has no value for some of them.
     pub fn record_keys(&self) -> impl Iterator<Item = StateRecordKey> + '_ {
-        use StateRecordKey::{ClusterVersion, Control, Cutover, Encrypted, Floor, History, Job, Key, Writer};
+        use StateRecordKey::{
+            ClusterVersion, Control, Cutover, Encrypted, Floor, History, Job, Key, Upkeep, Writer,
+        };
         let control = self.control.iter().flat_map(|control| {
-            [Control, Job, ClusterVersion]
+            [Control, Job, Upkeep, ClusterVersion]
                 .into_iter()
                 .chain(control.keys.iter().map(|(key, _)| Key(key)))
                 .chain(control.writers.iter().map(|(key, row)| Writer(key, row.node.short())))
@@ -103,6 +107,9 @@ impl GroupState {
             StateRecordKey::Writer(key, short) => control?.writers.at(key, short).map(encode),
             StateRecordKey::History(index) => control?.history.at(index).map(encode),
             StateRecordKey::Job => control?.job.as_ref().map(encode),
+            StateRecordKey::Upkeep => {
+                Some(&control?.upkeep).filter(|it| **it != KeyUpkeep::default()).map(encode)
+            }
             StateRecordKey::ClusterVersion => {
                 let version = self.cluster_version();
                 (version != ClusterVersion::FIRST).then(|| encode(&version))

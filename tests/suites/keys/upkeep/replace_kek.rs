@@ -1,0 +1,146 @@
+//! Changes of the KEK without a restart.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use elastickv_kek::kms::KmsService::{Aws, Vault};
+use elastickv_tests::wait::TIMEOUT;
+use elastickv_tests::{python, test_slots, transcripts};
+
+use super::{NODES, YES, configure, write_kms_variables};
+use crate::artifacts::setup::Trial;
+use crate::backups::users::wait_until_covered;
+use crate::keys::kms::servers::{KEK, KmsServers, uri};
+
+const BUNDLED: &str = "file:./kek";
+/// Uses one connection and no retries, until its input ends.
+const CLIENT: &str = r"
+import select, socket, ssl, sys
+plain = socket.create_connection(('127.0.0.11', int(sys.argv[1])))
+node = ssl.create_default_context(cafile='trial/ca.crt').wrap_socket(plain, server_hostname='127.0.0.11').makefile('rwb', 0)
+def call(line, expected):
+    node.write(f'{line}\r\n'.encode())
+    reply = node.readline().decode().strip()
+    assert reply == expected, reply
+call(f'AUTH {sys.argv[2]}', '+OK')
+count = 0
+while not select.select([sys.stdin], [], [], 0.01)[0]:
+    count += 1
+    call('INCR counter', f':{count}')
+print(count, 'requests')
+assert count > 10
+";
+
+fn replace(trial: &Trial) -> Result<()> {
+    let output = trial.operator.run(&format!("encryption replace-kek {YES}"), "", &[])?;
+    ensure!(
+        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("can be destroyed"),
+        "{output:?}"
+    );
+    Ok(())
+}
+
+fn destroy_first_kek(trial: &Trial) -> Result<()> {
+    trial.shell("rm trial/kek trial/nodes/*/kek")
+}
+
+async fn check_restart_and_restore(trial: &Trial, at: u64) -> Result<()> {
+    trial.run("kv put old second")?;
+    trial.crash_and_restart().await?;
+    ensure!(trial.has_value("old", "second")?);
+    trial.run(&format!("backup restore {} --prefix old --at {at} {YES}", trial.target()))?;
+    ensure!(trial.has_value("old", "first")?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
+async fn the_old_kek_can_be_destroyed_after_all_members_have_the_new_one() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let trial = Trial::with_backups("replace-kek").await?;
+    let before = wait_until_covered(&trial).await?;
+    let new = trial.new_kek("kek-2")?;
+    let line = format!("encryption replace-kek {YES}");
+    trial.set_keks(&NODES[..2], &new, BUNDLED)?;
+    trial.expect_failure(&line, "GateRefused", "n3: its KEK")?;
+    trial.nodes[2].terminate(TIMEOUT).await?;
+    trial.expect_failure(&line, "n3", "answer")?;
+    ensure!(!trial.run("encryption history")?.to_string().contains("rewrap"));
+
+    trial.set_keks(&NODES, &new, BUNDLED)?;
+    trial.nodes[2].start()?;
+    trial.wait_until_ready().await?;
+    replace(&trial)?;
+    let add = format!("cluster add {} --dir trial --no-wait", trial.node(4));
+    trial.expect_failure(&add, "KekMismatch", "trial/kek")?;
+    trial.run(&format!("{add} --kek {new}"))?;
+    ensure!(!trial.bundle("n4").join("kek").exists());
+    destroy_first_kek(&trial)?;
+    check_restart_and_restore(&trial, before).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs key management services"]
+async fn the_kek_moves_from_a_file_to_vault_and_to_aws_under_load() -> Result<()> {
+    let servers = KmsServers::start(&[Vault, Aws]).await?;
+    let _slot = test_slots::acquire().await?;
+    let trial = Trial::with_backups("kek-moves").await?;
+    let before = wait_until_covered(&trial).await?;
+    let token = trial.run("user add shop all=redis:*")?["token"].take();
+    let client = Command::new(python::environment()?)
+        .args(["-c", CLIENT, &trial.redis_port.to_string(), token.as_str().context("no token")?])
+        .current_dir(trial.operator.home())
+        .stdin(Stdio::piped())
+        .spawn()?;
+
+    for bundle in NODES.map(|node| trial.bundle(node)) {
+        write_kms_variables(&bundle.join("kms.env"), &servers)?;
+        configure(&bundle, &[("kms-env-file", "kms.env")])?;
+    }
+    trial.set_keks(&NODES, &uri(Vault, KEK), BUNDLED)?;
+    replace(&trial)?;
+    destroy_first_kek(&trial)?;
+    trial.set_keks(&NODES, &uri(Aws, KEK), &uri(Vault, KEK))?;
+    replace(&trial)?;
+    servers.control::<()>("delete-vault-key").await?;
+    wait_until_covered(&trial).await?;
+    ensure!(client.wait_with_output()?.status.success(), "a request has failed");
+    check_restart_and_restore(&trial, before).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn the_commands_and_errors_match_their_transcripts() -> Result<()> {
+    let mut trial = Trial::alone("kek-transcripts", "--generate-kek --kek-in bundle")?;
+    configure(&trial.bundle("n1"), &[("accept-kek-beside-data", "")])?;
+    trial.start_node()?;
+    trial.wait_for("encryption status", |status| status["data"]["stage"] == "fully-encrypted").await?;
+
+    trial.operator.expect_error("EK-1510", "doctor", 0)?;
+    let line = format!("encryption replace-kek {YES}");
+    fs::copy(trial.path("trial/kek"), trial.bundle("n1").join("copy"))?;
+    trial.set_keks(&["n1"], "file:./copy", BUNDLED)?;
+    trial.operator.expect_error("EK-1512", &line, 3)?;
+
+    let new = trial.new_kek("kek-2")?;
+    trial.set_keks(&["n1"], &new, "")?;
+    trial.wait_for("encryption status", |status| status.to_string().contains("EK-1511")).await?;
+    trial.operator.expect_error("EK-1511", "encryption status", 0)?;
+    trial.run("backup create local")?;
+    let id = trial.run("backup list")?["backups"][0]["id"].take();
+    trial.set_keks(&["n1"], &new, BUNDLED)?;
+    trial.operator.expect_error("EK-1513", &line, 3)?;
+    trial.run(&format!("backup delete {} --from local {YES}", id.as_str().context("no backup")?))?;
+
+    trial.run("user add shop all=redis:* --access-key")?;
+    let newest = trial.new_kek("kek-3")?;
+    trial.set_keks(&["n1"], &newest, &new)?;
+    let errors = trial.operator.recorded().len();
+    trial.operator.record(&format!("{line} --leaked"), 0)?;
+    trial.operator.record("encryption policy --max-age 30d --window 01:00-05:00 --rate 20MiB/s", 0)?;
+    trial.set_keks(&["n1"], &new, &newest)?;
+    trial.expect_failure(&line, "Kek", "has leaked")?;
+    trial.operator.compare_with_golden()?;
+    transcripts::compare_commands(&trial.operator.recorded()[errors..])
+}

@@ -1,0 +1,160 @@
+//! A thief copies the disk of a node and the backups. The report must name everything that the thief gets.
+//!
+//! The bundle of the node stands for its disk, and a tmpfs for any other place.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use elastickv_kek::kms::KmsService::{Gcp, Vault};
+use elastickv_tests::process::{Process, ProcessConfig};
+use elastickv_tests::test_slots;
+use elastickv_tests::tmpfs::Tmpfs;
+use elastickv_tests::wait::{self, TIMEOUT};
+use serde_json::Value;
+
+use super::{YES, configure, has_cause, write_kms_variables};
+use crate::artifacts::setup::Trial;
+use crate::backups::{items, objects};
+use crate::keys::kms::servers::{KEK, KmsServers, uri};
+
+// They do not compress.
+const VALUE: &str = "q7Zp2xWm9Lk4Vt8Rb3Nc";
+const USER: &str = "h5Jd0sYf6Gu1Ea";
+
+fn finds(trial: &Trial, dir: &str, text: &str) -> Result<bool> {
+    let contents = objects(&trial.path(dir))?.into_iter().map(fs::read).collect::<Result<Vec<_>, _>>()?;
+    Ok(contents.iter().any(|content| String::from_utf8_lossy(content).contains(text)))
+}
+
+/// Starts the stolen node in place of the real one. It gets no file from outside of the disk.
+async fn reads_with_server(trial: &Trial) -> Result<bool> {
+    let path = trial.path("loot/elastickv.yaml");
+    fs::write(
+        &path,
+        fs::read_to_string(&path)?.replace(" /", " /missing/").replace("file:/", "file:/missing/"),
+    )?;
+    // On another machine, the metadata server has no account.
+    trial.shell("[ ! -e loot/kms.env ] || sed -i '/^GCE_METADATA_HOST=/s|$|/none|' loot/kms.env")?;
+    let log = trial.path("loot/log");
+    let node = Process::new(ProcessConfig {
+        arguments: vec!["--config".into(), path.into()],
+        log,
+        ..trial.nodes[0].config()
+    });
+    node.start()?;
+    wait::until_true("the stolen node", TIMEOUT, async || {
+        node.ended().is_some() || ["serving", "cannot unwrap"].iter().any(|text| node.log().contains(text))
+    })
+    .await?;
+    let has_read = node.ended().is_none() && trial.has_value("secret", VALUE)?;
+    node.kill()?;
+    Ok(has_read)
+}
+
+/// Returns the report, after comparing it with the loot.
+async fn steal(trial: &Trial) -> Result<Value> {
+    trial.run(&format!("backup create {}", trial.target()))?;
+    let exposure = trial.run("encryption report")?["exposure"].take();
+    trial.nodes[0].kill()?;
+    trial.shell("rm -rf loot && cp -a trial/nodes/n1 loot")?;
+    let has_plaintext = finds(trial, "loot", VALUE)? || finds(trial, "loot/data", USER)?;
+    let has_keys = reads_with_server(trial).await?;
+    trial.nodes[0].start()?;
+    trial.wait_until_ready().await?;
+
+    ensure!(
+        !has_plaintext || (has_cause(&exposure, "Plaintext") && exposure["disk"] != "no-values"),
+        "{exposure}"
+    );
+    ensure!(!has_keys || exposure["disk"] == "everything", "{exposure}");
+    ensure!(
+        exposure["disk"] != "everything" || has_plaintext || has_keys,
+        "the thief has failed: {exposure}"
+    );
+    let has_backup = finds(trial, "backups", VALUE)? || finds(trial, "backups", USER)?;
+    ensure!(exposure["backup"] == if has_backup { "everything" } else { "no-values" }, "{exposure}");
+    ensure!(trial.accepts_stolen_node_key()? == has_cause(&exposure, "NodeKey"), "{exposure}");
+    Ok(exposure)
+}
+
+/// `last` is what the disk reveals after the encryption.
+async fn steal_at_each_stage(mut trial: Trial, last: &str) -> Result<()> {
+    configure(&trial.bundle("n1"), &[("require-encryption", "")])?;
+    trial.start_node()?;
+    trial.wait_until_ready().await?;
+    trial.run(&format!("kv put secret {VALUE}"))?;
+    let user = trial.run(&format!("user add {USER} all=* --access-key"))?;
+    steal(&trial).await?;
+    ensure!(finds(&trial, "loot", user["secret_access_key"].as_str().context("no secret")?)?);
+    for step in ["bootstrap", "enable-storage-envelope", "enable-raft-envelope", "enable"] {
+        trial.run(&format!("encryption {step} {YES}"))?;
+        let exposure = steal(&trial).await.context(step)?;
+        ensure!(step != "enable" || has_cause(&exposure, "OldAccessKey"), "{exposure}");
+    }
+    let plaintext = trial.run("backup list")?["backups"][0]["id"].take();
+    trial.run(&format!("backup delete {} {YES}", plaintext.as_str().context("no backup")?))?;
+    trial.run(&format!("user rotate {USER}"))?;
+    let exposure = steal(&trial).await?;
+    ensure!(exposure["disk"] == last && exposure["backup"] == "no-values", "{exposure}");
+    ensure!(
+        items(&exposure["causes"])
+            .iter()
+            .all(|cause| cause["stolen"] == "disk" && cause["name"] != "Plaintext"),
+        "{exposure}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: needs root"]
+async fn the_report_is_right_for_a_kek_in_a_file() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    steal_at_each_stage(Trial::alone("thief-bundle", "--generate-kek --kek-in bundle")?, "everything")
+        .await?;
+    let volume = Tmpfs::mount("kek", 1 << 20)?;
+    let trial = Trial::alone("thief-volume", &format!("--generate-kek --kek-in {}", volume.dir().display()))?;
+    ensure!(!trial.bundle("n1").join("kek").exists());
+    fs::copy(trial.path("trial/kek"), volume.dir().join("kek"))?;
+    steal_at_each_stage(trial, "unknown").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs key management services"]
+async fn the_report_is_right_for_a_kek_in_a_kms() -> Result<()> {
+    let servers = KmsServers::start(&[Vault, Gcp]).await?;
+    let _slot = test_slots::acquire().await?;
+    let volume = Tmpfs::mount("credentials", 1 << 20)?;
+    let elsewhere = format!("{}/kms.env", volume.dir().display());
+    // The nodes have a secret for Vault, and the identity of their machine for Google Cloud.
+    for (service, file, revealed) in
+        [(Vault, "kms.env", "everything"), (Vault, &elsewhere, "unknown"), (Gcp, "kms.env", "no-values")]
+    {
+        let trial = Trial::alone("thief-kms", &format!("--kek {} --no-kek-check", uri(service, KEK)))?;
+        write_kms_variables(&trial.bundle("n1").join(file), &servers)?;
+        configure(&trial.bundle("n1"), &[("kms-env-file", file)])?;
+        steal_at_each_stage(trial, revealed).await?;
+    }
+    Ok(())
+}
+
+/// The test has neither systemd nor a TPM. It puts the KEK where systemd would.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn the_report_is_right_for_a_credential_of_systemd() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let memory = Tmpfs::mount("credential", 1 << 20)?;
+    let mut trial =
+        Trial::alone("thief-systemd", &format!("--generate-kek --kek-in {}", memory.dir().display()))?;
+    trial.run("cluster init remote n1=10.0.0.11 --generate-kek")?;
+    ensure!(trial.path("remote/nodes/n1/kek.conf").exists() && !trial.path("remote/nodes/n1/kek").exists());
+    fs::copy(trial.path("trial/kek"), memory.dir().join("kek"))?;
+    trial.start_node()?;
+    trial.wait_for("encryption status", |status| status["data"]["stage"] == "fully-encrypted").await?;
+    trial.run(&format!("kv put secret {VALUE}"))?;
+    trial.nodes[0]
+        .change(|config| config.environment.push(("CREDENTIALS_DIRECTORY".to_owned(), memory.dir().into())));
+    trial.crash_and_restart().await?;
+    let exposure = steal(&trial).await?;
+    ensure!(exposure["disk"] == "unknown" && exposure.to_string().contains("TPM"), "{exposure}");
+    Ok(())
+}
