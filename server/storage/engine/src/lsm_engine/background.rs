@@ -209,7 +209,8 @@ impl LsmStore {
 
     fn next_compaction(&self, tree: &KeyspaceTree) -> Result<Option<Source>> {
         if !self.do_views_keep_much_space(tree)? {
-            return Ok(self.levels_of(tree).next_compaction(&self.options));
+            let spare = self.disk_reserve.spare_bytes()?.unwrap_or(0);
+            return Ok(self.levels_of(tree).next_compaction(&self.options, spare));
         }
         let mut views = self.views.lock();
         views.delays_compaction = views.oldest();

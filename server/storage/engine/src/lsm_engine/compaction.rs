@@ -15,6 +15,7 @@ use super::entries::{self, Entry};
 use super::levels::{LAST_LEVEL, Levels, Run, Table};
 use super::options::LsmOptions;
 use super::store::LsmStore;
+use super::strategy::first_level_bytes;
 use super::tree::KeyspaceTree;
 use crate::{Direction, KeyRange, Result};
 
@@ -59,7 +60,10 @@ impl LsmStore {
         edit: EntryEditor<'_>,
     ) -> Result<bool> {
         let levels = self.levels_of(tree);
-        let Some(step) = CompactionStep::plan(&levels, source, &self.options) else { return Ok(false) };
+        let spare = self.disk_reserve.spare_bytes()?.unwrap_or(0);
+        let Some(step) = CompactionStep::plan(&levels, source, &self.options, spare) else {
+            return Ok(false);
+        };
         self.change(|| {
             let changes = match step.movable_table() {
                 Some(table) => {
@@ -113,7 +117,7 @@ impl LsmStore {
 }
 
 impl<'a> CompactionStep<'a> {
-    fn plan(levels: &'a Levels, source: Source, options: &'a LsmOptions) -> Option<Self> {
+    fn plan(levels: &'a Levels, source: Source, options: &'a LsmOptions, spare_bytes: u64) -> Option<Self> {
         match source {
             Source::Flushed { last_id } => {
                 let source = Vec::from_iter(
@@ -124,7 +128,8 @@ impl<'a> CompactionStep<'a> {
                         .cloned(),
                 );
                 let first_key = source.iter().filter_map(|run| Some(run.0.first()?.start.clone())).min()?;
-                Some(Self { levels, options, source, first_key, target: levels.first_level(options) })
+                let target = levels.first_level(first_level_bytes(options, spare_bytes));
+                Some(Self { levels, options, source, first_key, target })
             }
             Source::Table { level, id } => {
                 let table = levels.level(level).0.iter().find(|table| table.id() == id)?;

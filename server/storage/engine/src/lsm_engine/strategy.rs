@@ -12,9 +12,14 @@ const GROWTH: u64 = 10;
 const MIN_GARBAGE_SHARE: f64 = 0.2;
 /// It must also free a table divided by this number.
 const MIN_GARBAGE_DIVISOR: u64 = 8;
+/// The first level may use the spare space divided by this number.
+const SPARE_PER_FIRST_LEVEL: u64 = 4;
 
-fn first_level_bytes(options: &LsmOptions) -> u64 {
-    FLUSHED_RUNS * options.memtable_bytes.max(options.table_bytes)
+/// Flushed runs must be compacted even while a view keeps the old tables, so a second first level must fit on the disk.
+pub(super) fn first_level_bytes(options: &LsmOptions, spare_bytes: u64) -> u64 {
+    (FLUSHED_RUNS * options.memtable_bytes)
+        .min(spare_bytes / SPARE_PER_FIRST_LEVEL)
+        .max(FLUSHED_RUNS * options.table_bytes)
 }
 
 fn highest(scored: impl Iterator<Item = (f64, Source)>, minimum: f64) -> Option<Source> {
@@ -31,9 +36,9 @@ impl Levels {
     }
 
     /// The level that receives the flushed runs. All levels above it are empty.
-    pub(super) fn first_level(&self, options: &LsmOptions) -> usize {
+    pub(super) fn first_level(&self, first_level_bytes: u64) -> usize {
         let is_needed = |level: &usize| {
-            !self.level(*level).0.is_empty() || self.ideal_bytes(level + 1) > 2 * first_level_bytes(options)
+            !self.level(*level).0.is_empty() || self.ideal_bytes(level + 1) > 2 * first_level_bytes
         };
         (0..LAST_LEVEL).find(is_needed).unwrap_or(LAST_LEVEL)
     }
@@ -59,10 +64,10 @@ impl Levels {
         self.all_flushed().filter(|_| self.flushed.len() as u64 >= 2 * FLUSHED_RUNS)
     }
 
-    pub(super) fn next_compaction(&self, options: &LsmOptions) -> Option<Source> {
+    pub(super) fn next_compaction(&self, options: &LsmOptions, spare_bytes: u64) -> Option<Source> {
         self.source_with(|table| table.file.is_damaged())
             .or_else(|| self.urgent_compaction())
-            .or_else(|| self.fullest(options))
+            .or_else(|| self.fullest(first_level_bytes(options, spare_bytes)))
             // Its file keeps the space of the moved entries.
             .or_else(|| self.source_with(Table::is_partly_moved))
             .or_else(|| self.most_garbage(options))
@@ -78,11 +83,11 @@ impl Levels {
     }
 
     /// Relieves the level that is furthest above its limit.
-    fn fullest(&self, options: &LsmOptions) -> Option<Source> {
+    fn fullest(&self, first_level_bytes: u64) -> Option<Source> {
         let flushed =
             self.all_flushed().map(|source| (self.flushed.len() as f64 / FLUSHED_RUNS as f64, source));
         let levels = (0..LAST_LEVEL).filter_map(|level| {
-            let limit = self.ideal_bytes(level).max(first_level_bytes(options));
+            let limit = self.ideal_bytes(level).max(first_level_bytes);
             Some((bytes_of(&self.level(level).0) as f64 / limit as f64, self.cheapest_to_move(level)?))
         });
         highest(levels.chain(flushed), 1.0)

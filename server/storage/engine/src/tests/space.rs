@@ -59,3 +59,27 @@ fn a_store_that_fills_most_of_its_disk_is_rewritten_and_compacted() {
     delete(&engine, (0..ROWS).step_by(2));
     assert!(disk.free_bytes() >= before + 18 * MIB, "{before}, {}", disk.free_bytes());
 }
+
+#[test]
+#[ignore = "gate: needs root"]
+fn scattered_writes_beside_an_open_view_do_not_fill_the_disk() {
+    const ROWS: u64 = 33 * MIB / VALUE_BYTES;
+    let disk = SmallFileSystem::new(48 * MIB);
+    let engine = disk.open_store(LsmOptions {
+        reserve_bytes: 2 * MIB,
+        table_bytes: MIB / 4,
+        ..options_with_memtable(16 * MIB)
+    });
+    fill(&engine, ROWS);
+    engine
+        .rewrite_values(&|| false, &PausedRewrite { is_resumed: true.into(), ..PausedRewrite::default() })
+        .unwrap();
+    let _view = engine.view().unwrap();
+    for first in 0..12 {
+        (first..ROWS)
+            .step_by(200)
+            .for_each(|row| put(&engine, "rows", row.to_be_bytes(), [2; VALUE_BYTES as usize]));
+        settle(&engine);
+        assert!(disk.free_bytes() >= 6 * MIB, "{} after {first}", disk.free_bytes());
+    }
+}
