@@ -20,6 +20,7 @@ use crate::replica::Replica;
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(3600);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A transfer survives an interruption of this length.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -132,6 +133,11 @@ impl Download {
                         "dropping the outdated rows to make room for their copy"
                     );
                     self.replica.drop_rows().await?;
+                    // A running compaction or an open view keeps the files for a moment.
+                    let deadline = tokio::time::Instant::now() + REMOVAL_TIMEOUT;
+                    while check_space(at_least).is_err() && tokio::time::Instant::now() < deadline {
+                        tokio::time::sleep(RETRY_DELAY).await;
+                    }
                 }
             }
         }
