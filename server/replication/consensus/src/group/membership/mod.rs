@@ -14,7 +14,8 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFail
 use openraft::{ChangeMembers, Precondition};
 use tokio::time::Instant;
 
-use super::{GroupError, GroupHandle, not_leader, progress};
+use super::status::progress;
+use super::{GroupError, GroupHandle, not_leader};
 use crate::convert::{self, TypeConfig};
 use crate::member::{Member, MemberId, Membership};
 use reconfiguration::MembershipChange;
