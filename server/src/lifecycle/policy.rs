@@ -46,7 +46,7 @@ async fn follow(node: Arc<Node>, operations: Arc<Operations>) {
             && !SafetyRule::KeyPolicy.is_disabled();
         let obstacle = if !is_due || !is_healthy(&node) {
             pause = INTERVAL;
-            is_due.then(|| "the cluster is not healthy".to_owned())
+            is_due.then(|| "the cluster is not known to be healthy".to_owned())
         } else {
             let obstacle = step(&node, &operations).await.err();
             pause = if obstacle.is_some() { MAX_PAUSE.min(2 * pause) } else { INTERVAL };

@@ -88,10 +88,9 @@ impl KeyUpkeepService {
             next_ms: time_left.map(|left| now.get() + millis(left)),
             due,
             overdue: policy::overdue(&control, now).is_some(),
-            waiting: node
-                .policy_obstacle
-                .lock()
-                .clone()
+            waiting: policy::check_stage(&control)
+                .err()
+                .or_else(|| node.policy_obstacle.lock().clone())
                 .filter(|_| due && node.control_group().is_leader())
                 .unwrap_or_default(),
             changed: false,

@@ -57,6 +57,11 @@ fn blockers(judgement: &Judgement) -> String {
     GateBlockers(judgement.blockers().cloned().collect()).to_string()
 }
 
+pub fn check_stage(control: &ControlState) -> Result<(), String> {
+    let is_encrypted = control.stage.storage().is_some() && control.stage.raft().is_some();
+    if is_encrypted { Ok(()) } else { Err("encryption is not fully enabled".to_owned()) }
+}
+
 fn check_window(view: &ClusterView, now: UnixMillis) -> Result<(), String> {
     let is_open = view.control.upkeep.policy.window.is_none_or(|window| window.contains(now));
     if is_open { Ok(()) } else { Err("the time is outside of the window".to_owned()) }
@@ -67,9 +72,7 @@ impl Operations {
     pub async fn follow_policy(&self, now: UnixMillis) -> Result<PolicyStep, String> {
         let view = self.cluster_view().await.map_err(|error| error.to_string())?;
         let due = due_keys(&view.control, now);
-        if view.control.stage.storage().and(view.control.stage.raft()).is_none() {
-            return Err("encryption is not fully enabled".to_owned());
-        }
+        check_stage(&view.control)?;
         if due.is_empty() || view.control.running.is_some() {
             return Ok(PolicyStep::Continue);
         }

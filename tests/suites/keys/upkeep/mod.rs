@@ -145,7 +145,7 @@ async fn the_policy_waits_for_a_healthy_cluster_and_then_replaces_the_deks() -> 
     trial.wait_for("encryption policy --max-age 20s", |set| set["ok"] == true).await?;
     trial
         .wait_for("encryption policy", |it| {
-            it["data"]["overdue"] == true && it["data"]["waiting"] == "the cluster is not healthy"
+            it["data"]["overdue"] == true && it["data"]["waiting"] == "the cluster is not known to be healthy"
         })
         .await?;
     ensure!(trial.key_ids()? == old);
