@@ -276,3 +276,36 @@ async fn scheduled_backups_continue_after_a_lost_row_is_overwritten() -> Result<
     cluster.abandon();
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn a_digest_may_take_longer_than_the_retention() -> Result<()> {
+    const HASHING: &str = "digest-begun";
+    for layout in [Layout::OneGroup, Layout::DataGroups] {
+        let config =
+            ClusterConfig::for_ranges("slow-digest").with_fault_points().setting("gc-retention", "2s");
+        let cluster = start(config, layout).await?;
+        let nodes = cluster.nodes();
+        nodes.iter().try_for_each(|node| node.fault_points.pause_at(HASHING, 1))?;
+        let delay = async {
+            for node in nodes {
+                node.fault_points.wait_for_pause(HASHING, 1, TIMEOUT).await?;
+            }
+            let client = nodes[0].client();
+            let began = client.begin().await?;
+            wait::until("the retention to pass", TIMEOUT, || async {
+                write(&nodes[0], 0..3, bytes).await?;
+                let read = client.read(began, vec![key(2)]).await;
+                ensure!(read.is_err_and(|error| error.is("ReadTimestampCompacted")));
+                Ok(())
+            })
+            .await?;
+            nodes.iter().try_for_each(|node| node.fault_points.release(HASHING).map(drop))
+        };
+        let command = format!("cluster digest --group {}", cluster.ranges().range_of("2").await?.group_id);
+        let (report, ()) = tokio::try_join!(run_on(&cluster, &command), delay)?;
+        ensure!(report["equal"] == true, "{report}");
+        cluster.finish().await?;
+    }
+    Ok(())
+}

@@ -162,6 +162,8 @@ named_enum! {
     WritesEncrypted "writes-encrypted",
     /// A snapshot has opened its read view of the store, and is about to be written.
     SnapshotBegun "snapshot-begun",
+    /// A digest has opened its read view of the store.
+    DigestBegun "digest-begun",
     /// A node has passed the checks for new members and is about to become a member.
     MemberAdmitted "member-admitted",
     /// The Redis writer has executed a command, but has not committed its writes yet.

@@ -74,8 +74,10 @@ async fn digest(
     oldest: Timestamp,
 ) -> Result<ReplicaDigest, ReadFailure> {
     let index = read.index();
-    let hash =
-        move || RowReader { oldest, ..read.rows() }.digest_of(&read.applied().state.ownership.owned, ts);
+    let hash = move || {
+        elastickv_sys::pause_point!(DigestBegun);
+        RowReader { oldest, ..read.rows() }.digest_of(&read.applied().state.ownership.owned, ts)
+    };
     let digest = elastickv_sys::task::blocking(hash)
         .await
         .map_err(|error| GroupError::Stopped(error.to_string()))??;
