@@ -27,7 +27,7 @@ use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::{WorkloadProgress, WorkloadWriters, WriterConfig};
 
-use super::snapshot_transfer::{catch_up, wait_until_received};
+use super::snapshot_transfer::{catch_up, received_bytes};
 use super::start_on_full_disk::check_waiting_start;
 
 const DISK_BYTES: u64 = 768 << 20;
@@ -306,7 +306,10 @@ async fn fill_receiver(
     disks[learner.0].fill_except(INITIAL_FREE_BYTES)?;
     cluster.add_learner(founders, learner).await?;
     let begun = Instant::now();
-    wait_until_received(cluster, learner, None, 2 << 20).await?;
+    while received_bytes(cluster.node(learner)).await.unwrap_or(0) < 2 << 20 {
+        ensure!(begun.elapsed() < TIMEOUT, "the learner receives no snapshot");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
     disks[learner.0].fill()?;
     let hits = wait_until_reported(cluster, disks, &[learner], true).await?;
     progress.wait_for_acknowledged(30, TIMEOUT).await.context("while the learner's disk is full")?;

@@ -21,7 +21,9 @@ use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::{WorkloadWriters, WriterConfig};
 
-use super::snapshot_transfer::{CHUNK_BYTES, catch_up, purge_all_logs, snapshot_file, wait_until_received};
+use super::snapshot_transfer::{
+    CHUNK_BYTES, catch_up, purge_all_logs, received_bytes, snapshot_file, wait_until_received,
+};
 
 const SIZE_VAR: &str = "ELASTICKV_SNAPSHOT_MIB";
 const SNAPSHOT_MIB: (u64, u64) = (24, 256);
@@ -33,7 +35,9 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() -> Result<(
     let mib = std::env::var(SIZE_VAR).ok().map(|text| text.parse()).transpose()?;
     let mib = mib.unwrap_or_else(|| scale::pick(SNAPSHOT_MIB.0, SNAPSHOT_MIB.1));
     let large_data = LargeData::of_mib(mib);
-    let mut cluster = ClusterConfig::new("late-learner").setting("snapshot-entries", 0).start().await?;
+    // Only a copy in a file continues after a restart of its receiver.
+    let config = ClusterConfig::new("late-learner").setting("snapshot-copy-limit", 4 * large_data.bytes());
+    let mut cluster = config.setting("snapshot-entries", 0).start().await?;
     let founders = cluster.node_indexes();
     let leader = cluster.leader(TIMEOUT).await?;
     large_data.write(&cluster.node(leader).client()).await?;
@@ -104,13 +108,8 @@ async fn check_resumed_transfer(node: &Node, bytes_before: u64) -> Result<()> {
     let (total_bytes, continued_at) = (field(offer, "bytes")?, field(offer, "continued_at")?);
     let durable = bytes_before.saturating_sub(1) / CHUNK_BYTES * CHUNK_BYTES;
     ensure!(durable >= CHUNK_BYTES && continued_at == durable, "{bytes_before} bytes existed, but: {offer}");
-    let page = node.http("/metrics").await?.body;
-    let received = page.lines().find(|line| line.starts_with("elastickv_snapshot_received_bytes_total{"));
-    let received = received.and_then(|line| line.rsplit(' ').next()).context("the metric is missing")?;
-    ensure!(
-        received.parse() == Ok(total_bytes - continued_at),
-        "{received} bytes were received after: {offer}"
-    );
+    let received = received_bytes(node).await?;
+    ensure!(received == total_bytes - continued_at, "{received} bytes were received after: {offer}");
     Ok(())
 }
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
-use elastickv_tests::cluster::{Cluster, control_group};
+use anyhow::{Context, Result, bail, ensure};
+use elastickv_tests::cluster::{Cluster, Node, control_group};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::{self, TIMEOUT};
 
@@ -50,6 +50,13 @@ pub async fn wait_until_received(
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+/// Counts both files and streamed rows, since the start of the node.
+pub async fn received_bytes(node: &Node) -> Result<u64> {
+    let page = node.http("/metrics").await?.body;
+    let line = page.lines().find(|line| line.starts_with("elastickv_snapshot_received_bytes_total{"));
+    Ok(line.and_then(|line| line.rsplit(' ').next()).context("the metric is missing")?.parse()?)
 }
 
 #[derive(Debug)]
