@@ -18,8 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(session: &Session, args: &WaitArgs) -> CommandResult<WaitReport> {
     session.progress().say("querying all members");
+    let mut missing = Vec::new();
     loop {
-        let missing = match session.survey().await {
+        let found = match session.survey().await {
             Ok(survey) => {
                 [all_missing(args, &survey), missing_for_ranges(session, args, &survey).await].concat()
             }
@@ -29,8 +30,12 @@ pub(crate) async fn run(session: &Session, args: &WaitArgs) -> CommandResult<Wai
             }
             Err(error) => vec![error.message().to_owned()],
         };
-        if missing.is_empty() {
-            return Ok(CommandOutput::read(report(session, args, missing)));
+        if found.is_empty() {
+            return Ok(CommandOutput::read(report(session, args, found)));
+        }
+        // If the deadline cuts a query short, its result blames members that are working.
+        if missing.is_empty() || session.remaining() > POLL_INTERVAL {
+            missing = found;
         }
         session.progress().say(format!("waiting: {}", missing.join("; ")));
         if !session.sleep(POLL_INTERVAL).await {
