@@ -250,13 +250,18 @@ async fn garbage_collection_waits_for_a_target_that_is_down_only_up_to_a_limit()
     ensure!(cluster.sum_of_metric("elastickv_backup_hold_expired").await? == 1);
     let doctor = admin_on_cluster(&cluster, "doctor").await?.expect_status(9)?;
     ensure!(
-        doctor["error"]["message"].to_string().contains("garbage collection no longer waits"),
+        doctor["error"]["blocking"].to_string().contains("garbage collection no longer waits"),
         "{doctor}"
     );
     set_down(false)?;
     wait_until_covered(&cluster).await?;
-    let list = run_on(&cluster, "backup list").await?;
-    ensure!(items(&list["windows"]).len() == 2, "the gap is not shown: {list}");
+    // If a verification has missed the target, the first backup is listed again only after the next one.
+    wait::until("the gap to be shown", TIMEOUT, || async {
+        let list = run_on(&cluster, "backup list").await?;
+        ensure!(items(&list["windows"]).len() == 2, "{list}");
+        Ok(())
+    })
+    .await?;
     admin_on_cluster(&cluster, &format!("backup restore --at {lost} {YES}"))
         .await?
         .expect_error(3, "OutsideWindow")?;

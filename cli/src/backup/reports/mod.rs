@@ -366,7 +366,7 @@ impl BackupsReport {
         let overdue = (*unverified_ms > MAX_UNVERIFIED.into())
             .then(|| format!("a backup has not been verified for {unverified_ms}"));
         let failed = self.backups.iter().filter_map(|BackupView { id, state, failure, .. }| {
-            let verdict = if *state == "damaged" { "is damaged" } else { "cannot be verified" };
+            let verdict = if *state == "damaged" { "is damaged or missing" } else { "cannot be verified" };
             Some(
                 Warning::new(Code::BackupUnverified, format!("backup {id} {verdict}: {}", failure.as_ref()?))
                     .about(id),
