@@ -58,7 +58,8 @@ async fn steal(trial: &Trial) -> Result<Value> {
     trial.nodes[0].kill()?;
     trial.shell("rm -rf loot && cp -a trial/nodes/n1 loot")?;
     let has_plaintext = finds(trial, "loot", VALUE)? || finds(trial, "loot/data", USER)?;
-    let has_keys = reads_with_server(trial).await?;
+    // A node that waits for its KMS serves a value that is still in plaintext.
+    let has_keys = reads_with_server(trial).await? && !finds(trial, "loot", VALUE)?;
     trial.nodes[0].start()?;
     trial.wait_until_ready().await?;
 
