@@ -78,7 +78,7 @@ async fn maintain_at_70_percent(config: ClusterConfig, layout: Layout) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs root"]
+#[ignore = "release: needs root"]
 async fn one_group_is_copied_and_rewritten_on_disks_that_are_70_percent_full() -> Result<()> {
     maintain_at_70_percent(ClusterConfig::for_ranges("mostly-full"), Layout::OneGroup).await
 }
