@@ -15,7 +15,7 @@ const MIN_GARBAGE_DIVISOR: u64 = 8;
 /// The first level may use the spare space divided by this number.
 const SPARE_PER_FIRST_LEVEL: u64 = 4;
 
-/// Flushed runs must be compacted even while a view keeps the old tables, so a second first level must fit on the disk.
+/// Flushed runs must be compacted even while a view keeps the old tables, so the disk must hold this level twice.
 pub(super) fn first_level_bytes(options: &LsmOptions, spare_bytes: u64) -> u64 {
     (FLUSHED_RUNS * options.memtable_bytes)
         .min(spare_bytes / SPARE_PER_FIRST_LEVEL)
