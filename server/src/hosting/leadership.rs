@@ -135,8 +135,12 @@ impl Hosting {
     pub(super) async fn step_down_while_unfit(self: Arc<Self>) {
         let mut changes = self.obstacles.0.subscribe();
         while changes.wait_for(|all| !all.is_empty()).await.is_ok() {
-            // If the others are as slow, they notice it a moment later.
-            if self.obstacle() == Some(LeadershipObstacle::SlowDisk) {
+            // If the others are as slow, they notice it a moment later. And the callers of a failed writer must get their
+            // answers first. Otherwise, they would repeat the harmful request on the next leader.
+            if matches!(
+                self.obstacle(),
+                Some(LeadershipObstacle::SlowDisk | LeadershipObstacle::FailedWriter)
+            ) {
                 tokio::time::sleep(2 * CHECK_INTERVAL).await;
             }
             // A drain transfers the leaderships itself, because it reports the results.
