@@ -42,11 +42,6 @@ pub fn delete_floor(reserve: u64) -> u64 {
     store_reserve(reserve) + reserve / 8
 }
 
-/// A compaction is cancelled if fewer bytes than this are free.
-fn compaction_floor(reserve: u64) -> u64 {
-    store_reserve(reserve) + reserve / 32
-}
-
 /// To delete data, an adapter must also write some rows of its own, such as the stored response to the request.
 fn adds_no_data(mutation: Mutation<'_>) -> bool {
     match mutation {
@@ -135,7 +130,6 @@ impl DiskSpaceMonitor {
                 !self.is_full() || (self.admits(DiskUse::Frees) && mutations.iter().all(adds_no_data))
             }
             DiskUse::Frees => self.free.load(Ordering::Relaxed) >= delete_floor(self.reserve),
-            DiskUse::Reclaims => self.free.load(Ordering::Relaxed) >= compaction_floor(self.reserve),
         }
     }
 

@@ -55,8 +55,6 @@ pub enum DiskUse<'a> {
     Writes(&'a Mutations),
     /// The write is a deletion or a rollback. It is accepted even if the disk is nearly full.
     Frees,
-    /// A compaction that removes deleted versions from the disk. It needs space until it has finished.
-    Reclaims,
 }
 
 /// Why writes are currently not accepted.

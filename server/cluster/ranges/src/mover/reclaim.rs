@@ -12,7 +12,6 @@ use elastickv_fsm::Ownership;
 use elastickv_store::{Group, Store};
 use elastickv_sys::periodic;
 use elastickv_sys::worker::Worker;
-use elastickv_txn::{AdmissionError, DiskUse};
 use elastickv_types::{GroupId, SpanSet};
 use tokio::time::{Instant, timeout};
 
@@ -82,10 +81,8 @@ pub(super) async fn reclaim_regularly(store: Store) {
 }
 
 async fn reclaim(group: &Arc<Group>) -> Result<(), EraseError> {
-    let replica = group.clone();
-    let has_space = move || replica.check_admission(DiskUse::Reclaims) != Err(AdmissionError::StorageFull);
     // If one step fails for lack of space, the other step may free enough for the next attempt.
-    let compacted = group.handle().reclaim_store(has_space).await;
+    let compacted = group.handle().reclaim_store().await;
     let snapshot = group.handle().take_snapshot().await?;
     // A purge waits while another member needs the entries. The next periodic snapshot then purges them.
     if let Ok(purged) = timeout(PURGE_TIMEOUT, group.handle().purge(snapshot.last, 0)).await {

@@ -91,12 +91,9 @@ impl GroupHandle {
         self.clean_store(wanted, |engine, cancellation| engine.erase_cancellable(cancellation)).await
     }
 
-    /// Like [`Self::erase_store`], but the purpose is to free disk space.
-    pub async fn reclaim_store(
-        &self,
-        wanted: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> Result<(), EraseError> {
-        self.clean_store(wanted, |engine, cancellation| engine.reclaim_space(cancellation)).await
+    /// Frees the disk space of deleted rows. It also works inside the reserve, because each step returns what it borrows.
+    pub async fn reclaim_store(&self) -> Result<(), EraseError> {
+        self.clean_store(|| true, |engine, cancellation| engine.reclaim_space(cancellation)).await
     }
 
     async fn clean_store(

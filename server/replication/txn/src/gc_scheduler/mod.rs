@@ -107,9 +107,8 @@ async fn collect(
             // Compact even if this process has deleted nothing yet: versions that were deleted before a
             // restart may still use disk space.
             if last.as_ref().is_none_or(|last| last.is_outdated(deleted, Instant::now())) && is_full() {
-                let began = Instant::now();
-                let succeeded = reclaim(&group, &admission).await;
-                last = Some(Compaction { deleted, succeeded, began, ended: Instant::now() });
+                let succeeded = reclaim(&group).await;
+                last = Some(Compaction { deleted, succeeded, ended: Instant::now() });
             }
             periodic::sleep(CHECK_INTERVAL).await;
         }
@@ -120,31 +119,23 @@ async fn collect(
 struct Compaction {
     deleted: u64,
     succeeded: bool,
-    began: Instant,
+
     ended: Instant,
 }
 
 impl Compaction {
-    /// Whether another compaction is worth trying. A compaction can fail because the disk is full. After more versions
-    /// are deleted, the next compaction has less data to copy and may succeed.
+    /// Whether another compaction is worth trying. One that has lacked space continues where it has stopped.
     fn is_outdated(&self, deleted: u64, now: Instant) -> bool {
-        match (self.deleted == deleted, self.succeeded) {
-            (true, true) => false,
-            (true, false) => now >= self.ended + FAILURE_BACKOFF,
-            (false, _) => now >= self.ended + MIN_COMPACTION_PAUSE.max(self.ended - self.began),
-        }
+        let has_work = self.deleted != deleted || !self.succeeded;
+        has_work && now >= self.ended + MIN_COMPACTION_PAUSE
     }
 }
 
 /// Compacts the store to remove deleted versions from the disk. Returns whether the compaction succeeded. The store
 /// normally compacts itself after new writes. On a full disk there are no writes, so this call is needed.
-///
-/// The compaction itself needs disk space. It stops early enough to leave space for applying log entries.
-async fn reclaim(group: &GroupHandle, admission: &AdmissionCheck) -> bool {
+async fn reclaim(group: &GroupHandle) -> bool {
     let id = group.id().get();
-    let admission = admission.clone();
-    let has_space = move || admission(DiskUse::Reclaims) != Err(AdmissionError::StorageFull);
-    match group.reclaim_store(has_space).await {
+    match group.reclaim_store().await {
         Ok(()) => {
             tracing::info!(group = id, "removed deleted versions from disk");
             true
