@@ -28,6 +28,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// On a busy disk, several slow syncs in a row can delay the steps by more than 100 ms.
 const MAX_CATCH_UP: Duration = Duration::from_millis(500);
 const MAX_SLOWDOWN: u32 = 16;
+/// A longer step has mostly waited, for example for another compaction. That time must not be multiplied.
+const MAX_STEP_TIME: Duration = Duration::from_millis(200);
 /// The usual latency is the median of this many samples. Samples that caused a slowdown are not included.
 const BASELINE_SAMPLES: usize = 60;
 /// The target number of steps per second. `MIN_STEP_BYTES` and `MAX_STEP_BYTES` take precedence.
@@ -77,7 +79,7 @@ impl Throttle {
     /// Returns how long to pause after a step of `bytes` that began at `began`.
     pub fn pause_after(&mut self, bytes: u64, began: MonotonicTime, now: MonotonicTime) -> Duration {
         let took = now.since(began);
-        let backoff = took * (self.slowdown - 1);
+        let backoff = took.min(MAX_STEP_TIME) * (self.slowdown - 1);
         let Some(rate) = self.rate else { return backoff };
         let cost = token_bucket::cost(bytes, rate.into()) * self.slowdown;
         // To catch up, a late step counts from the time at which it was due. That would undo a slowdown.
@@ -247,5 +249,15 @@ mod tests {
             let _ = throttle.adjust(&FakeLatency(Some(ms(80))), start.after(Duration::from_secs(second)));
             assert!(!throttle.is_throttled());
         }
+    }
+
+    #[test]
+    fn a_step_that_has_waited_causes_no_long_pause() {
+        let began = elastickv_sys::clock::SystemClock::shared().now();
+        let mut throttle = Throttle { slowdown: MAX_SLOWDOWN, ..Throttle::new(began) };
+        assert_eq!(
+            throttle.pause_after(1, began, began.after(Duration::from_secs(30))),
+            Duration::from_secs(3)
+        );
     }
 }

@@ -119,7 +119,6 @@ async fn collect(
 struct Compaction {
     deleted: u64,
     succeeded: bool,
-
     ended: Instant,
 }
 
