@@ -1,8 +1,7 @@
 //! A listener that accepts connections and completes their TLS handshakes.
 //!
 //! Handshakes run in parallel. Their number and duration are limited. Otherwise, a client could block other clients by
-//! opening connections and sending nothing. A busy client may need many seconds, so the limit is short only while all
-//! slots for handshakes are in use.
+//! opening connections and sending nothing.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,18 +13,15 @@ use futures_util::stream;
 use futures_util::{FutureExt, Stream, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::call_memory::ConnectionMemory;
 use super::connection::{ConnectionInfo, InboundConnection};
 use super::connection_limit::ConnectionLimit;
+use super::handshakes::{HandshakeSlot, HandshakeSlots};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout while all slots are in use. It is shorter than the connect timeout of members, so a stalled handshake
-/// ends before a waiting member gives up.
-const CROWDED_HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a rejected client may take to read the error.
 const READ_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay after an error of the listener itself.
@@ -45,24 +41,14 @@ impl Listener {
     /// Returns connections in the order in which their handshakes finish. Dropping the stream cancels pending
     /// handshakes, but the socket stays open.
     pub fn connections(&self) -> impl Stream<Item = io::Result<InboundConnection>> + Send + use<> {
-        let listener = self.clone();
-        let used_slots = watch::Sender::new(0);
-        let establish = move |accepted| {
-            let (listener, used_slots) = (listener.clone(), used_slots.clone());
-            async move {
-                used_slots.send_modify(|used| *used += 1);
-                let timeout = handshake_timeout(used_slots.subscribe(), listener.limit.handshakes);
-                let connection = listener.establish(accepted, timeout).await;
-                used_slots.send_modify(|used| *used -= 1);
-                connection
-            }
-            .boxed()
-        };
-        stream::unfold(self.clone(), |listener| async move { Some((listener.accept().await, listener)) })
-            .map(establish)
-            .buffer_unordered(self.limit.handshakes)
-            .filter_map(std::future::ready)
-            .map(Ok)
+        let slots = HandshakeSlots::new(self.limit.handshakes);
+        let handshakes = stream::unfold((self.clone(), slots), |(listener, mut slots)| async move {
+            let accepted = listener.accept().await;
+            let handshake = listener.clone().establish(accepted, slots.acquire().await).boxed();
+            Some((handshake, (listener, slots)))
+        });
+        // With one more than the slots, the listener keeps accepting while all slots are in use.
+        handshakes.buffer_unordered(self.limit.handshakes + 1).filter_map(std::future::ready).map(Ok)
     }
 
     async fn accept(&self) -> (TcpStream, SocketAddr) {
@@ -87,7 +73,7 @@ impl Listener {
     async fn establish(
         self,
         (stream, address): (TcpStream, SocketAddr),
-        timeout: impl Future<Output = ()>,
+        slot: Arc<HandshakeSlot>,
     ) -> Option<InboundConnection> {
         // If the socket is closed already, the first read reports the error.
         drop(stream.set_nodelay(true));
@@ -95,11 +81,15 @@ impl Listener {
             let info = ConnectionInfo::new(address, None, self.limit.new_memory());
             return Some(InboundConnection::new(stream, info, self.limit.acquire()?));
         };
-        let handshake = tls_handshake(config, stream, address, self.limit.new_memory());
+        let handshake = async {
+            stream.peek(&mut [0]).await?;
+            slot.record_data();
+            tls_handshake(config, stream, address, self.limit.new_memory()).await
+        };
         let result = tokio::select! {
             biased;
             result = handshake => Some(result),
-            () = timeout => None,
+            _ = tokio::time::timeout(HANDSHAKE_TIMEOUT, slot.evicted()) => None,
         };
         match result {
             Some(Ok((stream, info))) => {
@@ -123,15 +113,6 @@ impl Listener {
         }
         None
     }
-}
-
-/// Returns when a handshake must end.
-async fn handshake_timeout(mut used_slots: watch::Receiver<usize>, slots: usize) {
-    let crowded = async {
-        tokio::time::sleep(CROWDED_HANDSHAKE_TIMEOUT).await;
-        drop(used_slots.wait_for(|used| *used >= slots).await);
-    };
-    drop(tokio::time::timeout(HANDSHAKE_TIMEOUT, crowded).await);
 }
 
 async fn tls_handshake(
@@ -161,24 +142,4 @@ async fn wait_until_closed(mut stream: TcpStream) -> io::Result<()> {
     let mut unread = [0; 1024];
     while stream.read(&mut unread).await? > 0 {}
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::time::Instant;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_handshake_ends_early_only_if_all_slots_are_in_use() {
-        let secs = Duration::from_secs;
-        for (full_after, expected) in
-            [(secs(0), CROWDED_HANDSHAKE_TIMEOUT), (secs(5), secs(5)), (secs(60), HANDSHAKE_TIMEOUT)]
-        {
-            let (used_slots, started) = (watch::Sender::new(1), Instant::now());
-            let fill = tokio::time::sleep(full_after).map(|()| used_slots.send_replace(2));
-            let timeout = handshake_timeout(used_slots.subscribe(), 2).map(|()| started.elapsed());
-            assert_eq!(tokio::join!(timeout, fill).0, expected);
-        }
-    }
 }

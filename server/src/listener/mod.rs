@@ -18,6 +18,7 @@ mod caller;
 mod coalesce;
 mod connection;
 mod connection_limit;
+mod handshakes;
 mod reload;
 mod throttle;
 
