@@ -14,6 +14,7 @@ pub use tokio::time::sleep;
 
 /// Half of the threads of Tokio's blocking pool.
 const MAX_THREADS_FOR_CLIENTS: usize = 256;
+const MAX_DIRECT_ITEMS: usize = 1000;
 
 /// Runs a future on the current runtime.
 pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
@@ -90,6 +91,11 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
         true => tokio::task::block_in_place(work),
         false => work(),
     }
+}
+
+/// Like [`in_place`], for work that takes about a microsecond for each of `count` items. Little work runs directly.
+pub fn in_place_if_many<T>(count: usize, work: impl FnOnce() -> T) -> T {
+    if count <= MAX_DIRECT_ITEMS { work() } else { in_place(work) }
 }
 
 /// Calls `waker` after the tasks that are ready on this thread have run, or after a few dozen tasks if the thread is

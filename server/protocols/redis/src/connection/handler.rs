@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use elastickv_store::Role;
+use elastickv_sys::task;
 use futures_util::future::BoxFuture;
 
 use super::Session;
@@ -14,7 +15,7 @@ type PlainHandler = fn(&mut Session, &mut Args<'_>) -> Result<Reply>;
 /// Returns the encoded reply.
 type AsyncHandler = for<'a> fn(&'a mut Session, Args<'a>) -> BoxFuture<'a, Result<Bytes>>;
 /// Answers through the mailbox of the client, so that its answers and published messages stay in order.
-type PushHandler = fn(&mut Session, &mut Args<'_>) -> Result<()>;
+type PushHandler = for<'a> fn(&'a mut Session, Args<'a>) -> BoxFuture<'a, Result<()>>;
 
 #[derive(Clone, Copy, Debug)]
 enum HandlerFunction {
@@ -90,9 +91,11 @@ impl SessionHandler {
     /// Returns the encoded reply.
     pub(super) async fn run(self, session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
         match self.function {
-            HandlerFunction::Plain(handler) => handler(session, &mut args).map(|reply| session.encode(reply)),
+            HandlerFunction::Plain(handler) => task::in_place_if_many(args.len(), || {
+                handler(session, &mut args).map(|reply| session.encode(reply))
+            }),
             HandlerFunction::Async(handler) => handler(session, args).await,
-            HandlerFunction::Push(handler) => handler(session, &mut args).map(|()| Bytes::new()),
+            HandlerFunction::Push(handler) => handler(session, args).await.map(|()| Bytes::new()),
         }
     }
 }

@@ -185,13 +185,15 @@ impl<S: Transport> Connection<S> {
 
     fn take_messages(&mut self) -> Result<(), Disconnect> {
         let Some(messages) = self.session.client.mailbox.take() else { return Err(self.evict()) };
-        for message in messages {
-            if self.socket.output.len() > MAX_SUBSCRIBER_OUTPUT_BYTES {
-                return Err(self.evict());
+        elastickv_sys::task::in_place_if_many(messages.len(), || {
+            for message in messages {
+                if self.socket.output.len() > MAX_SUBSCRIBER_OUTPUT_BYTES {
+                    return Err(self.evict());
+                }
+                message.encode(self.session.protocol, &mut self.socket.output);
             }
-            message.encode(self.session.protocol, &mut self.socket.output);
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Reports the memory of this connection. Fails if the connection was evicted or killed.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_store::{Action, Permissions};
+use elastickv_sys::task;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
@@ -98,7 +99,10 @@ struct SubscriberTable {
 
 #[derive(Default, derive_more::Debug)]
 #[debug("Subscribers")]
-pub struct Subscribers(RwLock<SubscriberTable>);
+pub struct Subscribers {
+    table: RwLock<SubscriberTable>,
+    pub listing: tokio::sync::Mutex<()>,
+}
 
 impl Subscribers {
     /// Returns the number of deliveries.
@@ -130,26 +134,26 @@ impl Subscribers {
 
     /// The channels or patterns that have a subscriber.
     pub fn names(&self, kind: SubscriptionKind) -> Vec<Bytes> {
-        self.0.read().mailboxes.get(kind).keys().cloned().collect()
+        self.table.read().mailboxes.get(kind).keys().cloned().collect()
     }
 
     pub fn count_names(&self, kind: SubscriptionKind) -> usize {
-        self.0.read().mailboxes.get(kind).len()
+        self.table.read().mailboxes.get(kind).len()
     }
 
     pub fn count_subscribers(&self, kind: SubscriptionKind, name: &Bytes) -> usize {
-        self.0.read().mailboxes.get(kind).get(name).map_or(0, Mailboxes::len)
+        self.table.read().mailboxes.get(kind).get(name).map_or(0, Mailboxes::len)
     }
 
     /// The [`wildcard_bytes`] that all patterns on this node would have after a subscription to these patterns.
     pub fn wildcard_bytes_with(&self, patterns: &BTreeSet<&Bytes>) -> usize {
-        let table = self.0.read();
+        let table = self.table.read();
         let new = patterns.iter().filter(|pattern| !table.mailboxes.patterns.contains_key(**pattern));
         table.index.wildcard_bytes() + new.map(|pattern| wildcard_bytes(pattern)).sum::<usize>()
     }
 
     fn for_each_match(&self, message: &PublishedMessage, mut visit: impl FnMut(Option<&Bytes>, &Mailboxes)) {
-        let SubscriberTable { mailboxes: all, index } = &*self.0.read();
+        let SubscriberTable { mailboxes: all, index } = &*self.table.read();
         let channels = if message.is_sharded { &all.shard_channels } else { &all.channels };
         if let Some(mailboxes) = channels.get(&message.channel) {
             visit(None, mailboxes);
@@ -193,7 +197,7 @@ impl Subscriptions {
     pub fn add(&mut self, kind: SubscriptionKind, name: &Bytes) {
         if self.names.get_mut(kind).insert(name.clone()) {
             self.bytes += name.len() + SUBSCRIPTION_OVERHEAD_BYTES;
-            let SubscriberTable { mailboxes: all, index } = &mut *self.subscribers.0.write();
+            let SubscriberTable { mailboxes: all, index } = &mut *self.subscribers.table.write();
             all.get_mut(kind).entry(name.clone()).or_default().insert(self.client_id, self.mailbox.clone());
             if kind == SubscriptionKind::Pattern {
                 index.insert(name);
@@ -204,7 +208,7 @@ impl Subscriptions {
     pub fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) {
         if self.names.get_mut(kind).remove(name) {
             self.bytes -= name.len() + SUBSCRIPTION_OVERHEAD_BYTES;
-            let SubscriberTable { mailboxes: all, index } = &mut *self.subscribers.0.write();
+            let SubscriberTable { mailboxes: all, index } = &mut *self.subscribers.table.write();
             let by_name = all.get_mut(kind);
             if by_name
                 .get_mut(name)
@@ -220,7 +224,9 @@ impl Subscriptions {
 
     pub fn clear(&mut self) {
         for kind in [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel] {
-            self.names(kind).clone().iter().for_each(|name| self.remove(kind, name));
+            task::in_place_if_many(self.names(kind).len(), || {
+                self.names(kind).clone().iter().for_each(|name| self.remove(kind, name));
+            });
         }
     }
 }

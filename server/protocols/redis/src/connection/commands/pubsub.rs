@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_store::{Action, Permissions, Role};
+use elastickv_sys::task;
+use tokio::task::coop::consume_budget;
 
 use super::help_command;
 use crate::args::Args;
@@ -28,51 +30,52 @@ pub const COMMANDS: &[SessionCommand] = &[
     SessionCommand::new(
         "subscribe",
         -2,
-        SessionHandler::pushing(|session, args| subscribe(session, args, Channel)).needs(READ),
+        SessionHandler::pushing(|session, args| Box::pin(subscribe(session, args, Channel))).needs(READ),
         "Receive the messages of channels",
     ),
     SessionCommand::new(
         "psubscribe",
         -2,
-        SessionHandler::pushing(|session, args| subscribe(session, args, Pattern)).needs(READ),
+        SessionHandler::pushing(|session, args| Box::pin(subscribe(session, args, Pattern))).needs(READ),
         "Receive the messages of the channels that match patterns",
     ),
     SessionCommand::new(
         "ssubscribe",
         -2,
-        SessionHandler::pushing(|session, args| subscribe(session, args, ShardChannel)).needs(READ),
+        SessionHandler::pushing(|session, args| Box::pin(subscribe(session, args, ShardChannel))).needs(READ),
         "Receive the messages of shard channels",
     )
     .keys(1, -1, 1),
     SessionCommand::new(
         "unsubscribe",
         -1,
-        SessionHandler::pushing(|session, args| unsubscribe(session, args, Channel)),
+        SessionHandler::pushing(|session, args| Box::pin(unsubscribe(session, args, Channel))),
         "End subscriptions to channels",
     ),
     SessionCommand::new(
         "punsubscribe",
         -1,
-        SessionHandler::pushing(|session, args| unsubscribe(session, args, Pattern)),
+        SessionHandler::pushing(|session, args| Box::pin(unsubscribe(session, args, Pattern))),
         "End subscriptions to patterns",
     ),
     SessionCommand::new(
         "sunsubscribe",
         -1,
-        SessionHandler::pushing(|session, args| unsubscribe(session, args, ShardChannel)),
+        SessionHandler::pushing(|session, args| Box::pin(unsubscribe(session, args, ShardChannel))),
         "End subscriptions to shard channels",
     )
     .keys(1, -1, 1),
     SessionCommand::new(
         "pubsub|channels",
         -2,
-        SessionHandler::new(|session, args| channels(session, args, Channel)).needs(READ),
+        SessionHandler::asynchronous(|session, args| Box::pin(channels(session, args, Channel))).needs(READ),
         "List the channels that have subscribers on this node",
     ),
     SessionCommand::new(
         "pubsub|shardchannels",
         -2,
-        SessionHandler::new(|session, args| channels(session, args, ShardChannel)).needs(READ),
+        SessionHandler::asynchronous(|session, args| Box::pin(channels(session, args, ShardChannel)))
+            .needs(READ),
         "List the shard channels that have subscribers on this node",
     ),
     SessionCommand::new(
@@ -132,14 +135,20 @@ fn publish_nested(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     Ok(receivers.into())
 }
 
-fn subscribe(session: &mut Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<()> {
+/// A command can have a million names. The loops yield, because their thread also sends the heartbeats of Raft.
+async fn subscribe(session: &mut Session, mut args: Args<'_>, kind: SubscriptionKind) -> Result<()> {
     let names = args.rest();
     if kind == Pattern {
         let subscribed = session.subscriptions.names(kind);
-        check_patterns(subscribed, names)?;
-        check_wildcards(subscribers(session), subscribed, names)?;
+        task::in_place_if_many(names.len(), || {
+            check_patterns(subscribed, names)?;
+            check_wildcards(subscribers(session), subscribed, names)
+        })?;
     } else {
-        names.iter().try_for_each(|name| grants::check_subscription(session.access.permissions(), name))?;
+        for name in names {
+            grants::check_subscription(session.access.permissions(), name)?;
+            consume_budget().await;
+        }
     }
     session.access.use_permissions();
     for name in names {
@@ -147,6 +156,7 @@ fn subscribe(session: &mut Session, args: &mut Args<'_>, kind: SubscriptionKind)
         let added = usize::from(!session.subscriptions.names(kind).contains(name));
         confirm(session, args.name, Some(name), count_subscriptions(session, kind) + added);
         session.subscriptions.add(kind, name);
+        consume_budget().await;
     }
     Ok(())
 }
@@ -185,7 +195,7 @@ fn check_wildcards(node: &Subscribers, subscribed: &BTreeSet<Bytes>, requested: 
     Err(CommandError::new(format!("ERR {problem} after their prefixes; use patterns of the form PREFIX*")))
 }
 
-fn unsubscribe(session: &mut Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<()> {
+async fn unsubscribe(session: &mut Session, mut args: Args<'_>, kind: SubscriptionKind) -> Result<()> {
     let names = match args.rest() {
         [] => session.subscriptions.names(kind).iter().cloned().collect(),
         names => names.to_vec(),
@@ -196,6 +206,7 @@ fn unsubscribe(session: &mut Session, args: &mut Args<'_>, kind: SubscriptionKin
     for name in &names {
         session.subscriptions.remove(kind, name);
         confirm(session, args.name, Some(name), count_subscriptions(session, kind));
+        consume_budget().await;
     }
     Ok(())
 }
@@ -213,15 +224,19 @@ fn confirm(session: &Session, command: &'static str, name: Option<&Bytes>, count
     ])));
 }
 
-fn channels(session: &Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<Reply> {
+async fn channels(session: &mut Session, mut args: Args<'_>, kind: SubscriptionKind) -> Result<Bytes> {
     let pattern = args.optional();
     args.end()?;
-    let mut names = subscribers(session).names(kind);
-    names.retain(|name| grants::check_subscription(session.access.permissions(), name).is_ok());
-    if let Some(pattern) = pattern {
-        names = glob::Matcher::new(pattern.clone())?.filter(names, Bytes::clone)?;
-    }
-    Ok(Reply::array(names))
+    // A short command can list all names of the node, so only one such command runs at a time.
+    let _turn = subscribers(session).listing.lock().await;
+    task::in_place_if_many(subscribers(session).count_names(kind), || {
+        let mut names = subscribers(session).names(kind);
+        names.retain(|name| grants::check_subscription(session.access.permissions(), name).is_ok());
+        if let Some(pattern) = pattern {
+            names = glob::Matcher::new(pattern.clone())?.filter(names, Bytes::clone)?;
+        }
+        Ok(session.encode(Reply::array(names)))
+    })
 }
 
 fn count_subscribers(session: &Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<Reply> {
