@@ -13,6 +13,7 @@ use elastickv_fsm::ReplicaState;
 use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::worker::WorkerError;
 use elastickv_types::FullNodeId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -124,11 +125,19 @@ impl Hosting {
         }
     }
 
+    /// The node stays ready, because it still serves the other protocols, and forwards to other leaders. `doctor` and
+    /// the metrics show the failure as that of a worker.
     pub(super) async fn follow_writer_failures(self: Arc<Self>) {
         let mut failures = self.store.executors().writer_failures();
-        while failures.changed().await.is_ok() {
-            let has_failed = !failures.borrow_and_update().is_empty();
-            self.set_obstacle(LeadershipObstacle::FailedWriter, has_failed);
+        while failures.wait_for(|all| !all.is_empty()).await.is_ok() {
+            self.set_obstacle(LeadershipObstacle::FailedWriter, true);
+            let worker = self.store.supervisor().worker("writers");
+            let first_failure = || failures.borrow().values().next().copied();
+            while let Some(failure) = first_failure() {
+                worker.record_round::<()>(Err(WorkerError::permanent(failure)));
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+            self.set_obstacle(LeadershipObstacle::FailedWriter, false);
         }
     }
 

@@ -86,9 +86,6 @@ impl Node {
                 format!("the replica of group {group} is behind its leader"),
             ));
         }
-        for failure in self.store.executors().writer_failures().borrow().values() {
-            reasons.push(NotReadyReason::new("WriterFailed", failure));
-        }
         if state.is_leaving() {
             reasons.push(NotReadyReason::new("Stopping", "the node is stopping"));
         } else if state.is_draining() {

@@ -47,7 +47,7 @@ async fn a_failed_writer_costs_the_leadership_and_stops_no_read() -> Result<()> 
     client.send(&["INCR", "counter"]).await?;
     second.fault_points.wait_for_pause(COMMAND_EXECUTED, 1, TIMEOUT).await?;
     check_reads(&mut second.redis().await?, &hash).await?;
-    ensure!(second.http("/readyz").await?.status == 200, "the reads have waited for the writer");
+    ensure!(!second.process.log().contains("a writer has failed"), "the reads have waited for the writer");
 
     wait_for_failure(&cluster, second, "redis-writer makes no progress").await?;
     ensure!(
@@ -67,8 +67,8 @@ async fn a_failed_writer_costs_the_leadership_and_stops_no_read() -> Result<()> 
     drop(creation.await?);
     for node in [first, second] {
         wait::until("the writer to recover", TIMEOUT, || async {
-            let ready = node.http("/readyz").await?;
-            ensure!(ready.status == 200, "{ready:?}");
+            let failures = writer_failures(node).await?;
+            ensure!(failures.is_empty(), "{failures}");
             Ok(())
         })
         .await?;
@@ -81,14 +81,14 @@ async fn a_failed_writer_costs_the_leadership_and_stops_no_read() -> Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: real processes"]
-async fn control_without_the_watchdog_a_node_without_a_writer_stays_ready() -> Result<()> {
+async fn control_without_the_watchdog_a_failed_writer_is_not_noticed() -> Result<()> {
     let config = config("no-writer-watchdog").nodes(1).setting("testing-without", "writer-watchdog");
     let cluster = config.setting("redis-scripts", "off").with_fault_points().start().await?;
     let node = &cluster.nodes()[0];
     check_scripts_are_off(&mut node.redis().await?).await?;
     node.fault_points.misbehave_once(PANIC)?;
     ensure!(node.redis().await?.call(&["INCR", "counter"]).await.is_err(), "the writer has not failed");
-    ensure!(node.http("/readyz").await?.status == 200, "the normal test proves nothing");
+    ensure!(!node.process.log().contains("a writer has failed"), "the normal test proves nothing");
     cluster.abandon();
     Ok(())
 }
@@ -118,11 +118,20 @@ async fn check_reads(client: &mut Connection, hash: &str) -> Result<()> {
     expect_error(client, &["SCRIPT", "KILL"], "NOTBUSY").await
 }
 
+/// The line of the metrics, which exists only during a failure.
+async fn writer_failures(node: &Node) -> Result<String> {
+    Ok(node.http("/metrics").await?.body.lines().filter(|line| line.contains("\"writers\"")).collect())
+}
+
 /// Returns the new leader.
 async fn wait_for_failure<'a>(cluster: &'a Cluster, node: &Node, cause: &str) -> Result<&'a Node> {
     wait::until(cause, TIMEOUT, || async {
+        ensure!(
+            node.process.log().contains(cause) && writer_failures(node).await?.ends_with(" 1"),
+            "no failure is reported"
+        );
         let ready = node.http("/readyz").await?;
-        ensure!(ready.status == 503 && ready.body.contains(cause), "{ready:?}");
+        ensure!(ready.status == 200, "{ready:?}");
         Ok(())
     })
     .await?;

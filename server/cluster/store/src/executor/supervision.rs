@@ -1,7 +1,7 @@
 //! Detects jobs that hang or panic (ADR 67).
 //!
 //! Such a job stops its lane, but Raft still works, so the other members would keep this leader. Therefore, the executor
-//! reports the failure to the server. The node then transfers its leaderships, and is not ready.
+//! reports the failure to the server. The node then transfers its leaderships.
 //!
 //! Only the execution of a job has a time limit. A lane that waits for a commit is not stuck.
 
