@@ -82,6 +82,13 @@ settings! {
     TlsKey "tls-key" Value("FILE"),
     /// Certificates of the CAs that sign the certificates of nodes and clients (PEM).
     TlsCa "tls-ca" Value("FILE"),
+    /// Certificate chain (PEM) of the ports for Redis, DynamoDB, SQS and S3, from any CA [default: that of --tls-cert].
+    ClientTlsCert "client-tls-cert" Value("FILE"),
+    /// Private key of --client-tls-cert.
+    ClientTlsKey "client-tls-key" Value("FILE"),
+    /// Ports that use no TLS, because a proxy ends it: any of redis, dynamodb, sqs and s3. Clients still need their
+    /// credentials. Only the proxy may be able to reach these ports.
+    BehindTlsProxy "behind-tls-proxy" Value("PROTOCOL,…"),
     /// File with the permitted certificates, tokens and access keys, and their roles (YAML).
     AccessFile "access-file" Value("FILE"),
     /// Create a cluster that contains only this node.

@@ -49,6 +49,16 @@ pub enum ConfigError {
 pub struct TlsSettings {
     pub certificates: CertificatePaths,
     pub access: PathBuf,
+    /// The ports of these protocols use no TLS.
+    pub behind_proxy: Vec<ClientProtocol>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum ClientProtocol {
+    Redis,
+    Dynamodb,
+    Sqs,
+    S3,
 }
 
 /// The port for the clients of another protocol.
@@ -290,15 +300,39 @@ fn port(settings: &ServerSettings, name: SettingName) -> Result<Option<PortConfi
 }
 
 fn tls(settings: &ServerSettings) -> Result<Option<TlsSettings>, ConfigError> {
-    let names = [SettingName::TlsCert, SettingName::TlsKey, SettingName::TlsCa, SettingName::AccessFile];
+    let names = [
+        SettingName::TlsCert,
+        SettingName::TlsKey,
+        SettingName::TlsCa,
+        SettingName::AccessFile,
+        SettingName::ClientTlsCert,
+        SettingName::ClientTlsKey,
+        SettingName::BehindTlsProxy,
+    ];
     let Some(given) = names.into_iter().find(|name| settings.get(*name).is_some()) else { return Ok(None) };
     let file = |name| settings.optional(name)?.ok_or(ConfigError::Incomplete { given, missing: name });
     let certificates = CertificatePaths {
         certificate: file(SettingName::TlsCert)?,
         key: file(SettingName::TlsKey)?,
         authority: file(SettingName::TlsCa)?,
+        client_ports: match settings
+            .get(SettingName::ClientTlsCert)
+            .or(settings.get(SettingName::ClientTlsKey))
+        {
+            Some(_) => Some((
+                settings.required(SettingName::ClientTlsCert)?,
+                settings.required(SettingName::ClientTlsKey)?,
+            )),
+            None => None,
+        },
     };
-    Ok(Some(TlsSettings { certificates, access: file(SettingName::AccessFile)? }))
+    let behind_proxy = settings.parse_as(SettingName::BehindTlsProxy, |text| {
+        let protocols = text.split_terminator(',').map(|name| ClientProtocol::from_str(name.trim(), false));
+        protocols
+            .collect::<Result<_, _>>()
+            .map_err(|_| "expected a list of redis, dynamodb, sqs and s3, such as sqs,s3")
+    })?;
+    Ok(Some(TlsSettings { certificates, behind_proxy, access: file(SettingName::AccessFile)? }))
 }
 
 fn cluster_setup(settings: &ServerSettings) -> Result<ClusterSetup, ConfigError> {

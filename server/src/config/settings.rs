@@ -212,9 +212,14 @@ impl Display for ServerSettings {
 
 /// Makes a relative path start at the directory of the configuration file, so that this directory can be moved.
 fn resolve_path(name: SettingName, text: String, file: &Path) -> String {
-    use SettingName::{AccessFile, DataDir, Kek, KekPrevious, KmsEnvFile, TlsCa, TlsCert, TlsKey};
+    use SettingName::{
+        AccessFile, ClientTlsCert, ClientTlsKey, DataDir, Kek, KekPrevious, KmsEnvFile, TlsCa, TlsCert,
+        TlsKey,
+    };
     let (scheme, path) = match (name, text.strip_prefix("file:./")) {
-        (DataDir | TlsCert | TlsKey | TlsCa | AccessFile | KmsEnvFile, _) if !text.is_empty() => {
+        (DataDir | TlsCert | TlsKey | TlsCa | ClientTlsCert | ClientTlsKey | AccessFile | KmsEnvFile, _)
+            if !text.is_empty() =>
+        {
             ("", text.as_str())
         }
         // Without the dot, the text could be the key itself, and an error must not show it as a part of a path.

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::access_file::AccessFile;
 use super::connection::ConnectionInfo;
-use crate::config::{Config, TlsSettings};
+use crate::config::{ClientProtocol, Config, TlsSettings};
 use crate::error_response::ErrorResponse;
 use crate::exit::StopReason;
 use crate::listener::access::{AccessClass, SNAPSHOT_RPC};
@@ -68,6 +68,7 @@ impl<'a> AuthorizationRequest<'a> {
 #[derive(Debug)]
 pub struct Authentication {
     pub certificates: Arc<ReloadingCertificates>,
+    pub behind_proxy: Vec<ClientProtocol>,
     pub access: ArcSwap<AccessFile>,
     /// Signals the changes of the access file and of the users.
     pub access_changes: watch::Sender<()>,
@@ -198,6 +199,7 @@ impl Authentication {
         let access = AccessFile::load(&files.access).map_err(refused)?;
         Ok(Self {
             certificates: Arc::new(certificates),
+            behind_proxy: files.behind_proxy.clone(),
             access: ArcSwap::from_pointee(access),
             access_changes,
             access_file: files.access.clone(),

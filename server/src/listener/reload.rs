@@ -72,7 +72,7 @@ fn reload(authorizer: &Authorizer, mut state: ReloadState) -> ReloadState {
     {
         tracing::warn!(
             days = expiry.saturating_sub(now) / DAY_MS,
-            "the certificate of this node expires soon"
+            "the certificate of this node expires soon, or that of its client ports"
         );
         state.expiry_logged_ms = now;
     }

@@ -9,10 +9,10 @@ use elastickv_dynamodb::DynamodbService;
 use elastickv_s3::{S3Service, S3Settings};
 use elastickv_sqs::{SqsService, SqsSettings};
 use elastickv_sys::task::JoinHandle;
-use elastickv_tls::ReloadingCertificates;
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
 
+use crate::config::ClientProtocol;
 use crate::node::Node;
 use crate::ports;
 
@@ -51,10 +51,14 @@ impl AwsServer {
         [dynamodb, sqs, s3]: [Option<Arc<TcpListener>>; 3],
         max_clients: usize,
     ) -> Self {
+        self.acceptors.extend(dynamodb.map(|socket| {
+            accept(node, socket, ClientProtocol::Dynamodb, max_clients, self.dynamodb.clone())
+        }));
+        self.acceptors.extend(
+            sqs.map(|socket| accept(node, socket, ClientProtocol::Sqs, max_clients, self.sqs.clone())),
+        );
         self.acceptors
-            .extend(dynamodb.map(|socket| accept(node, socket, max_clients, self.dynamodb.clone())));
-        self.acceptors.extend(sqs.map(|socket| accept(node, socket, max_clients, self.sqs.clone())));
-        self.acceptors.extend(s3.map(|socket| accept(node, socket, max_clients, self.s3.clone())));
+            .extend(s3.map(|socket| accept(node, socket, ClientProtocol::S3, max_clients, self.s3.clone())));
         self
     }
 
@@ -77,10 +81,11 @@ impl AwsServer {
 fn accept(
     node: &Node,
     socket: Arc<TcpListener>,
+    protocol: ClientProtocol,
     max_clients: usize,
-    protocol: Arc<impl HttpHandler>,
+    handler: Arc<impl HttpHandler>,
 ) -> JoinHandle<()> {
-    ports::accept(node, socket, ReloadingCertificates::http_config, max_clients, move |stream, info| {
-        elastickv_aws::serve(protocol.clone(), Box::new(stream), info.address)
+    ports::accept(node, socket, protocol, max_clients, move |stream, info| {
+        elastickv_aws::serve(handler.clone(), Box::new(stream), info.address)
     })
 }

@@ -4,15 +4,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_sys::clock::SystemClock;
-use elastickv_tls::ReloadingCertificates;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use crate::boot::{LOCKED, Startup};
-use crate::listener::{ConnectionLimit, Listener};
+use crate::config::ClientProtocol;
+use crate::listener::Listener;
 
 const MAX_CONNECTIONS: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,18 +41,16 @@ pub(crate) async fn refuse_clients(
         "application/xml",
         &format!("<Error><Code>ServiceUnavailable</Code><Message>{LOCKED}</Message></Error>"),
     );
-    let ports = [(redis, &resp), (redis_cluster, &resp), (dynamodb, &json), (sqs, &json), (s3, &xml)];
-    let refusals = ports.into_iter().filter_map(|(socket, reply)| {
-        let listener = Listener {
-            socket: socket.clone()?,
-            certificates: startup.authorizer.certificates(),
-            tls_config: if *reply == resp {
-                ReloadingCertificates::redis_config
-            } else {
-                ReloadingCertificates::http_config
-            },
-            limit: Arc::new(ConnectionLimit::new(MAX_CONNECTIONS, None, SystemClock::shared(), None)),
-        };
+    let ports = [
+        (redis, ClientProtocol::Redis, &resp),
+        (redis_cluster, ClientProtocol::Redis, &resp),
+        (dynamodb, ClientProtocol::Dynamodb, &json),
+        (sqs, ClientProtocol::Sqs, &json),
+        (s3, ClientProtocol::S3, &xml),
+    ];
+    let refusals = ports.into_iter().filter_map(|(socket, protocol, reply)| {
+        let listener =
+            super::client_listener(&startup.authorizer, socket.clone()?, protocol, MAX_CONNECTIONS);
         Some(refuse(listener, reply))
     });
     tokio::select! {

@@ -10,13 +10,13 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use elastickv_sys::task::{self, JoinHandle};
-use elastickv_tls::{ReloadingCertificates, ServerConfig};
+use elastickv_tls::ReloadingCertificates;
 use futures_util::StreamExt;
 use tokio::net::TcpListener;
 
-use crate::config::{Config, PortConfig};
+use crate::config::{ClientProtocol, Config, PortConfig};
 use crate::exit::StopReason;
-use crate::listener::{ClientStream, ConnectionInfo, ConnectionLimit, Listener};
+use crate::listener::{Authorizer, ClientStream, ConnectionInfo, ConnectionLimit, Listener};
 use crate::net;
 use crate::node::Node;
 pub use aws::AwsServer;
@@ -45,16 +45,34 @@ pub fn share_files(config: &Config, open_files: Option<u64>) -> (usize, Option<u
     (max_clients, open_files.map(|files| files.saturating_sub(ports.saturating_mul(max_clients as u64))))
 }
 
+fn client_listener(
+    authorizer: &Authorizer,
+    socket: Arc<TcpListener>,
+    protocol: ClientProtocol,
+    max_connections: usize,
+) -> Listener {
+    let tls = authorizer.authentication().filter(|settings| !settings.behind_proxy.contains(&protocol));
+    Listener {
+        socket,
+        certificates: tls.map(|settings| settings.certificates.clone()),
+        tls_config: if protocol == ClientProtocol::Redis {
+            ReloadingCertificates::redis_config
+        } else {
+            ReloadingCertificates::aws_config
+        },
+        limit: Arc::new(ConnectionLimit::new(max_connections, None, authorizer.clock.clone(), None)),
+    }
+}
+
 /// Runs `serve` in a new task for each connection. Aborting the returned task closes the port.
 pub fn accept<F: Future<Output = ()> + Send + 'static>(
     node: &Node,
     socket: Arc<TcpListener>,
-    tls_config: fn(&ReloadingCertificates) -> Arc<ServerConfig>,
+    protocol: ClientProtocol,
     max_connections: usize,
     serve: impl Fn(Pin<Box<dyn ClientStream>>, ConnectionInfo) -> F + Send + 'static,
 ) -> JoinHandle<()> {
-    let limit = Arc::new(ConnectionLimit::new(max_connections, None, node.clock.clone(), None));
-    let listener = Listener { socket, certificates: node.authorizer.certificates(), tls_config, limit };
+    let listener = client_listener(&node.authorizer, socket, protocol, max_connections);
     let store = node.store.clone();
     task::spawn(async move {
         store.users().wait_until_loaded().await;

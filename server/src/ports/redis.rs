@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use elastickv_redis::{ClientOrigin, RedisService, RedisSettings};
 use elastickv_sys::task::JoinHandle;
-use elastickv_tls::ReloadingCertificates;
 use elastickv_types::PeerAddress;
 use tokio::net::TcpListener;
 
-use crate::config::{Config, PortConfig};
+use crate::config::{ClientProtocol, Config, PortConfig};
 use crate::node::Node;
 use crate::ports;
 
@@ -57,18 +56,12 @@ impl RedisServer {
         let acceptors = ports.filter_map(|(socket, (port, is_cluster_port))| {
             let (service, local_address) = (service.clone(), port.as_ref()?.listen);
             let limit = max_clients + SPARE_CONNECTIONS;
-            Some(ports::accept(
-                node,
-                socket?,
-                ReloadingCertificates::redis_config,
-                limit,
-                move |stream, info| {
-                    let (address, certificate) = (info.address, info.certificate);
-                    service
-                        .clone()
-                        .serve(stream, ClientOrigin { address, local_address, is_cluster_port, certificate })
-                },
-            ))
+            Some(ports::accept(node, socket?, ClientProtocol::Redis, limit, move |stream, info| {
+                let (address, certificate) = (info.address, info.certificate);
+                service
+                    .clone()
+                    .serve(stream, ClientOrigin { address, local_address, is_cluster_port, certificate })
+            }))
         });
         Self { acceptors: acceptors.collect(), service }
     }

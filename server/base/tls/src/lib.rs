@@ -7,6 +7,8 @@
 //! A node verifies the URI of another node, not its address, because a node keeps its name when it moves. Clients
 //! verify host names as usual.
 //!
+//! The ports for Redis, DynamoDB, SQS and S3 can present a second certificate, from any authority.
+//!
 //! This crate only authenticates. Roles and permissions are checked elsewhere.
 
 mod connect;

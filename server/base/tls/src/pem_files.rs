@@ -18,6 +18,8 @@ pub struct CertificatePaths {
     pub certificate: PathBuf,
     pub key: PathBuf,
     pub authority: PathBuf,
+    /// The certificate and the key of the client ports, if they have their own. Any authority may have issued it.
+    pub client_ports: Option<(PathBuf, PathBuf)>,
 }
 
 /// The content of the files, to detect changes.
@@ -27,6 +29,7 @@ pub(crate) struct PemContents {
     pub certificate: Vec<u8>,
     pub key: Zeroizing<Vec<u8>>,
     pub authority: Vec<u8>,
+    pub client_ports: Option<(Vec<u8>, Zeroizing<Vec<u8>>)>,
 }
 
 impl PemContents {
@@ -35,6 +38,12 @@ impl PemContents {
             certificate: read(&paths.certificate, OthersAccess::Read)?,
             key: Zeroizing::new(read(&paths.key, OthersAccess::Nothing)?),
             authority: read(&paths.authority, OthersAccess::Read)?,
+            client_ports: match &paths.client_ports {
+                Some((certificate, key)) => {
+                    Some((read(certificate, OthersAccess::Read)?, read(key, OthersAccess::Nothing)?.into()))
+                }
+                None => None,
+            },
         })
     }
 }

@@ -20,6 +20,7 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::node_verifier::NodeVerifier;
@@ -42,11 +43,14 @@ struct LoadedFiles {
     grpc: Arc<ServerConfig>,
     http: Arc<ServerConfig>,
     redis: Arc<ServerConfig>,
+    aws: Arc<ServerConfig>,
     clients: Arc<dyn ClientCertVerifier>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     roots: Arc<RootCertStore>,
     not_after_ms: u64,
+    /// Equals `not_after_ms` unless the client ports have their own certificate.
+    client_ports_not_after_ms: u64,
     /// Increases with each replacement.
     generation: u64,
 }
@@ -102,7 +106,7 @@ impl ReloadingCertificates {
                     now_ms,
                     current.generation + 1,
                 );
-                (Some(contents), loaded)
+                (Some(contents), loaded.and_then(|loaded| loaded.check_successor(&current, paths, now_ms)))
             }
             Err(error) => (None, Err(error)),
         };
@@ -135,9 +139,10 @@ impl ReloadingCertificates {
         self.loaded.load().roots.roots.iter().map(|root| root.subject_public_key_info.to_vec()).collect()
     }
 
-    /// The expiry time of the certificate in use.
+    /// The time at which the first of the certificates in use expires.
     pub fn not_after_ms(&self) -> u64 {
-        self.loaded.load().not_after_ms
+        let loaded = self.loaded.load();
+        loaded.not_after_ms.min(loaded.client_ports_not_after_ms)
     }
 
     /// The version of the files in use. Existing connections may have been made with an earlier version.
@@ -150,7 +155,13 @@ impl ReloadingCertificates {
         self.loaded.load().grpc.clone()
     }
 
-    /// The settings of an HTTP/1.1 listener.
+    /// The settings of the listeners for DynamoDB, SQS and S3. They ask for no client certificate, because a browser
+    /// would open a dialog.
+    pub fn aws_config(&self) -> Arc<ServerConfig> {
+        self.loaded.load().aws.clone()
+    }
+
+    /// The settings of the listener for metrics and probes.
     pub fn http_config(&self) -> Arc<ServerConfig> {
         self.loaded.load().http.clone()
     }
@@ -214,25 +225,95 @@ impl LoadedFiles {
         let verifier = NodeVerifier { roots: roots.clone(), algorithms, expected: me.clone() };
         verifier.validate(own, intermediates, now).map_err(invalid)?;
         clients.verify_client_cert(own, intermediates, now).map_err(invalid)?;
-        let names = CertificateNames::read(own)
-            .map_err(|reason| TlsError::certificate(&paths.certificate, reason))?;
 
-        let server_config = |protocols: &[&[u8]]| {
-            let mut config = ServerConfig::builder_with_provider(provider.clone())
-                .with_safe_default_protocol_versions()
-                .map_err(TlsError::setup)?
-                .with_client_cert_verifier(clients.clone())
-                .with_single_cert(chain.clone(), key.clone_key())
-                .map_err(|error| TlsError::key_mismatch(&paths.certificate, &paths.key, error))?;
-            config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-            // Without session resumption, every new connection is checked against the current authorities.
-            config.session_storage = Arc::new(NoServerSessionStorage {});
-            config.send_tls13_tickets = 0;
-            Ok::<_, TlsError>(Arc::new(config))
+        let node = ServerCertificate::parse(
+            (&paths.certificate, &contents.certificate),
+            (&paths.key, &contents.key),
+            provider,
+        )?;
+        let client_ports = match paths.client_ports.as_ref().zip(contents.client_ports.as_ref()) {
+            Some(((path, key_path), (pem, key_pem))) => {
+                ServerCertificate::parse((path, pem), (key_path, key_pem), provider)?
+            }
+            None => node.clone(),
         };
-        let (grpc, http) = (server_config(&[b"h2"])?, server_config(&[b"http/1.1"])?);
-        let redis = server_config(&[])?;
-        let not_after_ms = names.not_after_ms;
-        Ok(Self { contents, grpc, http, redis, clients, chain, key, roots, not_after_ms, generation })
+        Ok(Self {
+            grpc: node.config(clients.clone(), &[b"h2"])?,
+            http: node.config(clients.clone(), &[b"http/1.1"])?,
+            redis: client_ports.config(clients.clone(), &[])?,
+            aws: client_ports.config(WebPkiClientVerifier::no_client_auth(), &[b"http/1.1"])?,
+            not_after_ms: node.not_after_ms,
+            client_ports_not_after_ms: client_ports.not_after_ms,
+            contents,
+            clients,
+            chain,
+            key,
+            roots,
+            generation,
+        })
+    }
+
+    /// An expired certificate of the client ports never replaces a valid one. But it prevents neither a start nor the
+    /// renewal of the node's certificate, because the members do not need it.
+    fn check_successor(
+        self,
+        current: &Self,
+        paths: &CertificatePaths,
+        now_ms: u64,
+    ) -> Result<Self, TlsError> {
+        let is_valid = |files: &Self| now_ms < files.client_ports_not_after_ms;
+        match &paths.client_ports {
+            Some((path, _)) if is_valid(current) && !is_valid(&self) => {
+                Err(TlsError::certificate(path, "it has expired"))
+            }
+            _ => Ok(self),
+        }
+    }
+}
+
+/// A chain and its key, which a listener presents.
+#[derive(Clone)]
+struct ServerCertificate {
+    resolver: Arc<SingleCertAndKey>,
+    provider: Arc<CryptoProvider>,
+    not_after_ms: u64,
+}
+
+impl ServerCertificate {
+    fn parse(
+        (path, pem): (&Path, &[u8]),
+        (key_path, key_pem): (&Path, &[u8]),
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Self, TlsError> {
+        let certified = CertifiedKey::from_der(
+            pem_files::certificates(path, pem)?,
+            pem_files::key(key_path, key_pem)?,
+            provider,
+        )
+        .map_err(|error| TlsError::key_mismatch(path, key_path, error))?;
+        let names = CertificateNames::read(certified.end_entity_cert().map_err(TlsError::setup)?)
+            .map_err(|reason| TlsError::certificate(path, reason))?;
+        Ok(Self {
+            resolver: Arc::new(certified.into()),
+            provider: provider.clone(),
+            not_after_ms: names.not_after_ms,
+        })
+    }
+
+    fn config(
+        &self,
+        clients: Arc<dyn ClientCertVerifier>,
+        protocols: &[&[u8]],
+    ) -> Result<Arc<ServerConfig>, TlsError> {
+        let mut config = ServerConfig::builder_with_provider(self.provider.clone())
+            .with_safe_default_protocol_versions()
+            .map_err(TlsError::setup)?
+            .with_client_cert_verifier(clients)
+            .with_cert_resolver(self.resolver.clone());
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        // Without session resumption, every new connection is checked against the current authorities.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Arc::new(config))
     }
 }

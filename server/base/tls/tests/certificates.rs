@@ -69,6 +69,7 @@ fn put(path: &Path, text: &str) {
 /// Writes the three files to a directory.
 fn sources(dir: &Path, authority: &Authority, (certificate, key): &(String, String)) -> CertificatePaths {
     let sources = CertificatePaths {
+        client_ports: None,
         certificate: dir.join("n1.crt"),
         key: dir.join("n1.key"),
         authority: dir.join("ca.crt"),
