@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 20] = [
+const FILES: [&str; 21] = [
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",
@@ -22,6 +22,7 @@ const FILES: [&str; 20] = [
     "elastickv/v1/ranges.proto",
     "elastickv/v1/recovery.proto",
     "elastickv/v1/s3.proto",
+    "elastickv/v1/sharing.proto",
     "elastickv/v1/sqs.proto",
     "elastickv/v1/txn.proto",
     "elastickv/v1/users.proto",

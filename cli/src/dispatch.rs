@@ -10,14 +10,19 @@ use crate::encryption::{self, kms, scan};
 use crate::error::ExitStatus;
 use crate::runner::CommandRunner;
 use crate::runner::watch::watch;
+use crate::sharing::args::AuditCommand;
 use crate::ui::Ui;
-use crate::{backup, certs, console, context, demo, doctor, support_bundle, tools, users};
+use crate::{backup, certs, console, context, demo, doctor, sharing, support_bundle, tools, users};
 
 pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &Ui) -> ExitStatus {
     let runner = CommandRunner::new(cli, settings, session, ui);
     match &cli.command {
         AdminCommand::Cluster(command) => cluster::run(runner, command).await,
         AdminCommand::User(command) => users::run(runner, command).await,
+        AdminCommand::Quota(command) => sharing::run_quota(runner, command).await,
+        AdminCommand::Audit(AuditCommand::Resolve { resource }) => {
+            runner.show(sharing::resolve(session, resource)).await
+        }
         AdminCommand::Range(command) => range::run(runner, command).await,
         AdminCommand::HotKeys(args) => watch(runner, &args.watching, || hot_keys::run(session, args)).await,
         AdminCommand::Kv(command) => kv::run(runner, command).await,

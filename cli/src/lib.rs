@@ -30,6 +30,7 @@ pub mod progress;
 pub mod report;
 mod runner;
 pub mod schema;
+pub mod sharing;
 pub mod support_bundle;
 pub mod tools;
 pub mod ui;

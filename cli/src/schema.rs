@@ -13,7 +13,9 @@ use crate::output::Query;
 use crate::report::Report;
 use crate::report::envelope::{Envelope, Item, SCHEMA};
 use crate::usage_error::NoReport;
-use crate::{backup, certs, cluster, context, data, demo, doctor, encryption, support_bundle, tools, users};
+use crate::{
+    backup, certs, cluster, context, data, demo, doctor, encryption, sharing, support_bundle, tools, users,
+};
 
 #[derive(Clone, Copy, Debug)]
 pub struct DocumentKind {
@@ -106,12 +108,16 @@ kinds! {
     encryption::reports::NodeIdsReport,
     cluster::reports::UndrainReport,
     tools::reports::PagesReport,
+    sharing::reports::PublicDataReport,
+    sharing::reports::QuotaChangeReport,
+    sharing::reports::QuotasReport,
     cluster::range::reports::RangeReport,
     cluster::range::reports::RangeChangeReport,
     cluster::range::reports::RangeListReport,
     cluster::recover::reports::RecoverReport,
     data::redis::reports::RedisImportReport,
     certs::reports::RenewReport,
+    sharing::reports::ResourceIdReport,
     backup::reports::RestoreReport,
     backup::reports::RestoreCancelReport,
     backup::reports::BackupDeleteReport,

@@ -90,13 +90,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires in less than 30 days"
-          action: "Renew it, and copy it to the node: elastickv-admin certs renew --dir DIR"
+          action: "If it is client-tls-cert, get a new one from its CA. Otherwise, renew it, and copy it to the node: elastickv-admin certs renew --dir DIR"
       - alert: ElastickvCertificateExpires
         expr: (elastickv_certificate_expires_unix_seconds > 0) - time() < 3 * 86400
         labels: {severity: critical}
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires in less than 3 days; then no client or member can connect"
-          action: "Renew it, and copy it to the node: elastickv-admin certs renew --dir DIR"
+          action: "If it is client-tls-cert, get a new one from its CA. Otherwise, renew it, and copy it to the node: elastickv-admin certs renew --dir DIR"
       - alert: ElastickvAccessFilesRefused
         expr: elastickv_access_file_refused == 1 or elastickv_certificates_refused == 1
         for: 5m
@@ -187,6 +187,13 @@ groups:
         annotations:
           summary: "the data of {{ $labels.instance }} is near 70 % of its disk; above that, copies and key changes may not fit"
           action: "Add space or delete data. See the sizes: elastickv-admin cluster status -o wide"
+      - alert: ElastickvQuotaNearlyFull
+        expr: elastickv_quota_used_bytes / elastickv_quota_limit_bytes >= 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource }} has used 90 % of its storage quota; at 100 %, its writes are refused"
+          action: "Delete data or raise the quota. See the names: elastickv-admin quota list"
       - alert: ElastickvDiskFull
         expr: elastickv_disk_full == 1
         labels: {severity: critical}

@@ -260,6 +260,9 @@ impl ErrorResponse {
             | StoreError::TooManyCalls => {
                 Self::new(Code::ResourceExhausted, ErrorReason::Busy, message).retryable()
             }
+            StoreError::QuotaExceeded { .. } => {
+                Self::new(Code::ResourceExhausted, ErrorReason::QuotaExceeded, message)
+            }
             StoreError::MalformedMessage => Self::malformed(message),
             StoreError::Refused { reason, .. } => Self::relayed(Code::Unavailable, reason, message),
         }

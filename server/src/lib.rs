@@ -30,6 +30,8 @@ mod peers;
 mod keys;
 
 mod hosting;
+mod quotas;
+
 mod node;
 
 mod boot;

@@ -12,8 +12,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use elastickv_tls::{Dialer, NodeUri};
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType,
-    date_time_ymd,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, SanType, date_time_ymd,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -67,6 +67,7 @@ impl TestCa {
         let key = KeyPair::generate()?;
         let mut params = params(&CertificateSpec::client("authority"));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let certificate = params.self_signed(&key)?;
         fs::write(dir.join("ca.crt"), certificate.pem())?;
         let owner = CertificateFiles { certificate: dir.join("owner.crt"), key: dir.join("owner.key") };
@@ -90,7 +91,6 @@ impl TestCa {
 
     /// Issue a certificate and write it to `file.crt` and `file.key`. Existing files are replaced, the key file first.
     pub fn issue(&self, file: &str, spec: &CertificateSpec) -> Result<CertificateFiles> {
-        let key = KeyPair::generate()?;
         let mut params = params(spec);
         if let Some(cluster) = spec.cluster {
             let uri = NodeUri { cluster: cluster.parse()?, name: spec.name.parse()? }.to_string();
@@ -102,6 +102,22 @@ impl TestCa {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+        self.sign(file, &params)
+    }
+
+    /// Issue a server certificate for host names or IP addresses, as a public CA does. It does not identify a node.
+    pub fn issue_for_hosts(&self, file: &str, hosts: &[&str]) -> Result<CertificateFiles> {
+        let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
+        let mut params = params(&CertificateSpec::client(file));
+        params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        // Python 3.13 requires this extension, and the key usage of the CA.
+        params.use_authority_key_identifier_extension = true;
+        self.sign(file, &params)
+    }
+
+    fn sign(&self, file: &str, params: &CertificateParams) -> Result<CertificateFiles> {
+        let key = KeyPair::generate()?;
         let issued = params.signed_by(&key, &self.issuer)?;
         let pair = CertificateFiles {
             certificate: self.dir.join(format!("{file}.crt")),
@@ -140,20 +156,7 @@ impl TestCa {
 
     /// The TLS configuration for the server's HTTP listener.
     pub fn http_client_config(&self, identity: Option<&CertificateFiles>) -> Result<Arc<ClientConfig>> {
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(self.certificate())?)?;
-        let builder =
-            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-                .with_safe_default_protocol_versions()?
-                .with_root_certificates(roots);
-        Ok(Arc::new(match identity {
-            None => builder.with_no_client_auth(),
-            Some(pair) => {
-                let chain = vec![CertificateDer::from_pem_file(&pair.certificate)?];
-                let key = PrivateKeyDer::from_pem_file(&pair.key)?;
-                builder.with_client_auth_cert(chain, key)?
-            }
-        }))
+        http_client_config(&self.certificate(), identity)
     }
 }
 
@@ -173,4 +176,24 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<()> {
     fs::write(&temporary, bytes)?;
     fs::set_permissions(&temporary, fs::Permissions::from_mode(0o600))?;
     Ok(fs::rename(&temporary, path)?)
+}
+
+pub fn http_client_config(
+    authority: &Path,
+    identity: Option<&CertificateFiles>,
+) -> Result<Arc<ClientConfig>> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(authority)?)?;
+    let builder =
+        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots);
+    Ok(Arc::new(match identity {
+        None => builder.with_no_client_auth(),
+        Some(pair) => {
+            let chain = vec![CertificateDer::from_pem_file(&pair.certificate)?];
+            let key = PrivateKeyDer::from_pem_file(&pair.key)?;
+            builder.with_client_auth_cert(chain, key)?
+        }
+    }))
 }

@@ -37,6 +37,7 @@ use crate::encryption::args::EncryptionCommand;
 use crate::encryption::kms::args::KmsCommand;
 use crate::encryption::scan::args::ScanCommand;
 use crate::output::Query;
+use crate::sharing::args::{AuditCommand, QuotaCommand};
 use crate::support_bundle::args::SupportArgs;
 use crate::tools::args::{CompletionsArgs, ExplainArgs, ManArgs, SchemaArgs};
 use crate::users::args::UserCommand;
@@ -128,6 +129,12 @@ pub enum AdminCommand {
     /// Manage users and what they may do
     #[command(subcommand)]
     User(UserCommand),
+    /// Limit the storage of buckets, tables, queues, databases and key prefixes
+    #[command(subcommand)]
+    Quota(QuotaCommand),
+    /// Look up the resources in the audit log
+    #[command(subcommand)]
+    Audit(AuditCommand),
     /// List, split, merge and move ranges of keys
     #[command(subcommand)]
     Range(RangeCommand),
@@ -196,6 +203,8 @@ impl AdminCommand {
         match self {
             AdminCommand::Cluster(command) => command.safety(),
             AdminCommand::User(command) => command.safety(),
+            AdminCommand::Quota(command) => command.safety(),
+            AdminCommand::S3(S3Command::PublicData { expect, .. }) => Some(SafetyOptions::of_many(expect)),
             AdminCommand::Range(command) => command.safety(),
             AdminCommand::Kv(command) => command.safety(),
             AdminCommand::Redis(RedisCommand::Import(args)) => Some(SafetyOptions::of_many(&args.expect)),
@@ -234,6 +243,8 @@ impl AdminCommand {
         match self {
             AdminCommand::Cluster(command) => !matches!(command, ClusterCommand::Init(_)),
             AdminCommand::User(_)
+            | AdminCommand::Quota(_)
+            | AdminCommand::Audit(_)
             | AdminCommand::Range(_)
             | AdminCommand::HotKeys(_)
             | AdminCommand::Ui(_)

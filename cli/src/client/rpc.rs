@@ -13,6 +13,7 @@ use elastickv_proto::v1::key_upkeep_client::KeyUpkeepClient;
 use elastickv_proto::v1::ranges_client::RangesClient;
 use elastickv_proto::v1::recovery_client::RecoveryClient;
 use elastickv_proto::v1::s3_client::S3Client;
+use elastickv_proto::v1::sharing_client::SharingClient;
 use elastickv_proto::v1::sqs_client::SqsClient;
 use elastickv_proto::v1::txn_client::TxnClient;
 use elastickv_proto::v1::users_client::UsersClient;
@@ -68,6 +69,9 @@ calls! {
     list_users: UsersClient(v1::ListUsersRequest) -> v1::ListUsersResponse;
     change_user: UsersClient(v1::ChangeUserRequest) -> v1::ChangeUserResponse;
     check_access: UsersClient(v1::CheckAccessRequest) -> v1::CheckAccessResponse;
+    list_quotas: SharingClient(v1::ListQuotasRequest) -> v1::ListQuotasResponse;
+    change_sharing: SharingClient(v1::ChangeSharingRequest) -> v1::ChangeSharingResponse;
+    resolve_resource: SharingClient(v1::ResolveResourceRequest) -> v1::ResolveResourceResponse;
 }
 
 pub mod backup_rpc {

@@ -62,6 +62,8 @@ impl From<ErrorReason> for Code {
             UserExists => Code::UserExists,
             BadGrant => Code::BadGrant,
             LastAdministrator => Code::LastAdministrator,
+            QuotaExceeded => Code::QuotaExceeded,
+            BadResource => Code::BadResource,
             GateRefused => Code::GateRefused,
             UnknownOperation | OperationNotRunning => Code::UnknownOperation,
             KekMismatch => Code::KekMismatch,

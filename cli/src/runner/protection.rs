@@ -138,6 +138,8 @@ mod tests {
         "support-bundle",
         // Each step that it runs is a command of its own.
         "ui",
+        "audit resolve",
+        "quota list",
         "user can",
         "user list",
         "user show",
@@ -189,6 +191,9 @@ mod tests {
         "redis import --from a:1 --to b:1",
         "sqs purge q",
         "sqs redrive q",
+        "quota remove r",
+        "quota set r 1GiB",
+        "s3 public-data deny",
         "user add u",
         "user grant u monitor",
         "user limit u --rate 1",

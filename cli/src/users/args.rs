@@ -15,13 +15,14 @@ A privilege is a role, or a grant of the form ACTIONS=RESOURCE. Quote it for the
              operate   snapshots, backups, drains, rewrites
              admin     users, members, encryption keys
   actions    read      read and list
-             write     change data; includes read
+             write     change data; includes read and append
+             append    only send to a queue, or upload new objects
              manage    create and change tables, queues, buckets, backups, functions
              drop      delete those, ranges and object versions; flush, purge
-             all       all four; combine others with commas
+             all       all of these; combine others with commas
   resources  kv:NAME  redis:NAME  redis/DATABASE:NAME  channel:NAME  table:NAME
-             queue:NAME  bucket:NAME  bucket:NAME/KEY  functions  *
-A NAME that ends with * is a prefix.
+             queue:NAME  bucket:NAME  bucket:NAME/KEY  scripts  functions  *
+A NAME that ends with * is a prefix. Lua scripts need write=scripts.
 
 Examples:
   elastickv-admin user add shop 'write=redis:shop:*' 'all=table:shop-*' --access-key
@@ -183,7 +184,7 @@ pub struct CanArgs {
     #[command(flatten)]
     pub name: UserNameArgs,
     /// What the user wants to do
-    #[arg(value_parser = ["read", "write", "manage", "drop"])]
+    #[arg(value_parser = ["read", "write", "append", "manage", "drop"])]
     pub action: String,
     /// A resource as in a grant, such as kv:prices/tea, redis/0:shop:cart or table:orders
     pub resource: String,

@@ -96,12 +96,7 @@ async fn change(
     let request = v1::ChangeUserRequest { name: name.clone(), change: Some(change) };
     let done =
         session.call(CallPlan::write(leader_target(&survey)), &request, rpc::change_user).await?.message;
-    for member in &done.unconfirmed_members {
-        let text = format!(
-            "{member} has not confirmed the change; it will load it when it reaches the others again"
-        );
-        session.warn(Warning::new(Code::MemberSilent, text).about(member));
-    }
+    warn_of_unconfirmed(session, &done.unconfirmed_members);
     if !done.authenticates {
         let text = "the nodes have no TLS, so they identify no client and enforce no grant";
         session.warn(Warning::new(Code::UsersUnprotected, text));
@@ -120,4 +115,13 @@ async fn change(
         secret_access_key: non_empty(&done.secret_access_key),
     };
     Ok(CommandOutput::changed(report, done.changed))
+}
+
+pub(crate) fn warn_of_unconfirmed(session: &Session, members: &[String]) {
+    for member in members {
+        let text = format!(
+            "{member} has not confirmed the change; it will load it when it reaches the others again"
+        );
+        session.warn(Warning::new(Code::MemberSilent, text).about(member));
+    }
 }

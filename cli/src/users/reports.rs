@@ -25,6 +25,8 @@ pub struct UserView {
     pub secrets_created_at: String,
     /// Null unless the secrets from before the last rotation are still valid.
     pub old_secrets_valid_until: Option<String>,
+    /// A script of the user could not be stopped. A new grant for scripts ends the suspension.
+    pub scripts_suspended: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -91,6 +93,7 @@ impl From<v1::User> for UserView {
             max_connections: limit(user.max_connections),
             max_requests_per_second: limit(user.max_requests_per_second),
             created_at: utc(user.created_ms),
+            scripts_suspended: user.scripts_suspended,
             secrets_created_at: utc(user.secrets_created_ms),
             old_secrets_valid_until: (user.old_secrets_until_ms > 0).then(|| utc(user.old_secrets_until_ms)),
         }
@@ -125,6 +128,10 @@ impl UserView {
     fn lines(&self) -> Vec<String> {
         let mut lines = fields("Privileges", self.privileges());
         lines.extend(
+            self.scripts_suspended
+                .then(|| field("Scripts", "suspended; grant write=scripts again to allow them")),
+        );
+        lines.extend(
             self.max_connections.map(|limit| field("Connections", format!("at most {limit} per node"))),
         );
         lines.extend(
@@ -157,7 +164,13 @@ impl Report for UsersReport {
             .left("CREDENTIALS", IfRoom(1), UserView::credentials)
             .left("PRIVILEGES", Always, |user| Vec::from_iter(user.privileges().cloned()).join(" "))
             .may_be_cut(24);
-        table.grid(grid)
+        let suspended = self.users.iter().filter(|user| user.scripts_suspended);
+        table.grid(grid).lines(suspended.map(|user| {
+            Cell::new(
+                Tone::Warn,
+                format!("The scripts of {} are suspended, because one could not be stopped.", user.name),
+            )
+        }))
     }
 
     fn short(&self) -> String {

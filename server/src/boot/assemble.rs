@@ -31,6 +31,7 @@ use crate::logging::LogLimit;
 use crate::node::ranges::BalancerHost;
 use crate::node::{Node, ServingState, StoreHost};
 use crate::peers::{PeerConnections, Peers};
+use crate::quotas::QuotaAccounting;
 use crate::recorder::MetricsRecorder;
 use crate::refusal;
 
@@ -221,6 +222,7 @@ pub(crate) async fn assemble(
         serving_state: serving_state.clone(),
     };
     let node = Arc::new(Node {
+        quotas: QuotaAccounting::new(&store),
         balancer: Balancer::start(&store, Arc::new(balancer_host)),
         config,
         identity,

@@ -8,7 +8,13 @@ pub const CLUSTER_HEADER: &str = "x-elastickv-cluster-id";
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
 /// This RPC is meant for operators, but members may also call it.
 pub const SNAPSHOT_RPC: &str = "/elastickv.v1.Cluster/Snapshot";
-pub const DELETE_RANGE_RPC: &str = "/elastickv.v1.Txn/DeleteRange";
+/// These RPCs need no privileged role, but are always audited.
+pub const DESTRUCTIVE_RPCS: [&str; 4] = [
+    "/elastickv.v1.Txn/DeleteRange",
+    "/elastickv.v1.Sqs/PurgeQueue",
+    "/elastickv.v1.Sqs/StartRedrive",
+    "/elastickv.v1.Sqs/CancelRedrive",
+];
 /// A client calls this RPC many times for one backup or restore, whose start has its own audit line.
 pub const FOLLOW_RPC: &str = "/elastickv.v1.Backup/FollowJob";
 /// Members call this RPC on behalf of their clients.
@@ -110,6 +116,8 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("elastickv.v1.Backup", AccessClass::Admin, "ScheduleBackups DeleteBackup Restore CancelRestore"),
     ("elastickv.v1.Recovery", AccessClass::Admin, "Recover"),
     ("elastickv.v1.Users", AccessClass::Admin, "ListUsers ChangeUser CheckAccess"),
+    ("elastickv.v1.Sharing", AccessClass::State, "ListQuotas"),
+    ("elastickv.v1.Sharing", AccessClass::Admin, "ChangeSharing ResolveResource"),
     ("grpc.health.v1.Health", AccessClass::Open, "Check Watch List"),
     ("grpc.reflection.v1.ServerReflection", AccessClass::Open, "ServerReflectionInfo"),
     ("grpc.reflection.v1alpha.ServerReflection", AccessClass::Open, "ServerReflectionInfo"),

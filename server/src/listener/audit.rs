@@ -1,9 +1,10 @@
 //! The audit log. Each privileged call is logged with its caller, address, operation id and result. The content of a
 //! call is never logged.
 //!
-//! A caller can attach a reason to a call, and the reason is logged too. Range deletes are always logged, and other
+//! A caller can attach a reason to a call, and the reason is logged too. Destructive calls are always logged, and other
 //! writes only if they have a reason. A call is logged even if its client disconnects, because the call may have had an
-//! effect. Streams are logged when they end. Only the accepted calls of privileged callers have no rate limit.
+//! effect. Streams are logged when they end. Refusals have a rate limit, and so have the other calls that have
+//! destroyed nothing, unless their caller is privileged.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use http_body_util::{BodyStream, StreamBody};
 use tonic::body::Body;
 
 use crate::error_response::{ErrorResponse, grpc_code};
-use crate::listener::access::{AccessClass, DELETE_RANGE_RPC, FOLLOW_RPC};
+use crate::listener::access::{AccessClass, DESTRUCTIVE_RPCS, FOLLOW_RPC};
 use crate::listener::{AuthorizationRequest, Authorizer, Caller, ConnectionInfo};
 
 /// Authorizes a call, and logs it if it is rejected.
@@ -25,9 +26,7 @@ pub fn authorize(
     request_id: &str,
 ) -> Result<Identity, ErrorResponse> {
     let authorized = authorizer.authorize(&AuthorizationRequest::of(class, request));
-    if let Err(refusal) = &authorized
-        && class.is_privileged()
-    {
+    if let Err(refusal) = &authorized {
         let actor = refusal.facts.get("actor").map_or("unknown", String::as_str);
         let address = request.extensions().get::<ConnectionInfo>().map(|info| info.address);
         let (call, result) = (request.uri().path(), &*refusal.reason);
@@ -42,6 +41,30 @@ pub fn log_rejected(authorizer: &Authorizer, caller: &Caller, refusal: &ErrorRes
     line(caller, &caller.actor.to_string(), &refusal.reason).write_refusal(authorizer);
 }
 
+/// Logs a call that is not audited otherwise, if its service has refused it for lack of a grant.
+pub fn log_if_denied(authorizer: &Authorizer, caller: &Caller, response: &Response<Body>) {
+    if grpc_code(response.headers()) == Some(tonic::Code::PermissionDenied) {
+        line(caller, &caller.actor.to_string(), "NotPermitted").write_refusal(authorizer);
+    }
+}
+
+fn is_destructive(caller: &Caller) -> bool {
+    DESTRUCTIVE_RPCS.contains(&caller.path.as_str())
+}
+
+/// Whether a result shows that its call had no effect.
+fn is_refusal(result: &str) -> bool {
+    [
+        "InvalidArgument",
+        "NotFound",
+        "PermissionDenied",
+        "FailedPrecondition",
+        "OutOfRange",
+        "ResourceExhausted",
+    ]
+    .contains(&result)
+}
+
 /// An accepted call whose audit line is written as soon as the result is known.
 #[derive(Debug)]
 pub struct PendingAudit {
@@ -54,7 +77,7 @@ pub struct PendingAudit {
 impl PendingAudit {
     /// Returns `None` if the call is not audited.
     pub fn begin(authorizer: &Arc<Authorizer>, class: AccessClass, caller: &Arc<Caller>) -> Option<Self> {
-        let is_audited = class.role()?.is_audited(&caller.reason) || caller.path == DELETE_RANGE_RPC;
+        let is_audited = class.role()?.is_audited(&caller.reason) || is_destructive(caller);
         let is_audited = is_audited && caller.path != FOLLOW_RPC;
         is_audited.then(|| Self {
             caller: Some(caller.clone()),
@@ -85,8 +108,10 @@ impl PendingAudit {
         let Some(caller) = self.caller.take() else { return };
         let actor = caller.actor.to_string();
         match &self.rate_limit {
-            Some(authorizer) => line(&caller, &actor, result).write_change(&**authorizer),
-            None => line(&caller, &actor, result).write(),
+            Some(authorizer) if !is_destructive(&caller) || is_refusal(result) => {
+                line(&caller, &actor, result).write_limited(&**authorizer)
+            }
+            _ => line(&caller, &actor, result).write(),
         }
     }
 }

@@ -15,7 +15,7 @@ const REASON_HEADER: &str = "x-reason-bin";
 /// The maximum length of the reason that a caller gives. The history of encryption operations has the same limit.
 const MAX_REASON_BYTES: usize = 512;
 /// This is enough for a user with the highest number of grants.
-const MAX_SUBJECT_BYTES: usize = 24 << 10;
+const MAX_SUBJECT_BYTES: usize = 48 << 10;
 
 /// The caller and the metadata of an authorized call.
 #[derive(Default, Debug)]

@@ -4,6 +4,7 @@
 mod encryption;
 mod health;
 mod process;
+mod quotas;
 mod redis;
 mod s3;
 mod sqs;
@@ -40,6 +41,7 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
     let queues = node.metrics.queues.lock().clone();
     page.read_queues(queues);
     page.read_buckets(&node.metrics.buckets);
+    page.read_quotas(node.quotas.local_usage());
     let mut text = String::new();
     encode_registry(&mut text, &node.metrics.registry)?;
     encode_registry(&mut text, &page.registry)?;

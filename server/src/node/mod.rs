@@ -32,6 +32,7 @@ use crate::keys::KeyManager;
 use crate::listener::Authorizer;
 use crate::logging::LogLimit;
 use crate::peers::Peers;
+use crate::quotas::QuotaAccounting;
 use crate::recorder::MetricsRecorder;
 
 pub use readiness::NotReadyReason;
@@ -58,6 +59,7 @@ pub struct Node {
     /// `None` on a node without encryption.
     pub keys: Option<KeyManager>,
     pub store: Store,
+    pub quotas: Arc<QuotaAccounting>,
     pub environment: Environment,
     pub hosting: Arc<Hosting>,
     pub balancer: Arc<Balancer>,

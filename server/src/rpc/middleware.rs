@@ -123,6 +123,7 @@ impl AccessMiddleware {
         let audit = audit::PendingAudit::begin(&self.node.authorizer, class, &caller);
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
+        let authorizer = self.node.authorizer.clone();
         let response = self.router.call(memory.bound_request(request));
         Box::pin(async move {
             let result = response.await;
@@ -139,6 +140,8 @@ impl AccessMiddleware {
                 }
                 if let Some(audit) = audit {
                     response = audit.log_result(response);
+                } else {
+                    audit::log_if_denied(&authorizer, &caller, &response);
                 }
                 response = response.map(|body| memory.charge_response(body));
                 if let Ok(value) = HeaderValue::from_str(&caller.request_id) {

@@ -24,6 +24,7 @@ mod revalidate;
 mod router;
 mod row_formats;
 mod s3;
+mod sharing;
 mod single_write;
 mod slow_requests;
 mod sqs;

@@ -17,12 +17,15 @@ impl S3 for DataService {
         let (caller, request) = Caller::with_message(request);
         let buckets = self.s3.list(caller.actor.permissions(), request.prefix, request.after).await;
         let buckets = buckets.map_err(refusal(&caller))?;
-        Ok(Response::new(v1::ListBucketsResponse { buckets: buckets.into_iter().map(bucket).collect() }))
+        Ok(Response::new(v1::ListBucketsResponse {
+            buckets: buckets.into_iter().map(bucket).collect(),
+            allows_public_data: self.s3.allows_public_data(),
+        }))
     }
 }
 
 fn bucket(overview: BucketOverview) -> v1::S3Bucket {
-    let BucketOverview { id, name, created_ms, versioning, is_public, has_lifecycle, usage } = overview;
+    let BucketOverview { id, name, created_ms, versioning, access, has_lifecycle, usage } = overview;
     let usage = usage.map(|usage| v1::BucketUsage {
         objects: usage.objects.cast_unsigned(),
         versions: usage.versions.cast_unsigned(),
@@ -30,5 +33,13 @@ fn bucket(overview: BucketOverview) -> v1::S3Bucket {
         uploads: usage.uploads.cast_unsigned(),
         upload_bytes: usage.upload_bytes.cast_unsigned(),
     });
-    v1::S3Bucket { name, id, created_ms, versioning: versioning.to_owned(), is_public, has_lifecycle, usage }
+    v1::S3Bucket {
+        name,
+        id,
+        created_ms,
+        versioning: versioning.to_owned(),
+        access: access.to_owned(),
+        has_lifecycle,
+        usage,
+    }
 }

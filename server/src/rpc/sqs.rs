@@ -17,10 +17,10 @@ impl DataService {
         Administration { service: &self.sqs, permissions: caller.actor.permissions() }
     }
 
-    fn audit(&self, caller: &Caller) {
-        if let Some(address) = caller.address {
-            self.node.store.access().audit_change(&caller.actor, address, &caller.path, &caller.request_id);
-        }
+    async fn set_audit_subject(&self, caller: &Caller, queue: &str) -> Result<(), Status> {
+        let hasher = self.node.store.names().hasher().await.map_err(|error| self.node.refusal(error))?;
+        caller.set_subject(hasher.conceal("queue", queue));
+        Ok(())
     }
 }
 
@@ -50,14 +50,14 @@ impl Sqs for DataService {
 
     async fn purge_queue(&self, request: Request<v1::QueueRequest>) -> RpcResult<v1::PurgeQueueResponse> {
         let (caller, request) = Caller::with_message(request);
-        self.audit(&caller);
+        self.set_audit_subject(&caller, &request.queue).await?;
         self.admin(&caller).purge(&request.queue, false).await.map_err(refusal(&caller))?;
         Ok(Response::new(v1::PurgeQueueResponse {}))
     }
 
     async fn start_redrive(&self, request: Request<v1::StartRedriveRequest>) -> RpcResult<v1::Redrive> {
         let (caller, request) = Caller::with_message(request);
-        self.audit(&caller);
+        self.set_audit_subject(&caller, &request.queue).await?;
         let destination = Some(request.destination.as_str()).filter(|name| !name.is_empty());
         let rate = request.messages_per_second.map(i64::from);
         let task = self
@@ -79,7 +79,7 @@ impl Sqs for DataService {
         request: Request<v1::CancelRedriveRequest>,
     ) -> RpcResult<v1::CancelRedriveResponse> {
         let (caller, request) = Caller::with_message(request);
-        self.audit(&caller);
+        self.set_audit_subject(&caller, &request.queue).await?;
         let task = request.id.first_chunk().copied().unwrap_or_default();
         match self.admin(&caller).cancel_move(&request.queue, task).await {
             Err(error) if error.code != sqs::Code::ResourceNotFoundException => Err(refusal(&caller)(error)),

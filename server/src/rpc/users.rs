@@ -74,6 +74,7 @@ impl Node {
             max_connections: user.limits.connections.map_or(0, NonZeroU32::get),
             max_requests_per_second: user.limits.requests_per_second.map_or(0, NonZeroU32::get),
             created_ms: user.created_ms,
+            scripts_suspended: user.are_scripts_suspended,
             secrets_created_ms: user.secrets.created_ms,
             old_secrets_until_ms: old_until.filter(|until| *until > self.clock.unix_ms()).unwrap_or(0),
         }
@@ -100,7 +101,14 @@ impl Users for Node {
         let (caller, v1::ChangeUserRequest { name, change }) = Caller::with_message(request);
         let change = change.ok_or_else(|| ErrorResponse::malformed("the request contains no change"))?;
         let (change, verb, privileges) = parse_change(change).map_err(|error| self.user_refusal(error))?;
-        caller.set_subject([vec![verb.to_owned(), name.clone()], privileges].concat().join(" "));
+        let mut subject = format!("{verb} {name}");
+        for privilege in privileges {
+            subject += &match privilege.split_once('=') {
+                Some((actions, resource)) => format!(" {actions}={}", self.conceal(resource).await),
+                None => format!(" {privilege}"),
+            };
+        }
+        caller.set_subject(subject);
         let ChangedUser { user, has_changed, secrets, unconfirmed } =
             self.store.users().change(&name, &change).await.map_err(|error| self.user_refusal(error))?;
         let (token, secret_access_key) =
@@ -123,9 +131,11 @@ impl Users for Node {
         let v1::CheckAccessRequest { name, action, resource } = request.into_inner();
         let invalid = |text| self.user_refusal(UserError::Invalid(text));
         let action: Action = action.parse().map_err(invalid)?;
+        let is_about_scripts = resource == "scripts";
         let resource = Resource::parse(&resource).map_err(invalid)?;
         let user = self.store.users().get(&name).await.map_err(|error| self.user_refusal(error))?;
         let allowed_by = user.grants.iter().find(|grant| grant.allows(action, resource));
+        let allowed_by = allowed_by.filter(|_| !(is_about_scripts && user.are_scripts_suspended));
         Ok(Response::new(v1::CheckAccessResponse {
             allowed_by: allowed_by.map(ToString::to_string).unwrap_or_default(),
             grants: texts(&user.grants),

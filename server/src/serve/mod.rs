@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_proto::v1::{data_server, dynamodb_server, s3_server, sqs_server};
+use elastickv_proto::v1::{data_server, dynamodb_server, s3_server, sharing_server, sqs_server};
 use elastickv_store::MemoryBudget;
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -118,6 +118,7 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
             return Ok(());
         }
     };
+    node.quotas.clone().start();
     let redis = RedisServer::start(&node, redis_sockets, max_clients);
     let aws = AwsServer::start(&node).listen(&node, aws_sockets, max_clients);
     let data = DataService {
@@ -131,6 +132,7 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         .with(dynamodb_server::DynamodbServer::new(data.clone()))
         .with(sqs_server::SqsServer::new(data.clone()))
         .with(s3_server::S3Server::new(data.clone()))
+        .with(sharing_server::SharingServer::new(data.clone()))
         .with(data_server::DataServer::new(data));
     gateway.open(&node, services);
     systemd::started(&node);

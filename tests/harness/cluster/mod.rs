@@ -12,6 +12,9 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use elastickv_proto::v1::ChangeSharingRequest;
+use elastickv_proto::v1::change_sharing_request::Change;
+use elastickv_proto::v1::sharing_client::SharingClient;
 use futures_util::future::join_all;
 
 pub use agreement::control_group;
@@ -27,6 +30,7 @@ use crate::nonces::{self, NonceReport};
 use crate::ports;
 use crate::process::{Process, ProcessConfig, describe_exit};
 use crate::scratch::Scratch;
+use crate::wait::TIMEOUT;
 use config::argument;
 
 /// Time limit for a graceful shutdown.
@@ -318,6 +322,12 @@ impl Cluster {
     /// End without the checks of [`Self::finish`]. Use this method if the test has broken the servers on purpose.
     pub fn abandon(mut self) {
         self.finished = true;
+    }
+
+    pub async fn allow_public_data(&self) -> Result<()> {
+        let mut client = SharingClient::new(self.node(self.leader(TIMEOUT).await?).client().channel());
+        client.change_sharing(ChangeSharingRequest { change: Some(Change::AllowPublicData(true)) }).await?;
+        Ok(())
     }
 }
 

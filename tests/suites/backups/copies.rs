@@ -55,6 +55,7 @@ async fn change_originals(node: &Node, round: usize) -> Result<()> {
 #[ignore = "gate: real processes"]
 async fn each_kind_is_restored_under_another_name_while_the_original_is_in_use() -> Result<()> {
     let cluster = start(config("copies")).await?;
+    cluster.allow_public_data().await?;
     let node = &cluster.nodes()[0];
     let photo = vec![7; CHUNK_BYTES + 1];
     put(&cluster, "config/a", "good").await?;
@@ -150,6 +151,7 @@ async fn is_public(node: &Node, path: &str) -> Result<bool> {
 /// Closes one bucket and deletes another. Returns what is public after their restore.
 async fn restore_closed_buckets(cluster: &Cluster, selections: &[&str]) -> Result<Vec<&'static str>> {
     let node = &cluster.nodes()[0];
+    cluster.allow_public_data().await?;
     let paths = ["/closed", "/closed/secret", "/closed/logo", "/gone", "/gone/secret"];
     for path in paths {
         node.s3().run(&format!("PUT {path}"), "").await?;

@@ -115,7 +115,7 @@ async fn check_roles(cluster: &Cluster) -> Result<()> {
     let found = reader.run("ExecuteStatement", json!({"Statement": "SELECT colour FROM things"})).await?;
     ensure!(found["Items"] == json!([{"colour": {"S": "blue"}}]), "{found}");
     for words in [
-        ["access-key:writer", "CreateTable", "Accepted"],
+        ["access-key:writer", "CreateTable", "result=\"Ok\""],
         ["access-key:reader", "DeleteTable", "NotPermitted"],
     ] {
         let is_logged = |log: String| log.lines().any(|line| words.iter().all(|word| line.contains(word)));

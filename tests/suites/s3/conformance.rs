@@ -73,6 +73,7 @@ async fn compare(name: &str, differences: &'static str, tests: impl Fn(SocketAdd
     let _slot = test_slots::acquire().await?;
     let cluster = config(&format!("s3-{name}")).nodes(1).with_tls().encrypted().start().await?;
     cluster.encrypt().await?;
+    cluster.allow_public_data().await?;
     let starts = [[S3_CHUNKS, &[0]], [S3_CHUNKS, &[32]], [S3_SHARDS, &[0]], [S3_SHARDS, &[0x80]]];
     cluster.divide_at(&starts.map(|parts| Bytes::from(parts.concat()))).await?;
     let key = add_user(&Operator::of(&cluster)?, "suite", "all=bucket:*")?;

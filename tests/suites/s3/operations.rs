@@ -17,6 +17,7 @@ async fn operators_list_buckets_and_restore_one() -> Result<()> {
     let cluster = config("s3-operations").setting("gc-retention", "2s").encrypted().start().await?;
     cluster.encrypt().await?;
     let (mut operator, mut client) = (Operator::of(&cluster)?, cluster.nodes()[0].s3());
+    operator.record("s3 public-data allow", 0)?;
     client.run("PUT /photos", "").await?;
     client.call("PUT /state", &[("x-amz-acl", "public-read")], "").await?.success()?;
     client.run("PUT /state?versioning", ENABLE_VERSIONING).await?;

@@ -21,6 +21,7 @@ fn client(cluster: &Cluster, operator: &Operator, name: &str, grants: &str) -> R
 
 async fn start(config: ClusterConfig) -> Result<(Cluster, Operator, S3Client)> {
     let cluster = config.nodes(1).with_tls().start().await?;
+    cluster.allow_public_data().await?;
     let operator = Operator::of(&cluster)?;
     let mut owner = client(&cluster, &operator, "shop", "all=bucket:shop*")?;
     owner.run("PUT /shop", "").await?;

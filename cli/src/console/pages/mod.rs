@@ -146,6 +146,10 @@ async fn users(view: &View<'_>) -> Markup {
     view.table("user list", Problems::Shown).await
 }
 
+async fn quotas(view: &View<'_>) -> Markup {
+    view.table("quota list", Problems::Shown).await
+}
+
 impl Console<'_> {
     /// The whole page, or only one panel if the parameter `panel` names it.
     pub(super) async fn render(&self, name: &str, parameters: &FormParameters) -> Option<Markup> {
@@ -156,9 +160,14 @@ impl Console<'_> {
             "run" => steps::run_page(self, parameters)?,
             "ranges" => ranges::page(parameters),
             "data" => data::page(parameters)?,
-            "users" => {
-                ConsolePage::new("users", "Users", [panel!("users", "Users and their grants", None, users)])
-            }
+            "users" => ConsolePage::new(
+                "users",
+                "Users",
+                [
+                    panel!("users", "Users and their grants", None, users),
+                    panel!("quotas", "Storage quotas", OFTEN, quotas),
+                ],
+            ),
             "backups" => backups::page(),
             _ => return None,
         };

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 
+use crate::args::ExpectArgs;
 use crate::data::entries::args::{EntryArgs, PageArgs};
 
 #[derive(Subcommand, Debug, Clone)]
@@ -45,6 +46,20 @@ Examples:
         bucket: String,
         #[command(flatten)]
         entry: EntryArgs,
+    },
+    /// Allow or deny reads without a signature, for the whole cluster
+    #[command(after_help = "\
+A new cluster denies them. It then refuses new public policies and ACLs, and ignores the existing ones. `s3 buckets` shows \
+as blocked what would become public. Presigned URLs always work.
+
+Examples:
+  elastickv-admin s3 public-data allow")]
+    PublicData {
+        /// The new state of the switch
+        #[arg(value_parser = ["allow", "deny"])]
+        decision: String,
+        #[command(flatten)]
+        expect: ExpectArgs,
     },
 }
 

@@ -14,6 +14,7 @@ use crate::output::amounts::counted;
 use crate::report::CommandOutput;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::{CommandResult, CommandRunner};
+use crate::sharing;
 
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &S3Command) -> ExitStatus {
     let session = runner.session;
@@ -21,6 +22,9 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &S3Command) -> ExitS
         S3Command::Buckets(args) => runner.show(buckets(session, args)).await,
         S3Command::Objects { bucket, prefix, page } => {
             runner.show(entries::list(session, Protocol::S3, bucket, prefix, page)).await
+        }
+        S3Command::PublicData { decision, expect } => {
+            runner.show(sharing::set_public_data(session, expect, decision == "allow")).await
         }
         S3Command::Show { bucket, entry } => {
             runner.show(entries::show(session, Protocol::S3, bucket, entry)).await
@@ -37,7 +41,11 @@ async fn buckets(session: &Session, args: &BucketsArgs) -> CommandResult<Buckets
         session.begin_step();
         let page = session.call(CallPlan::read(leader_target(&survey)), &request, rpc::list_buckets).await?;
         let Some(last) = page.message.buckets.last() else {
-            return Ok(CommandOutput::read(BucketsReport { cluster_name: survey.cluster_name, buckets }));
+            return Ok(CommandOutput::read(BucketsReport {
+                cluster_name: survey.cluster_name,
+                allows_public_data: page.message.allows_public_data,
+                buckets,
+            }));
         };
         request.after.clone_from(&last.name);
         buckets.extend(page.message.buckets.into_iter().map(Into::into));

@@ -12,6 +12,8 @@ use crate::report::Report;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct BucketsReport {
     pub cluster_name: String,
+    /// The switch of `s3 public-data`.
+    pub allows_public_data: bool,
     /// The buckets, in the order of their names.
     pub buckets: Vec<BucketView>,
 }
@@ -25,8 +27,9 @@ pub struct BucketView {
     pub created_at: String,
     /// "off", "enabled" or "suspended".
     pub versioning: String,
-    /// The policy or the ACL of the bucket allows requests without a signature. Single objects can be public too.
-    pub public: bool,
+    /// "private", "public", "public objects", "blocked" or "unknown". A blocked bucket or some of its objects would be
+    /// public if the cluster allowed public data.
+    pub access: String,
     pub has_lifecycle: bool,
     pub objects: Option<Decimal>,
     /// All versions, including the current ones and delete markers.
@@ -51,7 +54,7 @@ impl From<v1::S3Bucket> for BucketView {
             id: bucket.id,
             created_at: utc(bucket.created_ms),
             versioning: bucket.versioning,
-            public: bucket.is_public,
+            access: bucket.access,
             has_lifecycle: bucket.has_lifecycle,
         }
     }
@@ -69,7 +72,9 @@ impl Report for BucketsReport {
 
     fn table(&self) -> Table {
         let count = counted(self.buckets.len() as u64, "bucket");
-        let page = Table::new().line(format!("Cluster {}   {count}", self.cluster_name));
+        let switch = if self.allows_public_data { "allowed" } else { "denied" };
+        let page =
+            Table::new().line(format!("Cluster {}   {count}   public data {switch}", self.cluster_name));
         if self.buckets.is_empty() {
             return page;
         }
@@ -85,7 +90,7 @@ impl Report for BucketsReport {
             .right("DATA", Always, |bucket| Cell::maybe(bucket.bytes.map(|bytes| bytes_text(bytes.0))))
             .right("UPLOADS", IfRoom(3), |bucket| Cell::maybe(bucket.uploads_text()))
             .left("ACCESS", Always, |bucket| {
-                if bucket.public { Cell::new(Tone::Warn, "public") } else { Cell::from("private") }
+                Cell::new(if bucket.access == "private" { Tone::Plain } else { Tone::Warn }, &bucket.access)
             })
             .left("ID", IfRoom(1), |bucket| &bucket.id);
         page.grid(grid)

@@ -79,7 +79,7 @@ codes! {
     }
     permission {
         Unauthenticated NotPermitted BadCredentials CredentialExists UnknownUser UserExists BadGrant LastAdministrator
-        NotGranted UsersUnprotected
+        NotGranted UsersUnprotected QuotaExceeded BadResource
     }
     refusals {
         GateRefused GateWarns MemberSilent ForeignCluster WrongNode NodeNameUsed NotAVoter AlreadyAMember

@@ -87,4 +87,20 @@ super::entries! {
             encryption stores the secrets of access keys as plaintext, like any other value. Tokens are always stored \
             as hashes.",
     }
+
+    QuotaExceeded 1111 Refused {
+        title: "a storage quota is used up",
+        state: "this write had no effect",
+        hint: "{cli} quota list   # then delete data, or use `quota set`",
+        story: "The keys with a prefix have reached their quota. Reads and deletes still work. After a deletion, \
+            the cluster needs a few seconds to measure the keys again.",
+    }
+
+    BadResource 1112 Usage {
+        title: "the resource is not valid here",
+        state: "nothing was changed",
+        hint: "the --help of the command shows the forms of a resource",
+        story: "A quota applies to a whole bucket, table, queue or Redis database, or to a prefix of gRPC keys. An id \
+            from the audit log can be resolved only by its own cluster, or by one that was restored from it.",
+    }
 }

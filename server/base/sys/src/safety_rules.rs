@@ -103,6 +103,10 @@ pub enum SafetyRule {
     ReservedKeys,
     /// A leader whose writer makes no progress transfers its leadership.
     WriterWatchdog,
+    /// A user whose script cannot be stopped may run no further scripts.
+    ScriptSuspension,
+    /// A resource that has reached its quota accepts no more data.
+    Quotas,
     /// Requests, running reads and unsent responses share one memory budget.
     MemoryBudget,
     /// The tag of an object in a backup covers its name.

@@ -86,6 +86,8 @@ reasons! {
     KeyTooLarge,
     LaggingLearner,
     LastAdministrator,
+    QuotaExceeded,
+    BadResource,
     LastVoter,
     LeaderLost,
     LocalEpochOutOfRange,

@@ -29,6 +29,8 @@ pub const REDIS_CODE: &[u8] = b"\xff\xffs";
 pub const DYNAMODB_TOKENS: &[u8] = b"\xff\xfft";
 /// One partition with the users of the cluster.
 pub const USERS: &[u8] = b"\xff\xffu";
+/// The row with the quotas and the switch for public data. It is in the partition of the users.
+pub const SHARING_RULES: &[u8] = b"\xff\xffus";
 
 /// In any partition, this byte after the prefix marks the stored response to a request.
 pub const RESPONSE_TAG: u8 = b'r';

@@ -8,7 +8,7 @@
 //!
 //! | module | type | job |
 //! |---|---|---|
-//! | `access` | [`AccessControl`] | identities, roles, grants and the audit log |
+//! | `access` | [`AccessControl`] | identities, roles, grants, quotas and the audit log |
 //! | `groups` | [`Groups`] | the replicas on this node |
 //! | `calls` | [`Router`] | executes a [`Procedure`] on a member, or on the leader of a group |
 //! | `kv` | [`KeyValues`] | reads, writes and watches keys, also across groups |
@@ -44,9 +44,10 @@ pub use elastickv_txn::{
 };
 
 pub use access::{
-    AUDIT_TARGET, AccessControl, AccessError, AccessKey, ActiveUser, AuditLine, AuthenticationError,
-    Authenticator, ConnectionSlot, Credentials, Grant, Identity, OldSecrets, Permissions, Requester,
-    Resource, ResourceKind, UNRESTRICTED, User, UserLimits, UserSecrets, Users,
+    AUDIT_TARGET, AccessControl, AccessError, AccessKey, ActiveUser, AuditLine, AuditedCall,
+    AuthenticationError, Authenticator, BytesByResource, ConnectionSlot, Credentials, Grant, Identity,
+    OldSecrets, Permissions, Quotas, Requester, Resource, ResourceKind, SharingChange, SharingRules,
+    UNRESTRICTED, User, UserLimits, UserSecrets, Users, redis_databases,
 };
 pub use calls::{
     Call, CallKind, CallOrigin, EncodedCall, MemberInfo, Procedure, REPEAT_WINDOW, Router, Transport,
@@ -64,4 +65,4 @@ pub use names::{NameHash, NameHasher, NameSecret};
 pub use node::HostNode;
 pub use privilege::{Action, Role, Roles};
 pub use store::{Store, StoreParts};
-pub use users::{ChangedUser, NewSecrets, Privileges, UserChange, UserError, UserRegistry};
+pub use users::{ChangedRules, ChangedUser, NewSecrets, Privileges, UserChange, UserError, UserRegistry};

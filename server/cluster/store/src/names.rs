@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use aws_lc_rs::hmac;
+use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::{hkdf, hmac};
 use bytes::Bytes;
 use elastickv_sys::random::SharedRandom;
 use elastickv_txn::{Consistency, ExpectedKeyState, KeyCondition, ReadAt};
@@ -17,6 +18,11 @@ use crate::access::Requester;
 use crate::calls::{Call, Procedure};
 use crate::error::{ErrorKind, StoreError};
 use crate::kv::{AtomicWrite, Expiry, KeyUpdate, KeyValues};
+
+/// An id shows the length of its name only in steps of this size.
+const ID_PADDING: usize = 16;
+/// This is enough for a bucket with the longest key of an object.
+const MAX_ID_NAME_BYTES: usize = 1100;
 
 pub type NameHash = [u8; 16];
 
@@ -45,6 +51,32 @@ impl NameHasher {
 
     pub fn hash(&self, name: &[u8]) -> NameHash {
         *hmac::sign(&self.key, name).as_ref().first_chunk().expect("SHA-256 is longer than a name hash")
+    }
+
+    /// The id of a resource for logs and metrics, such as `table:5f0c…`. It is the encrypted name, so it needs no stored
+    /// row, and outlives the resource. With a fixed nonce, AES-GCM-SIV reveals only whether two names are equal.
+    pub fn conceal(&self, kind: &str, name: &str) -> String {
+        let mut bytes = Vec::from_iter(name.bytes().take(MAX_ID_NAME_BYTES));
+        bytes.resize(bytes.len().next_multiple_of(ID_PADDING), 0);
+        self.id_key()
+            .seal_in_place_append_tag(Nonce::from(&[0_u8; 12]), Aad::from(kind), &mut bytes)
+            .expect("a name is below the size limit of the cipher");
+        format!("{kind}:{}", hex::encode(bytes))
+    }
+
+    /// Reverses [`Self::conceal`]. Returns `KIND:NAME`, or `None` unless the text is an id of this cluster.
+    pub fn reveal(&self, id: &str) -> Option<String> {
+        let (kind, digits) = id.split_once(':')?;
+        let mut bytes = hex::decode(digits).ok()?;
+        let name = self.id_key().open_in_place(Nonce::from(&[0_u8; 12]), Aad::from(kind), &mut bytes).ok()?;
+        Some(format!("{kind}:{}", String::from_utf8_lossy(name).trim_end_matches('\0')))
+    }
+
+    /// The key is not a [`Self::hash`], because clients choose the inputs of those, and the disk shows the outputs.
+    fn id_key(&self) -> LessSafeKey {
+        let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, b"elastickv resource ids").extract(&self.secret);
+        let key = extracted.expand(&[], &AES_256_GCM_SIV).expect("HKDF can produce 32 bytes");
+        LessSafeKey::new(UnboundKey::from(key))
     }
 }
 
@@ -170,5 +202,21 @@ impl NameSecret {
                 _ => {}
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_stable_and_only_its_cluster_can_resolve_it() {
+        let hasher = NameHasher::new(b"secret");
+        let id = hasher.conceal("table", "orders");
+        assert_eq!(id, NameHasher::new(b"secret").conceal("table", "orders"));
+        assert_eq!(id.len(), hasher.conceal("table", "a").len());
+        assert_eq!(hasher.reveal(&id).unwrap(), "table:orders");
+        assert_eq!(hasher.reveal(&id.replace("table", "queue")), None);
+        assert_eq!(NameHasher::new(b"other").reveal(&id), None);
     }
 }

@@ -47,7 +47,7 @@ impl Role {
     }
 }
 
-/// Only `Write` includes another action: conditions and return values reveal data, so it includes `Read`.
+/// Only `Write` includes other actions: `Append`, and also `Read`, because conditions and return values reveal data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
 #[display(rename_all = "lowercase")]
 pub enum Action {
@@ -57,10 +57,14 @@ pub enum Action {
     Manage,
     /// Deletes a whole table, queue, bucket, backup, database or range of keys, or a version of an object.
     Drop,
+    /// Only sends messages to a queue, or uploads new objects to a bucket.
+    Append,
 }
 
 impl Action {
-    pub(crate) const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Manage, Self::Drop];
+    pub(crate) const ALL: [Self; 5] = [Self::Read, Self::Write, Self::Manage, Self::Drop, Self::Append];
+    /// What the word `all` stands for.
+    pub(crate) const FULL_ACCESS: [Self; 4] = [Self::Read, Self::Write, Self::Manage, Self::Drop];
 
     /// The bit of this action in a stored grant.
     pub(crate) fn bit(self) -> u8 {
@@ -73,6 +77,6 @@ impl FromStr for Action {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|action| action.to_string() == text);
-        found.ok_or_else(|| format!("{text:?} is not an action; use read, write, manage or drop"))
+        found.ok_or_else(|| format!("{text:?} is not an action; use read, write, append, manage or drop"))
     }
 }

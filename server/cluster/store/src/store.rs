@@ -8,7 +8,7 @@ use elastickv_sys::random::SharedRandom;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_txn::MemoryBudget;
 
-use crate::access::{AccessControl, Authenticator};
+use crate::access::{AccessControl, Authenticator, Quotas};
 use crate::calls::{Router, Transport};
 use crate::executor::Executors;
 use crate::groups::{Group, Groups};
@@ -63,7 +63,12 @@ impl Store {
     pub fn new(parts: StoreParts) -> Self {
         let router = Router::start(parts.groups, parts.supervisor, parts.transport, parts.request_timeout);
         let access = AccessControl::new(parts.authenticator.clone());
-        let kv = KeyValues::start(&router, parts.node.clone(), parts.retention);
+        let kv = KeyValues::start(
+            &router,
+            parts.node.clone(),
+            Quotas::new(parts.authenticator.clone()),
+            parts.retention,
+        );
         let names = NameSecret::start(&kv, parts.random.clone());
         let users = UserRegistry::start(&kv, parts.authenticator, parts.random);
         let executors = Executors::start(&kv, names.clone());
@@ -76,6 +81,10 @@ impl Store {
 
     pub fn kv(&self) -> &KeyValues {
         &self.0.kv
+    }
+
+    pub fn quotas(&self) -> &Quotas {
+        self.0.kv.quotas()
     }
 
     pub fn names(&self) -> &NameSecret {

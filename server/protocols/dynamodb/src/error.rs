@@ -19,6 +19,7 @@ pub enum Exception {
     InternalServerError,
     InvalidRestoreTime,
     InvalidSignature,
+    ItemCollectionSizeLimitExceeded,
     LimitExceeded,
     MissingAuthenticationToken,
     PointInTimeRecoveryUnavailable,
@@ -147,6 +148,8 @@ impl From<StoreError> for Error {
             ErrorKind::Unavailable | ErrorKind::StorageFull | ErrorKind::Conflict | ErrorKind::Locked => {
                 Exception::ServiceUnavailable
             }
+            // Of the exceptions that writes declare, only this one is about size. The SDKs do not retry it.
+            ErrorKind::OverQuota => Exception::ItemCollectionSizeLimitExceeded,
             ErrorKind::Busy => Exception::Throttling,
             ErrorKind::Denied => Exception::AccessDenied,
             ErrorKind::Invalid => Exception::Validation,

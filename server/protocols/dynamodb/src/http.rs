@@ -118,6 +118,9 @@ impl Exchange<'_> {
             return plain_response(StatusCode::NOT_FOUND, "<UnknownOperationException/>\n", &exception);
         }
         match self.admit(body) {
+            Ok((call, TableAccess::Schema, identity)) => {
+                Box::pin(self.call_audited(call, &identity)).await.unwrap_or_else(Into::into)
+            }
             Ok((call, access, identity)) => {
                 let response = self.service.executor.call(call, access).await;
                 if let Some(operation) = self.operation.filter(|_| response.is(Exception::AccessDenied)) {
@@ -135,6 +138,25 @@ impl Exchange<'_> {
             }
             Err(error) => error.into(),
         }
+    }
+
+    async fn call_audited(&self, call: OperationCall, identity: &Identity) -> Result<OperationResponse> {
+        let store = &self.service.port.store;
+        let hasher = store.names().hasher().await?;
+        let subject = named_tables(&aws::parse_json(&call.body, store.memory())?.json, &call.operation)
+            .map(|name| hasher.conceal("table", name))
+            .collect::<Vec<_>>()
+            .join(" ");
+        let audit = store.access().begin_audit(
+            identity,
+            self.connection.address,
+            &call.operation,
+            self.request_id,
+            subject,
+        );
+        let response = self.service.executor.call(call, TableAccess::Schema).await;
+        audit.ended_with_status(response.status.try_into().unwrap_or(500), &response.exception);
+        Ok(response)
     }
 
     fn admit(&self, body: &Bytes) -> Result<(OperationCall, TableAccess, Identity)> {
@@ -168,18 +190,14 @@ impl Exchange<'_> {
         let address = &self.connection.address;
         let is_read = matches!(access, TableAccess::Read | TableAccess::Scan);
         let roles: &[Role] = if is_read { &[Role::Read] } else { &[Role::Read, Role::Write] };
-        let identity =
-            service.port.store.access().authorize_identified(Ok(identity), roles, call, *address).map_err(
-                |reason| {
-                    Error::new(
-                        Exception::AccessDenied,
-                        format!("User is not authorized to perform: dynamodb:{call} ({reason})"),
-                    )
-                },
-            )?;
-        if access == TableAccess::Schema {
-            service.port.store.access().audit_change(&identity, *address, call, self.request_id);
-        }
+        service.port.store.access().authorize_identified(Ok(identity), roles, call, *address).map_err(
+            |reason| {
+                Error::new(
+                    Exception::AccessDenied,
+                    format!("User is not authorized to perform: dynamodb:{call} ({reason})"),
+                )
+            },
+        )?;
         Ok(())
     }
 }
@@ -226,6 +244,22 @@ impl<'de> Visitor<'de> for OnlyReads {
         }
         Err(de::Error::invalid_value(de::Unexpected::Seq, &self))
     }
+}
+
+/// The tables of an audited operation. Other members do not count, because a client could mislead the audit with them.
+fn named_tables<'a>(body: &'a serde_json::Value, operation: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let members: &[&str] = match operation {
+        "DeleteBackup" => &["BackupArn"],
+        "RestoreTableFromBackup" => &["TargetTableName", "BackupArn"],
+        "RestoreTableToPointInTime" => &["TargetTableName", "SourceTableName", "SourceTableArn"],
+        _ if operation.contains("Resource") => &["ResourceArn"],
+        _ => &["TableName"],
+    };
+    // An ARN ends with `table/NAME`, or with `table/NAME/backup/ID`.
+    members.iter().filter_map(|member| {
+        let text = body.get(member)?.as_str()?;
+        text.split_once(":table/").map_or(Some(text), |(_, rest)| rest.split('/').next())
+    })
 }
 
 fn is_select(statement: &str) -> bool {

@@ -39,3 +39,12 @@ pub fn check_subscription(permissions: &Permissions, name: &[u8]) -> Result<(), 
     }
     permissions.check(Action::Read, of_message(name, &[]))
 }
+
+/// Lua cannot be interrupted inside of one instruction, so a script can stop the Redis clients of all users.
+pub fn check_scripts(permissions: &Permissions, action: Action) -> Result<(), StoreError> {
+    permissions.check(action, Resource::all(ResourceKind::Scripts)).map_err(|_| StoreError::NotGranted {
+        user: permissions.user().unwrap_or_default().to_owned(),
+        action,
+        what: format!("with scripts; it needs the grant {action}=scripts"),
+    })
+}

@@ -88,7 +88,7 @@ impl Reply {
             _ if matches!(error, StoreError::ReadTimedOut(_)) => "ERR",
             ErrorKind::Unavailable => "CLUSTERDOWN",
             ErrorKind::Conflict | ErrorKind::Locked | ErrorKind::Busy => "TRYAGAIN",
-            ErrorKind::StorageFull => "OOM",
+            ErrorKind::StorageFull | ErrorKind::OverQuota => "OOM",
             ErrorKind::Denied => "NOPERM",
             ErrorKind::OutcomeUnknown | ErrorKind::Invalid | ErrorKind::Damaged => "ERR",
         };

@@ -2,16 +2,16 @@
 //!
 //! A signed request needs the roles for its operation, and a grant for its bucket or object. Policies and ACLs do not
 //! apply to it. A request without a signature is *anonymous*. It can only read, and only if the policy of the bucket or
-//! an ACL allows that for everyone.
+//! an ACL allows that for everyone. The cluster must also allow public data.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use elastickv_aws::{ChunkVerifier, Mode, S3Signature};
-use elastickv_store::{AccessKey, Action, Identity, Resource, ResourceKind, Role, Store};
+use elastickv_store::{AccessKey, Action, AuditedCall, Identity, Resource, ResourceKind, Role, Store};
 
 use crate::error::{Code, Error, Result};
 use crate::request::S3Request;
-use crate::storage::{FoundObject, GetBucket, GetObject};
+use crate::storage::{FoundObject, GetObject, VersionId};
 
 /// The grant that an operation needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,6 +29,8 @@ pub enum RequiredGrant {
     /// `read` for all objects with the prefix of the request.
     List,
     Read,
+    /// `append` or `write` for the object.
+    Upload,
     Write,
     Manage,
     Drop,
@@ -86,16 +88,17 @@ impl S3Request<'_> {
     /// Checks the roles and the grants of a signed request.
     pub fn authorize(&self, access: RequiredGrant) -> Result<()> {
         let caller = self.caller()?;
-        let call = self.operation.name;
-        let address = self.connection.address;
+
         let is_write = matches!(
             access,
-            RequiredGrant::Batch | RequiredGrant::Write | RequiredGrant::Manage | RequiredGrant::Drop
+            RequiredGrant::Batch
+                | RequiredGrant::Upload
+                | RequiredGrant::Write
+                | RequiredGrant::Manage
+                | RequiredGrant::Drop
         );
         let roles: &[Role] = if is_write { &[Role::Read, Role::Write] } else { &[Role::Read] };
-        let has_roles =
-            self.store().access().authorize_identified(Ok(caller.identity.clone()), roles, call, address);
-        has_roles.map_err(|reason| Code::AccessDenied.with(reason))?;
+        roles.iter().try_for_each(|role| caller.identity.require(*role))?;
         let permissions = caller.identity.permissions();
         let bucket = Resource::named(ResourceKind::Bucket, self.bucket.as_bytes());
         match access {
@@ -110,17 +113,60 @@ impl S3Request<'_> {
             }
             RequiredGrant::Read => self.check_object(Action::Read, &self.key),
             RequiredGrant::Write => self.check_object(Action::Write, &self.key),
-            RequiredGrant::Manage | RequiredGrant::Drop => {
-                let action = if access == RequiredGrant::Drop { Action::Drop } else { Action::Manage };
-                caller.check(action, &self.bucket)?;
-                self.store().access().audit_change(&caller.identity, address, call, &self.id);
-                Ok(())
-            }
+            RequiredGrant::Upload => self.check_object(Action::Append, &self.key),
+            RequiredGrant::Manage => caller.check(Action::Manage, &self.bucket),
+            RequiredGrant::Drop => caller.check(Action::Drop, &self.bucket),
         }
+    }
+
+    /// Whether the request changes a bucket or an ACL, or destroys a version.
+    fn is_audited(&self) -> bool {
+        matches!(self.operation.access, RequiredGrant::Manage | RequiredGrant::Drop)
+            || self.operation.name == "PutObjectAcl"
+            || (self.operation.name == "DeleteObject" && self.parameter("versionId").is_some())
+    }
+
+    pub(crate) async fn begin_audit_if_needed(&self) -> Result<()> {
+        if self.is_audited() {
+            *self.audit.lock() = Some(self.new_audit(&self.key, self.version().unwrap_or_default()).await?);
+        }
+        Ok(())
+    }
+
+    /// `key` is empty for the bucket itself.
+    pub(crate) async fn new_audit(&self, key: &str, version: Option<VersionId>) -> Result<AuditedCall> {
+        let hasher = self.store().names().hasher().await?;
+        let mut subject = vec![hasher.conceal("bucket", &self.bucket)];
+        subject
+            .extend((!key.is_empty()).then(|| hasher.conceal("object", &format!("{}/{key}", self.bucket))));
+        subject.extend(version.map(|version| format!("version {version}")));
+        Ok(self.store().access().begin_audit(
+            &self.caller()?.identity,
+            self.connection.address,
+            self.operation.name,
+            &self.id,
+            subject.join(" "),
+        ))
+    }
+
+    /// Each request that makes something public calls this. It is audited, and needs the switch of the cluster.
+    pub(crate) async fn begin_publication(&self) -> Result<()> {
+        let begun = self.audit.lock().take();
+        let mut audit = match begun {
+            Some(audit) => audit,
+            None => self.new_audit(&self.key, None).await?,
+        };
+        audit.subject += " public";
+        *self.audit.lock() = Some(audit);
+        let text = "This cluster does not allow public data. An operator can run `elastickv-admin s3 public-data allow`.";
+        if self.service.allows_public_data() { Ok(()) } else { Err(Code::AccessDenied.with(text)) }
     }
 
     /// Checks a request without a signature. It learns nothing about a private bucket, not even that it exists.
     pub(crate) async fn authorize_anyone(&self) -> Result<()> {
+        if !self.service.allows_public_data() {
+            return Err(Code::AccessDenied.into());
+        }
         let (action, key) = match self.operation.name {
             "GetObject" | "HeadObject" if self.parameter("versionId").is_some() => {
                 ("s3:GetObjectVersion", Some(&self.key))
@@ -132,8 +178,7 @@ impl S3Request<'_> {
             _ => return Err(Code::AccessDenied.into()),
         };
         let hide = |error: Error| if error.code.status() < 500 { Code::AccessDenied.into() } else { error };
-        let id = self.service.bucket_id(&self.bucket).await?;
-        let bucket = self.service.commands.run(GetBucket(id), Mode::Read).await.map_err(hide)?;
+        let bucket = self.service.access_settings(&self.bucket).await.map_err(hide)?;
         if bucket.allows_anyone(action, key.map(String::as_str)) {
             return Ok(());
         }
@@ -153,5 +198,12 @@ impl S3Request<'_> {
             return Err(Code::AccessDenied.into());
         }
         Ok(found)
+    }
+}
+
+pub fn finish_audit<T>(audit: AuditedCall, result: &Result<T>) {
+    match result {
+        Ok(_) => audit.succeeded(),
+        Err(error) => audit.ended_with_status(error.code.status(), &error.to_string()),
     }
 }

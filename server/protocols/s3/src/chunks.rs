@@ -60,9 +60,11 @@ pub struct Lease {
 }
 
 /// Where the chunks of an upload go.
-#[derive(Debug)]
+#[derive(derive_more::Debug)]
 pub struct Destination {
     pub bucket: BucketId,
+    #[debug(skip)]
+    pub bucket_name: String,
     pub blob: Id,
     pub lease: Lease,
     /// The timestamp of the lease's record. A backup that has a chunk must also have the record.
@@ -181,6 +183,7 @@ impl Chunks {
             transfer.record_progress();
             let is_last = chunk.len() < CHUNK_BYTES;
             if !chunk.is_empty() {
+                self.store.quotas().admit(format_args!("bucket:{}", to.bucket_name), chunk.len())?;
                 let key = to.bucket.chunk_key(to.blob, next_index);
                 let write = self.clone().write_one(key, chunk.clone(), to.after, to.lease.until_ms.clone());
                 writes.push_back((task::spawn(write), charge));
@@ -219,7 +222,7 @@ impl Chunks {
         Ok(self.retry(attempt, awaits_renewal).await?.ok_or(Code::RequestTimeout)?)
     }
 
-    /// The bytes `range` of the concatenated blobs. The stream reads ahead, and keeps the lease.
+    /// The bytes `range` of the concatenated blobs. The stream keeps the lease.
     pub fn read(
         self: &Arc<Self>,
         bucket: BucketId,
@@ -227,6 +230,7 @@ impl Chunks {
         range: Range<u64>,
         lease: Lease,
         transfer: Transfer,
+        reads_ahead: bool,
     ) -> impl Stream<Item = Result<Bytes>> + use<> {
         let chunks = self.clone();
         let reads = pieces(blobs, range).map(move |Piece { blob, index, length, wanted }| {
@@ -243,7 +247,9 @@ impl Chunks {
                 Ok(transfer.memory.attach(chunk).slice(wanted))
             })
         });
-        stream::iter(reads).buffered(WINDOW).map(|read| read.map_err(|_| StoreError::Stopping)?)
+        stream::iter(reads)
+            .buffered(if reads_ahead { WINDOW } else { 1 })
+            .map(|read| read.map_err(|_| StoreError::Stopping)?)
     }
 
     /// A chunk never changes, so any replica that has it can answer.

@@ -79,6 +79,7 @@ codes! {
     ObjectLockConfigurationNotFoundError 404 "Object Lock configuration does not exist for this bucket"
     OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found"
     PreconditionFailed 412 "At least one of the pre-conditions you specified did not hold"
+    QuotaExceeded 403 "The storage quota of the bucket is used up."
     ReplicationConfigurationNotFoundError 404 "The replication configuration was not found"
     RequestTimeTooSkewed 403 "The difference between the request time and the current time is too large."
     RequestTimeout 400 "An outage or a restore has interrupted the upload. Send it again."
@@ -147,6 +148,7 @@ impl From<StoreError> for Error {
             ErrorKind::Unavailable | ErrorKind::StorageFull | ErrorKind::Conflict | ErrorKind::Locked => {
                 Code::ServiceUnavailable
             }
+            ErrorKind::OverQuota => Code::QuotaExceeded,
             ErrorKind::Busy => Code::SlowDown,
             ErrorKind::Denied => Code::AccessDenied,
             ErrorKind::Invalid => Code::InvalidRequest,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use elastickv_aws::{self as aws, FinishedRequest, HttpConnection, HttpHandler, Mode, Port, S3Signature};
+use elastickv_aws::{self as aws, FinishedRequest, HttpConnection, HttpHandler, Port, S3Signature};
 use elastickv_sys::clock::MonotonicTime;
 use elastickv_sys::random;
 use futures_util::TryStreamExt;
@@ -20,14 +20,14 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame, Incoming};
 use percent_encoding::percent_decode_str;
 
-use crate::access::RequiredGrant;
+use crate::access::{RequiredGrant, finish_audit};
 use crate::api::{self, MAX_INLINE_BYTES};
 use crate::error::{Code, Error, Result};
 use crate::payload::Payload;
 use crate::request::{ReplyBody, S3Reply, S3Request, check_key, is_bucket_name};
 use crate::service::S3Service;
 use crate::settings::{Setting, cors_headers};
-use crate::storage::{BucketId, GetBucket};
+use crate::storage::BucketId;
 use crate::xml::element;
 
 /// The beginnings of the headers that ask for something that we do not enforce.
@@ -73,6 +73,7 @@ impl HttpHandler for S3Service {
             bucket_id: BucketId::default(),
             caller: None,
             needs_public_object: false.into(),
+            audit: None.into(),
             payload: Payload::new(Box::pin(body), length),
             charge: connection.transfer().memory.new_charge(),
         };
@@ -133,6 +134,7 @@ impl S3Request<'_> {
                 Some(signature) => {
                     let (caller, verifier) = self.authenticate(&signature)?;
                     self.caller = Some(caller);
+                    self.begin_audit_if_needed().await?;
                     self.authorize(access)?;
                     self.payload.expect_hashes(&self.headers, verifier)?;
                 }
@@ -210,8 +212,7 @@ impl S3Request<'_> {
                 || Code::InvalidRequest.with("Insufficient information. Origin request header needed.");
             return if is_preflight { Err(missing()) } else { Ok(Vec::new()) };
         };
-        let id = self.service.bucket_id(&self.bucket).await?;
-        let bucket = match self.service.commands.run(GetBucket(id), Mode::Read).await {
+        let bucket = match self.service.access_settings(&self.bucket).await {
             Err(error) if error.code == Code::NoSuchBucket => None,
             result => Some(result?),
         };
@@ -249,11 +250,13 @@ impl S3Request<'_> {
         Ok(())
     }
 
-    /// Updates the metrics, and audits a refusal.
+    /// Updates the metrics, and writes the audit log.
     fn record(&self, result: &Result<S3Reply>, began: MonotonicTime) {
         let Port { clock, statistics, store, .. } = &*self.service.port;
         let operation = self.operation.name;
-        if let (Some(caller), Err(Error { code: Code::AccessDenied, .. })) = (&self.caller, result) {
+        if let Some(audit) = self.audit.lock().take() {
+            finish_audit(audit, result);
+        } else if let (Some(caller), Err(Error { code: Code::AccessDenied, .. })) = (&self.caller, result) {
             store.access().audit_refusal(&caller.identity, self.connection.address, operation);
         }
         let is_quick =

@@ -6,12 +6,13 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use elastickv_aws::{HttpConnection, LeaderCommand, Mode};
-use elastickv_store::{MemoryCharge, Store};
+use elastickv_store::{AuditedCall, MemoryCharge, Store};
 use elastickv_sys::task;
 use http::HeaderMap;
 use http::response::Builder;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::{DateTimeParser, DateTimePrinter};
+use parking_lot::Mutex;
 
 use crate::access::Caller;
 use crate::api::S3Operation;
@@ -46,6 +47,8 @@ pub struct S3Request<'a> {
     pub caller: Option<Caller>,
     /// The request has no signature, and neither the bucket nor the object has allowed it yet.
     pub needs_public_object: AtomicBool,
+    /// Set if the request gets a line in the audit log.
+    pub audit: Mutex<Option<AuditedCall>>,
     pub payload: Payload,
     /// The memory of the body.
     pub charge: MemoryCharge,
@@ -144,6 +147,10 @@ impl S3Request<'_> {
 
     pub fn version(&self) -> Result<Option<VersionId>> {
         self.parameter("versionId").map(str::parse).transpose()
+    }
+
+    pub fn check_quota(&self, bytes: usize) -> Result<()> {
+        Ok(self.store().quotas().admit(format_args!("bucket:{}", self.bucket), bytes)?)
     }
 
     /// How long unused chunks are kept. It is also the length of a lease.

@@ -14,8 +14,11 @@ use parking_lot::Mutex;
 
 use crate::chunks::Chunks;
 use crate::error::Result;
+use crate::lookups::UnsignedLookups;
 use crate::maintenance;
-use crate::storage::{BucketCommands, BucketId, BucketUsage, Inspect, ListBuckets, ShardId, Versioning};
+use crate::storage::{
+    BucketCommands, BucketId, BucketSummary, BucketUsage, Inspect, ListBuckets, ShardId, Versioning,
+};
 
 /// The limits for the length of a lease.
 const MIN_GRACE: Duration = Duration::from_secs(2);
@@ -28,6 +31,8 @@ pub struct S3Settings {
     /// A request for `BUCKET.DOMAIN` names its bucket in the host.
     pub domain: Option<String>,
     pub uses_tls: bool,
+    /// Whether data can be public while no operator has set the switch.
+    pub is_public_by_default: bool,
     /// Unused chunks are kept for this long, but at most for a minute.
     pub gc_retention: Duration,
     pub statistics: Arc<S3Statistics>,
@@ -49,6 +54,7 @@ pub struct S3Service {
     pub(crate) settings: S3Settings,
     pub(crate) commands: Arc<Commands<BucketCommands>>,
     pub(crate) chunks: Arc<Chunks>,
+    pub(crate) lookups: UnsignedLookups,
 }
 
 #[derive(derive_more::Debug)]
@@ -60,7 +66,8 @@ pub struct BucketOverview {
     pub created_ms: u64,
     /// "off", "enabled" or "suspended".
     pub versioning: &'static str,
-    pub is_public: bool,
+    /// "private", "public", "public objects", "blocked" or "unknown".
+    pub access: &'static str,
     pub has_lifecycle: bool,
     /// `None` if a group of the bucket does not answer, or if the caller may not read the whole bucket.
     pub usage: Option<BucketUsage>,
@@ -72,7 +79,8 @@ impl S3Service {
         let commands = Commands::start(BucketCommands, &port.store);
         let chunks =
             Chunks::start(&port.store, commands.clone(), settings.gc_retention.clamp(MIN_GRACE, MAX_GRACE));
-        let service = Arc::new(Self { port, settings, commands, chunks });
+        let service =
+            Arc::new(Self { port, settings, commands, chunks, lookups: UnsignedLookups::default() });
         maintenance::start(service.clone());
         service
     }
@@ -95,7 +103,9 @@ impl S3Service {
             stream::iter(self.commands.run(request, Mode::Read).await?).map(|bucket| async move {
                 let may_read = permissions
                     .allows(Action::Read, Resource::named(ResourceKind::Bucket, bucket.name.as_bytes()));
+                let usage = self.measure(bucket.id).await.ok();
                 BucketOverview {
+                    access: self.access_of(&bucket, usage),
                     id: bucket.id.to_string(),
                     name: bucket.name,
                     created_ms: bucket.created_ms,
@@ -104,12 +114,26 @@ impl S3Service {
                         Versioning::Enabled => "enabled",
                         Versioning::Suspended => "suspended",
                     },
-                    is_public: bucket.is_public,
                     has_lifecycle: bucket.has_lifecycle,
-                    usage: if may_read { self.measure(bucket.id).await.ok() } else { None },
+                    usage: usage.filter(|_| may_read),
                 }
             });
         Ok(overviews.buffered(CONCURRENT_BUCKETS).collect().await)
+    }
+
+    pub fn allows_public_data(&self) -> bool {
+        self.port.store.users().rules().allows_public_data.unwrap_or(self.settings.is_public_by_default)
+    }
+
+    fn access_of(&self, bucket: &BucketSummary, usage: Option<BucketUsage>) -> &'static str {
+        let if_allowed = match usage {
+            _ if bucket.is_public => "public",
+            _ if !bucket.honors_acls => return "private",
+            Some(BucketUsage { public_versions: 0, .. }) => return "private",
+            Some(_) => "public objects",
+            None => return "unknown",
+        };
+        if self.allows_public_data() { if_allowed } else { "blocked" }
     }
 
     async fn measure(&self, bucket: BucketId) -> Result<BucketUsage> {

@@ -86,6 +86,10 @@ impl Element {
         self.children.iter().filter(move |child| child.name == name)
     }
 
+    pub fn count_elements(&self) -> usize {
+        1 + self.children.iter().map(Self::count_elements).sum::<usize>()
+    }
+
     pub fn find(&self, name: &str) -> Option<&Self> {
         self.children.iter().find(|child| child.name == name)
     }

@@ -155,6 +155,7 @@ impl QueueAttributes {
             let value = match &*name {
                 REDRIVE if !value.is_empty() => normal_redrive_policy(queue, &value)?,
                 REDRIVE_ALLOW if !value.is_empty() => check_allow_policy(&value).map(|()| value)?,
+                POLICY if !value.is_empty() => check_denies_nothing(&value).map(|()| value)?,
                 FIFO if value != "true" => {
                     return Err(invalid(FIFO, " Reason: Modifying queue type is not supported."));
                 }
@@ -302,4 +303,19 @@ fn check_allow_policy(text: &str) -> Result<()> {
             "Use allowAll, denyAll, or byQueue with 1 to 10 sourceQueueArns.",
         )),
     }
+}
+
+/// A policy is stored, but only grants decide. Its author must not believe that a `Deny` protects the queue.
+fn check_denies_nothing(text: &str) -> Result<()> {
+    let policy: Json = serde_json::from_str(text).map_err(|_| invalid(POLICY, ""))?;
+    let statements = policy
+        .get("Statement")
+        .map_or(&[][..], |json| json.as_array().map_or(std::slice::from_ref(json), Vec::as_slice));
+    if statements.iter().filter_map(|statement| statement.get("Effect")).all(|effect| effect == "Allow") {
+        return Ok(());
+    }
+    Err(invalid(
+        POLICY,
+        " Reason: elastickv does not enforce Deny statements. Use `elastickv-admin user revoke`.",
+    ))
 }

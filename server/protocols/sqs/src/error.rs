@@ -141,6 +141,7 @@ impl From<StoreError> for Error {
             ErrorKind::Unavailable | ErrorKind::StorageFull | ErrorKind::Conflict | ErrorKind::Locked => {
                 Code::ServiceUnavailable
             }
+            ErrorKind::OverQuota => Code::OverLimit,
             ErrorKind::Busy => Code::RequestThrottled,
             ErrorKind::Denied => Code::AccessDenied,
             ErrorKind::Invalid => Code::InvalidParameterValue,

@@ -149,8 +149,25 @@ impl Exchange<'_> {
             trace_header: aws::header(request, "x-amzn-trace-id")
                 .filter(|text| text.len() <= MAX_TRACE_HEADER_BYTES),
         };
+        let mut audit = None;
+        if operation.access == OperationClass::Definition {
+            let subject =
+                store.names().hasher().await?.conceal("queue", &parameters.audited_queue(operation.name));
+            audit = Some(store.access().begin_audit(
+                &identity,
+                connection.address,
+                operation.name,
+                self.request_id,
+                subject,
+            ));
+        }
         let result = (operation.run)(client, parameters).await;
-        if result.as_ref().is_err_and(|error| error.code == Code::AccessDenied) {
+        if let Some(audit) = audit {
+            match &result {
+                Ok(_) => audit.succeeded(),
+                Err(Error { code, .. }) => audit.ended_with_status(code.status(), &format!("{code:?}")),
+            }
+        } else if result.as_ref().is_err_and(|error| error.code == Code::AccessDenied) {
             store.access().audit_refusal(&identity, connection.address, operation.name);
         }
         result
@@ -167,13 +184,9 @@ impl Exchange<'_> {
         let roles: &[Role] =
             if *access == OperationClass::Read { &[Role::Read] } else { &[Role::Read, Role::Write] };
         let identity = store.access().authorize_identified(Ok(identity), roles, name, address);
-        let identity = identity.map_err(|reason| {
+        identity.map_err(|reason| {
             Code::AccessDenied.with(format!("User is not authorized to perform: sqs:{name} ({reason})"))
-        })?;
-        if *access == OperationClass::Definition {
-            store.access().audit_change(&identity, address, name, self.request_id);
-        }
-        Ok(identity)
+        })
     }
 
     fn encode(&self, operation: &str, result: Result<Json>) -> String {

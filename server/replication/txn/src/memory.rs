@@ -161,6 +161,10 @@ impl MemoryAccount {
         *self.0.bytes.lock()
     }
 
+    pub fn quota(&self) -> Option<usize> {
+        self.0.quota
+    }
+
     pub fn is_evicted(&self) -> bool {
         self.0.is_evicted.load(Relaxed)
     }

@@ -102,6 +102,15 @@ impl Txn for TxnService {
     async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> RpcResult<DeleteRangeResponse> {
         let (caller, message) = Caller::with_message(request);
         let (range, request_id) = (message.range.unwrap_or_default(), wire::request_id(&message.request_id)?);
+        // The log never shows a key itself. Without authentication, it cannot say who has deleted the range.
+        let store = &self.node.store;
+        caller.set_subject(if store.encrypts_new_data() && store.access().requires_authentication() {
+            self.node
+                .conceal(&format!("kv:{}..{}", range.start.escape_ascii(), range.end.escape_ascii()))
+                .await
+        } else {
+            "kv".to_owned()
+        });
         let page =
             self.node.store.kv().delete_range(caller.requester(), request_id, &range.start, &range.end).await;
         let page = page.map_err(|error| self.node.refusal(error))?;

@@ -21,10 +21,10 @@ pub struct Trial {
     pub operator: Operator,
     pub port: u16,
     pub redis_port: u16,
-    dynamodb_port: u16,
-    sqs_port: u16,
+    pub dynamodb_port: u16,
+    pub sqs_port: u16,
     pub s3_port: u16,
-    http_port: u16,
+    pub http_port: u16,
     scratch: Scratch,
 }
 
@@ -147,6 +147,7 @@ async fn a_new_cluster_gets_users_nodes_and_new_certificates() -> Result<()> {
     check_bad_input(&trial)?;
     trial.start_nodes().await?;
     users::run_all(&mut trial)?;
+    users::run_quota_commands(&mut trial).await?;
 
     let line = format!("cluster add {} --dir trial", trial.node(4));
     trial.operator.record(&format!("{line} --no-wait"), 0)?;

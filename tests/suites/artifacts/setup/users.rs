@@ -42,6 +42,20 @@ pub fn run_all(trial: &mut Trial) -> Result<()> {
     operator.record_json("user remove prometheus", 0).map(drop)
 }
 
+pub async fn run_quota_commands(trial: &mut Trial) -> Result<()> {
+    trial.operator.record("quota set bucket:* 10GiB", 0)?;
+    trial.run("quota set kv:prices/* 16B")?;
+    trial.wait_for("kv put prices/tea three-fifty", |put| put["ok"] == false).await?;
+    let id = trial.run("audit resolve table:shop-orders")?["id"].take();
+    let operator = &mut trial.operator;
+    operator.add_placeholder(id.as_str().context("no id")?, "table:ID");
+    operator.record("audit resolve table:shop-orders", 0)?;
+    operator.record("quota list", 0)?;
+    operator.expect_error("EK-1111", "kv put prices/tea 4", 3)?;
+    operator.expect_error("EK-1112", "quota set redis:shop:* 1GiB", 2)?;
+    operator.record("quota remove kv:prices/*", 0).map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: real processes"]
 async fn an_existing_cluster_is_encrypted_and_keeps_an_administrator() -> Result<()> {

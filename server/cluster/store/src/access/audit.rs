@@ -1,6 +1,7 @@
 //! The audit log records refused calls, privileged calls and destructive changes, in one format for all protocols.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use super::authenticator::Authenticator;
 
@@ -30,20 +31,69 @@ impl AuditLine<'_> {
         }
     }
 
-    /// For a call that needs only the role `write`. Each call has its own rate limit, so a client cannot hide one call
-    /// behind many others.
-    pub fn write_change(self, authenticator: &dyn Authenticator) {
+    /// For a call that has destroyed nothing. Each call has its own rate limit, so a client cannot hide one call behind
+    /// many others.
+    pub fn write_limited(self, authenticator: &dyn Authenticator) {
         if authenticator.may_log(self.actor, self.call) {
             self.write();
         }
     }
 
-    /// Has no rate limit. Use it only if the caller has a privileged role.
+    /// Has no rate limit. Use it for privileged callers, and for audited calls that may have had an effect.
     pub fn write(self) {
         let Self { actor, address, call, subject, request_id, result, reason } = self;
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         let subject = (!subject.is_empty()).then_some(subject);
         let reason = (!reason.is_empty()).then_some(reason);
         tracing::info!(target: AUDIT_TARGET, actor, address, call, subject, request_id, result, reason, "audit");
+    }
+}
+
+/// A running call that gets exactly one line, after its outcome. If this value is dropped earlier, for example because
+/// the client has left, the line says that the outcome is unknown.
+#[derive(Debug)]
+#[must_use]
+pub struct AuditedCall {
+    pub(super) authenticator: Arc<dyn Authenticator>,
+    pub(super) actor: String,
+    pub(super) address: SocketAddr,
+    pub(super) call: String,
+    pub(super) request_id: String,
+    pub subject: String,
+    pub(super) is_logged: bool,
+}
+
+impl AuditedCall {
+    pub fn succeeded(mut self) {
+        self.is_logged = true;
+        self.line("Ok").write();
+    }
+
+    /// The call certainly had no effect. `error` is its code in the protocol.
+    pub fn failed(mut self, error: &str) {
+        self.is_logged = true;
+        self.line(error).write_limited(&*self.authenticator);
+    }
+
+    /// In the protocols of AWS, only the status 500 leaves the outcome open.
+    pub fn ended_with_status(self, status: u16, error: &str) {
+        match status {
+            ..400 => self.succeeded(),
+            500 => drop(self),
+            _ => self.failed(error),
+        }
+    }
+
+    fn line<'a>(&'a self, result: &'a str) -> AuditLine<'a> {
+        let Self { actor, address, call, request_id, subject, .. } = self;
+        AuditLine { actor, address: Some(*address), call, subject, request_id, result, reason: "" }
+    }
+}
+
+impl Drop for AuditedCall {
+    fn drop(&mut self) {
+        if !self.is_logged {
+            self.line("OutcomeUnknown").write();
+        }
     }
 }

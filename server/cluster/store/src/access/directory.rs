@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::grants::Permissions;
 use super::identity::{AccessKey, ActiveUser, Identity};
+use super::sharing::SharingRules;
 use super::user::{StoredAccessKey, TOKEN_PREFIX, User, hash_token};
 use crate::error::StoreError;
 
@@ -34,6 +35,7 @@ pub(crate) struct UserTable {
     by_token: HashMap<[u8; 32], (Identity, u64)>,
     by_access_key: HashMap<String, (AccessKey, u64)>,
     has_damaged_row: bool,
+    pub rules: Arc<SharingRules>,
 }
 
 impl UserTable {
@@ -64,6 +66,16 @@ impl UserTable {
                 self.has_damaged_row = true;
             }
         }
+    }
+
+    /// If the row is damaged, the earlier rules stay in force until an operator changes them.
+    pub fn set_rules(&mut self, row: &[u8], earlier: &Self) {
+        self.rules = record::decode(row).map(Arc::new).unwrap_or_else(|_| {
+            tracing::error!(
+                "the row with the quotas and the switch for public data is invalid; set them again"
+            );
+            earlier.rules.clone()
+        });
     }
 
     /// If `earlier` has the same user, its connections and requests still count towards the limits.
@@ -110,6 +122,10 @@ impl Users {
         let table = self.table.read();
         let (_, active) = table.by_name.get(common_name).filter(|(user, _)| user.accepts_certificate)?;
         Some(Identity::User(active.clone()))
+    }
+
+    pub(crate) fn rules(&self) -> Arc<SharingRules> {
+        self.table.read().rules.clone()
     }
 
     pub fn count(&self) -> usize {

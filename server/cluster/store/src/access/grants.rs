@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::StoreError;
 use crate::privilege::Action;
 
-const REDIS_DATABASES: u8 = 16;
+pub(super) const REDIS_DATABASES: u8 = 16;
 const MAX_NAME_BYTES: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -29,15 +29,17 @@ pub enum ResourceKind {
     Queue,
     /// The name of an object is `BUCKET/KEY`.
     Bucket,
+    /// Running Lua code. Read-only scripts need `read`, and all others need `write`.
+    Scripts,
 }
 
 /// One name, or all names with a prefix.
 #[derive(Clone, Copy, derive_more::Debug)]
 #[debug("Resource({kind:?})")]
 pub struct Resource<'a> {
-    kind: ResourceKind,
-    name: &'a [u8],
-    is_prefix: bool,
+    pub(super) kind: ResourceKind,
+    pub(super) name: &'a [u8],
+    pub(super) is_prefix: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
@@ -97,11 +99,12 @@ impl<'a> Resource<'a> {
         let unknown = || {
             format!(
                 "{text:?} is not a resource; use kv:NAME, redis:NAME, redis/DATABASE:NAME, channel:NAME, \
-                 table:NAME, queue:NAME, bucket:NAME, bucket:NAME/KEY, functions or *"
+                 table:NAME, queue:NAME, bucket:NAME, bucket:NAME/KEY, scripts, functions or *"
             )
         };
         let (kind, pattern) = match (text, text.split_once(':')) {
             ("*", _) => return Ok(Self::all(ResourceKind::Everything)),
+            ("scripts", _) => return Ok(Self::all(ResourceKind::Scripts)),
             ("functions", _) => return Ok(Self::all(ResourceKind::Functions)),
             (_, parts) => parts.ok_or_else(unknown)?,
         };
@@ -173,6 +176,7 @@ impl<'a> Resource<'a> {
             (ResourceKind::Bucket, false) => "this object",
             (ResourceKind::Bucket, true) => "all objects with this prefix",
             (ResourceKind::Functions, _) => "functions",
+            (ResourceKind::Scripts, _) => "scripts",
         }
     }
 }
@@ -187,7 +191,8 @@ impl Grant {
     }
 
     fn includes(&self, action: Action) -> bool {
-        let included_in = if action == Action::Read { Action::Write.bit() } else { 0 };
+        let included_in =
+            if matches!(action, Action::Read | Action::Append) { Action::Write.bit() } else { 0 };
         self.actions & (action.bit() | included_in) != 0
     }
 
@@ -216,6 +221,9 @@ impl Grant {
     pub(crate) fn remove_from(&self, grants: &mut Vec<Self>) {
         for grant in grants.iter_mut().filter(|grant| self.resource().contains(grant.resource())) {
             grant.actions &= !self.actions;
+            if self.includes(Action::Append) {
+                grant.actions &= !Action::Append.bit();
+            }
         }
         grants.retain(|grant| grant.actions != 0);
     }
@@ -239,10 +247,13 @@ impl FromStr for Grant {
             )
         })?;
         let actions: Vec<Action> = match actions {
-            "all" => Action::ALL.into(),
+            "all" => Action::FULL_ACCESS.into(),
             _ => actions.split(',').map(str::parse).collect::<Result<_, _>>()?,
         };
         let Resource { kind, name, is_prefix } = Resource::parse(resource)?;
+        if actions.contains(&Action::Append) && !matches!(kind, ResourceKind::Queue | ResourceKind::Bucket) {
+            return Err(format!("{text:?} is invalid: the action append exists only for queues and buckets"));
+        }
         let actions = actions.into_iter().fold(0, |bits, action| bits | action.bit());
         Ok(Self { actions, kind, name: String::from_utf8_lossy(name).into_owned(), is_prefix })
     }
@@ -254,11 +265,16 @@ impl fmt::Display for Grant {
         write!(
             f,
             "{}=",
-            if actions.len() == Action::ALL.len() { "all".to_owned() } else { actions.join(",") }
+            if Action::FULL_ACCESS.iter().all(|action| self.actions & action.bit() != 0) {
+                "all".to_owned()
+            } else {
+                actions.join(",")
+            }
         )?;
         match self.kind {
             ResourceKind::Everything => return f.write_str("*"),
             ResourceKind::Functions => return f.write_str("functions"),
+            ResourceKind::Scripts => return f.write_str("scripts"),
             ResourceKind::Kv => f.write_str("kv"),
             ResourceKind::Redis(None) => f.write_str("redis"),
             ResourceKind::Redis(Some(database)) => write!(f, "redis/{database}"),

@@ -15,7 +15,9 @@ mod directory;
 mod grants;
 mod identity;
 mod limits;
+mod quotas;
 mod requester;
+mod sharing;
 mod user;
 
 use std::net::SocketAddr;
@@ -25,14 +27,16 @@ use tokio::sync::watch;
 
 use crate::privilege::Role;
 
-pub use audit::{AUDIT_TARGET, AuditLine};
+pub use audit::{AUDIT_TARGET, AuditLine, AuditedCall};
 pub use authenticator::{AuthenticationError, Authenticator, Credentials};
 pub(crate) use directory::UserTable;
 pub use directory::Users;
 pub use grants::{Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
 pub use identity::{AccessKey, ActiveUser, Identity};
 pub use limits::ConnectionSlot;
+pub use quotas::{BytesByResource, Quotas};
 pub use requester::Requester;
+pub use sharing::{SharingChange, SharingRules, redis_databases};
 pub use user::{OldSecrets, User, UserLimits, UserSecrets};
 pub(crate) use user::{StoredAccessKey, TOKEN_PREFIX, hash_token};
 
@@ -64,12 +68,24 @@ impl AccessControl {
         self.authenticator.changes()
     }
 
-    /// Logs an accepted call that deletes many keys, or that changes tables or stored code.
-    pub fn audit_change(&self, identity: &Identity, address: SocketAddr, call: &str, request_id: &str) {
-        let actor = &identity.to_string();
-        let address = Some(address);
-        AuditLine { actor, address, call, request_id, result: "Accepted", ..AuditLine::default() }
-            .write_change(&*self.authenticator);
+    /// Call this before a destructive or access-changing call runs. `subject` must contain no secret name.
+    pub fn begin_audit(
+        &self,
+        identity: &Identity,
+        address: SocketAddr,
+        call: &str,
+        request_id: &str,
+        subject: String,
+    ) -> AuditedCall {
+        AuditedCall {
+            authenticator: self.authenticator.clone(),
+            actor: identity.to_string(),
+            address,
+            call: call.to_owned(),
+            request_id: request_id.to_owned(),
+            subject,
+            is_logged: false,
+        }
     }
 
     /// Logs a call for which a user has no grant.

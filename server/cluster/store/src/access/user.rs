@@ -26,6 +26,8 @@ pub struct User {
     pub created_ms: u64,
     pub secrets: UserSecrets,
     pub old_secrets: Option<OldSecrets>,
+    /// A script of this user could not be stopped. A new grant for scripts ends the suspension.
+    pub are_scripts_suspended: bool,
 }
 
 impl User {
@@ -105,6 +107,7 @@ pub(super) mod tests {
             created_ms: 4,
             secrets: secrets.clone(),
             old_secrets: Some(OldSecrets { secrets, expires_ms: 9 }),
+            are_scripts_suspended: false,
         }
     }
 
@@ -120,7 +123,10 @@ pub(super) mod tests {
         let old_secrets = [&b"\x92"[..], &secrets, b"\x09"].concat();
         assert_format(user.old_secrets.as_ref().unwrap(), &old_secrets);
 
-        let start: &[u8] = b"\x99\xc4\x100123456789abcdef\xa4shop\x91\xa7monitor\x91";
-        assert_format(&user, &[start, GRANT, b"\xc3", LIMITS, b"\x04", &secrets, &old_secrets].concat());
+        let start: &[u8] = b"\x9a\xc4\x100123456789abcdef\xa4shop\x91\xa7monitor\x91";
+        assert_format(
+            &user,
+            &[start, GRANT, b"\xc3", LIMITS, b"\x04", &secrets, &old_secrets, b"\xc2"].concat(),
+        );
     }
 }

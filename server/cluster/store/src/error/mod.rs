@@ -30,6 +30,7 @@ pub enum ErrorKind {
     Locked,
     Busy,
     StorageFull,
+    OverQuota,
     Denied,
     /// The write may or may not take effect.
     OutcomeUnknown,
@@ -85,6 +86,10 @@ pub enum StoreError {
     NotGranted { user: String, action: Action, what: String },
     #[error("the user {user} has reached its limit of {limit} {unit} on this node")]
     UserLimit { user: String, limit: NonZeroU32, unit: String },
+    #[error(
+        "the storage quota of {limit} bytes is used up; delete data, or ask an operator to raise the quota"
+    )]
+    QuotaExceeded { limit: u64 },
 }
 
 impl StoreError {
@@ -117,6 +122,7 @@ impl StoreError {
             Self::TooManyCalls | Self::TooManyLongReads | Self::UserLimit { .. } | Self::Memory(_) => {
                 ErrorKind::Busy
             }
+            Self::QuotaExceeded { .. } => ErrorKind::OverQuota,
             Self::MalformedMessage => ErrorKind::Damaged,
         }
     }

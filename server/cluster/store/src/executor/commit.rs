@@ -87,6 +87,7 @@ impl Executors {
         Ok(PendingTransaction::new(
             self.router.clone(),
             self.names.clone(),
+            self.quotas.clone(),
             group.clone(),
             others.clone(),
             point,

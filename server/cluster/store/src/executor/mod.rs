@@ -28,6 +28,7 @@ use elastickv_types::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::access::Quotas;
 use crate::calls::Router;
 use crate::error::StoreError;
 use crate::groups::Group;
@@ -54,6 +55,7 @@ pub struct Executors {
     router: Router,
     committer: CrossGroupCommitter,
     names: Arc<NameSecret>,
+    quotas: Arc<Quotas>,
     read_queues: ReadQueues,
     writer_failures: watch::Sender<WriterFailures>,
     /// Runs the jobs of [`Self::wait_for_change`].
@@ -67,6 +69,7 @@ impl Executors {
             router: router.clone(),
             committer: kv.committer().clone(),
             names,
+            quotas: kv.quotas().clone(),
             read_queues: ReadQueues::default(),
             writer_failures: watch::Sender::default(),
             key_watcher: OnceLock::new(),
@@ -101,7 +104,7 @@ struct ExecutorState {
 }
 
 impl Executor {
-    /// `name` appears in the log and in the readiness of the node if a job hangs or panics.
+    /// `name` appears in the log and in `doctor` if a job hangs or panics.
     pub fn new(shared: &Arc<Executors>, name: &'static str) -> Self {
         let supervision =
             Supervision::new(name, shared.router.supervisor().clone(), shared.writer_failures.clone());

@@ -123,6 +123,7 @@ impl KeyValues {
     ) -> Result<(), StoreError> {
         requester.check_may_lock()?;
         requester.check_keys(Action::Write, mutations.iter().map(|mutation| mutation.key()))?;
+        self.quotas.admit_keys(mutations)?;
         self.with_catalog(requester, Role::Write, |catalog| async move {
             self.router.groups().control().check_prewrite(mutations, ttl)?;
             let request = WriteRequest { mutations: mutations.clone(), ..WriteRequest::default() };

@@ -22,7 +22,7 @@ use elastickv_fsm::Catalog;
 use elastickv_types::GroupId;
 use tokio::time::{Instant, sleep};
 
-use crate::access::Requester;
+use crate::access::{Quotas, Requester};
 use crate::calls::{CallKind, Procedure, RETRY_DELAY, Route, Router, SHORT_RETRY_DELAY};
 use crate::error::StoreError;
 use crate::node::HostNode;
@@ -44,18 +44,25 @@ pub struct KeyValues {
     clock: Arc<ClusterClock>,
     committer: CrossGroupCommitter,
     parked_feeds: Arc<ParkedFeeds>,
+    quotas: Arc<Quotas>,
     /// How long old versions stay readable.
     retention: Duration,
 }
 
 impl KeyValues {
-    pub(crate) fn start(router: &Router, node: Arc<dyn HostNode>, retention: Duration) -> Self {
+    pub(crate) fn start(
+        router: &Router,
+        node: Arc<dyn HostNode>,
+        quotas: Arc<Quotas>,
+        retention: Duration,
+    ) -> Self {
         let kv = Self {
             router: router.clone(),
             node,
             clock: ClusterClock::start(router),
             committer: CrossGroupCommitter::start(router),
             parked_feeds: Arc::default(),
+            quotas,
             retention,
         };
         reads::register(&kv);
@@ -68,6 +75,10 @@ impl KeyValues {
 
     pub(crate) fn router(&self) -> &Router {
         &self.router
+    }
+
+    pub(crate) fn quotas(&self) -> &Arc<Quotas> {
+        &self.quotas
     }
 
     pub fn committer(&self) -> &CrossGroupCommitter {

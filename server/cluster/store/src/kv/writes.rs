@@ -187,6 +187,9 @@ impl KeyValues {
             mutations,
         };
         self.router.groups().control().check_limits(&request)?;
+        if !requester.is_internal {
+            self.quotas.admit_keys(&request.mutations)?;
+        }
         let request = &(request, write.changes.iter().map(KeyUpdate::ttl).collect());
         self.run_at_key(
             requester,

@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use elastickv_fsm::record;
 use elastickv_txn::{Consistency, ExpectedKeyState, KeyCondition};
-use elastickv_types::key_spaces::USERS;
+use elastickv_types::key_spaces::{SHARING_RULES, USERS};
 use elastickv_types::{NodeName, Timestamp, millis};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{ReloadUsers, USER_TAG, UserRegistry, VERSION_KEY};
 use crate::access::{
-    Grant, OldSecrets, Requester, StoredAccessKey, TOKEN_PREFIX, User, UserLimits, UserSecrets, UserTable,
-    hash_token,
+    Grant, OldSecrets, Requester, Resource, ResourceKind, SharingChange, SharingRules, StoredAccessKey,
+    TOKEN_PREFIX, User, UserLimits, UserSecrets, UserTable, hash_token,
 };
 use crate::calls::MemberInfo;
 use crate::error::{ErrorKind, StoreError};
 use crate::kv::{AtomicWrite, Expiry, KeyUpdate};
-use crate::privilege::{Role, Roles};
+use crate::privilege::{Action, Role, Roles};
 
 const MAX_USERS: usize = 10_000;
 /// Each request of a user carries all its grants.
@@ -61,6 +61,7 @@ pub enum UserChange {
     Remove,
     Grant(Privileges),
     Revoke(Privileges),
+    SuspendScripts,
     /// A user that has an access key always gets a new one.
     Rotate {
         access_key: bool,
@@ -91,6 +92,13 @@ pub struct ChangedUser {
     pub unconfirmed: Vec<NodeName>,
 }
 
+#[derive(Debug)]
+pub struct ChangedRules {
+    pub has_changed: bool,
+    /// The members that may still use the earlier rules.
+    pub unconfirmed: Vec<NodeName>,
+}
+
 impl Privileges {
     /// Each text is a role or a grant.
     pub fn parse(texts: &[String]) -> Result<Self, UserError> {
@@ -113,6 +121,9 @@ impl Privileges {
         user.roles.extend(&self.roles);
         for grant in &self.grants {
             grant.add_to(&mut user.grants);
+            if grant.allows(Action::Read, Resource::all(ResourceKind::Scripts)) {
+                user.are_scripts_suspended = false;
+            }
         }
         if user.grants.len() > MAX_GRANTS { Err(too_many_grants()) } else { Ok(()) }
     }
@@ -164,6 +175,35 @@ impl UserRegistry {
                 result => break result.map(|()| changed)?,
             }
         };
+        changed.unconfirmed = self.announce().await;
+        Ok(changed)
+    }
+
+    /// Like [`Self::change`], for the rules.
+    pub async fn change_rules(&self, change: &SharingChange) -> Result<ChangedRules, UserError> {
+        let deadline = Instant::now() + self.kv.router().request_timeout();
+        let has_changed = loop {
+            let table = self.load(Consistency::Linearizable).await?;
+            let mut rules = SharingRules::clone(&table.rules);
+            rules.apply(change).map_err(UserError::Invalid)?;
+            if rules == *table.rules {
+                break false;
+            }
+            let put = KeyUpdate::Put {
+                key: SHARING_RULES.into(),
+                value: record::encode(&rules),
+                expiry: Expiry::Never,
+            };
+            match self.write_row(&table, put).await {
+                Err(error) if error.kind() == ErrorKind::Conflict && Instant::now() < deadline => {}
+                result => break result.map(|()| true)?,
+            }
+        };
+        Ok(ChangedRules { has_changed, unconfirmed: self.announce().await })
+    }
+
+    /// Makes all members load a change. Returns those that have not confirmed it.
+    async fn announce(&self) -> Vec<NodeName> {
         let reload = ReloadUsers(self.clone());
         let confirm = async |member: MemberInfo| {
             self.kv
@@ -173,12 +213,7 @@ impl UserRegistry {
                 .is_err()
                 .then_some(member.name)
         };
-        changed.unconfirmed = join_all(self.kv.router().members().into_iter().map(confirm))
-            .await
-            .into_iter()
-            .flatten()
-            .collect();
-        Ok(changed)
+        join_all(self.kv.router().members().into_iter().map(confirm)).await.into_iter().flatten().collect()
     }
 
     pub(super) fn unknown_user(&self, all: &UserTable, name: &str) -> UserError {
@@ -216,6 +251,7 @@ impl UserRegistry {
                     created_ms: now_ms,
                     secrets: stored,
                     old_secrets: None,
+                    are_scripts_suspended: false,
                 };
                 (user, Some(shown))
             }
@@ -241,6 +277,7 @@ impl UserRegistry {
                 limits.requests_per_second =
                     requests_per_second.map_or(limits.requests_per_second, NonZeroU32::new);
             }
+            UserChange::SuspendScripts => user.are_scripts_suspended = true,
             UserChange::Remove => {}
         }
         let user = Some(user).filter(|_| !matches!(change, UserChange::Remove));
@@ -295,7 +332,6 @@ impl UserRegistry {
         )
     }
 
-    /// Fails with a conflict if the table is outdated.
     async fn write_user(&self, all: &UserTable, name: &str, changed: &ChangedUser) -> Result<(), StoreError> {
         let key = |user: &User| [USERS, &[USER_TAG], &user.id].concat().into();
         let change = match (&changed.user, all.get(name)) {
@@ -305,6 +341,11 @@ impl UserRegistry {
             (None, Some(removed)) => KeyUpdate::Delete { key: key(removed) },
             _ => return Ok(()),
         };
+        self.write_row(all, change).await
+    }
+
+    /// Fails with a conflict if the table is outdated.
+    async fn write_row(&self, all: &UserTable, change: KeyUpdate) -> Result<(), StoreError> {
         let version = all.version.filter(|version| *version > Timestamp::ZERO);
         let expected = version.map_or(ExpectedKeyState::Absent, ExpectedKeyState::Version);
         let conditions = &[KeyCondition { key: VERSION_KEY, expected }];

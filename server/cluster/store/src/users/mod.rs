@@ -13,20 +13,21 @@ use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
 use elastickv_txn::{Consistency, RangeScan, ReadAt};
 use elastickv_types::Timestamp;
-use elastickv_types::key_spaces::USERS;
+use elastickv_types::key_spaces::{SHARING_RULES, USERS};
 use tokio::time::timeout;
 
-use crate::access::{Authenticator, Requester, User, UserTable, Users};
+use crate::access::{Authenticator, Requester, SharingRules, User, UserTable, Users};
 use crate::calls::{Call, Procedure};
 use crate::error::StoreError;
 use crate::kv::KeyValues;
 
-pub use change::{ChangedUser, NewSecrets, Privileges, UserChange, UserError};
+pub use change::{ChangedRules, ChangedUser, NewSecrets, Privileges, UserChange, UserError};
 
 const VERSION_KEY: Bytes = Bytes::from_static(USERS);
 const USER_TAG: u8 = b'u';
 /// A node that has missed the announcement of a change finds the change after this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const RULES_INTERVAL: Duration = Duration::from_secs(10);
 const FIRST_LOAD_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Makes a member load the current users.
@@ -74,6 +75,35 @@ impl UserRegistry {
         }
     }
 
+    /// The copy on this node.
+    pub fn rules(&self) -> Arc<SharingRules> {
+        self.users().rules()
+    }
+
+    /// Also brings the copy on this node up to date.
+    pub async fn load_rules(&self) -> Result<Arc<SharingRules>, StoreError> {
+        Ok(self.load(Consistency::Linearizable).await?.rules.clone())
+    }
+
+    /// A node without authentication does not load the users regularly. This loads them rarely, for their rules, and lets
+    /// an idle group stay idle.
+    pub fn follow_rules(&self) {
+        if self.authenticator.is_required() {
+            return;
+        }
+        let registry = self.clone();
+        self.kv.router().supervisor().start("sharing rules", async move {
+            loop {
+                let is_loaded = registry.load(Consistency::Stale).await.is_ok();
+                periodic::sleep(if is_loaded { RULES_INTERVAL } else { CHECK_INTERVAL }).await;
+            }
+        });
+    }
+
+    pub fn are_scripts_suspended(&self, name: &str) -> bool {
+        self.users().table().get(name).is_some_and(|user| user.are_scripts_suspended)
+    }
+
     /// The current users, in the order of their names.
     pub async fn list(&self) -> Result<Vec<User>, StoreError> {
         let table = self.load(Consistency::Linearizable).await?;
@@ -111,7 +141,8 @@ impl UserRegistry {
         }
         let mut table = UserTable::new(version);
         let mut scan = RangeScan {
-            start: [USERS, &[USER_TAG]].concat().into(),
+            // The rules come directly before the users.
+            start: Bytes::from_static(SHARING_RULES),
             end: [USERS, &[USER_TAG + 1]].concat().into(),
             at: ReadAt::Newest,
             direction: Direction::Forward,
@@ -125,7 +156,11 @@ impl UserRegistry {
         loop {
             let page = self.kv.scan(Requester::INTERNAL, &scan, consistency).await?.found;
             for row in page.pairs {
-                table.add_row(&row.value, &earlier);
+                if row.key == SHARING_RULES {
+                    table.set_rules(&row.value, &earlier);
+                } else {
+                    table.add_row(&row.value, &earlier);
+                }
             }
             scan.at = ReadAt::Timestamp(page.at);
             scan.token = page.next;

@@ -11,8 +11,8 @@ use elastickv_repository::{Backup, ErrorKind, Moment, Result};
 use elastickv_store::restore::{
     Rename, RestoreContext, RestoreSelection, RowMap, RowSource, SelectError, SelectResult,
 };
-use elastickv_store::{NameHasher, Row, User, record};
-use elastickv_types::key_spaces::{NAME_SECRET, REDIS_KEYS, RESERVED_PREFIX, USERS};
+use elastickv_store::{NameHasher, Row, SharingRules, User, record};
+use elastickv_types::key_spaces::{NAME_SECRET, REDIS_KEYS, RESERVED_PREFIX, SHARING_RULES, USERS};
 use elastickv_types::{Span, SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -189,6 +189,7 @@ impl Backups {
         let current = context.cluster.read(span.clone()).await?;
         let existing = BTreeSet::from_iter(current.values().filter_map(user_name));
         let mut restored = context.backup.read(span.clone()).await?;
+        let rules = restored.remove(SHARING_RULES);
         let mut omitted = BTreeSet::from_iter(restored.values().filter_map(user_name));
         omitted.retain(|name| !existing.contains(name));
         let differing =
@@ -205,7 +206,8 @@ impl Backups {
         let is_new =
             |row: &Row| record::decode(&row.value).is_ok_and(|user: User| Some(user.created_ms) > earlier);
         restored.retain(|_, row| is_new(row));
-        if self.cluster_id() != Ok(origin) && !restored.is_empty() {
+        let quotas = rules.filter(|_| !current.contains_key(SHARING_RULES)).and_then(only_quotas);
+        if self.cluster_id() != Ok(origin) && (!restored.is_empty() || quotas.is_some()) {
             match self.later_users(source).await {
                 Ok(Some(mut later)) => {
                     later.retain(|key, _| restored.contains_key(key));
@@ -221,6 +223,10 @@ impl Backups {
                 "users that are added",
                 &restored.values().filter_map(user_name).collect(),
             );
+            if let Some(quotas) = quotas {
+                selection.put(SHARING_RULES.into(), quotas);
+                selection.effects.push("the quotas of the backup are set".to_owned());
+            }
             // No user may change meanwhile.
             selection.replaced.insert(&span);
             selection.rows.extend(restored.into_iter().chain(current).map(|(key, row)| (key, Some(row))));
@@ -249,4 +255,10 @@ impl Backups {
             backup.values(&backup.contents(Moment::Newest).await?, &Span::with_prefix(USERS).into()).await?;
         Ok(Some(row_map(users.into_values())))
     }
+}
+
+/// The sharing rules without the switch for public data. `None` if they have no quota.
+fn only_quotas(row: Row) -> Option<Bytes> {
+    let rules: SharingRules = record::decode(&row.value).ok()?;
+    (!rules.quotas.is_empty()).then(|| record::encode(&SharingRules { allows_public_data: None, ..rules }))
 }

@@ -72,6 +72,9 @@ impl<'a> Database<'a> {
 
     /// Replaces, creates or deletes an item, and updates the indexes and the stream. `old` must be the stored item.
     pub fn write_item(&self, table: &Table, old: Option<&Item>, new: Option<&Item>) -> Result<WrittenBytes> {
+        if let Some(new) = new.filter(|new| self.rows.quotas().are_in_use() && old != Some(*new)) {
+            self.check_quota(&table.name, item_size(new) * (1 + table.indexes.len()))?;
+        }
         self.write_item_as(Actor::Client, table, old, new)
     }
 

@@ -60,6 +60,7 @@ pub struct Database<'a> {
     pub region: &'a str,
     pub permissions: &'a Permissions,
     deadline: Deadline,
+    is_background: bool,
     /// The definition in the home of the request.
     copy: Option<Arc<Table>>,
 }
@@ -102,6 +103,7 @@ impl<'a> Database<'a> {
             shared,
             region,
             permissions,
+            is_background: false,
             deadline: Deadline(Instant::now().checked_add(shared.time_limit)),
             copy: None,
         }
@@ -109,7 +111,15 @@ impl<'a> Database<'a> {
 
     /// Background work has no deadline. Its steps are small, and they must succeed on a slow cluster too.
     pub fn for_background(rows: &'a Transaction, shared: &'a DatabaseContext) -> Self {
-        Self { rows, shared, region: "", permissions: &UNRESTRICTED, deadline: Deadline(None), copy: None }
+        Self {
+            rows,
+            shared,
+            region: "",
+            permissions: &UNRESTRICTED,
+            deadline: Deadline(None),
+            is_background: true,
+            copy: None,
+        }
     }
 
     /// `name` is the name of a table, or the end of the ARN of one of its backups or streams.
@@ -124,6 +134,14 @@ impl<'a> Database<'a> {
         } else {
             self.check(Action::Read, name)
         }
+    }
+
+    /// Background work only finishes what a client was allowed to begin, so it ignores the quota.
+    pub fn check_quota(&self, table: &str, bytes: usize) -> Result<()> {
+        if self.is_background {
+            return Ok(());
+        }
+        Ok(self.rows.quotas().admit(format_args!("table:{table}"), bytes)?)
     }
 
     pub fn now_ms(&self) -> u64 {

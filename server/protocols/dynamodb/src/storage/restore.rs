@@ -87,6 +87,20 @@ pub async fn names(source: &dyn RowSource) -> SelectResult<Vec<(String, SpanSet)
         .collect())
 }
 
+/// Like [`names`], with the keys of the stream and of the backups of each table. A deleted table may still have backups.
+pub async fn names_with_copies(source: &dyn RowSource) -> SelectResult<Vec<(String, SpanSet)>> {
+    let mut all = BTreeMap::<String, SpanSet>::new();
+    for (name, table) in tables(source).await? {
+        let stream = table.stream.as_ref().map(|stream| stream.dataset);
+        all.insert(name, datasets(&table).chain(stream).map(rows).collect());
+    }
+    let backups = source.read(Span::with_prefix(&RecordKind::Backup.prefix())).await?;
+    for backup in backups.values().filter_map(|row| parse_record::<super::Backup>(&row.value).ok()) {
+        all.entry(backup.source.name).or_default().insert(&rows(backup.dataset));
+    }
+    Ok(all.into_iter().collect())
+}
+
 pub async fn select(
     context: &RestoreContext<'_>,
     name: &str,

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{AccessError, ConnectionSlot, Credentials, Identity, Permissions, Role, Store};
+use bytes::Bytes;
+use elastickv_store::{
+    AccessError, AuditedCall, ConnectionSlot, Credentials, Identity, Permissions, Role, Store,
+};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -15,6 +18,7 @@ use crate::error::{CommandError, Result};
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The connection is closed after this many consecutive failures.
 const MAX_FAILED_LOGINS: u32 = 10;
+const MAX_ERROR_CODE_BYTES: usize = 16;
 
 pub const NO_AUTH: CommandError = CommandError::fixed("NOAUTH Authentication required.");
 
@@ -80,9 +84,20 @@ impl Access {
         }
     }
 
-    /// Writes the audit line for an authorized command.
-    pub fn audit(&self, command: &str) {
-        self.store.access().audit_change(&self.identity, self.client.origin.address, command, "");
+    /// Returns `None` if the command is not audited.
+    pub fn begin_audit(&self, command: &Command, database: u8, words: &[Bytes]) -> Option<AuditedCall> {
+        Some(self.new_audit(command.name, command.audit_subject(database, words)?))
+    }
+
+    /// Logs the commands that committed scripts have run.
+    pub fn audit_scripts(&self, commands: &[(String, String)]) {
+        for (name, subject) in commands {
+            self.new_audit(name, subject.clone()).succeeded();
+        }
+    }
+
+    fn new_audit(&self, command: &str, subject: String) -> AuditedCall {
+        self.store.access().begin_audit(&self.identity, self.client.origin.address, command, "", subject)
     }
 
     pub fn audit_refusal(&self, command: &str) {
@@ -180,5 +195,15 @@ impl Access {
         user_name(Some(&identity)).clone_into(&mut self.client.labels.lock().user);
         (self.identity, self.is_checked, self.deadline) = (identity, true, None);
         Ok(())
+    }
+}
+
+pub fn finish_audit(audit: AuditedCall, encoded_reply: &[u8]) {
+    match encoded_reply.strip_prefix(b"-") {
+        Some(error) => {
+            let code = error.iter().take_while(|byte| byte.is_ascii_uppercase()).take(MAX_ERROR_CODE_BYTES);
+            audit.failed(&String::from_iter(code.copied().map(char::from)));
+        }
+        None => audit.succeeded(),
     }
 }

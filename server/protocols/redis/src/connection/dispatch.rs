@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{CallKind, StoreError};
+use elastickv_store::{AuditedCall, CallKind, StoreError};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until};
 
+use super::access::finish_audit;
 use super::clients::Client;
 use super::codec::memory_of;
 use super::commands::{COMMAND_TABLE, session_handler};
@@ -38,6 +39,8 @@ pub struct Pipeline {
     bytes: usize,
     /// Where the first command continues, if it is unfinished.
     resume_at: Option<Bytes>,
+    /// An audited command is alone in its pipeline.
+    audit: Option<AuditedCall>,
 }
 
 impl Pipeline {
@@ -251,14 +254,13 @@ impl<S: Transport> Connection<S> {
         // Only the leader of the key's group knows the cursor, so the key must be the first of its request.
         let has_cursor =
             || matches!(command.name, "hscan" | "sscan" | "zscan") && self.session.store().is_distributed();
-        if runs_alone(command) || has_cursor() {
+        let is_alone = runs_alone(command) || command.audit_subject(self.session.database, &words).is_some();
+        if is_alone || has_cursor() {
             self.execute_pipeline().await?;
         }
-        if command.is_audited() {
-            self.session.access.audit(command.name);
-        }
+        self.pipeline.audit = self.session.access.begin_audit(command, self.session.database, &words);
         self.pipeline.push(command, words);
-        if runs_alone(command) || self.pipeline.is_full() {
+        if is_alone || self.pipeline.is_full() {
             self.execute_pipeline().await?;
         }
         Ok(())
@@ -285,6 +287,7 @@ impl<S: Transport> Connection<S> {
         let commands = self.pipeline.commands.iter().take(count);
         let commands = commands.map(|(_, words)| Invocation { database, words: words.clone() }).collect();
         let resume_at = self.pipeline.resume_at.take();
+        let is_resumed = resume_at.is_some();
         // A Cluster client lists the keys of each node, and joins the results.
         let lists_keys = |(command, _): &(&Command, _)| matches!(command.name, "keys" | "scan" | "dbsize");
         let is_limited =
@@ -298,7 +301,7 @@ impl<S: Transport> Connection<S> {
                 return Err(UnknownOutcome.into());
             }
             Ok(response) => {
-                response.audited.iter().for_each(|command| self.session.access.audit(command));
+                self.session.access.audit_scripts(&response.audited);
                 self.pipeline.resume_at = response.resume_at;
                 response.replies
             }
@@ -316,8 +319,12 @@ impl<S: Transport> Connection<S> {
             let Some((command, words)) = self.pipeline.commands.pop_front() else { break };
             self.pipeline.bytes -= memory_of(&words);
             self.session.record_call(command, &words, share, reply);
-            if reply.starts_with(b"-NOPERM") {
-                self.session.access.audit_refusal(command.name);
+            match self.pipeline.audit.take() {
+                // An earlier step of the command has had an effect, so its outcome is neither success nor failure.
+                Some(audit) if is_resumed && reply.starts_with(b"-") => drop(audit),
+                Some(audit) => finish_audit(audit, reply),
+                None if reply.starts_with(b"-NOPERM") => self.session.access.audit_refusal(command.name),
+                None => {}
             }
             self.write_reply(reply);
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use elastickv_store::{Action, Permissions, Resource, ResourceKind, Role, StoreError};
 
 use super::DataHandler;
-use crate::grants::check_flush;
+use crate::grants::{check_flush, check_scripts};
 use crate::number::parse_integer;
 
 /// A local command can also have a handler for the leader, which transactions and scripts use.
@@ -162,17 +162,38 @@ impl Command {
         self.scheduling == Scheduling::Scripting && !matches!(self.keys, KeyPositions::None)
     }
 
-    /// Whether the command deletes whole databases, or changes the code that other clients call.
-    pub fn is_audited(&self) -> bool {
-        matches!(
-            self.name,
-            "flushall"
-                | "flushdb"
-                | "function|delete"
-                | "function|flush"
-                | "function|load"
-                | "function|restore"
-        )
+    /// What the audit log names, if the command replaces whole databases or changes the code that other clients call.
+    pub fn audit_subject(&self, database: u8, words: &[Bytes]) -> Option<String> {
+        let database_at =
+            |position| words.get(position).and_then(|word: &Bytes| parse_integer(word)).unwrap_or(-1);
+        Some(match self.name {
+            "flushall" => "redis/*".to_owned(),
+            "flushdb" => format!("redis/{database}"),
+            "swapdb" => format!("redis/{} redis/{}", database_at(1), database_at(2)),
+            "function|delete" | "function|flush" | "function|load" | "function|restore" => {
+                "functions".to_owned()
+            }
+            "script|flush" => "scripts".to_owned(),
+            _ => return None,
+        })
+    }
+
+    /// Whether the command is refused in a database that has reached its quota. Clients can still delete, set expiry
+    /// times, and consume their queues and streams.
+    pub fn may_add_data(&self) -> bool {
+        const FREEING: &str = "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin del expire expireat flushall \
+            flushdb getdel getex hdel hexpire hexpireat hgetdel hgetex hpexpire hpexpireat lmove lmpop lpop lrem ltrim \
+            pexpire pexpireat pfcount rpop rpoplpush spop srem unlink xack xautoclaim xclaim xdel xgroup|delconsumer \
+            xgroup|destroy xreadgroup xtrim zmpop zpopmax zpopmin zrem zremrangebylex zremrangebyrank zremrangebyscore";
+        // The commands of a script are checked one by one.
+        self.may_write()
+            && self.scheduling != Scheduling::Scripting
+            && !FREEING.split(' ').any(|name| name == self.name)
+    }
+
+    /// Whether the command passes code of the client to the interpreter.
+    pub fn uses_lua(&self) -> bool {
+        self.runs_code() || matches!(self.name, "script|load" | "function|load" | "function|restore")
     }
 
     /// Checks the commands that affect all clients of a database, or of the cluster.
@@ -181,9 +202,13 @@ impl Command {
         match self.name {
             "flushall" => check_flush(permissions, None),
             "flushdb" => check_flush(permissions, Some(database)),
-            _ if self.scheduling != Scheduling::Scripting || self.runs_code() => Ok(()),
+            _ if self.scheduling != Scheduling::Scripting => Ok(()),
+            _ if self.runs_code() => {
+                check_scripts(permissions, if self.may_write() { Action::Write } else { Action::Read })
+            }
             // The hash of a script identifies its code, so loading a script cannot affect other clients.
-            "script|load" | "script|exists" | "script|help" | "function|help" => Ok(()),
+            "script|load" => check_scripts(permissions, Action::Read),
+            "script|exists" | "script|help" | "function|help" => Ok(()),
             _ if self.may_write() => permissions.check(Action::Manage, functions),
             _ => permissions.check(Action::Read, functions),
         }

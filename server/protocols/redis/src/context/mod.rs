@@ -5,6 +5,7 @@
 
 mod command;
 mod cursors;
+mod running_scripts;
 mod script_cache;
 mod script_permit;
 mod shared;
@@ -14,9 +15,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use elastickv_sys::pause_point;
+use elastickv_types::key_spaces::REDIS_KEYS;
 
 pub use command::{Command, DataAccess, KeyPositions, Scheduling};
 pub use script_cache::Sha1;
@@ -53,8 +56,10 @@ pub struct Context<'t> {
     pub listed_slots: Option<&'t [RangeInclusive<u16>]>,
     /// These messages are published after the commit.
     pub messages: RefCell<Vec<PublishedMessage>>,
-    /// The audited commands that a script has called.
-    pub audited: RefCell<BTreeSet<&'static str>>,
+    /// The audited commands that a script has run, with their subjects.
+    pub audited: RefCell<BTreeSet<(String, String)>>,
+    /// The script of a user, while it runs.
+    pub running_script: RefCell<Weak<running_scripts::RunningScript>>,
 }
 
 impl<'t> Context<'t> {
@@ -77,6 +82,7 @@ impl<'t> Context<'t> {
         let handler =
             command.data.ok_or(CommandError::fixed("ERR This Redis command is not allowed from script"))?;
         command.check_grants(self.storage.permissions, self.database.get())?;
+        let _script = self.begin_script(command)?;
         self.storage.rows.meter().release();
         // The store limits the time of plain reads.
         if self.scripts.is_some() {
@@ -85,12 +91,16 @@ impl<'t> Context<'t> {
         let flags =
             command.may_write().then(|| self.shared.notifications.flags()).filter(|flags| flags.is_on());
         self.storage.record_changes(flags.is_some());
+        let written_before = self.storage.rows.write_size().bytes;
         self.storage.rows.savepoint(|| {
             // A bug in one command must not stop the writer. The savepoint undoes the command's partial writes.
             let reply = catch_unwind(AssertUnwindSafe(|| handler(self, &mut args))).unwrap_or(Err(
                 CommandError::Abort("ERR internal error; see the log of the leader".into()),
             ))?;
             self.storage.delete_empty_collections()?;
+            if command.may_write() && self.storage.rows.quotas().are_in_use() && command.may_add_data() {
+                self.check_quotas(self.storage.rows.write_size().bytes.saturating_sub(written_before))?;
+            }
             // The commands of a script have their own events.
             if let Some(flags) = flags.filter(|_| !command.runs_code()) {
                 let events = events_of(command.name, words, &self.storage.take_changes()?, flags);
@@ -102,11 +112,37 @@ impl<'t> Context<'t> {
         })
     }
 
+    fn begin_script(&self, command: &Command) -> Result<Option<Arc<running_scripts::RunningScript>>> {
+        let Some(user) = self.storage.permissions.user().filter(|_| command.uses_lua()) else {
+            return Ok(None);
+        };
+        let script =
+            self.shared.running_scripts.begin(&self.shared.store, user, self.shared.script_time())?;
+        self.running_script.replace(Arc::downgrade(&script));
+        Ok(Some(script))
+    }
+
+    /// Checks the databases that the current command has written. `COPY` and `MOVE` can write to another one.
+    fn check_quotas(&self, bytes: usize) -> Result<()> {
+        let rows = self.storage.rows;
+        let mut databases = BTreeSet::<u8>::new();
+        rows.for_each_written_key(|key| {
+            databases.extend(key.strip_prefix(REDIS_KEYS).and_then(<[u8]>::first))
+        });
+        Ok(databases
+            .iter()
+            .try_for_each(|database| rows.quotas().admit(format_args!("redis/{database}"), bytes))?)
+    }
+
     /// Runs a command of a transaction or a script. An ordinary error becomes an error reply. So an `Err` must end the
     /// whole transaction or script.
     pub fn run_nested(&self, words: &[Bytes]) -> Result<Reply> {
         let was_nested = self.is_nested.replace(true);
-        let result = self.run(words);
+        let script = self.running_script.borrow().upgrade();
+        let result = match script {
+            Some(script) => script.run_command(|| self.run(words)),
+            None => self.run(words),
+        };
         self.is_nested.set(was_nested);
         match result {
             Err(error @ (CommandError::Reply(_) | CommandError::Blocked(_))) => Ok(error.into_reply()),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use elastickv_store::Store;
 
 use super::cursors::Cursors;
+use super::running_scripts::RunningScripts;
 use super::script_cache::ScriptCache;
 use super::table::CommandTable;
 use crate::notifications::Notifications;
@@ -22,6 +23,7 @@ pub struct SharedState {
     pub commands: &'static CommandTable,
     pub cursors: Cursors,
     pub scripts: Arc<ScriptCache>,
+    pub running_scripts: Arc<RunningScripts>,
     pub pubsub: PubSub,
     pub notifications: Arc<Notifications>,
     pub allows_scripts: bool,
@@ -38,6 +40,7 @@ impl SharedState {
             commands,
             cursors: Cursors::default(),
             scripts: Arc::default(),
+            running_scripts: RunningScripts::start(store),
             pubsub: PubSub::start(store.clone()),
             notifications: Notifications::start(store),
             allows_scripts,

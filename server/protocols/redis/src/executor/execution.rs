@@ -102,6 +102,7 @@ impl<'t> Execution<'t> {
             listed_slots: self.request.listed_slots.as_deref(),
             messages: Default::default(),
             audited: Default::default(),
+            running_script: Default::default(),
         };
         let (rows, answered, mut written_keys) = (self.rows, self.response.replies.len(), Vec::new());
         let result = rows.savepoint(|| {
@@ -113,7 +114,7 @@ impl<'t> Execution<'t> {
         if result.is_err() {
             self.response.replies.truncate(answered);
         } else {
-            self.response.audited.extend(context.audited.take().into_iter().map(str::to_owned));
+            self.response.audited.extend(context.audited.take());
         }
         match result {
             Ok(()) => Ok(StepEffects { written_keys, messages: context.messages.take() }),

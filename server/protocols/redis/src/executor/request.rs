@@ -69,8 +69,8 @@ pub struct Response {
     pub watched: Vec<WatchedKey>,
     /// With [`Outcome::Unfinished`]: the value for [`Request::resume_at`].
     pub resume_at: Option<Bytes>,
-    /// The names of the audited commands that scripts have called. Only the node of the client knows its identity.
-    pub audited: Vec<String>,
+    /// The audited commands that scripts have run, with their subjects. Only the node of the client knows its identity.
+    pub audited: Vec<(String, String)>,
     /// Set if a read has found nothing, and wants to wait. The only reply is that of a timeout.
     pub blocked: Option<Box<BlockedRead>>,
 }

@@ -74,10 +74,13 @@ fn run(context: &Context<'_>, words: &[Bytes], is_read_only: bool) -> Result<Rep
         })
     })?;
     authorize(command, is_read_only)?;
-    if command.is_audited() {
-        context.audited.borrow_mut().insert(command.name);
+    let reply = context.run_nested(words)?;
+    if let Some(subject) = command.audit_subject(context.database.get(), words)
+        && !matches!(reply, Reply::Error(_))
+    {
+        context.audited.borrow_mut().insert((command.name.to_owned(), subject));
     }
-    context.run_nested(words)
+    Ok(reply)
 }
 
 /// This is a security boundary: a client needs only the read role for a read-only script. Publishing is a write.

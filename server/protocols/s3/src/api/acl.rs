@@ -37,6 +37,7 @@ pub fn is_public(request: &S3Request<'_>) -> Result<bool> {
 
 /// Only a user that may manage and read an object may publish it.
 pub(crate) async fn check_publication(request: &S3Request<'_>) -> Result<()> {
+    request.begin_publication().await?;
     request.check_object(Action::Manage, &request.key)?;
     request.check_object(Action::Read, &request.key)?;
     request.find_bucket().await?.check_public_acl()
@@ -78,6 +79,7 @@ pub(crate) async fn get_of_bucket(request: &mut S3Request<'_>) -> Result<S3Reply
 pub(crate) async fn put_of_bucket(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let is_public = asks_for_public_reads(request).await?;
     if is_public {
+        request.begin_publication().await?;
         request.caller()?.check(Action::Read, &request.bucket)?;
     }
     request.change_bucket(BucketChange::Listable(is_public), 200).await

@@ -88,6 +88,7 @@ pub(crate) async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
         add_setting(&mut bucket, Setting::Ownership, element("Rule").with("ObjectOwnership", ownership))?;
     }
     if bucket.is_listable {
+        request.begin_publication().await?;
         request.caller()?.check(Action::Read, &request.bucket)?;
         bucket.check_public_acl()?;
     }
@@ -155,6 +156,7 @@ pub(crate) async fn put_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     // Otherwise, the caller could publish what it may not read.
     request.caller()?.check(Action::Read, &request.bucket)?;
     let policy = Policy::parse(&request.read_body(SETTING_BYTES).await?, &request.bucket)?;
+    request.begin_publication().await?;
     request.change_bucket(BucketChange::Policy(Some(policy)), 204).await
 }
 

@@ -8,6 +8,7 @@ use elastickv_store::Action;
 use futures_util::future::join_all;
 
 use super::LIST_BYTES;
+use crate::access::finish_audit;
 use crate::error::{Code, Error, Result};
 use crate::request::{S3Reply, S3Request, check_key};
 use crate::storage::{DeleteObjects, Deleted, Deletion, ObjectKey};
@@ -55,6 +56,7 @@ pub(crate) async fn delete_many(request: &mut S3Request<'_>) -> Result<S3Reply> 
     }
     let is_quiet = document.value_of("Quiet")?.unwrap_or(false);
     let mut results = BTreeMap::new();
+    let mut versions = Vec::new();
     let mut by_group = BTreeMap::<_, (Vec<usize>, Vec<Deletion>)>::new();
     for (index, object) in objects.iter().enumerate() {
         let key = object.allow_only(&["Key", "VersionId", "ETag"])?.required("Key")?;
@@ -64,6 +66,7 @@ pub(crate) async fn delete_many(request: &mut S3Request<'_>) -> Result<S3Reply> 
                 results.insert(index, Err(error));
             }
             Ok(deletion) => {
+                versions.extend(deletion.version.map(|version| (index, key, version)));
                 let shard = ObjectKey { bucket: request.bucket_id, key: key.to_owned() }.shard();
                 let (indexes, deletions) = by_group.entry(request.service.group_of(shard)).or_default();
                 indexes.push(index);
@@ -78,14 +81,24 @@ pub(crate) async fn delete_many(request: &mut S3Request<'_>) -> Result<S3Reply> 
             request.operation.name,
         );
     }
+    let mut audits = BTreeMap::new();
+    for (index, key, version) in versions {
+        audits.insert(index, request.new_audit(key, Some(version)).await?);
+    }
     let (indexes, deletions): (Vec<_>, Vec<_>) = by_group.into_values().unzip();
     let outcomes = join_all(deletions.into_iter().map(|deletions| run(request, deletions))).await;
-    if let Some(error) = total_failure(&outcomes) {
-        return Err(error);
-    }
+    let failure = total_failure(&outcomes);
     for (indexes, outcome) in indexes.into_iter().zip(outcomes) {
         let outcome = outcome.unwrap_or_else(|error| vec![Err(error); indexes.len()]);
         results.extend(indexes.into_iter().zip(outcome));
+    }
+    for (index, result) in &results {
+        if let Some(audit) = audits.remove(index) {
+            finish_audit(audit, result);
+        }
+    }
+    if let Some(error) = failure {
+        return Err(error);
     }
     let shown =
         objects.into_iter().zip(results.into_values()).filter(|(_, result)| !is_quiet || result.is_err());

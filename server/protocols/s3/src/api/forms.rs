@@ -39,7 +39,7 @@ pub(crate) async fn post(request: &mut S3Request<'_>) -> Result<S3Reply> {
     request.payload.size_limits = check_policy(&fields, request.service.port.clock.unix_ms())?;
     let (caller, _) = request.authenticate(&S3Signature::of_form(&fields)?)?;
     request.caller = Some(caller);
-    request.authorize(RequiredGrant::Write)?;
+    request.authorize(RequiredGrant::Upload)?;
 
     replace_headers(request, &fields)?;
     request.prepare().await?;

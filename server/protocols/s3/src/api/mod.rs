@@ -65,8 +65,8 @@ macro_rules! operations {
 static OPERATIONS: &[S3Operation] = &operations![
     GetObject GET Object "" Read reads::get, true;
     HeadObject HEAD Object "" Read reads::get, false;
-    PutObject PUT Object "" Write writes::put;
-    CopyObject PUT Object "" Write writes::copy;
+    PutObject PUT Object "" Upload writes::put;
+    CopyObject PUT Object "" Upload writes::copy;
     PostObject POST Bucket "" Unsigned forms::post;
     DeleteObject DELETE Object "" Batch deletes::delete;
     DeleteObjects POST Bucket "delete" Batch deletes::delete_many;
@@ -76,11 +76,11 @@ static OPERATIONS: &[S3Operation] = &operations![
     DeleteObjectTagging DELETE Object "tagging" Write writes::delete_tags;
     GetObjectAcl GET Object "acl" Read acl::get_of_object;
     PutObjectAcl PUT Object "acl" Write acl::put_of_object;
-    CreateMultipartUpload POST Object "uploads" Write multipart::create;
-    UploadPart PUT Object "uploadId" Write multipart::put_part;
-    UploadPartCopy PUT Object "uploadId" Write multipart::copy_part;
-    CompleteMultipartUpload POST Object "uploadId" Write multipart::complete;
-    AbortMultipartUpload DELETE Object "uploadId" Write multipart::abort;
+    CreateMultipartUpload POST Object "uploads" Upload multipart::create;
+    UploadPart PUT Object "uploadId" Upload multipart::put_part;
+    UploadPartCopy PUT Object "uploadId" Upload multipart::copy_part;
+    CompleteMultipartUpload POST Object "uploadId" Upload multipart::complete;
+    AbortMultipartUpload DELETE Object "uploadId" Upload multipart::abort;
     ListParts GET Object "uploadId" Read multipart::list_parts;
     ListObjects GET Bucket "" List listings::list, ListKind::Objects;
     ListObjectsV2 GET Bucket "" List listings::list, ListKind::Objects;

@@ -45,6 +45,7 @@ pub(crate) async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
                 .with(format!("The {kind} checksum type cannot be used with this checksum algorithm.")));
         }
     };
+    request.check_quota(0)?;
     let attributes = writes::attributes(request).await?;
     let is_encrypted = attributes.is_encrypted;
     let random = request.service.port.random.bytes16();

@@ -5,9 +5,11 @@
 //! Conditions and ranges follow RFC 9110.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use elastickv_store::{MemoryCharge, Store};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::HeaderValue;
 
@@ -19,7 +21,7 @@ use crate::error::{Code, Error, Result};
 use crate::payload::ByteStream;
 use crate::request::{ReplyBody, S3Reply, S3Request, http_time, is_modified_since, quoted_etag};
 use crate::settings::tags_document;
-use crate::storage::{Content, FoundObject, MAX_PARTS, ObjectKey, Part, matches_etag};
+use crate::storage::{CHUNK_BYTES, Content, FoundObject, MAX_PARTS, ObjectKey, Part, matches_etag};
 use crate::xml::element;
 
 /// The bytes that a request asks for.
@@ -155,13 +157,43 @@ pub fn open(
     let lease = chunks.lease(key.shard(), found.id, NO_RECORD);
     let caller = request.caller.clone();
     let store = request.store().clone();
-    let stream = chunks.read(key.bucket, blobs, range, lease, request.connection.transfer());
+    let charge = caller.is_none().then(|| reserve_for_stranger(&store, found.object.size)).transpose()?;
+    let stream =
+        chunks.read(key.bucket, blobs, range, lease, request.connection.transfer(), caller.is_some());
     Ok(Box::pin(stream.map(move |bytes| {
-        if let Some(caller) = &caller {
-            caller.check_still_allowed(&store)?;
+        match &caller {
+            Some(caller) => caller.check_still_allowed(&store)?,
+            None if store.users().rules().allows_public_data == Some(false) => {
+                return Err(Code::AccessDenied.into());
+            }
+            None => {}
         }
-        bytes
+        // The connection can keep the last chunk after the end of the stream.
+        Ok(Bytes::from_owner(Piece { bytes: bytes?, _charge: charge.clone() }))
     })))
+}
+
+/// A part of a download. It keeps the memory of an anonymous download reserved.
+struct Piece {
+    bytes: Bytes,
+    _charge: Option<Arc<MemoryCharge>>,
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// An anonymous download holds up to two chunks. Such downloads get half of the memory for unauthenticated callers,
+/// because the first request of each signed connection needs that memory too.
+fn reserve_for_stranger(store: &Store, size: u64) -> Result<Arc<MemoryCharge>> {
+    let account = store.memory().unauthenticated();
+    let charge = account.reserve(size.min(2 * CHUNK_BYTES as u64) as usize)?;
+    if account.quota().is_some_and(|quota| account.bytes() > quota / 2) {
+        return Err(Code::SlowDown.with("Too many anonymous downloads are in progress."));
+    }
+    Ok(Arc::new(charge))
 }
 
 /// The stored headers, and those that the parameters `response-*` replace.

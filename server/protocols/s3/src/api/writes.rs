@@ -115,6 +115,10 @@ pub fn condition(request: &S3Request<'_>) -> Result<Condition> {
         Some("*") => true,
         Some(_) => return Err(Code::NotImplemented.detail("Header", "If-None-Match")),
     };
+    if request.check_object(Action::Write, &request.key).is_err() {
+        // The grant `append` replaces nothing, and must not let its user test the ETag of an object.
+        return Ok(Condition { if_match: None, if_absent: true });
+    }
     Ok(Condition { if_match: request.header("if-match").map(str::to_owned), if_absent })
 }
 
@@ -148,6 +152,7 @@ pub(crate) async fn store_blob<C: LeaderCommand<Error>>(
             .detail("ProposedSize", size)
             .detail("MaxSizeAllowed", MAX_BLOB_BYTES));
     }
+    request.check_quota(0)?;
     let service = request.service;
     let connection = request.connection;
     let object = request.object();
@@ -161,7 +166,13 @@ pub(crate) async fn store_blob<C: LeaderCommand<Error>>(
         service.commands.run_after(Timestamp::ZERO, begin(blob, upload, condition), once()).await?;
     let BegunBlob { until_ms, required_algorithm: required } = begun;
     let lease = service.chunks.lease(object.shard(), blob.id, until_ms);
-    let destination = Destination { bucket: object.bucket, blob: blob.id, lease, after };
+    let destination = Destination {
+        bucket: object.bucket,
+        bucket_name: request.bucket.clone(),
+        blob: blob.id,
+        lease,
+        after,
+    };
     let error = match receive(request, &destination, required, algorithm).await {
         Err(error) => error,
         Ok((part, latest)) => match service.commands.run_after(latest, commit(part)?, once()).await {
@@ -225,6 +236,7 @@ async fn store_object(
         let (stored, _) = store_blob(request, None, algorithm, commit).await?;
         return Ok(stored);
     };
+    request.check_quota(length as usize)?;
     request.charge.grow(length as usize)?;
     let mut body = Vec::with_capacity(length as usize);
     while let Some(more) = request.payload.next().await? {
@@ -380,6 +392,7 @@ async fn set_tags(request: &S3Request<'_>, tags: Vec<(String, String)>, status: 
 
 pub(crate) async fn put_tags(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let tags = parse_tags(&request.read_xml("Tagging", SETTING_BYTES).await?, MAX_OBJECT_TAGS)?;
+    request.check_quota(0)?;
     set_tags(request, tags, 200).await
 }
 

@@ -20,6 +20,9 @@ pub use cors::cors_headers;
 pub use lifecycle::{DAY_MS, LifecycleRule};
 pub use policy::Policy;
 
+/// These limit the time for decoding the definition of a bucket.
+const MAX_ELEMENTS: usize = 1200;
+const MAX_LIFECYCLE_ELEMENTS: usize = 10_000;
 const MAX_BUCKET_TAGS: usize = 50;
 pub const MAX_OBJECT_TAGS: usize = 10;
 
@@ -35,6 +38,8 @@ pub enum Setting {
 }
 
 impl Setting {
+    pub const ACCESS: [Self; 3] = [Self::Cors, Self::PublicAccessBlock, Self::Ownership];
+
     /// The name of the root element of the document.
     pub fn root(self) -> &'static str {
         match self {
@@ -70,6 +75,12 @@ impl Setting {
 
     /// Returns the document to store.
     pub fn validate(self, document: Element) -> Result<Element> {
+        let max_elements = if self == Self::Lifecycle { MAX_LIFECYCLE_ELEMENTS } else { MAX_ELEMENTS };
+        if document.count_elements() > max_elements {
+            return Err(
+                Code::MalformedXML.with(format!("The document has more than {max_elements} elements."))
+            );
+        }
         match self {
             Self::Cors => cors::validate(&document)?,
             Self::Lifecycle => return lifecycle::validate(document),

@@ -60,6 +60,7 @@ pub struct BucketSummary {
     pub region: String,
     pub versioning: Versioning,
     pub is_public: bool,
+    pub honors_acls: bool,
     pub has_lifecycle: bool,
 }
 
@@ -68,6 +69,10 @@ pub struct CreateBucket(pub Bucket);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct GetBucket(pub BucketId);
+
+/// Like [`GetBucket`], without the documents that say nothing about access.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetAccessSettings(pub BucketId);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ChangeBucket {
@@ -153,6 +158,21 @@ impl LeaderCommand<Error> for GetBucket {
     }
 }
 
+impl LeaderCommand<Error> for GetAccessSettings {
+    const NAME: &'static str = "get-access-settings";
+    type Output = Bucket;
+
+    fn home(&self) -> Bytes {
+        directory()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<Bucket> {
+        let mut bucket = GetBucket(self.0).run(rows)?;
+        bucket.documents.retain(|setting, _| Setting::ACCESS.contains(setting));
+        Ok(bucket)
+    }
+}
+
 impl LeaderCommand<Error> for ChangeBucket {
     const NAME: &'static str = "change-bucket";
     type Output = ();
@@ -223,6 +243,7 @@ impl LeaderCommand<Error> for ListBuckets {
                     region: bucket.region().to_owned(),
                     versioning: bucket.versioning,
                     is_public: bucket.is_public(),
+                    honors_acls: bucket.honors_acls(),
                     has_lifecycle: bucket.documents.contains_key(&Setting::Lifecycle),
                 };
                 first.insert(bucket.name, summary);

@@ -25,8 +25,8 @@ use elastickv_types::key_spaces::S3_DIRECTORY;
 
 use crate::error::Error;
 pub use buckets::{
-    Bucket, BucketChange, BucketSummary, ChangeBucket, CreateBucket, ForgetBucket, GetBucket, ListBuckets,
-    Versioning,
+    Bucket, BucketChange, BucketSummary, ChangeBucket, CreateBucket, ForgetBucket, GetAccessSettings,
+    GetBucket, ListBuckets, Versioning,
 };
 pub use expiry::{Expire, ExpiryCursor};
 pub use garbage::{BeginBlob, BegunBlob, DeleteGarbage, Inspect, RenewBlobs};
@@ -60,6 +60,7 @@ impl CommandSet for BucketCommands {
         CommandEntry::of::<AbortUpload>(),
         CommandEntry::of::<CreateBucket>(),
         CommandEntry::of::<GetBucket>(),
+        CommandEntry::of::<GetAccessSettings>(),
         CommandEntry::of::<ChangeBucket>(),
         CommandEntry::of::<ListBuckets>(),
         CommandEntry::of::<ForgetBucket>(),

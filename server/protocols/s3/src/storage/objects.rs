@@ -9,7 +9,7 @@ use elastickv_sys::safety_rules::SafetyRule;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{BucketId, Id, ObjectKey, ShardId};
-use super::shard::{Content, Object, Part, Shard, Version, VersionId, VersionState};
+use super::shard::{BucketUsage, Content, Object, Part, Shard, Version, VersionId, VersionState};
 use super::uploads::Upload;
 use super::{LeaderCommand, Versioning, garbage};
 use crate::error::{Code, Error, Result};
@@ -253,7 +253,11 @@ impl LeaderCommand<Error> for ChangeObject {
         let attributes = &mut version.object.as_mut().ok_or(Code::InternalError)?.attributes;
         match change {
             ObjectChange::Tags(tags) => attributes.tags = tags,
-            ObjectChange::Public(is_public) => attributes.is_public = is_public,
+            ObjectChange::Public(is_public) => {
+                let public_versions = i64::from(is_public) - i64::from(attributes.is_public);
+                BucketUsage { public_versions, ..BucketUsage::default() }.add_to(rows, shard.id)?;
+                attributes.is_public = is_public;
+            }
         }
         shard.save(&object.key, &version, state)?;
         Ok(shard.shown_id(&version))

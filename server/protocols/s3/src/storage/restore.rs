@@ -21,7 +21,6 @@ use crate::request::is_bucket_name;
 use crate::settings::Setting;
 
 const BUCKET: &str = "bucket";
-const ACCESS_SETTINGS: [Setting; 3] = [Setting::Cors, Setting::PublicAccessBlock, Setting::Ownership];
 
 fn spans(id: BucketId) -> SpanSet {
     id.prefixes().map(|prefix| Span::with_prefix(&prefix)).collect()
@@ -101,7 +100,7 @@ fn replace(selection: &mut RestoreSelection, current: Option<&Bucket>, mut bucke
             let was_opened = current.may_publish_more_than(&bucket);
             bucket.policy.clone_from(&current.policy);
             bucket.is_listable = current.is_listable;
-            for setting in ACCESS_SETTINGS {
+            for setting in Setting::ACCESS {
                 bucket.documents.remove(&setting);
                 bucket.documents.extend(current.documents.get(&setting).map(|kept| (setting, kept.clone())));
             }
@@ -126,7 +125,7 @@ fn replace(selection: &mut RestoreSelection, current: Option<&Bucket>, mut bucke
 }
 
 fn settings(bucket: &Bucket) -> NamedSettings {
-    let documents = bucket.documents.iter().filter(|(setting, _)| !ACCESS_SETTINGS.contains(setting));
+    let documents = bucket.documents.iter().filter(|(setting, _)| !Setting::ACCESS.contains(setting));
     let documents =
         documents.map(|(setting, document)| (setting.root(), serde_json::json!(document).to_string()));
     let others = [("Versioning", format!("{:?}", bucket.versioning)), ("Region", bucket.region().to_owned())];

@@ -45,6 +45,8 @@ pub struct BucketUsage {
     /// The multipart uploads that are not completed.
     pub uploads: i64,
     pub upload_bytes: i64,
+    /// The versions with the ACL `public-read`. If a restore withholds such ACLs, this is too high until the shard is empty.
+    pub public_versions: i64,
 }
 
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
@@ -147,6 +149,7 @@ impl BucketUsage {
             bytes: self.bytes + other.bytes,
             uploads: self.uploads + other.uploads,
             upload_bytes: self.upload_bytes + other.upload_bytes,
+            public_versions: self.public_versions + other.public_versions,
         }
     }
 
@@ -156,7 +159,8 @@ impl BucketUsage {
     }
 
     pub(super) fn add_to(self, rows: &Transaction, shard: ShardId) -> Result<()> {
-        let sum = Self::of(rows, shard)?.plus(self);
+        let mut sum = Self::of(rows, shard)?.plus(self);
+        sum.public_versions = sum.public_versions.min(sum.versions);
         let key = shard.key(Tag::Usage, &[]);
         if sum == Self::default() { Ok(rows.delete(key)?) } else { put(rows, key, &sum) }
     }
@@ -331,8 +335,16 @@ impl<'a> Shard<'a> {
 
     fn count(&self, version: &Version, state: VersionState, sign: i64) -> Result<()> {
         let objects = sign * i64::from(state == VersionState::Current && version.object.is_some());
-        BucketUsage { objects, versions: sign, bytes: sign * version.size(), ..BucketUsage::default() }
-            .add_to(self.rows, self.id)
+        let public_versions =
+            sign * i64::from(version.object.as_ref().is_some_and(|object| object.attributes.is_public));
+        BucketUsage {
+            objects,
+            versions: sign,
+            public_versions,
+            bytes: sign * version.size(),
+            ..BucketUsage::default()
+        }
+        .add_to(self.rows, self.id)
     }
 
     fn version_key(&self, key: &str, version: &Version, state: VersionState) -> Bytes {
@@ -360,8 +372,15 @@ mod tests {
     fn the_settings_and_the_counts_keep_their_format() {
         let settings = BucketSettings { generation: 1, revision: 2, versioning: Versioning::Suspended };
         assert_format(&settings, b"\x93\x01\x02\xa9Suspended");
-        let usage = BucketUsage { objects: 1, versions: 2, bytes: 3, uploads: 4, upload_bytes: 5 };
-        assert_format(&usage, b"\x95\x01\x02\x03\x04\x05");
+        let usage = BucketUsage {
+            objects: 1,
+            versions: 2,
+            bytes: 3,
+            uploads: 4,
+            upload_bytes: 5,
+            public_versions: 1,
+        };
+        assert_format(&usage, b"\x96\x01\x02\x03\x04\x05\x01");
     }
 
     #[test]

@@ -284,13 +284,13 @@ fn visibility_timeout(parameters: &SqsParameters) -> Result<Option<u32>> {
 }
 
 pub(crate) async fn send(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
-    let queue = client.queue(&parameters, Action::Write).await?;
+    let queue = client.queue_for_sending(&parameters).await?;
     let entry = new_message(parameters, is_fifo(&queue.name))?;
     single_result(client.send(&queue, vec![Ok(entry)]).await?)
 }
 
 pub(crate) async fn send_batch(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
-    let queue = client.queue(&parameters, Action::Write).await?;
+    let queue = client.queue_for_sending(&parameters).await?;
     let ids = check_batch("SendMessage", &parameters.entries)?;
     let is_fifo = is_fifo(&queue.name);
     if is_fifo && parameters.entries.iter().any(|entry| entry.message_group_id.is_none()) {

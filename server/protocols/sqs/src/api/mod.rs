@@ -164,6 +164,27 @@ impl SqsParameters {
         serde_json::from_value(members.into()).map_err(|error| Code::MalformedInput.with(quoted(error)))
     }
 
+    /// The queue of an audited operation, or an empty text if the request names none.
+    pub fn audited_queue(&self, operation: &str) -> String {
+        let name = match operation {
+            "CreateQueue" => self.queue_name.clone(),
+            "StartMessageMoveTask" => moves::source(self).ok().map(str::to_owned),
+            "CancelMessageMoveTask" => moves::task_handle(self).map(|(_, source)| source),
+            _ => self.queue().ok().map(str::to_owned),
+        };
+        name.unwrap_or_default()
+    }
+
+    fn message_bytes(&self) -> usize {
+        let values =
+            self.message_attributes.values().flat_map(|it| it.string_value.iter().chain(&it.binary_value));
+        values
+            .chain([&self.message_body])
+            .map(String::len)
+            .chain(self.entries.iter().map(Self::message_bytes))
+            .sum()
+    }
+
     /// Only the last part of the URL counts. So a client can reach a queue through any node or proxy.
     fn queue(&self) -> Result<&str> {
         let url = self.queue_url.as_deref().ok_or_else(|| Error::missing("QueueUrl"))?;
@@ -184,6 +205,15 @@ impl Client<'_> {
 
     async fn queue(&self, parameters: &SqsParameters, action: Action) -> Result<QueueName> {
         self.admin.queue(parameters.queue()?, action).await
+    }
+
+    async fn queue_for_sending(&self, parameters: &SqsParameters) -> Result<QueueName> {
+        let queue = self.queue(parameters, Action::Append).await?;
+        self.calls()
+            .store
+            .quotas()
+            .admit(format_args!("queue:{}", queue.name), parameters.message_bytes())?;
+        Ok(queue)
     }
 
     fn url(&self, queue: &str) -> String {

@@ -12,7 +12,11 @@ fn queue<'a>(parameter: &str, arn: &'a str) -> Result<&'a str> {
     queue_of_arn(arn).ok_or_else(|| Error::invalid(parameter, arn, "Must be the ARN of a queue."))
 }
 
-fn source(parameters: &SqsParameters) -> Result<&str> {
+pub(super) fn task_handle(parameters: &SqsParameters) -> Option<([u8; 16], String)> {
+    parameters.task_handle.as_deref().and_then(decode_token)
+}
+
+pub(super) fn source(parameters: &SqsParameters) -> Result<&str> {
     queue("SourceArn", parameters.source_arn.as_deref().ok_or_else(|| Error::missing("SourceArn"))?)
 }
 
@@ -47,8 +51,7 @@ pub(crate) async fn list(client: Client<'_>, parameters: SqsParameters) -> Resul
 }
 
 pub(crate) async fn cancel(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
-    let handle = parameters.task_handle.as_deref().and_then(decode_token::<([u8; 16], String)>);
-    let (id, source) = handle
+    let (id, source) = task_handle(&parameters)
         .ok_or_else(|| Code::InvalidParameterValue.with("Value for parameter TaskHandle is invalid."))?;
     Ok(json!({"ApproximateNumberOfMessagesMoved": client.admin.cancel_move(&source, id).await?}))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use elastickv_store::Action;
+use elastickv_store::{Action, Resource, ResourceKind};
 use serde_json::json;
 
 use super::{Client, SqsParameters, decode_token, encode_token, in_range, without_empty};
@@ -132,7 +132,11 @@ pub(crate) async fn purge(client: Client<'_>, parameters: SqsParameters) -> Resu
 
 pub(crate) async fn get_url(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {
     let name = parameters.queue_name.ok_or_else(|| Error::missing("QueueName"))?;
-    let queue = client.admin.queue(&name, Action::Read).await?;
+    let may_send = client
+        .admin
+        .permissions
+        .allows(Action::Append, Resource::named(ResourceKind::Queue, name.as_bytes()));
+    let queue = client.admin.queue(&name, if may_send { Action::Append } else { Action::Read }).await?;
     client.calls().run(GetQueue(queue.id), Mode::Read).await?;
     Ok(json!({"QueueUrl": client.url(&name)}))
 }

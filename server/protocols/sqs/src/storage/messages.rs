@@ -382,7 +382,9 @@ impl Receive {
         else {
             return Ok(false);
         };
-        if self.postpones_dead_letters {
+        if self.postpones_dead_letters
+            || rows.quotas().admit(format_args!("queue:{}", policy.queue), 0).is_err()
+        {
             let new = Delivery {
                 visibility: Visibility::Delayed,
                 due_ms: deadline_ms(rows, POSTPONEMENT_SECONDS),

@@ -230,6 +230,9 @@ impl MoveTask {
         if !self.permissions.allows(Action::Write, Resource::named(ResourceKind::Queue, name.as_bytes())) {
             return Ok(Err("AccessDenied"));
         }
+        if rows.quotas().admit(format_args!("queue:{name}"), message.size()).is_err() {
+            return Ok(Err("OverLimit"));
+        }
         let id = QueueName::of(rows, &name).id;
         let preferred = nearby_shard(rows, id, shard);
         let Some(mut target) = OpenQueue::find(rows, id, preferred)? else {

@@ -35,7 +35,8 @@ impl<'a> Team<'a> {
         let grants = ["kv", "redis", "channel", "table", "queue", "bucket"]
             .map(|kind| format!("all={kind}:{name}*"))
             .join(" ");
-        let added = operator.run_json(&format!("user add {name} {grants} --access-key --certificate"))?;
+        let added = operator
+            .run_json(&format!("user add {name} {grants} write=scripts --access-key --certificate"))?;
         let text = |path| added.pointer(path).and_then(|it| it.as_str()).with_context(|| added.to_string());
         let access_key =
             Credentials::new(text("/data/user/access_key_id")?, text("/data/secret_access_key")?);

@@ -26,6 +26,7 @@ use elastickv_txn::{LimitError, Limits, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::key_spaces::DYNAMODB_DATASETS;
 use elastickv_types::{GroupId, KeySpan, Span, Timestamp};
 
+use crate::access::Quotas;
 use crate::calls::Router;
 use crate::entries::entry_of;
 use crate::error::StoreError;
@@ -95,6 +96,7 @@ pub struct Transaction {
     wall_ms: u64,
     ttl_start_ms: u64,
     limits: Limits,
+    quotas: Arc<Quotas>,
     records_reads: bool,
     writes: RefCell<WriteBuffer>,
     reads: RefCell<RecordedReads>,
@@ -108,6 +110,7 @@ pub struct Transaction {
 pub(crate) struct PendingTransaction {
     router: Router,
     names: Arc<NameSecret>,
+    quotas: Arc<Quotas>,
     group: Arc<Group>,
     others: BTreeSet<GroupId>,
     point: ReadPoint,
@@ -139,6 +142,7 @@ impl PendingTransaction {
     pub fn new(
         router: Router,
         names: Arc<NameSecret>,
+        quotas: Arc<Quotas>,
         group: Arc<Group>,
         others: BTreeSet<GroupId>,
         point: ReadPoint,
@@ -148,6 +152,7 @@ impl PendingTransaction {
             meter: Meter::new(&router.groups().control().memory().new_account()),
             router,
             names,
+            quotas,
             group,
             others,
             point,
@@ -157,7 +162,7 @@ impl PendingTransaction {
 
     /// Opens the snapshot. May block the thread.
     pub fn open(self, records_reads: bool) -> Result<Transaction, StoreError> {
-        let Self { router, names, group, others, point, wall_times, meter } = self;
+        let Self { router, names, quotas, group, others, point, wall_times, meter } = self;
         let limits = *group.limits();
         let snapshot = Snapshot::new(router, names, group, point.open()?, others);
         let now_ms = snapshot.now().max(wall_times.current).unix_ms();
@@ -168,6 +173,7 @@ impl PendingTransaction {
             ttl_start_ms: now_ms.max(wall_times.latest.unix_ms()),
             limits,
             records_reads,
+            quotas,
             writes: RefCell::default(),
             reads: RefCell::default(),
             accesses: RefCell::default(),
@@ -209,6 +215,10 @@ impl Transaction {
     /// Makes [`Self::timestamp`] cover the acknowledged writes of these keys, without reading them.
     pub fn cover(&self, start: &[u8], end: &[u8]) {
         self.snapshot.check_span(KeySpan { start, end });
+    }
+
+    pub fn quotas(&self) -> &Quotas {
+        &self.quotas
     }
 
     pub fn meter(&self) -> &Meter {

@@ -46,6 +46,7 @@ fn create_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
 
     let source = source_table(db, table)?;
     db.check(Action::Manage, &source.name)?;
+    db.check_quota(&source.name, 0)?;
     let backup = Backup { name, dataset: db.new_dataset(), created_ms: db.now_ms(), source };
     copy::start(db, &backup.source, None, &backup.contents(), Owner::Backup(backup.resource()))?;
     db.save_record(RecordKind::Backup, &backup.resource(), &backup, None)?;

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use elastickv_store::{Action, CallKind, Role, StoreError};
+use elastickv_store::{Action, CallKind, ErrorKind, Role, StoreError};
 use tokio::time::Instant;
 
 use super::utility::parse_database;
 use super::{COMMAND_TABLE, session_handler};
 use crate::args::Args;
+use crate::connection::access::finish_audit;
 use crate::connection::codec::{MAX_REQUEST_BYTES, memory_of};
 use crate::connection::requests::call_kind;
 use crate::connection::transaction::{QueuedCommands, Watches};
@@ -131,20 +132,39 @@ async fn execute_on_leader(
     let mut request = session.new_request(RequestKind::Transaction);
     request.watched = watches.keys.into_values().collect();
     let mut database = session.database;
+    let mut audits = Vec::new();
     for (command, words) in queued.data_commands() {
         request.commands.push(Invocation { database: database.into(), words: words.clone() });
         database = selected_database(command, words).unwrap_or(database);
-        if command.is_audited() {
-            session.access.audit(command.name);
-        }
+        audits.extend(
+            session
+                .access
+                .begin_audit(command, database, words)
+                .map(|audit| (request.commands.len() - 1, audit)),
+        );
     }
     if request.commands.is_empty() && request.watched.is_empty() {
         return Ok(Response::default());
     }
     let (kind, began) = (call_kind(queued.data_commands().map(|(command, _)| *command)), Instant::now());
-    let response = session.service.call_leader(request, kind).await?;
+    let response = session.service.call_leader(request, kind).await;
+    for (position, audit) in audits {
+        match &response {
+            Ok(Response { outcome: Outcome::Executed, replies, .. }) => {
+                if let Some(reply) = replies.get(position) {
+                    finish_audit(audit, reply);
+                }
+            }
+            Ok(Response { outcome: Outcome::WatchedKeyChanged | Outcome::Aborted, .. }) => {
+                audit.failed("EXECABORT")
+            }
+            Err(error) if error.kind() != ErrorKind::OutcomeUnknown => audit.failed("EXECABORT"),
+            _ => drop(audit),
+        }
+    }
+    let response = response?;
     (session.service.settings.record_latency)(began.elapsed());
-    response.audited.iter().for_each(|command| session.access.audit(command));
+    session.access.audit_scripts(&response.audited);
     Ok(response)
 }
 

@@ -1,0 +1,97 @@
+//! Finds the resources that have a quota, and their keys.
+
+use std::collections::BTreeMap;
+
+use elastickv_store::restore::{RowMap, RowSource, SelectError, SelectResult};
+use elastickv_store::{
+    Consistency, Direction, RangeScan, ReadAt, Requester, Row, Store, StoreError, redis_databases,
+};
+use elastickv_txn::ReadFailure;
+use elastickv_types::key_spaces::{REDIS_KEYS, RESERVED_PREFIX};
+use elastickv_types::{Span, SpanSet};
+use futures_util::future::BoxFuture;
+
+pub(super) struct LimitedResource {
+    pub id: String,
+    pub limit: u64,
+    pub spans: SpanSet,
+}
+
+/// Stale reads let idle groups stay idle.
+struct RecentRows<'a>(&'a Store);
+
+impl RowSource for RecentRows<'_> {
+    fn read(&self, Span { start, end }: Span) -> BoxFuture<'_, SelectResult<RowMap>> {
+        Box::pin(async move {
+            let mut scan = RangeScan {
+                start,
+                end,
+                at: ReadAt::Newest,
+                direction: Direction::Forward,
+                keys_only: false,
+                limit: None,
+                token: None,
+                resumes: true,
+                hold: None,
+            };
+            let mut rows = RowMap::new();
+            loop {
+                let page = self.0.kv().scan(Requester::INTERNAL, &scan, Consistency::Stale).await;
+                let page = page.map_err(|error| SelectError::Source(error.into()))?.found;
+                rows.extend(
+                    page.pairs.into_iter().map(|pair| (pair.key, Row { value: pair.value, expire_at: None })),
+                );
+                scan.at = ReadAt::Timestamp(page.at);
+                scan.token = page.next;
+                if scan.token.is_none() {
+                    return Ok(rows);
+                }
+            }
+        })
+    }
+}
+
+fn store_error(error: SelectError) -> StoreError {
+    if let SelectError::Source(source) = &error
+        && let Some(error) = source.downcast_ref::<StoreError>()
+    {
+        return error.clone();
+    }
+    ReadFailure::Damaged(error.to_string()).into()
+}
+
+pub(super) async fn with_quota(store: &Store) -> Result<BTreeMap<String, LimitedResource>, StoreError> {
+    let rules = store.users().rules();
+    if rules.quotas.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let mut all = Vec::new();
+    for (number, resource) in redis_databases() {
+        all.push((resource, SpanSet::from(Span::with_prefix(&[REDIS_KEYS, &[number]].concat()))));
+    }
+    for (resource, prefix) in rules.key_prefixes() {
+        let keys = SpanSet::from(Span::with_prefix(prefix.as_bytes()));
+        all.push((resource.to_owned(), keys.without(&Span::with_prefix(RESERVED_PREFIX).into())));
+    }
+    let rows = &RecentRows(store);
+    let listings: [(_, BoxFuture<'_, _>); 3] = [
+        ("bucket:", Box::pin(elastickv_s3::restore::names(rows))),
+        ("queue:", Box::pin(elastickv_sqs::restore::names(rows))),
+        ("table:", Box::pin(elastickv_dynamodb::restore::names_with_copies(rows))),
+    ];
+    for (kind, listing) in listings {
+        if rules.quotas.keys().any(|text| text.starts_with(kind)) {
+            let found = listing.await.map_err(store_error)?;
+            all.extend(found.into_iter().map(|(name, spans)| (format!("{kind}{name}"), spans)));
+        }
+    }
+    let hasher = store.names().hasher().await?;
+    let limited = all.into_iter().filter_map(|(resource, spans)| {
+        let (_, limit) = rules.quota_of(&resource)?;
+        let id = resource
+            .split_once(':')
+            .map_or_else(|| resource.clone(), |(kind, name)| hasher.conceal(kind, name));
+        Some((resource, LimitedResource { id, limit, spans }))
+    });
+    Ok(elastickv_sys::task::in_place(|| limited.collect()))
+}

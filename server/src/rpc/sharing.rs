@@ -1,0 +1,127 @@
+//! `Sharing`: quotas, the switch for public data, and the ids of the audit log.
+
+use elastickv_proto::v1;
+use elastickv_proto::v1::change_sharing_request::Change;
+use elastickv_proto::v1::sharing_server::Sharing;
+use elastickv_store::{Action, Identity, Resource, Role, SharingChange, UserError};
+use elastickv_types::ErrorReason;
+use tonic::{Request, Response, Status};
+
+use super::RpcResult;
+use super::data::DataService;
+use crate::error_response::ErrorResponse;
+use crate::listener::Caller;
+use crate::node::Node;
+
+/// A name with this many hexadecimal digits, and nothing else, is taken for an id.
+const MIN_ID_DIGITS: usize = 48;
+const KINDS: [&str; 7] = ["bucket", "channel", "kv", "object", "queue", "redis", "table"];
+
+fn bad_resource(text: impl ToString) -> Status {
+    ErrorResponse::bad_request(ErrorReason::BadResource, text.to_string()).into()
+}
+
+/// A stored size lets its reader test guesses of compressed values, so it is as secret as the data.
+fn may_see(actor: &Identity, resource: &str) -> bool {
+    let as_grant = match resource.strip_prefix("redis/") {
+        Some("*") => "redis:*".to_owned(),
+        Some(_) => format!("{resource}:*"),
+        None => resource.to_owned(),
+    };
+    let may_read =
+        Resource::parse(&as_grant).is_ok_and(|resource| actor.permissions().allows(Action::Read, resource));
+    actor.has(Role::Admin) || (actor.has(Role::Read) && may_read)
+}
+
+impl Node {
+    /// Replaces the name in a text such as `table:orders` with its id, for the audit log.
+    ///
+    /// Without encryption, the disk shows the name anyway. An id would then create the secret for names too early.
+    pub(super) async fn conceal(&self, resource: &str) -> String {
+        let Some((kind, name)) = resource.split_once(':').filter(|_| self.store.encrypts_new_data()) else {
+            return resource.to_owned();
+        };
+        // A revocation must work even if the group of the secret is down.
+        let hasher = self.store.names().hasher().await;
+        hasher.map_or_else(|_| format!("{kind}:?"), |hasher| hasher.conceal(kind, name))
+    }
+}
+
+impl Sharing for DataService {
+    async fn list_quotas(
+        &self,
+        request: Request<v1::ListQuotasRequest>,
+    ) -> RpcResult<v1::ListQuotasResponse> {
+        let (caller, _) = Caller::with_message(request);
+        let node = &self.node;
+        let rules = node.store.users().load_rules().await.map_err(|error| node.refusal(error))?;
+        let usage = node.quotas.usage().await.map_err(|error| node.refusal(error))?;
+        let quotas = rules
+            .quotas
+            .iter()
+            .filter(|(resource, _)| may_see(&caller.actor, resource))
+            .map(|(resource, limit)| v1::Quota { resource: resource.clone(), limit_bytes: *limit });
+        let resources =
+            usage.into_iter().filter(|usage| may_see(&caller.actor, &usage.resource)).map(|usage| {
+                v1::QuotaUsage {
+                    resource: usage.resource,
+                    id: usage.id,
+                    limit_bytes: usage.limit,
+                    used_bytes: usage.used,
+                    age_ms: usage.age_ms,
+                }
+            });
+        Ok(Response::new(v1::ListQuotasResponse { quotas: quotas.collect(), resources: resources.collect() }))
+    }
+
+    async fn change_sharing(
+        &self,
+        request: Request<v1::ChangeSharingRequest>,
+    ) -> RpcResult<v1::ChangeSharingResponse> {
+        let (caller, request) = Caller::with_message(request);
+        let node = &self.node;
+        let change =
+            match request.change.ok_or_else(|| ErrorResponse::malformed("the request contains no change"))? {
+                Change::AllowPublicData(is_allowed) => {
+                    caller.set_subject(format!("{} public data", if is_allowed { "allow" } else { "deny" }));
+                    SharingChange::PublicData(is_allowed)
+                }
+                Change::SetQuota(v1::Quota { resource, limit_bytes }) => {
+                    caller.set_subject(format!("set quota {} {limit_bytes}", node.conceal(&resource).await));
+                    SharingChange::SetQuota(resource, limit_bytes)
+                }
+                Change::RemoveQuota(resource) => {
+                    caller.set_subject(format!("remove quota {}", node.conceal(&resource).await));
+                    SharingChange::RemoveQuota(resource)
+                }
+            };
+        let done = node.store.users().change_rules(&change).await.map_err(|error| match error {
+            UserError::Store(error) => node.refusal(error),
+            invalid => bad_resource(invalid),
+        })?;
+        let unconfirmed_members = done.unconfirmed.iter().map(ToString::to_string).collect();
+        Ok(Response::new(v1::ChangeSharingResponse { changed: done.has_changed, unconfirmed_members }))
+    }
+
+    async fn resolve_resource(
+        &self,
+        request: Request<v1::ResolveResourceRequest>,
+    ) -> RpcResult<v1::ResolveResourceResponse> {
+        let text = request.into_inner().resource;
+        let hasher = self.node.store.names().hasher().await.map_err(|error| self.node.refusal(error))?;
+        if let Some(name) = hasher.reveal(&text) {
+            return Ok(Response::new(v1::ResolveResourceResponse { name, id: text }));
+        }
+        let Some((kind, name)) =
+            text.split_once(':').filter(|(kind, _)| KINDS.contains(kind) || kind.starts_with("redis/"))
+        else {
+            return Err(bad_resource(format!(
+                "{text:?} is not a resource; use KIND:NAME or KIND:ID, such as table:orders"
+            )));
+        };
+        if name.len() >= MIN_ID_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Err(bad_resource("this id is incomplete, or belongs to another cluster"));
+        }
+        Ok(Response::new(v1::ResolveResourceResponse { id: hasher.conceal(kind, name), name: text }))
+    }
+}
