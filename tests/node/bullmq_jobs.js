@@ -2,6 +2,7 @@
 // Sentinel commands. The event `connected PORT` shows which node they have chosen.
 //
 // Usage: node bullmq_jobs.js CLUSTER_NAME PORT,PORT,... EVENT_FILE
+// REDIS_HOST replaces 127.0.0.1. If REDIS_PASSWORD is set, the clients use TLS and authenticate.
 
 const { appendFileSync } = require("node:fs");
 const { setTimeout: sleep } = require("node:timers/promises");
@@ -12,11 +13,13 @@ const BACKLOG = 10;
 const JOB_MS = 100;
 
 const [name, ports, eventFile] = process.argv.slice(2);
+const { REDIS_HOST: host = "127.0.0.1", REDIS_PASSWORD: password } = process.env;
 const record = (event, number) => appendFileSync(eventFile, `${event} ${number}\n`);
 
 function connect() {
-  const sentinels = ports.split(",").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
-  const client = new Redis({ name, sentinels, maxRetriesPerRequest: null });
+  const sentinels = ports.split(",").map((port) => ({ host, port: Number(port) }));
+  const secure = { password, sentinelPassword: password, tls: {}, sentinelTLS: {}, enableTLSForSentinelMode: true };
+  const client = new Redis({ name, sentinels, maxRetriesPerRequest: null, ...(password ? secure : {}) });
   return client.on("ready", () => record("connected", client.stream.remotePort));
 }
 

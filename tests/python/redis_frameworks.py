@@ -1,6 +1,6 @@
 """Submits and runs jobs with one framework, until the process is killed.
 
-Usage: python redis_frameworks.py FRAMEWORK PORT EVENT_FILE
+Usage: python redis_frameworks.py FRAMEWORK PORT|URL EVENT_FILE
 
 The event file gets the line `acknowledged N` when the server has accepted job N, and `done N` when the job has run.
 No call is retried here, so a failover must be invisible to the frameworks.
@@ -18,10 +18,10 @@ import traceback
 BACKLOG = 10
 JOB_SECONDS = 0.1
 
-framework, port, event_file = sys.argv[1:]
-plain_url = f"redis://127.0.0.1:{port}/0"
+framework, server, event_file = sys.argv[1:]
+plain_url = f"redis://127.0.0.1:{server}/0" if server.isdigit() else server
 # By default, redis-py waits 5 seconds for a reply. On a busy machine, an election can take longer.
-url = f"{plain_url}?socket_timeout=60"
+url = f"{plain_url}{'&' if '?' in plain_url else '?'}socket_timeout=60"
 events = open(event_file, "ab", buffering=0)
 free_slots = threading.Semaphore(BACKLOG)
 

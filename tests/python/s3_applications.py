@@ -5,6 +5,7 @@ The environment has the access key, and SSL_CERT_FILE.
 """
 
 import itertools
+import json
 import os
 import pathlib
 import shutil
@@ -13,6 +14,7 @@ import sys
 
 NAME, URL, DIRECTORY = sys.argv[1:]
 PREFIX = f"apps/{os.path.basename(DIRECTORY)}"
+FORM_SCRIPT = pathlib.Path(__file__).resolve().parents[1] / "node/console/submit_form.js"
 AUTHORITY = os.environ["SSL_CERT_FILE"]
 # The test kills this script. The input of the watchdog then ends, and it kills the programs that we have started.
 os.setpgid(0, 0)
@@ -88,6 +90,34 @@ def parquet(number):
         database.sql(f"COPY (FROM 's3://{PREFIX}/in/*.parquet' WHERE id % 2 = 0) TO 's3://{PREFIX}/even.parquet'")
     found = pyarrow.parquet.read_table(f"{PREFIX}/even.parquet", filesystem=files)
     assert found["id"].to_pylist() == list(range(0, rows, 2))
+
+
+def chromium(number):
+    """The browser uploads through a presigned form. It must refuse the server until it trusts the CA."""
+    import botocore.config
+    import botocore.session
+
+    config = botocore.config.Config(signature_version="s3v4")
+    client = botocore.session.Session().create_client("s3", verify=AUTHORITY, config=config)
+    bucket, folder = PREFIX.split("/")
+    status = {"success_action_status": "201"}
+    form = client.generate_presigned_post(bucket, folder + "/${filename}", Fields=status, Conditions=[status])
+    change_files(number)
+
+    def submit():
+        return subprocess.check_output(["node", FORM_SCRIPT, json.dumps(form), "files/large"], text=True).strip()
+
+    if number == 0:
+        outcome = submit()
+        assert outcome == "net::ERR_CERT_AUTHORITY_INVALID", outcome
+        # Chromium reads the user's CAs from this database in the home directory.
+        os.makedirs(".pki/nssdb")
+        run("certutil -d sql:.pki/nssdb -N --empty-password")
+        run(f"certutil -d sql:.pki/nssdb -A -n test -t C,, -i {AUTHORITY}")
+    outcome = submit()
+    assert outcome == "201", outcome
+    stored = client.get_object(Bucket=bucket, Key=f"{folder}/large")["Body"].read()
+    assert stored == pathlib.Path("files/large").read_bytes()
 
 
 CONFIGURATION = """

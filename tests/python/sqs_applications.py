@@ -1,6 +1,6 @@
 """Applications that send jobs to a queue and process them. tests/suites/sqs/clients.rs describes their output.
 
-Usage: python sqs_applications.py json|query|celery URL STOP_FILE
+Usage: python sqs_applications.py json|query|celery|celery-default URL STOP_FILE
 The format of botocore depends on its version.
 """
 
@@ -9,7 +9,7 @@ import os
 import sys
 import threading
 import time
-from urllib.parse import urlparse
+from urllib.parse import quote, urlparse
 
 import botocore.config
 import botocore.session
@@ -80,11 +80,10 @@ def run_celery():
     from celery import Celery
     from celery.signals import worker_ready
 
-    app = Celery(broker=f"sqs://test:test@{urlparse(URL).netloc}")
-    app.conf.update(
-        task_acks_late=True,
-        broker_transport_options={"is_secure": False, "region": "us-east-1", "visibility_timeout": VISIBILITY_SECONDS},
-    )
+    secret = quote(os.environ["AWS_SECRET_ACCESS_KEY"], safe="")
+    app = Celery(broker=f"sqs://{os.environ['AWS_ACCESS_KEY_ID']}:{secret}@{urlparse(URL).netloc}")
+    options = {"is_secure": URL.startswith("https:"), "region": "us-east-1", "visibility_timeout": VISIBILITY_SECONDS}
+    app.conf.update(task_acks_late=True, broker_transport_options=options)
 
     @app.task(name="job")
     def job(number):
@@ -94,14 +93,18 @@ def run_celery():
     def start_sending(**_):
         threading.Thread(target=send_jobs, args=[job.delay]).start()
 
-    # Celery's event loop crashes after a failed poll (docs/sqs.md). The blocking loop repeats the poll.
-    app.Worker(
-        pool_cls="threads", concurrency=4, prefetch_multiplier=25, loglevel="warning", quiet=True, use_eventloop=False
-    ).start()
+    common = {"concurrency": 4, "loglevel": "warning", "quiet": True}
+    if NAME == "celery-default":
+        worker = app.Worker(**common)
+        assert worker.use_eventloop and worker.pool_cls.__module__ == "celery.concurrency.prefork"
+    else:
+        # Celery's event loop crashes after a failed poll (docs/sqs.md). The blocking loop repeats the poll.
+        worker = app.Worker(**common, pool_cls="threads", prefetch_multiplier=25, use_eventloop=False)
+    worker.start()
 
 
 try:
-    run_celery() if NAME == "celery" else run_botocore()
+    run_celery() if NAME.startswith("celery") else run_botocore()
 except Exception as error:
     report(f"has failed: {error!r}")
     os._exit(1)

@@ -26,4 +26,5 @@ mod keys;
 mod ranges;
 mod redis;
 mod s3;
+mod sharing;
 mod sqs;
