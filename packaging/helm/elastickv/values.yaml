@@ -4,7 +4,8 @@ image:
   tag: ""
   pullSecrets: []
 
-# The name of a Secret with ca.crt, ca.key, and kek unless kekUri is set. Required.
+# The name of a Secret with the key kek. Required unless kekUri is set.
+# The pods also need the Secret RELEASE-certificates from the script issue-certificates.
 secret: ""
 # A KEK in a key management service, and the name of a Secret with the environment variables for that service.
 # The Secret also holds the credentials for the target of backups.
@@ -14,8 +15,10 @@ environmentSecret: ""
 replicas: 3
 # The first pods create the cluster and vote. Do not change this number later.
 voters: 3
-# Further names under which clients reach the nodes.
-alsoHosts: []
+# The name of a kubernetes.io/tls Secret for the Redis, DynamoDB, SQS and S3 ports. The default is the node certificate.
+clientTlsSecret: ""
+# Ports that use no TLS, because a proxy ends it. Example: [redis, dynamodb, sqs, s3]
+behindTlsProxy: []
 # Settings of the server, as in `man elastickv`. Example: {gc-retention: 1h}
 settings: {}
 

@@ -1,11 +1,12 @@
 #!/bin/sh
-# Makes a pod a member. `prepare` runs before the server, and `manage` runs beside it. Only these two see the CA key.
+# Makes a pod a member. `prepare` runs before the server, and `manage` runs beside it.
+# Only these two see the Secret from issue-certificates. The server gets a copy of its own certificate and key.
 #
-# The cluster never accepts a member again that has lost its data. So a pod with an empty volume gets a new name, and
+# The cluster never accepts a member again that has lost its data. So a pod with an empty volume takes a spare name, and
 # replaces the member at its address.
 set -eu
 umask 077
-data=/var/lib/elastickv node=/run/elastickv/node private=/run/manager/ca
+data=/var/lib/elastickv node=/run/elastickv/node
 host=$POD.$DOMAIN
 endpoints=$(seq 0 $((VOTERS - 1)) | sed "s/.*/$CLUSTER-&.$DOMAIN:50051/" | paste -s -d ,)
 if [ "${POD##*-}" -lt "$VOTERS" ]; then part=voter; else part=learner; fi
@@ -14,14 +15,48 @@ fail() { echo "$*" >&2 && exit 1; }
 
 admin() {
     elastickv-admin --endpoint "$endpoints" --progress off \
-        --tls-ca $private/ca.crt --tls-cert $private/manager.crt --tls-key $private/manager.key "$@"
+        --tls-ca /certificates/ca.crt --tls-cert /certificates/manager.crt --tls-key /certificates/manager.key "$@"
+}
+
+# Sets the name for an empty volume. Fails if the cluster cannot tell which names are used.
+choose_name() {
+    # A busy cluster may miss one request.
+    if ! members=$(admin cluster members 2>/dev/null || admin cluster members); then
+        [ $part = voter ] || return 1
+        echo "no cluster answers, so this pod tries to create it with the other voters"
+        name=$POD
+        return
+    fi
+    spare=0
+    while true; do
+        spare=$((spare + 1))
+        if echo "$members" | grep -q "^$POD-$spare "; then continue; fi
+        # Without --yes, this command removes no member. It succeeds only if the name was removed earlier.
+        answer=$(admin cluster remove "$POD-$spare" --reason "$POD looks for an unused name" </dev/null 2>&1) || break
+    done
+    # EK-0002 means that the name never belonged to a member.
+    case $answer in *EK-0002*) ;; *) echo "$answer" >&2 && return 1 ;; esac
+    name=$POD-$spare
+    [ -e "/certificates/$name.crt" ] ||
+        fail "$POD has no spare name left; run issue-certificates with --replicas $pods --spares $((spare + 4))"
+    touch $node/is-new
+}
+
+copy_if_changed() { cmp -s "$1" "$2" || { cp "$1" "$2.new" && mv -f "$2.new" "$2"; }; }
+
+copy_certificates() {
+    copy_if_changed "/certificates/$name.crt" $node/node.crt &&
+        copy_if_changed "/certificates/$name.key" $node/node.key &&
+        copy_if_changed /certificates/ca.crt $node/ca.crt
 }
 
 prepare() {
-    rm -rf $node $private
-    mkdir $node $private
-    cp /secret/ca.crt /secret/ca.key $private
-    elastickv-admin certs client manager --dir $private >/dev/null
+    pods=$((${POD##*-} + 1))
+    [ ! -e /certificates/ca.key ] || fail "the Secret $CLUSTER-certificates contains ca.key; remove it from the Secret"
+    [ -e "/certificates/$POD.crt" ] || fail "$POD has no certificate; run issue-certificates with --replicas $pods or more"
+    [ -n "$KEK_URI" ] || [ -e /secret/kek ] || fail "the KEK is missing; set 'secret' to a Secret with the key kek"
+    rm -rf $node
+    mkdir $node
     # Each name has its own directory. A directory without a cluster id has never stored data.
     name=""
     [ -r $data ] || fail "$data is not readable"
@@ -34,21 +69,18 @@ prepare() {
         [ -z "$name" ] || fail "the volume has the data of two members, $name and ${dir##*/}; delete the removed one"
         name=${dir##*/}
     done
-    if [ -z "$name" ] && [ $part = voter ] && ! admin cluster members >/dev/null 2>&1; then
-        name=$POD
-    elif [ -z "$name" ]; then
-        name=$POD-$(date +%s)
-        touch $private/is-new
-    fi
+    deadline=$(($(date +%s) + 120))
+    until [ -n "$name" ] || choose_name; do
+        [ "$(date +%s)" -lt $deadline ] || fail "$POD cannot join; check that a majority of the voters is running"
+        sleep 2
+    done
     # If the cluster exists but is down, the server itself refuses to create a second one.
     start="join: true"
     if [ "$name" = "$POD" ]; then
         start="bootstrap-members: $(echo "$endpoints" | sed -E 's/([^,.]+)[^,]*/\1=&/g')"
     fi
-    elastickv-admin certs node "$name" --cluster-name "$CLUSTER" --dir $private --host "$host,$HOSTS" >/dev/null
-    cp "$private/$name.crt" $node/node.crt
-    cp "$private/$name.key" $node/node.key
-    cp $private/ca.crt $node
+    copy_certificates || fail "the member $name has no certificate; create it with" \
+        "'elastickv-admin certs node $name --cluster-name $CLUSTER --host $host,...', and run issue-certificates"
     [ -n "$KEK_URI" ] || cp /secret/kek $node
     cat >$node/access.yaml <<END
 certificates:
@@ -86,7 +118,7 @@ become_member() {
     members=$(admin cluster members) || return
     lost=$(echo "$members" | awk -v address="$host:50051" -v name="$name" '$2 == address && $1 != name { print $1 }')
     # An old volume that comes back must not displace its successor.
-    if [ -n "$lost" ] && [ -e $private/is-new ]; then
+    if [ -n "$lost" ] && [ -e $node/is-new ]; then
         admin cluster remove "$lost" --yes --expect-cluster "$CLUSTER" --reason "$POD has lost its volume" || return
     fi
     admin cluster add "$name=$host:50051" --$part
@@ -95,13 +127,11 @@ become_member() {
 manage() {
     trap 'exit 0' TERM
     name=$(sed -n 's/^node-name: //p' $node/elastickv.yaml)
-    until become_member; do sleep 2; done
+    until become_member; do sleep 2; done &
     while true; do
-        sleep 86400 &
+        copy_certificates || echo "cannot renew the certificate of $name; run issue-certificates" >&2
+        sleep 10 &
         wait $!
-        elastickv-admin certs renew --dir $private >/dev/null
-        cp "$private/$name.crt" $node/new.crt
-        mv $node/new.crt $node/node.crt
     done
 }
 

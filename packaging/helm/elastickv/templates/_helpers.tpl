@@ -12,8 +12,6 @@ securityContext:
 {{- end }}
 
 {{- define "elastickv.manager" -}}
-{{- $service := printf "%s.%s" .Release.Name .Release.Namespace -}}
-{{- $hosts := list "localhost" "127.0.0.1" .Release.Name $service (printf "%s.svc" $service) -}}
 {{ include "elastickv.container" . }}
 resources:
   requests: { cpu: 10m, memory: 32Mi }
@@ -21,13 +19,12 @@ env:
   - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
   - { name: CLUSTER, value: {{ .Release.Name | quote }} }
   - { name: DOMAIN, value: "{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc" }
-  - { name: HOSTS, value: {{ concat $hosts .Values.alsoHosts | join "," | quote }} }
   - { name: VOTERS, value: {{ .Values.voters | quote }} }
   - { name: KEK_URI, value: {{ .Values.kekUri | quote }} }
 volumeMounts:
   - { name: script, mountPath: /script }
   - { name: secret, mountPath: /secret }
-  - { name: manager, mountPath: /run/manager }
+  - { name: certificates, mountPath: /certificates }
   - { name: node, mountPath: /run/elastickv }
   - { name: data, mountPath: /var/lib/elastickv, readOnly: true }
 {{- end }}

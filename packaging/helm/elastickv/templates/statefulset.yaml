@@ -4,6 +4,12 @@
 {{- if and (eq (int .Values.voters) 1) (gt (int .Values.replicas) 1) }}
 {{- fail "several replicas need more than one voter: a single voter that loses its volume would create a second cluster" }}
 {{- end }}
+{{- if not (or .Values.secret .Values.kekUri) }}
+{{- fail "set `secret` to a Secret with the key kek, or set `kekUri`; see docs/operator-guide/kubernetes.md" }}
+{{- end }}
+{{- if without .Values.behindTlsProxy "redis" "dynamodb" "sqs" "s3" }}
+{{- fail "behindTlsProxy may list only redis, dynamodb, sqs and s3" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -53,12 +59,17 @@ spec:
           command: [elastickv, --config, /run/elastickv/node/elastickv.yaml]
           {{- include "elastickv.container" . | nindent 10 }}
           resources: {{ toJson .Values.resources }}
-          {{- with .Values.settings }}
           env:
-            {{- range $name, $value := . }}
+            {{- if .Values.clientTlsSecret }}
+            - { name: ELASTICKV_CLIENT_TLS_CERT, value: /run/client-tls/tls.crt }
+            - { name: ELASTICKV_CLIENT_TLS_KEY, value: /run/client-tls/tls.key }
+            {{- end }}
+            {{- with .Values.behindTlsProxy }}
+            - { name: ELASTICKV_BEHIND_TLS_PROXY, value: {{ join "," . | quote }} }
+            {{- end }}
+            {{- range $name, $value := .Values.settings }}
             - { name: ELASTICKV_{{ $name | upper | replace "-" "_" }}, value: {{ toJson $value | trimAll "\"" | quote }} }
             {{- end }}
-          {{- end }}
           {{- with .Values.environmentSecret }}
           envFrom: [{ secretRef: { name: {{ quote . }} } }]
           {{- end }}
@@ -80,17 +91,36 @@ spec:
           volumeMounts:
             - { name: node, mountPath: /run/elastickv, readOnly: true }
             - { name: data, mountPath: /var/lib/elastickv }
+            {{- if .Values.clientTlsSecret }}
+            - { name: client-tls, mountPath: /run/client-tls, readOnly: true }
+            {{- end }}
         - name: manage
           command: [sh, /script/member.sh, manage]
           {{- include "elastickv.manager" . | nindent 10 }}
       volumes:
         - { name: script, configMap: { name: {{ .Release.Name }} } }
-        - name: secret
+        # The programs refuse a key that all users can read. The mode 288 is 0440.
+        - { name: certificates, secret: { secretName: {{ .Release.Name }}-certificates, defaultMode: 288 } }
+        {{- with .Values.clientTlsSecret }}
+        - name: client-tls
           secret:
-            secretName: {{ required "set `secret` to a Secret with ca.crt, ca.key and kek; see docs/operator-guide/kubernetes.md" .Values.secret }}
+            secretName: {{ quote . }}
+            defaultMode: 288
+            items: [{ key: tls.crt, path: tls.crt }, { key: tls.key, path: tls.key }]
+        {{- end }}
+        - name: secret
+          {{- with .Values.secret }}
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288
+            # Either key may be missing. Other keys of the Secret never reach the pod.
+            optional: true
+            items: [{ key: kek, path: kek }, { key: kek-previous, path: kek-previous }]
+          {{- else }}
+          emptyDir: {}
+          {{- end }}
         # The keys stay in memory, and never reach the data volume.
         - { name: node, emptyDir: { medium: Memory } }
-        - { name: manager, emptyDir: { medium: Memory } }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
