@@ -10,6 +10,7 @@ use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::test_slots;
 use elastickv_tests::tmpfs::Tmpfs;
 use elastickv_tests::wait::{self, TIMEOUT};
+use rand::distr::{Alphanumeric, SampleString};
 use serde_json::Value;
 
 use super::{YES, configure, has_cause, write_kms_variables};
@@ -27,7 +28,7 @@ fn finds(trial: &Trial, dir: &str, text: &str) -> Result<bool> {
 }
 
 /// Starts the stolen node in place of the real one. It gets no file from outside of the disk.
-async fn reads_with_server(trial: &Trial) -> Result<bool> {
+async fn reads_with_server(trial: &Trial, newest: &str) -> Result<bool> {
     let path = trial.path("loot/elastickv.yaml");
     fs::write(
         &path,
@@ -46,20 +47,23 @@ async fn reads_with_server(trial: &Trial) -> Result<bool> {
         node.ended().is_some() || ["serving", "cannot unwrap"].iter().any(|text| node.log().contains(text))
     })
     .await?;
-    let has_read = node.ended().is_none() && trial.has_value("secret", VALUE)?;
+    let has_read = node.ended().is_none() && trial.has_value("newest", newest)?;
     node.kill()?;
     Ok(has_read)
 }
 
 /// Returns the report, after comparing it with the loot.
 async fn steal(trial: &Trial) -> Result<Value> {
+    let newest = &Alphanumeric.sample_string(&mut rand::rng(), VALUE.len());
+    trial.run(&format!("kv put newest {newest}"))?;
     trial.run(&format!("backup create {}", trial.target()))?;
     let exposure = trial.run("encryption report")?["exposure"].take();
     trial.nodes[0].kill()?;
     trial.shell("rm -rf loot && cp -a trial/nodes/n1 loot")?;
-    let has_plaintext = finds(trial, "loot", VALUE)? || finds(trial, "loot/data", USER)?;
+    let is_newest_plain = finds(trial, "loot", newest)?;
+    let has_plaintext = is_newest_plain || finds(trial, "loot", VALUE)? || finds(trial, "loot/data", USER)?;
     // A node that waits for its KMS serves a value that is still in plaintext.
-    let has_keys = reads_with_server(trial).await? && !finds(trial, "loot", VALUE)?;
+    let has_keys = reads_with_server(trial, newest).await? && !is_newest_plain;
     trial.nodes[0].start()?;
     trial.wait_until_ready().await?;
 
