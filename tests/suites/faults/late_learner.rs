@@ -94,6 +94,36 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() -> Result<(
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn a_streamed_copy_survives_kills_of_receiver_and_sender() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let large_data = LargeData::of_mib(SNAPSHOT_MIB.1);
+    let mut cluster = ClusterConfig::new("killed-stream").start().await?;
+    let founders = cluster.node_indexes();
+    large_data.write(&cluster.node(cluster.leader(TIMEOUT).await?).client()).await?;
+    purge_all_logs(&cluster).await?;
+    let learner = cluster.add_joining_node().await?;
+    cluster.start(learner)?;
+    cluster.add_learner(&founders, learner).await?;
+    for victim in [learner, cluster.leader_among(&founders, TIMEOUT).await?] {
+        let received = wait::until("a part of the copy", TIMEOUT, || async {
+            let received = received_bytes(cluster.node(learner)).await?;
+            ensure!(received > large_data.bytes() / 8, "{received} bytes");
+            Ok(received)
+        })
+        .await?;
+        cluster.kill(&[victim])?;
+        ensure!(received < large_data.bytes(), "the copy was complete before the kill");
+        cluster.start(victim)?;
+    }
+    catch_up(&cluster, learner).await?;
+    cluster.settle(TIMEOUT).await?;
+    cluster.check_digests().await?;
+    large_data.check(&cluster.node(learner).client().scan_all(Consistency::Linearizable).await?)?;
+    cluster.finish().await
+}
+
 fn kill(cluster: &Cluster, index: NodeIndex) -> Result<InjectedFault> {
     let begun = Instant::now();
     Ok(InjectedFault { what: format!("kill {index:?}"), hits: cluster.kill(&[index])?, begun, ended: begun })
