@@ -6,10 +6,11 @@ use anyhow::{Context, Result, ensure};
 use elastickv_tests::client::request_id;
 use elastickv_tests::dynamodb::simple_table;
 use elastickv_tests::sqs::arn;
+use elastickv_tests::test_slots;
 use serde_json::json;
 
 use super::public_data::PUBLIC;
-use super::{SharedCluster, Tenant};
+use super::{SharedCluster, Tenant, YES};
 
 const DYNAMODB_OPERATIONS: &str = include_str!("../../../docs/dynamodb-operations.md");
 const SQS_OPERATIONS: &str = include_str!("../../../server/protocols/sqs/src/api/mod.rs");
@@ -170,5 +171,33 @@ async fn check_redis(user: &Tenant<'_>, log: &AuditLog<'_>) -> Result<()> {
         }
         log.expect(call, subject, true)?;
     }
+    Ok(())
+}
+
+/// The id in the audit line of a grant creates the secret for names.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn a_new_cluster_with_users_restores_one_bucket_unless_it_has_data() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let original = SharedCluster::start("original").await?;
+    let mut s3 = original.add_user("shop", "all=*")?.s3(0)?;
+    s3.run("PUT /photos", "").await?;
+    s3.run("PUT /photos/cat", "picture").await?;
+    original.trial.run("backup create full")?;
+    let home = original.trial.operator.home().display();
+    let restore = format!("backup restore {home}/full --bucket photos {YES}");
+
+    let new = SharedCluster::with_kek("successor", &format!("--kek file:{home}/trial/nodes/n1/kek")).await?;
+    let user = new.add_user("shop", "all=bucket:photos")?;
+    new.trial.run(&restore)?;
+    for node in 0..3 {
+        ensure!(user.s3(node)?.run("GET /photos/cat", "").await?.body == b"picture");
+    }
+    drop(new);
+
+    let used = SharedCluster::with_kek("used", &format!("--kek file:{home}/trial/nodes/n1/kek")).await?;
+    used.add_user("shop", "all=*")?.redis(0).await?.run("SET own data").await?;
+    let refusal = used.trial.operator.run_json(&restore)?;
+    ensure!(refusal.to_string().contains("unrelated cluster"), "{refusal}");
     Ok(())
 }

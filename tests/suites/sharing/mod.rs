@@ -23,6 +23,7 @@ use elastickv_tls::Dialer;
 use crate::artifacts::setup::Trial;
 
 const YES: &str = "--yes --expect-cluster trial";
+const GENERATED_KEK: &str = "--generate-kek --kek-in bundle";
 const HOSTS: [&str; 3] = ["127.0.0.11", "127.0.0.12", "127.0.0.13"];
 
 pub struct SharedCluster {
@@ -44,8 +45,12 @@ fn address(node: usize, port: u16) -> Result<SocketAddr> {
 
 impl SharedCluster {
     pub async fn start(label: &str) -> Result<Self> {
+        Self::with_kek(label, GENERATED_KEK).await
+    }
+
+    async fn with_kek(label: &str, kek_flags: &str) -> Result<Self> {
         let mut trial = Trial::new(label)?;
-        trial.run(&trial.init_line("trial"))?;
+        trial.run(&trial.init_line("trial").replace(GENERATED_KEK, kek_flags))?;
         let public_ca = TestCa::new(&trial.operator.home().join("public"))?;
         let CertificateFiles { certificate, key } = public_ca.issue_for_hosts("ports", &HOSTS)?;
         for node in ["n1", "n2", "n3"] {

@@ -92,11 +92,16 @@ pub(crate) struct ClusterRows<'a> {
 }
 
 impl ClusterRows<'_> {
-    async fn try_read(&self, span: &Span) -> Result<RowMap> {
+    pub async fn has_rows(&self, spans: &SpanSet) -> Result<bool> {
+        Ok(!retry(PATIENCE, || self.try_read(spans.clone(), 1)).await?.is_empty())
+    }
+
+    /// Reads no further page once it has `enough` rows.
+    async fn try_read(&self, spans: SpanSet, enough: usize) -> Result<RowMap> {
         let mut rows = RowMap::new();
-        for (group, spans) in self.backups.store().groups().catalog().keys_by_group(&span.clone().into()) {
+        for (group, spans) in self.backups.store().groups().catalog().keys_by_group(&spans) {
             let mut next = Some(Bytes::new());
-            while let Some(from) = next {
+            while let Some(from) = next.filter(|_| rows.len() < enough) {
                 let page;
                 (page, next) = self
                     .backups
@@ -111,7 +116,9 @@ impl ClusterRows<'_> {
 
 impl RowSource for ClusterRows<'_> {
     fn read(&self, span: Span) -> BoxFuture<'_, SelectResult<RowMap>> {
-        Box::pin(async move { retry(PATIENCE, || self.try_read(&span)).await.map_err(source_error) })
+        Box::pin(async move {
+            retry(PATIENCE, || self.try_read(span.clone().into(), usize::MAX)).await.map_err(source_error)
+        })
     }
 }
 

@@ -1,7 +1,8 @@
 //! Turns what an operator asks for into keys and rows.
 //!
 //! The rows of Redis, DynamoDB, SQS and S3 contain hashes of names, which depend on a secret of the cluster. These rows
-//! are usable only with the secret of their backup. Only a restore of all data may replace the cluster's own secret.
+//! are usable only with the secret of their backup. A partial restore may replace the cluster's own secret only
+//! while the cluster has no such rows.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,9 @@ use elastickv_store::restore::{
     Rename, RestoreContext, RestoreSelection, RowMap, RowSource, SelectError, SelectResult,
 };
 use elastickv_store::{NameHasher, Row, SharingRules, User, record};
-use elastickv_types::key_spaces::{NAME_SECRET, REDIS_KEYS, RESERVED_PREFIX, SHARING_RULES, USERS};
+use elastickv_types::key_spaces::{
+    NAME_SECRET, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, SHARING_RULES, USERS,
+};
 use elastickv_types::{Span, SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +70,12 @@ pub(super) struct SelectedRows {
 
 fn redis_prefix(database: u8) -> Bytes {
     [REDIS_KEYS, &[database]].concat().into()
+}
+
+/// The keys that may depend on the secret for names.
+fn hashed_key_spaces() -> SpanSet {
+    let others = [NAME_SECRET, REDIS_CODE, USERS].into_iter().map(Span::with_prefix).collect();
+    SpanSet::from(Span::with_prefix(RESERVED_PREFIX)).without(&others)
 }
 
 fn select_prefix(prefix: &Bytes, new_prefix: Option<&Bytes>) -> Result<RestoreSelection> {
@@ -135,15 +144,18 @@ impl Backups {
         &self,
         scope: &RestoreScope,
         source: &RestoreSource,
-        cluster: &dyn RowSource,
+        current: &ClusterRows<'_>,
         began: Timestamp,
     ) -> SelectResult<SelectedRows> {
+        let cluster: &dyn RowSource = current;
         let backup: &dyn RowSource = source;
         let theirs = backup.value(NAME_SECRET).await?;
         let ours = cluster.value(NAME_SECRET).await?;
         let new_secret = theirs.filter(|theirs| Some(theirs) != ours.as_ref());
         let replaces_secret = new_secret.is_some() && ours.is_some();
-        if replaces_secret && scope.is_partial() {
+        let must_be_empty =
+            if replaces_secret && scope.is_partial() { hashed_key_spaces() } else { SpanSet::default() };
+        if current.has_rows(&must_be_empty).await.map_err(source_error)? {
             let text = "the backup is from an unrelated cluster, so only all of its data or a prefix can be restored";
             return Err(source_error(ErrorKind::BackupOfAnother.with(text)));
         }
@@ -169,6 +181,8 @@ impl Backups {
             }
             _ => RestoreSelection::in_place(SpanSet::all()),
         };
+        // The restore blocks these keys, so no client writes a row with the old secret.
+        selection.replaced = selection.replaced.union(&must_be_empty);
         selection.leave_alone(&Span::of_key(NAME_SECRET).into());
         if let Some(secret) = new_secret {
             selection.put(NAME_SECRET.into(), secret);
