@@ -53,12 +53,14 @@ impl Procedure for Exchange {
 
 impl Procedure for QuotaAccounting {
     const NAME: &'static str = "quotas.usage";
-    type Request = ();
+    type Request = bool;
     type Response = Vec<QuotaUsage>;
 
-    async fn execute(&self, _: Call<'_>, (): &()) -> Result<Vec<QuotaUsage>, StoreError> {
-        self.store.users().load_rules().await?;
-        self.list_resources().await?;
+    async fn execute(&self, _: Call<'_>, lists_again: &bool) -> Result<Vec<QuotaUsage>, StoreError> {
+        if *lists_again {
+            self.store.users().load_rules().await?;
+            self.list_resources().await?;
+        }
         Ok(self.local_usage())
     }
 }
@@ -77,9 +79,9 @@ impl QuotaAccounting {
         store.groups().control().handle().while_leading("quotas", move || self.clone().lead());
     }
 
-    /// Asks the leader.
-    pub async fn usage(&self) -> Result<Vec<QuotaUsage>, StoreError> {
-        self.store.call_group(self, GroupId::CONTROL, &(), self.store.request_timeout()).await
+    /// Asks the leader. A new listing finds the resources of the last seconds, but reads all definitions.
+    pub async fn usage(&self, lists_again: bool) -> Result<Vec<QuotaUsage>, StoreError> {
+        self.store.call_group(self, GroupId::CONTROL, &lists_again, self.store.request_timeout()).await
     }
 
     pub fn local_usage(&self) -> Vec<QuotaUsage> {

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use elastickv_store::restore::{RowMap, RowSource, SelectError, SelectResult};
 use elastickv_store::{
-    Consistency, Direction, RangeScan, ReadAt, Requester, Row, Store, StoreError, redis_databases,
+    Consistency, Direction, REDIS_CODE_RESOURCE, RangeScan, ReadAt, Requester, Row, Store, StoreError,
+    redis_databases,
 };
 use elastickv_txn::ReadFailure;
-use elastickv_types::key_spaces::{REDIS_KEYS, RESERVED_PREFIX};
+use elastickv_types::key_spaces::{REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX};
 use elastickv_types::{Span, SpanSet};
 use futures_util::future::BoxFuture;
 
@@ -65,7 +66,7 @@ pub(super) async fn with_quota(store: &Store) -> Result<BTreeMap<String, Limited
     if rules.quotas.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let mut all = Vec::new();
+    let mut all = vec![(REDIS_CODE_RESOURCE.to_owned(), SpanSet::from(Span::with_prefix(REDIS_CODE)))];
     for (number, resource) in redis_databases() {
         all.push((resource, SpanSet::from(Span::with_prefix(&[REDIS_KEYS, &[number]].concat()))));
     }

@@ -55,7 +55,8 @@ impl Sharing for DataService {
         let (caller, _) = Caller::with_message(request);
         let node = &self.node;
         let rules = node.store.users().load_rules().await.map_err(|error| node.refusal(error))?;
-        let usage = node.quotas.usage().await.map_err(|error| node.refusal(error))?;
+        let usage =
+            node.quotas.usage(caller.actor.has(Role::Admin)).await.map_err(|error| node.refusal(error))?;
         let quotas = rules
             .quotas
             .iter()

@@ -258,6 +258,12 @@ async fn old_versions_and_open_uploads_count() -> Result<()> {
     .await?;
     write_until("QuotaExceeded", async |_| s3.run("PUT /versions/a", &body).await.map(drop)).await?;
 
+    for key in ["a", "a", "absent"] {
+        s3.run(&format!("DELETE /versions/{key}"), "").await?;
+    }
+    let listing = s3.run("GET /versions?versions", "").await?;
+    ensure!(String::from_utf8_lossy(&listing.body).matches("<DeleteMarker>").count() == 1, "{listing:?}");
+
     s3.run("PUT /parts", "").await?;
     let id = s3.run("POST /parts/a?uploads", "").await?.first("UploadId")?;
     let part = async |number| {
@@ -266,6 +272,32 @@ async fn old_versions_and_open_uploads_count() -> Result<()> {
     write_until("QuotaExceeded", part).await?;
     cluster.trial.run("quota set bucket:parts 1GiB")?;
     s3.run("PUT /parts/b", &body).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn scripts_and_consumers_count_and_a_repeated_write_keeps_its_result() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = SharedCluster::start("consumers").await?;
+    for resource in ["redis/*", "kv:noisy*"] {
+        cluster.trial.run(&format!("quota set {resource} {}B", WRITES_PER_QUOTA * 8000))?;
+    }
+    let noisy = cluster.add_user("noisy", "all=*")?;
+    let text = || Alphanumeric.sample_string(&mut rand::rng(), 8000);
+    let mut redis = noisy.redis(0).await?;
+    write_until("OOM", async |_| redis.run(&format!("SCRIPT LOAD --{}", text())).await.map(drop)).await?;
+    redis.run("XGROUP CREATE jobs workers $ MKSTREAM").await?;
+    let consume =
+        async |_| redis.run(&format!("XREADGROUP GROUP workers {} STREAMS jobs >", text())).await.map(drop);
+    write_until("OOM", consume).await?;
+
+    let id = request_id();
+    let client = noisy.grpc(1)?;
+    client.put("noisy".into(), "first".into(), id.clone()).await?;
+    write_until("storage quota", async |number| noisy.put(Protocol::Grpc, 3 * number + 1, 8000).await)
+        .await?;
+    client.put("noisy".into(), "first".into(), id).await?;
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -258,6 +258,9 @@ fn named_tables<'a>(body: &'a serde_json::Value, operation: &str) -> impl Iterat
     // An ARN ends with `table/NAME`, or with `table/NAME/backup/ID`.
     members.iter().filter_map(|member| {
         let text = body.get(member)?.as_str()?;
+        if *member == "BackupArn" {
+            return crate::table::resource_of(text).split('/').nth(1);
+        }
         text.split_once(":table/").map_or(Some(text), |(_, rest)| rest.split('/').next())
     })
 }

@@ -182,6 +182,10 @@ impl<'a> Resource<'a> {
 }
 
 impl Grant {
+    pub(crate) fn kind(&self) -> ResourceKind {
+        self.kind
+    }
+
     fn resource(&self) -> Resource<'_> {
         Resource { kind: self.kind, name: self.name.as_bytes(), is_prefix: self.is_prefix }
     }

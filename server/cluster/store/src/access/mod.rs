@@ -36,7 +36,7 @@ pub use identity::{AccessKey, ActiveUser, Identity};
 pub use limits::ConnectionSlot;
 pub use quotas::{BytesByResource, Quotas};
 pub use requester::Requester;
-pub use sharing::{SharingChange, SharingRules, redis_databases};
+pub use sharing::{REDIS_CODE_RESOURCE, SharingChange, SharingRules, redis_databases};
 pub use user::{OldSecrets, User, UserLimits, UserSecrets};
 pub(crate) use user::{StoredAccessKey, TOKEN_PREFIX, hash_token};
 

@@ -18,6 +18,7 @@ use crate::error::StoreError;
 const MAX_WRITTEN_RESOURCES: usize = 10_000;
 /// The approximate size of the keys and the metadata of one write.
 const WRITE_OVERHEAD_BYTES: u64 = 512;
+const CONSUMER_QUOTA_FACTOR: u64 = 2;
 
 /// Sizes by the text of a resource, such as `bucket:photos`.
 pub type BytesByResource = BTreeMap<String, u64>;
@@ -48,6 +49,19 @@ impl Quotas {
 
     /// Checks a write that adds about `bytes` to a resource.
     pub fn admit(&self, resource: impl Display, bytes: usize) -> Result<(), StoreError> {
+        self.admit_up_to(1, resource, bytes)
+    }
+
+    /// Checks a write that a consumer needs in order to free a full resource, but that can also add data.
+    pub fn admit_consumer(&self, resource: impl Display, bytes: usize) -> Result<(), StoreError> {
+        self.admit_up_to(CONSUMER_QUOTA_FACTOR, resource, bytes)
+    }
+
+    pub fn apply_to(&self, resource: &str) -> bool {
+        self.authenticator.users().rules().quota_of(resource).is_some()
+    }
+
+    fn admit_up_to(&self, factor: u64, resource: impl Display, bytes: usize) -> Result<(), StoreError> {
         let rules = self.authenticator.users().rules();
         if rules.quotas.is_empty() || SafetyRule::Quotas.is_disabled() {
             return Ok(());
@@ -55,7 +69,7 @@ impl Quotas {
         let resource = resource.to_string();
         let Some((_, limit)) = rules.quota_of(&resource) else { return Ok(()) };
         let QuotaState { full, written } = &mut *self.state.lock();
-        let is_full = full.get(&resource).is_some_and(|used| *used >= limit);
+        let is_full = full.get(&resource).is_some_and(|used| *used >= limit.saturating_mul(factor));
         if written.len() < MAX_WRITTEN_RESOURCES || written.contains_key(&resource) {
             let sum = written.entry(resource).or_default();
             *sum = sum.saturating_add(bytes as u64).saturating_add(WRITE_OVERHEAD_BYTES);

@@ -8,6 +8,8 @@ use super::grants::{REDIS_DATABASES, Resource, ResourceKind};
 
 /// Each write is compared with the quotas.
 const MAX_QUOTAS: usize = 1000;
+/// The stored scripts and functions, which belong to no database.
+pub const REDIS_CODE_RESOURCE: &str = "redis/code";
 
 #[derive(Clone, PartialEq, Default, derive_more::Debug, Serialize, Deserialize)]
 #[debug("SharingRules")]
@@ -80,7 +82,10 @@ fn check_quota_resource(text: &str) -> Result<(), String> {
             kind: ResourceKind::Bucket | ResourceKind::Table | ResourceKind::Queue, name, ..
         }) => name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte)),
         Ok(Resource { kind: ResourceKind::Kv, is_prefix, .. }) => is_prefix,
-        _ => text == "redis/*" || redis_databases().any(|(_, database)| database == text),
+        _ => {
+            ["redis/*", REDIS_CODE_RESOURCE].contains(&text)
+                || redis_databases().any(|(_, database)| database == text)
+        }
     };
     if is_valid {
         return Ok(());

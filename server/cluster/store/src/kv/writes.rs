@@ -145,6 +145,23 @@ impl CommitWrite {
     }
 }
 
+/// Finds the result of a committed write by its id and its first key.
+struct LookUpWrite;
+
+impl Procedure for LookUpWrite {
+    const NAME: &'static str = "kv.look-up-write";
+    type Request = (RequestId, Bytes);
+    type Response = Option<CommittedWrite>;
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        (id, key): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        Ok(group.look_up_result(Some(*id), KeySet::Key(key)).await?)
+    }
+}
+
 struct DeleteRange;
 
 impl Procedure for DeleteRange {
@@ -163,6 +180,7 @@ impl Procedure for DeleteRange {
 
 pub(super) fn register(kv: &KeyValues) {
     kv.router.register(Arc::new(CommitWrite(kv.committer.clone())));
+    kv.router.register(Arc::new(LookUpWrite));
     kv.router.register(Arc::new(DeleteRange));
 }
 
@@ -187,8 +205,15 @@ impl KeyValues {
             mutations,
         };
         self.router.groups().control().check_limits(&request)?;
-        if !requester.is_internal {
-            self.quotas.admit_keys(&request.mutations)?;
+        if !requester.is_internal
+            && let Err(refusal) = self.quotas.admit_keys(&request.mutations)
+        {
+            // An earlier attempt of the request may have filled the quota.
+            let Some(id) = request.request_id else { return Err(refusal) };
+            let lookup = &(id, Bytes::copy_from_slice(first_key(&request)));
+            let earlier =
+                Box::pin(self.run_at_key(requester, &lookup.1, CallKind::Write, &LookUpWrite, lookup));
+            return earlier.await?.ok_or(refusal);
         }
         let request = &(request, write.changes.iter().map(KeyUpdate::ttl).collect());
         self.run_at_key(

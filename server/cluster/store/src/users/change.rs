@@ -15,13 +15,13 @@ use tokio::time::Instant;
 
 use super::{ReloadUsers, USER_TAG, UserRegistry, VERSION_KEY};
 use crate::access::{
-    Grant, OldSecrets, Requester, Resource, ResourceKind, SharingChange, SharingRules, StoredAccessKey,
-    TOKEN_PREFIX, User, UserLimits, UserSecrets, UserTable, hash_token,
+    Grant, OldSecrets, Requester, ResourceKind, SharingChange, SharingRules, StoredAccessKey, TOKEN_PREFIX,
+    User, UserLimits, UserSecrets, UserTable, hash_token,
 };
 use crate::calls::MemberInfo;
 use crate::error::{ErrorKind, StoreError};
 use crate::kv::{AtomicWrite, Expiry, KeyUpdate};
-use crate::privilege::{Action, Role, Roles};
+use crate::privilege::{Role, Roles};
 
 const MAX_USERS: usize = 10_000;
 /// Each request of a user carries all its grants.
@@ -121,7 +121,8 @@ impl Privileges {
         user.roles.extend(&self.roles);
         for grant in &self.grants {
             grant.add_to(&mut user.grants);
-            if grant.allows(Action::Read, Resource::all(ResourceKind::Scripts)) {
+            // Provisioning that repeats `all=*` must not end a suspension.
+            if grant.kind() == ResourceKind::Scripts {
                 user.are_scripts_suspended = false;
             }
         }

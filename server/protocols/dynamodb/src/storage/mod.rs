@@ -144,6 +144,10 @@ impl<'a> Database<'a> {
         Ok(self.rows.quotas().admit(format_args!("table:{table}"), bytes)?)
     }
 
+    pub fn has_quota(&self, table: &str) -> bool {
+        self.rows.quotas().apply_to(&format!("table:{table}"))
+    }
+
     pub fn now_ms(&self) -> u64 {
         self.rows.now_ms()
     }

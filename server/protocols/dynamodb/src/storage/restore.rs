@@ -87,12 +87,12 @@ pub async fn names(source: &dyn RowSource) -> SelectResult<Vec<(String, SpanSet)
         .collect())
 }
 
-/// Like [`names`], with the keys of the stream and of the backups of each table. A deleted table may still have backups.
+/// Like [`names`], with the keys of the streams and of the backups of each table. They outlive their table.
 pub async fn names_with_copies(source: &dyn RowSource) -> SelectResult<Vec<(String, SpanSet)>> {
-    let mut all = BTreeMap::<String, SpanSet>::new();
-    for (name, table) in tables(source).await? {
-        let stream = table.stream.as_ref().map(|stream| stream.dataset);
-        all.insert(name, datasets(&table).chain(stream).map(rows).collect());
+    let mut all = BTreeMap::from_iter(names(source).await?);
+    let streams = source.read(Span::with_prefix(&RecordKind::Stream.prefix())).await?;
+    for found in streams.values().filter_map(|row| parse_record::<StreamDescription>(&row.value).ok()) {
+        all.entry(found.table_name).or_default().insert(&rows(found.stream.dataset));
     }
     let backups = source.read(Span::with_prefix(&RecordKind::Backup.prefix())).await?;
     for backup in backups.values().filter_map(|row| parse_record::<super::Backup>(&row.value).ok()) {

@@ -178,17 +178,25 @@ impl Command {
         })
     }
 
-    /// Whether the command is refused in a database that has reached its quota. Clients can still delete, set expiry
-    /// times, and consume their queues and streams.
+    /// Whether quotas apply to the command. Clients can always delete, and set expiry times.
     pub fn may_add_data(&self) -> bool {
-        const FREEING: &str = "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin del expire expireat flushall \
-            flushdb getdel getex hdel hexpire hexpireat hgetdel hgetex hpexpire hpexpireat lmove lmpop lpop lrem ltrim \
-            pexpire pexpireat pfcount rpop rpoplpush spop srem unlink xack xautoclaim xclaim xdel xgroup|delconsumer \
-            xgroup|destroy xreadgroup xtrim zmpop zpopmax zpopmin zrem zremrangebylex zremrangebyrank zremrangebyscore";
-        // The commands of a script are checked one by one.
-        self.may_write()
-            && self.scheduling != Scheduling::Scripting
-            && !FREEING.split(' ').any(|name| name == self.name)
+        const FREEING: &str = "blmpop blpop brpop bzmpop bzpopmax bzpopmin del expire expireat flushall flushdb getdel \
+            getex hdel hexpire hexpireat hgetdel hgetex hpexpire hpexpireat lmpop lpop lrem ltrim pexpire pexpireat \
+            pfcount rpop spop srem unlink xack xdel xgroup|delconsumer xgroup|destroy xtrim zmpop zpopmax zpopmin zrem \
+            zremrangebylex zremrangebyrank zremrangebyscore";
+        if self.scheduling == Scheduling::Scripting {
+            // The commands of a script are checked one by one.
+            return self.uses_lua() && !self.runs_code();
+        }
+        self.may_write() && !FREEING.split(' ').any(|name| name == self.name)
+    }
+
+    /// Whether the command takes jobs from a list or a stream. It may create a key or a consumer for them.
+    pub fn consumes_jobs(&self) -> bool {
+        matches!(
+            self.name,
+            "blmove" | "brpoplpush" | "lmove" | "rpoplpush" | "xautoclaim" | "xclaim" | "xreadgroup"
+        )
     }
 
     /// Whether the command passes code of the client to the interpreter.

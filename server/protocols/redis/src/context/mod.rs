@@ -99,7 +99,8 @@ impl<'t> Context<'t> {
             ))?;
             self.storage.delete_empty_collections()?;
             if command.may_write() && self.storage.rows.quotas().are_in_use() && command.may_add_data() {
-                self.check_quotas(self.storage.rows.write_size().bytes.saturating_sub(written_before))?;
+                let bytes = self.storage.rows.write_size().bytes.saturating_sub(written_before);
+                self.check_quotas(command, bytes)?;
             }
             // The commands of a script have their own events.
             if let Some(flags) = flags.filter(|_| !command.runs_code()) {
@@ -123,15 +124,23 @@ impl<'t> Context<'t> {
     }
 
     /// Checks the databases that the current command has written. `COPY` and `MOVE` can write to another one.
-    fn check_quotas(&self, bytes: usize) -> Result<()> {
+    fn check_quotas(&self, command: &Command, bytes: usize) -> Result<()> {
         let rows = self.storage.rows;
+        if command.uses_lua() && bytes > 0 {
+            rows.quotas().admit(elastickv_store::REDIS_CODE_RESOURCE, bytes)?;
+        }
         let mut databases = BTreeSet::<u8>::new();
         rows.for_each_written_key(|key| {
             databases.extend(key.strip_prefix(REDIS_KEYS).and_then(<[u8]>::first))
         });
-        Ok(databases
-            .iter()
-            .try_for_each(|database| rows.quotas().admit(format_args!("redis/{database}"), bytes))?)
+        for database in databases {
+            if command.consumes_jobs() {
+                rows.quotas().admit_consumer(format_args!("redis/{database}"), bytes)?;
+            } else {
+                rows.quotas().admit(format_args!("redis/{database}"), bytes)?;
+            }
+        }
+        Ok(())
     }
 
     /// Runs a command of a transaction or a script. An ordinary error becomes an error reply. So an `Err` must end the

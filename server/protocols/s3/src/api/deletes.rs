@@ -35,7 +35,13 @@ fn check(
 async fn run(request: &S3Request<'_>, deletions: Vec<Deletion>) -> Result<Vec<Result<Deleted>>> {
     let marker = request.service.port.random.bytes16();
     request
-        .write(DeleteObjects { bucket: request.bucket_id, deletions, marker, grace_ms: request.grace_ms() })
+        .write(DeleteObjects {
+            bucket: request.bucket_id,
+            deletions,
+            marker,
+            grace_ms: request.grace_ms(),
+            is_bucket_full: request.check_quota(0).is_err(),
+        })
         .await
 }
 

@@ -68,6 +68,8 @@ pub struct DeleteObjects {
     /// The id of new delete markers.
     pub marker: Id,
     pub grace_ms: u64,
+    /// In a bucket that has reached its quota, a key gets a marker only if that hides an object.
+    pub is_bucket_full: bool,
 }
 
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
@@ -209,7 +211,9 @@ impl DeleteObjects {
         let found = shard.find(key, *version)?;
         let condition = Condition { if_match: if_match.clone(), if_absent: false };
         condition.check(found.as_ref().map(|(version, _)| version))?;
+        let has_object = found.as_ref().is_some_and(|(found, _)| found.object.is_some());
         let marker = match (version, found) {
+            (None, _) if self.is_bucket_full && !has_object => None,
             (None, _) => shard.delete(key, self.marker)?,
             (Some(_), None) => None,
             (Some(_), Some((found, state))) => {

@@ -36,7 +36,9 @@ async fn find(source: &dyn RowSource, id: BucketId) -> SelectResult<Option<Bucke
 async fn buckets(source: &dyn RowSource) -> SelectResult<BTreeMap<String, Bucket>> {
     let rows = source.read(Span::with_prefix(&definitions())).await?;
     let buckets = rows.values().filter_map(|row| decode::<Bucket>(&row.value).ok());
-    Ok(buckets.filter(|bucket| !bucket.is_deleted).map(|bucket| (bucket.name.clone(), bucket)).collect())
+    let named = buckets.filter(|bucket| !bucket.is_deleted).map(|bucket| (bucket.name.clone(), bucket));
+    // A definition can have thousands of lifecycle rules.
+    Ok(elastickv_sys::task::in_place(|| named.collect()))
 }
 
 /// The name and the keys of each bucket.

@@ -46,11 +46,29 @@ fn create_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
 
     let source = source_table(db, table)?;
     db.check(Action::Manage, &source.name)?;
-    db.check_quota(&source.name, 0)?;
+    check_backup_quota(db, &source.name)?;
     let backup = Backup { name, dataset: db.new_dataset(), created_ms: db.now_ms(), source };
     copy::start(db, &backup.source, None, &backup.contents(), Owner::Backup(backup.resource()))?;
     db.save_record(RecordKind::Backup, &backup.resource(), &backup, None)?;
     Ok(json!({"BackupDetails": details(db, &backup, status(db, &backup)?)?}))
+}
+
+/// The usage includes a backup only as it is copied, so a table with a quota gets one backup at a time.
+fn check_backup_quota(db: &Database<'_>, table: &str) -> Result<()> {
+    if !db.has_quota(table) {
+        return Ok(());
+    }
+    for backup in db.records::<Backup>(RecordKind::Backup, Some(&format!("table/{table}/"))) {
+        let backup = backup?;
+        if backup.source.name != table {
+            break;
+        }
+        if copy::find(db, backup.dataset)?.is_some() {
+            let text = "The table has a storage quota. Wait until its previous backup is available.";
+            return Err(Error::new(Exception::LimitExceeded, text.to_owned()));
+        }
+    }
+    db.check_quota(table, 0)
 }
 
 fn describe_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
