@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_elastickv_global_optspecs
-    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= s3-listen= s3-domain= tls-cert= tls-key= tls-ca= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= scrub-rate= scrub-interval= shutdown-delay= shutdown-timeout= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= kms-env-file= accept-kek-beside-data no-compression rotate-on-startup accept-exhausted-epoch h/help
+    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= s3-listen= s3-domain= tls-cert= tls-key= tls-ca= client-tls-cert= client-tls-key= behind-tls-proxy= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= scrub-rate= scrub-interval= shutdown-delay= shutdown-timeout= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= kms-env-file= accept-kek-beside-data no-compression rotate-on-startup accept-exhausted-epoch h/help
 end
 
 function __fish_elastickv_needs_command
@@ -43,6 +43,9 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -l s3-domain -d 'Host 
 complete -c elastickv -n "__fish_elastickv_needs_command" -l tls-cert -d 'Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l tls-key -d 'Private key of the certificate; only its owner may have access to the file' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l tls-ca -d 'Certificates of the CAs that sign the certificates of nodes and clients (PEM)' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l client-tls-cert -d 'Certificate chain (PEM) of the ports for Redis, DynamoDB, SQS and S3, from any CA [default: that of --tls-cert]' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l client-tls-key -d 'Private key of --client-tls-cert' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l behind-tls-proxy -d 'Ports that use no TLS, because a proxy ends it: any of redis, dynamodb, sqs and s3. Clients still need their credentials. Only the proxy may be able to reach these ports' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l access-file -d 'File with the permitted certificates, tokens and access keys, and their roles (YAML)' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l bootstrap-members -d 'Create a cluster of these nodes; use the same list on each of them' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l config -d 'Configuration file (YAML, with the same names as the flags). Relative paths in it start at its directory' -r -F
@@ -103,6 +106,9 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l s3-domain -d
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l tls-cert -d 'Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l tls-key -d 'Private key of the certificate; only its owner may have access to the file' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l tls-ca -d 'Certificates of the CAs that sign the certificates of nodes and clients (PEM)' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l client-tls-cert -d 'Certificate chain (PEM) of the ports for Redis, DynamoDB, SQS and S3, from any CA [default: that of --tls-cert]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l client-tls-key -d 'Private key of --client-tls-cert' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l behind-tls-proxy -d 'Ports that use no TLS, because a proxy ends it: any of redis, dynamodb, sqs and s3. Clients still need their credentials. Only the proxy may be able to reach these ports' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l access-file -d 'File with the permitted certificates, tokens and access keys, and their roles (YAML)' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l bootstrap-members -d 'Create a cluster of these nodes; use the same list on each of them' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l config -d 'Configuration file (YAML, with the same names as the flags). Relative paths in it start at its directory' -r -F
@@ -171,6 +177,9 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_s
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l tls-cert -d 'Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l tls-key -d 'Private key of the certificate; only its owner may have access to the file' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l tls-ca -d 'Certificates of the CAs that sign the certificates of nodes and clients (PEM)' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l client-tls-cert -d 'Certificate chain (PEM) of the ports for Redis, DynamoDB, SQS and S3, from any CA [default: that of --tls-cert]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l client-tls-key -d 'Private key of --client-tls-cert' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l behind-tls-proxy -d 'Ports that use no TLS, because a proxy ends it: any of redis, dynamodb, sqs and s3. Clients still need their credentials. Only the proxy may be able to reach these ports' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l access-file -d 'File with the permitted certificates, tokens and access keys, and their roles (YAML)' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l bootstrap-members -d 'Create a cluster of these nodes; use the same list on each of them' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l config -d 'Configuration file (YAML, with the same names as the flags). Relative paths in it start at its directory' -r -F
