@@ -150,7 +150,7 @@ fn certificate(member: &SurveyedMember, now_ms: u64) -> Option<Finding> {
         false => (format!("{name}'s certificate expires in {}", duration_text(left)), Severity::Warning),
     };
     let issue =
-        format!("{{cli}} certs node {name} --help   # create a new one, and rename it to the old path");
+        format!("{{cli}} certs node {name} --help   # replace the file in tls-cert or client-tls-cert");
     Some(Finding::new(Code::CertificateEnds, name, text).with_severity(severity).with_try(issue))
 }
 

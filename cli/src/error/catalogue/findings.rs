@@ -55,7 +55,8 @@ super::entries! {
         title: "the certificate of a node expires soon",
         state: "once the certificate has expired, clients and members reject the node",
         hint: "create a new certificate and move it to the path of the old one; no restart is needed",
-        story: "Nodes check their certificate files every second, and load new certificates without a restart.",
+        story: "Nodes check their certificate files every second, and load new certificates without a restart. \
+                If the client ports have their own certificate, this finding is about the one that expires first.",
     }
     JobStands 2013 Warnings {
         title: "a job, such as a rewrite, is paused or waiting",
@@ -96,7 +97,7 @@ super::entries! {
     }
     FilesRejected 2019 Warnings {
         title: "a node cannot reload its access file or its certificates",
-        state: "the node keeps the old content, so users that you removed still have access",
+        state: "the node still uses the old certificates or the old list of clients",
         hint: "correct the file; the server log names the error, and no restart is needed",
         story: "Nodes check their access file and certificates every second. If a changed file is invalid, the node \
                 keeps using the previous content. This way, a mistake in the file does not lock out all users. \
