@@ -51,6 +51,25 @@ pub struct BackupService {
     pub backups: Arc<Backups>,
 }
 
+/// Names the restored resource, and its copy, by their ids.
+async fn audited_scope(node: &Node, scope: &RestoreScope) -> String {
+    let prefix_text = |prefix: &Bytes| format!("kv:{}*", String::from_utf8_lossy(prefix));
+    let (source, copy) = match scope {
+        RestoreScope::Container { kind, name, new_name } => {
+            (format!("{kind}:{name}"), new_name.as_ref().map(|name| format!("{kind}:{name}")))
+        }
+        RestoreScope::Prefix { prefix, new_prefix } => {
+            (prefix_text(prefix), new_prefix.as_ref().map(prefix_text))
+        }
+        _ => return format!("{scope:?}"),
+    };
+    let source = node.conceal(&source).await;
+    match copy {
+        Some(copy) => format!("{source} as {}", node.conceal(&copy).await),
+        None => source,
+    }
+}
+
 pub(super) fn refusal(BackupError { kind, message }: BackupError) -> ErrorResponse {
     let code = if kind == ErrorKind::BadTarget { Code::InvalidArgument } else { Code::FailedPrecondition };
     ErrorResponse::new(code, kind.reason(), message)
@@ -225,7 +244,8 @@ impl Backup for BackupService {
             is_dry_run: request.dry_run,
         };
         let dry_run = if request.dry_run { "dry run of " } else { "" };
-        caller.set_subject(format!("{dry_run}{:?} from {}", restore.scope, restore.target));
+        let restored = audited_scope(&self.node, &restore.scope).await;
+        caller.set_subject(format!("{dry_run}{restored} at {moment:?} from {}", restore.target));
         self.backups.restore(id, restore).map_err(refusal)?;
         Ok(Response::new(v1::StartedJob {}))
     }

@@ -185,7 +185,11 @@ async fn a_new_cluster_with_users_restores_one_bucket_unless_it_has_data() -> Re
     s3.run("PUT /photos/cat", "picture").await?;
     original.trial.run("backup create full")?;
     let home = original.trial.operator.home().display();
-    let restore = format!("backup restore {home}/full --bucket photos {YES}");
+    let restore = format!("backup restore {home}/full --bucket photos --at newest {YES}");
+
+    original.trial.run(&restore)?;
+    let id = original.trial.run("audit resolve bucket:photos")?["id"].take();
+    ensure!(original.logs().contains(&format!("Restore\" subject=\"{}", id.as_str().context("no id")?)));
 
     let new = SharedCluster::with_kek("successor", &format!("--kek file:{home}/trial/nodes/n1/kek")).await?;
     let user = new.add_user("shop", "all=bucket:photos")?;
