@@ -41,6 +41,7 @@ fn alerts_and_dashboard_use_existing_metrics() -> Result<()> {
         "recorder/aws.rs",
         "metrics/sqs.rs",
         "metrics/s3.rs",
+        "metrics/quotas.rs",
     ];
     let sources: String = files.into_iter().map(source).collect::<Result<_>>()?;
     let exists = |name: &str| {

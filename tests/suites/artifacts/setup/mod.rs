@@ -159,7 +159,9 @@ async fn a_new_cluster_gets_users_nodes_and_new_certificates() -> Result<()> {
     wait::until_true("the new certificates", TIMEOUT, async || trial.nodes.iter().all(has_reloaded)).await?;
     trial.operator.run_successfully("kv put colour blue")?;
     trial.operator.compare_with_golden()?;
-    transcripts::compare_commands(trial.operator.recorded())
+    // Another test records the successful runs of this command.
+    let own = trial.operator.recorded().iter().filter(|run| !run.line.contains("kv put"));
+    transcripts::compare_commands(&Vec::from_iter(own.cloned()))
 }
 
 fn check_bad_input(trial: &Trial) -> Result<()> {
