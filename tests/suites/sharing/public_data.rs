@@ -62,6 +62,14 @@ pub async fn check_narrow_grants(cluster: &SharedCluster) -> Result<()> {
         .await?
         .expect_error("AccessDenied")?;
 
+    // With suspended versioning, an upload replaces the old version behind a delete marker.
+    let versioning =
+        |status| format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+    owner.s3(0)?.run("PUT /inbox?versioning", versioning("Enabled")).await?;
+    owner.s3(0)?.run("DELETE /inbox/10", "").await?;
+    owner.s3(0)?.run("PUT /inbox?versioning", versioning("Suspended")).await?;
+    s3.call("PUT /inbox/10", &[], "").await?.expect_error("PreconditionFailed")?;
+
     let mut sqs = sender.sqs(2)?;
     sqs.run("GetQueueUrl", "inbox", json!({"QueueName": "inbox"})).await?;
     sqs.send("inbox", "hello").await?;

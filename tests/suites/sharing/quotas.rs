@@ -216,8 +216,8 @@ async fn the_usage_is_right_after_moves_kills_and_a_restore() -> Result<()> {
     ensure!(pages.iter().all(|page| !page.body.contains("noisy")), "the metrics contain a name");
 
     trial.run("range split noisy2")?;
-    for nodes in ["n2", "n1,n2,n3"] {
-        trial.run(&format!("range move --key noisy2 --to {nodes} {YES}"))?;
+    for group in [1, 2] {
+        trial.run(&format!("range move --key noisy2 --to-group {group} {YES}"))?;
         check_usage(&cluster, &counts).await?;
     }
     for (index, node) in trial.nodes.iter().enumerate() {
@@ -265,6 +265,9 @@ async fn old_versions_and_open_uploads_count() -> Result<()> {
     ensure!(String::from_utf8_lossy(&listing.body).matches("<DeleteMarker>").count() == 1, "{listing:?}");
 
     s3.run("PUT /parts", "").await?;
+    let too_large = s3.call("PUT /parts/large", &[], vec![0; quota() as usize + 1]).await;
+    // The node may close the connection before the client has sent the body.
+    ensure!(!too_large.is_ok_and(|response| response.status == 200));
     let id = s3.run("POST /parts/a?uploads", "").await?.first("UploadId")?;
     let part = async |number| {
         s3.run(&format!("PUT /parts/a?uploadId={id}&partNumber={}", number + 1), &body).await.map(drop)

@@ -153,6 +153,17 @@ impl S3Request<'_> {
         Ok(self.store().quotas().admit(format_args!("bucket:{}", self.bucket), bytes)?)
     }
 
+    /// The chunks of an upload that can never fit would block the bucket until they are collected.
+    pub fn check_upload_quota(&self, size: u64) -> Result<()> {
+        let rules = self.store().users().rules();
+        if rules.quota_of(&format!("bucket:{}", self.bucket)).is_some_and(|(_, limit)| size > limit) {
+            return Err(
+                Code::QuotaExceeded.with("The upload is larger than the storage quota of the bucket.")
+            );
+        }
+        self.check_quota(0)
+    }
+
     /// How long unused chunks are kept. It is also the length of a lease.
     pub fn grace_ms(&self) -> u64 {
         self.service.chunks.grace_ms()

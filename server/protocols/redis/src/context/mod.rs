@@ -126,8 +126,13 @@ impl<'t> Context<'t> {
     /// Checks the databases that the current command has written. `COPY` and `MOVE` can write to another one.
     fn check_quotas(&self, command: &Command, bytes: usize) -> Result<()> {
         let rows = self.storage.rows;
-        if command.uses_lua() && bytes > 0 {
-            rows.quotas().admit(elastickv_store::REDIS_CODE_RESOURCE, bytes)?;
+        if command.uses_lua()
+            && bytes > 0
+            && rows.quotas().admit(elastickv_store::REDIS_CODE_RESOURCE, bytes).is_err()
+        {
+            return Err(CommandError::fixed(
+                "OOM the stored scripts and functions have used up the quota redis/code; ask an operator to raise it",
+            ));
         }
         let mut databases = BTreeSet::<u8>::new();
         rows.for_each_written_key(|key| {

@@ -117,9 +117,13 @@ pub fn condition(request: &S3Request<'_>) -> Result<Condition> {
     };
     if request.check_object(Action::Write, &request.key).is_err() {
         // The grant `append` replaces nothing, and must not let its user test the ETag of an object.
-        return Ok(Condition { if_match: None, if_absent: true });
+        return Ok(Condition { if_match: None, if_absent: true, protects_null_version: true });
     }
-    Ok(Condition { if_match: request.header("if-match").map(str::to_owned), if_absent })
+    Ok(Condition {
+        if_match: request.header("if-match").map(str::to_owned),
+        if_absent,
+        protects_null_version: false,
+    })
 }
 
 /// The ETag and the default checksum are always computed.
@@ -152,7 +156,7 @@ pub(crate) async fn store_blob<C: LeaderCommand<Error>>(
             .detail("ProposedSize", size)
             .detail("MaxSizeAllowed", MAX_BLOB_BYTES));
     }
-    request.check_quota(0)?;
+    request.check_upload_quota(size)?;
     let service = request.service;
     let connection = request.connection;
     let object = request.object();

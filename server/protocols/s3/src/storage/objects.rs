@@ -20,6 +20,8 @@ use crate::error::{Code, Error, Result};
 pub struct Condition {
     pub if_match: Option<String>,
     pub if_absent: bool,
+    /// The conditions also apply to an old version that the write would replace, because versioning is suspended.
+    pub protects_null_version: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -194,6 +196,10 @@ impl LeaderCommand<Error> for PutObject {
         if !SafetyRule::ObjectConditions.is_disabled() {
             self.condition.check(shard.current(key)?.as_ref())?;
         }
+        if self.condition.protects_null_version && shard.settings.versioning == Versioning::Suspended {
+            let replaced = shard.find(key, Some(VersionId::Null))?;
+            self.condition.check(replaced.as_ref().map(|(version, _)| version))?;
+        }
         let version = shard.push(key, id, Some((self.object, content)))?;
         let mut found = shard.describe(version, None)?;
         found.object.attributes.headers.clear();
@@ -209,7 +215,7 @@ impl DeleteObjects {
     fn delete(&self, shard: &Shard<'_>, deletion: &Deletion) -> Result<Deleted> {
         let Deletion { key, version, if_match } = deletion;
         let found = shard.find(key, *version)?;
-        let condition = Condition { if_match: if_match.clone(), if_absent: false };
+        let condition = Condition { if_match: if_match.clone(), ..Condition::default() };
         condition.check(found.as_ref().map(|(version, _)| version))?;
         let has_object = found.as_ref().is_some_and(|(found, _)| found.object.is_some());
         let marker = match (version, found) {
