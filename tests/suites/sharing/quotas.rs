@@ -189,9 +189,9 @@ async fn check_usage(cluster: &SharedCluster, counts: &[u64]) -> Result<()> {
             let usage = usage.get(&Some(protocol.resource_and_error().0)).context("a resource is missing")?;
             let used: u64 = usage["used_bytes"].as_str().context("not measured")?.parse()?;
             let written = count * value_bytes() as u64;
-            // The metadata has a few hundred bytes for each write.
+            // The metadata has a few hundred bytes for each write. A table also has 64 copies of its definition.
             ensure!(
-                (written..written + 1024 * count + (16 << 10)).contains(&used),
+                (written..written + 1024 * count + (32 << 10)).contains(&used),
                 "{written} bytes: {usage}"
             );
             ensure!(usage["age_ms"].as_u64().is_some_and(|age| age < max_age_ms), "{usage}");
@@ -216,8 +216,9 @@ async fn the_usage_is_right_after_moves_kills_and_a_restore() -> Result<()> {
     ensure!(pages.iter().all(|page| !page.body.contains("noisy")), "the metrics contain a name");
 
     trial.run("range split noisy2")?;
-    for group in [1, 2] {
-        trial.run(&format!("range move --key noisy2 --to-group {group} {YES}"))?;
+    for (replicas, nodes) in [(1, "n2"), (3, "n1,n2,n3")] {
+        trial.run(&format!("cluster rebalance --replicas {replicas} --pause {YES}"))?;
+        trial.run(&format!("range move --key noisy2 --to {nodes} {YES}"))?;
         check_usage(&cluster, &counts).await?;
     }
     for (index, node) in trial.nodes.iter().enumerate() {
