@@ -155,14 +155,18 @@ impl Cluster {
 
     async fn check_digests_of(&self, group: &v1::GroupPlacement) -> Result<ReplicaDigest> {
         let leader = self.node(self.group_leader(group.group_id).await?);
-        let request = v1::DigestRequest { group_id: group.group_id, ..Default::default() };
-        let first = leader.client().group_digest(request).await?;
+        // Garbage collection may be further on a follower than on the leader. The position is valid for both.
+        let request =
+            v1::DigestRequest { group_id: group.group_id, position_only: true, ..Default::default() };
+        let at = leader.client().group_digest(request).await?;
         let request = v1::DigestRequest {
-            at_index: first.index,
-            at_ts: first.ts,
-            at_oldest: Some(first.oldest),
+            at_index: at.index,
+            at_ts: at.ts,
+            at_oldest: Some(at.oldest),
+            position_only: false,
             ..request
         };
+        let first = leader.client().group_digest(request).await?;
         for replica in &group.replicas {
             let node = self.named(&replica.node)?;
             if node.index == leader.index || !node.is_running() {
