@@ -127,7 +127,7 @@ async fn lose_two_voters(config: ClusterConfig) -> Result<(Cluster, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: slow"]
+#[ignore = "release: slow"]
 async fn two_of_three_voters_are_lost() -> Result<()> {
     let (mut cluster, has_accepted) = lose_two_voters(ClusterConfig::for_ranges("lost-voters")).await?;
     ensure!(!has_accepted, "the old members have accepted a write");
