@@ -23,7 +23,7 @@ pub struct RunningScripts(Mutex<Vec<Weak<RunningScript>>>);
 pub struct RunningScript {
     user: String,
     time_limit: Duration,
-    /// This counts checks instead of time, so a pause of the whole process suspends nobody.
+    /// This counts checks instead of time, so a pause of the whole process suspends no user.
     checks: AtomicU32,
     /// The time in a command does not count, because the command may wait for a disk or for another group.
     is_in_command: AtomicBool,
