@@ -12,7 +12,7 @@ use itertools::Itertools;
 use parking_lot::MutexGuard;
 
 use super::entries::{self, Entry};
-use super::levels::{LAST_LEVEL, Levels, Run, Table};
+use super::levels::{LAST_LEVEL, Levels, Run, Table, bytes_of};
 use super::options::LsmOptions;
 use super::store::LsmStore;
 use super::strategy::first_level_bytes;
@@ -93,8 +93,12 @@ impl LsmStore {
         step.source_tables().for_each(|table| table.file.forget_salvaged());
         let positions = step.replaced_positions();
         let target = &step.levels.level(step.target).0;
-        let (moved, next_key) = step.read_source(target.get(positions.end).map(|next| &next.start))?;
+        let end = target.get(positions.end).map(|next| &next.start);
         let replaced = target.get(positions).unwrap_or_default();
+        // Small steps are slow, but they still fit. Tombstones, which make the output smaller, must always pass.
+        let room = self.disk_reserve.room_for_compaction()?.saturating_sub(bytes_of(replaced));
+        let room = room.max(self.options.table_bytes / SMALL_TABLE_DIVISOR);
+        let (moved, next_key) = step.read_source(end, room)?;
         let mut older = Vec::new();
         for table in replaced {
             older.extend(table.file.load()?.into_iter().filter(|entry| entry.key >= table.start));
@@ -175,7 +179,7 @@ impl<'a> CompactionStep<'a> {
     }
 
     /// Returns the entries for this step, and the first key that stays in the source.
-    fn read_source(&self, end: Option<&Bytes>) -> Result<(Vec<Entry>, Option<Bytes>)> {
+    fn read_source(&self, end: Option<&Bytes>, room: u64) -> Result<(Vec<Entry>, Option<Bytes>)> {
         let mut moved = Vec::<Entry>::new();
         let mut bytes = 0;
         for entry in entries::merge(
@@ -183,7 +187,8 @@ impl<'a> CompactionStep<'a> {
             Direction::Forward,
         ) {
             let entry = entry?;
-            let is_full = bytes >= SOURCE_TABLES_PER_STEP * self.options.table_bytes;
+            let is_full =
+                bytes >= SOURCE_TABLES_PER_STEP * self.options.table_bytes || bytes + entry.bytes() > room;
             if end.is_some_and(|end| entry.key >= *end)
                 || (is_full && moved.last().is_some_and(|last| last.key != entry.key))
             {

@@ -13,6 +13,8 @@ use crate::Result;
 
 /// How long `spare_bytes` reuses a measurement of the free space.
 const CACHE_TIME: Duration = Duration::from_millis(20);
+/// Compactions leave the reserve divided by this number for small files, such as manifests.
+const UNTOUCHED_DIVISOR: u64 = 8;
 
 pub(super) struct DiskReserve {
     dir: PathBuf,
@@ -35,9 +37,14 @@ impl DiskReserve {
         self.require(0, self.reserve)
     }
 
-    /// A compaction returns its space after each step, so it may borrow half of the reserve.
+    /// A compaction returns its space after each step, so it may borrow most of the reserve. It must be able to run
+    /// after a flush has used a part of the reserve, because nothing else can free space.
     pub(super) fn require_for_compaction(&self, bytes: u64) -> Result<()> {
-        if bytes == 0 { Ok(()) } else { self.require(bytes, self.reserve / 2) }
+        if bytes == 0 { Ok(()) } else { self.require(bytes, self.reserve / UNTOUCHED_DIVISOR) }
+    }
+
+    pub(super) fn room_for_compaction(&self) -> Result<u64> {
+        Ok(self.measure()?.saturating_sub(self.reserve / UNTOUCHED_DIVISOR))
     }
 
     fn require(&self, bytes: u64, reserve: u64) -> Result<()> {

@@ -42,7 +42,7 @@ impl SmallFileSystem {
 
     /// Fills the disk with an unrelated file, until at most `leave` bytes are free. First waits until the store has
     /// released all space that it does not need. Otherwise, the free space could grow again.
-    fn fill(&self, engine: &LsmEngine, leave: u64) {
+    pub(super) fn fill(&self, engine: &LsmEngine, leave: u64) {
         engine.wait_for_background_work();
 
         let mut file = std::fs::OpenOptions::new().create(true).append(true).open(self.foreign()).unwrap();

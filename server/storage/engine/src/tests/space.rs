@@ -83,3 +83,20 @@ fn scattered_writes_beside_an_open_view_do_not_fill_the_disk() {
         assert!(disk.free_bytes() >= 6 * MIB, "{} after {first}", disk.free_bytes());
     }
 }
+
+/// A follower gets into this state if it accepts new rows before it has removed the deleted ones.
+#[test]
+#[ignore = "gate: needs root"]
+fn garbage_is_freed_after_a_flush_has_used_most_of_the_reserve() {
+    const ROWS: u64 = 16 * MIB / VALUE_BYTES;
+    let disk = SmallFileSystem::new(48 * MIB);
+    let engine = disk.open_store(LsmOptions { reserve_bytes: 2 * MIB, ..options_with_memtable(MIB) });
+    fill(&engine, ROWS);
+    engine.erase().unwrap();
+    disk.fill(&engine, 3 * MIB / 2);
+    (0..200_u8)
+        .for_each(|row| put(&engine, "rows", [0, 0, 0, 0, 0, 0, 0, 0, row], [2; VALUE_BYTES as usize]));
+    delete(&engine, (0..ROWS).step_by(2));
+    engine.reclaim_space(&|| false).unwrap();
+    assert!(disk.free_bytes() >= 7 * MIB, "{}", disk.free_bytes());
+}
