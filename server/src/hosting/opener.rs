@@ -125,13 +125,13 @@ impl GroupOpener {
         let defaults = LsmOptions::default();
         let memtable_bytes =
             if group == GroupId::CONTROL { CONTROL_MEMTABLE_BYTES } else { defaults.memtable_bytes };
-        let table_bytes = (self.config.storage_reserve / TABLES_PER_RESERVE)
+        let scale = (self.config.storage_reserve / TABLES_PER_RESERVE)
             .max(self.disk_bytes() / TABLES_PER_DISK)
-            .clamp(MIN_TABLE_BYTES, defaults.table_bytes);
-        // With a small reserve on a small disk, all sizes shrink together.
-        let scaled = |bytes: u64| bytes * table_bytes / defaults.table_bytes;
+            .clamp(MIN_TABLE_BYTES / 2, defaults.table_bytes);
+        // With a small reserve on a small disk, all sizes shrink together. A flush must fit into the reserve of the log.
+        let scaled = |bytes: u64| bytes * scale / defaults.table_bytes;
         self.config.testing.store_options(LsmOptions {
-            table_bytes,
+            table_bytes: scale.max(MIN_TABLE_BYTES),
             memtable_bytes: scaled(memtable_bytes),
             max_memtable_bytes: scaled(defaults.max_memtable_bytes),
             // Other replicas have the rows under the same keys, but not the other records.

@@ -37,8 +37,11 @@ use crate::snapshots::{SnapshotFile, Snapshots};
 type Responder = openraft::storage::ApplyResponder<TypeConfig>;
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// A batch is written when it reaches this size.
-const BATCH_BYTES: usize = 4 << 20;
+/// A batch is written when it reaches the reserve divided by this number, within the two limits below. On a full disk,
+/// the log can only be purged if the flush of the last batch fits into the reserve.
+const BATCHES_PER_RESERVE: u64 = 16;
+const MIN_BATCH_BYTES: u64 = 256 << 10;
+const MAX_BATCH_BYTES: u64 = 4 << 20;
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const KEY_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -106,8 +109,8 @@ impl<'a> PendingBatch<'a> {
 
     /// Whether to write the batch now. A change of keys, cutovers or ownership is written at once, because later
     /// entries depend on it.
-    fn should_flush(&self) -> bool {
-        self.batch.bytes() >= BATCH_BYTES
+    fn should_flush(&self, reserve: u64) -> bool {
+        self.batch.bytes() as u64 >= (reserve / BATCHES_PER_RESERVE).clamp(MIN_BATCH_BYTES, MAX_BATCH_BYTES)
             || self.batch.changes_ownership()
             || self.batch.keyring_updates() != KeyringUpdates::default()
     }
@@ -356,7 +359,7 @@ impl StateMachine {
         let mut pending = PendingBatch::begin(&replica, self.rules)?;
         while let Some((entry, responder)) = entries.try_next().await? {
             self.add(&mut pending, entry, responder).await?;
-            if pending.should_flush() {
+            if pending.should_flush(self.snapshots.reserve) {
                 self.flush(pending).await?;
                 pending = PendingBatch::begin(&replica, self.rules)?;
             }
