@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_fsm::{Catalog, CommittedWrite, KeyList, Mutations};
-use elastickv_txn::{LimitError, TransactionStepError, WriteRequest};
+use elastickv_txn::{LimitError, ReadFailure, TransactionStepError, WriteRequest};
 use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::join_all;
 
@@ -65,10 +65,17 @@ impl Procedure for CommitLocks {
     ) -> Result<Self::Response, StoreError> {
         // Only a leader knows all groups in which the client may hold locks.
         control.wait_for_leadership().await?;
-        let catalog = router.groups().catalog();
-        if catalog.is_distributed() && !control.has_ended(*start_ts)? {
+        let mut catalog = router.groups().catalog();
+        while catalog.is_distributed() && !control.has_ended(*start_ts)? {
             let result = self.0.commit(control.clone(), lock_plan(&catalog, *start_ts, keys)?).await;
-            if !matches!(result, Err(StoreError::Rejected(_))) || !control.has_ended(*start_ts)? {
+            if !matches!(result, Err(StoreError::Rejected(_))) {
+                return result;
+            }
+            // The node that locked the keys may have known of a move before this node. A group then misses a lock that
+            // is elsewhere. So a rejection counts only if its catalog was current.
+            control.apply_all_committed().await.map_err(ReadFailure::from)?;
+            let used = std::mem::replace(&mut catalog, router.groups().catalog());
+            if used == catalog && !control.has_ended(*start_ts)? {
                 return result;
             }
         }

@@ -92,9 +92,14 @@ impl Coordinator {
         if SafetyRule::StatusWithoutLease.is_disabled() {
             self.leader_time().await?;
         } else {
-            self.group.wait_applied(self.group.confirm_leadership().await?.index).await?;
+            self.apply_all_committed().await?;
         }
         Ok(self.group.with_state(|state| state.transactions.clone()))
+    }
+
+    /// Waits for all entries that any replica may have applied. Fails unless a majority confirms this leader.
+    pub async fn apply_all_committed(&self) -> Result<(), GroupError> {
+        self.group.wait_applied(self.group.confirm_leadership().await?.index).await
     }
 
     /// Turns the conditions of a write into reads. If `is_summarized`, the caller already knows when the values in the
