@@ -11,11 +11,12 @@ use elastickv_fsm::{Catalog, CommittedWrite, KeyList, Mutations};
 use elastickv_txn::{LimitError, ReadFailure, TransactionStepError, WriteRequest};
 use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
 
 use super::KeyValues;
 use super::across_groups::{CommitPlan, CrossGroupCommitter, GroupPart, split_write};
 use crate::access::Requester;
-use crate::calls::{Call, CallKind, Procedure};
+use crate::calls::{Call, CallKind, Procedure, RETRY_DELAY};
 use crate::error::StoreError;
 use crate::privilege::{Action, Role};
 
@@ -65,18 +66,20 @@ impl Procedure for CommitLocks {
     ) -> Result<Self::Response, StoreError> {
         // Only a leader knows all groups in which the client may hold locks.
         control.wait_for_leadership().await?;
-        let mut catalog = router.groups().catalog();
-        while catalog.is_distributed() && !control.has_ended(*start_ts)? {
-            let result = self.0.commit(control.clone(), lock_plan(&catalog, *start_ts, keys)?).await;
-            if !matches!(result, Err(StoreError::Rejected(_))) {
-                return result;
-            }
-            // The node that locked the keys may have known of a move before this node. A group then misses a lock that
-            // is elsewhere. So a rejection counts only if its catalog was current.
-            control.apply_all_committed().await.map_err(ReadFailure::from)?;
-            let used = std::mem::replace(&mut catalog, router.groups().catalog());
-            if used == catalog && !control.has_ended(*start_ts)? {
-                return result;
+        let deadline = Instant::now() + router.request_timeout() / 2;
+        while router.is_distributed() && !control.has_ended(*start_ts)? {
+            let plan = lock_plan(&router.groups().catalog(), *start_ts, keys)?;
+            match self.0.commit(control.clone(), plan).await {
+                // A client can lock a key in its new group before the catalog of this node shows the move.
+                Err(error) if error.is_moved() && Instant::now() < deadline => sleep(RETRY_DELAY).await,
+                Err(rejection @ StoreError::Rejected(_)) => {
+                    // A deposed leader does not know that its successor has ended the transaction.
+                    control.apply_all_committed().await.map_err(ReadFailure::from)?;
+                    if !control.has_ended(*start_ts)? {
+                        return Err(rejection);
+                    }
+                }
+                result => return result,
             }
         }
         let keys = KeyList::of(keys.iter().map(|key| &key[..])).map_err(LimitError::from)?;

@@ -168,6 +168,10 @@ fn check_commit(
     if let Some(key) = command.keys.iter().find(|key| !locked(key))
         && rules.is_enabled(PlanningRule::Locks)
     {
+        // The lock may be in the group to which the key has moved.
+        if !state.ownership.serves(KeySet::Key(key)) {
+            return Err(WriteRejection::NotOwner.into());
+        }
         return Err(LockRejection::NotLocked { key: command.keys.part(key) });
     }
     // Locks do not block reads, so a transaction may have been prepared after it read one of these keys.

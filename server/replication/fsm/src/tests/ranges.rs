@@ -370,3 +370,13 @@ fn a_group_that_was_given_up_gets_no_replica_and_no_move() {
         assert_eq!(control.catalog(command), Err(RangeRejection::UnknownGroup(lost)));
     }
 }
+
+#[test]
+fn only_the_group_that_serves_a_key_reports_its_missing_lock() {
+    let mut group = Group::new(GroupId::CONTROL);
+    let keys = KeyList::of([&b"n"[..]]).unwrap();
+    let commit = prepare(300, TransactionPart::Locks { start_ts: timestamp(100), keys });
+    assert_eq!(group.step(commit.clone()), Err(LockRejection::NotLocked { key: "n".into() }));
+    group.own(OwnershipCommand::Freeze { id: MOVE, span: span("m", "") }).unwrap();
+    assert_eq!(group.step(commit), Err(WriteRejection::NotOwner.into()));
+}
