@@ -128,7 +128,7 @@ impl GroupOpener {
         let scale = (self.config.storage_reserve / TABLES_PER_RESERVE)
             .max(self.disk_bytes() / TABLES_PER_DISK)
             .clamp(MIN_TABLE_BYTES / 2, defaults.table_bytes);
-        // With a small reserve on a small disk, all sizes shrink together. A flush must fit into the reserve of the log.
+        // With a small reserve on a small disk, all sizes shrink together, so that a flush fits into the reserve.
         let scaled = |bytes: u64| bytes * scale / defaults.table_bytes;
         self.config.testing.store_options(LsmOptions {
             table_bytes: scale.max(MIN_TABLE_BYTES),

@@ -32,11 +32,11 @@ pub fn has_space_for<'p>(log: &Log, payloads: impl Iterator<Item = &'p [u8]>) ->
 }
 
 /// The log notices a full disk only one segment ahead, but a member that catches up gets more than that at once. It must
-/// keep the space that it needs to exchange its rows for a copy.
+/// keep the space that it needs to flush these entries, or to exchange its rows for a copy.
 pub fn would_fill_disk<'p>(snapshots: &Snapshots, payloads: impl Iterator<Item = &'p [u8]>) -> bool {
     let bytes: u64 = payloads.map(|payload| payload.len() as u64).sum();
     bytes >= LARGE_APPEND_BYTES
-        && snapshots.check_free_space(bytes, snapshots.reserve / 4).is_err_and(|error| error.is_full())
+        && snapshots.check_free_space(bytes, snapshots.reserve / 2).is_err_and(|error| error.is_full())
 }
 
 /// Whether the log definitely has space for a command of `bytes` encoded bytes.

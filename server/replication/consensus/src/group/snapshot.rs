@@ -167,6 +167,11 @@ impl GroupHandle {
         let engine = self.inner.replica.engine.clone();
         let persisted = task::blocking(move || engine.persist()).await.map_err(stopped)?;
         persisted.map_err(SnapshotError::from)?;
+        self.purge_persisted(snapshot, keep).await
+    }
+
+    /// For a new snapshot, which has persisted the store. On a full disk, a second flush may only fit after the purge.
+    async fn purge_persisted(&self, snapshot: LogId, keep: u64) -> Result<LogIndex, TakeSnapshotError> {
         let current_index =
             self.inner.snapshots.current().and_then(|file| file.last()).map_or(0, |last| last.index.get());
         let end = snapshot.index.get().min(current_index).checked_sub(keep);
@@ -316,7 +321,7 @@ impl GroupHandle {
         let keep = keep.min(self.entries_within(bytes, last)).max(missing);
         // The Raft library delays a purge while it sends the affected entries to a member. If the leader changes,
         // the library may drop the purge.
-        match tokio::time::timeout(PURGE_TIMEOUT, self.purge(taken.last, keep)).await {
+        match tokio::time::timeout(PURGE_TIMEOUT, self.purge_persisted(taken.last, keep)).await {
             Ok(Ok(first)) => {
                 tracing::info!(group, index = taken.last.index.get(), first = first.get(), "took a snapshot")
             }
