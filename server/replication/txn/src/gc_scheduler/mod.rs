@@ -90,28 +90,30 @@ async fn collect(
         let may_wait = || group.replica().has_counted_all_writes() && !is_full();
         if needs_gc && (threshold.is_reached(Instant::now()) || !may_wait()) {
             let result = step(&group, &pins, &stats).await;
+            let lacks_space = result.as_ref().is_err_and(|error| error.is_transient);
             let pause = match &result {
                 Ok(step) => {
                     threshold.record_step(step, Instant::now());
                     time_for(step.visited as u64, rate)
                 }
-                Err(error) if error.is_transient => DISK_FULL_BACKOFF,
+                Err(_) if lacks_space => DISK_FULL_BACKOFF,
                 Err(_) => FAILURE_BACKOFF,
             };
             worker.record_round(result);
             tokio::time::sleep(pause).await;
-        } else {
-            if !needs_gc {
-                worker.end_round();
+            if !lacks_space {
+                continue;
             }
-            // Compact even if this process has deleted nothing yet: versions that were deleted before a
-            // restart may still use disk space.
-            if last.as_ref().is_none_or(|last| last.is_outdated(deleted, Instant::now())) && is_full() {
-                let succeeded = reclaim(&group).await;
-                last = Some(Compaction { deleted, succeeded, ended: Instant::now() });
-            }
-            periodic::sleep(CHECK_INTERVAL).await;
+        } else if !needs_gc {
+            worker.end_round();
         }
+        // Compact even if this process has deleted nothing yet: versions that were deleted before a restart may still use
+        // disk space.
+        if last.as_ref().is_none_or(|last| last.is_outdated(deleted, Instant::now())) && is_full() {
+            let succeeded = reclaim(&group).await;
+            last = Some(Compaction { deleted, succeeded, ended: Instant::now() });
+        }
+        periodic::sleep(CHECK_INTERVAL).await;
     }
 }
 

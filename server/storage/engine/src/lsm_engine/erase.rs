@@ -63,12 +63,24 @@ impl Erasure<'_> {
 
     /// Moves only the tables that hide other entries.
     pub(super) fn reclaim_space(&self) -> Result<()> {
-        // The compactions may free the space that a flush needs.
-        let flushed = self.store.flush();
-        for tree in self.store.keyspace_trees() {
-            self.move_down(&tree, |table| table.file.info.garbage_bytes > 0 || table.is_partly_moved())?;
+        let has_garbage = |table: &Table| table.file.info.garbage_bytes > 0 || table.is_partly_moved();
+        let trees = self.store.keyspace_trees();
+        // Each part may free the space that another one lacks, so a failure does not end the work. The last levels come
+        // first, because they free space at once.
+        let mut result = Ok(());
+        for tree in &trees {
+            for level in (0..LAST_LEVEL).rev() {
+                result = result.and(self.compact_level(tree, level, has_garbage));
+            }
         }
-        flushed
+        result = result.and(self.store.flush());
+        for tree in &trees {
+            let is_worthwhile = self.store.levels_of(tree).tables().any(has_garbage);
+            if is_worthwhile {
+                result = result.and(self.move_down(tree, has_garbage));
+            }
+        }
+        result
     }
 
     fn move_down(&self, tree: &Arc<KeyspaceTree>, is_wanted: fn(&Table) -> bool) -> Result<()> {
