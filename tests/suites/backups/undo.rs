@@ -9,6 +9,7 @@ use elastickv_tests::operator::{admin_on_cluster, command, endpoint_flag};
 use elastickv_tests::redis::Reply;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_types::Timestamp;
 use serde_json::{Value, json};
 
 use super::{YES, content, put, run_on, schedule, wait_until_covered};
@@ -34,6 +35,12 @@ async fn flushall_and_delete_table_are_undone_while_other_data_is_in_use() -> Re
     let table = table_state(node).await?;
     let good = wait_until_covered(&cluster).await?;
     let time = jiff::Timestamp::now();
+    // A time includes its whole millisecond, so the deletions must get later timestamps than that.
+    wait::until_true("the next millisecond", TIMEOUT, || async {
+        let now = node.client().begin().await.map(Timestamp::from_u64);
+        now.is_ok_and(|now| now.unix_ms() as i64 > time.as_millisecond())
+    })
+    .await?;
 
     node.redis().await?.run("FLUSHALL").await?;
     node.redis().await?.run("SET written later").await?;
