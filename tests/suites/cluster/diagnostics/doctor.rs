@@ -87,7 +87,7 @@ pub async fn doctor_finds_problems(cluster: &Cluster) -> Result<()> {
     })
     .await?;
     let skipped = lost["data"]["not_examined"].as_array().map_or(0, Vec::len);
-    ensure!(skipped == 3, "without a leader, some checks must be skipped: {lost}");
+    ensure!(skipped == 4, "without a leader, some checks must be skipped: {lost}");
     cluster.start(victim)?;
     cluster.start(other)?;
     cluster.settle(TIMEOUT).await?;
