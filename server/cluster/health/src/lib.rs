@@ -15,6 +15,8 @@ pub use voters::{VoterChange, next_voter_change};
 pub const DATA_WARNING_PERCENT: u64 = 65;
 /// For this long after the start of a node, the others may not have called it again.
 const RECONNECT_MS: u64 = 10_000;
+/// Nodes that start together may miss each other for this long.
+const STARTUP_MS: u64 = 5_000;
 /// The id of the control group.
 const CONTROL: u64 = 1;
 
@@ -177,9 +179,11 @@ impl<'a> Answers<'a> {
     }
 
     fn cut_links(self, node: &'a DescribeResponse) -> impl Iterator<Item = &'a String> {
-        node.unreachable_members
-            .iter()
-            .filter(move |name| self.of(name).is_some_and(|other| other.uptime_ms > RECONNECT_MS))
+        // If both ends have just restarted, the younger one knows that its failed calls are recent.
+        let is_settled = |other: &DescribeResponse| {
+            other.uptime_ms > RECONNECT_MS || (STARTUP_MS..=other.uptime_ms).contains(&node.uptime_ms)
+        };
+        node.unreachable_members.iter().filter(move |name| self.of(name).is_some_and(is_settled))
     }
 
     fn problems_of(self, node: &'a DescribeResponse) -> Vec<Problem> {

@@ -86,3 +86,13 @@ fn voters_are_completed_spread_and_replaced() {
     nodes[2].ready = false;
     assert_eq!(change(&nodes, false), "");
 }
+
+#[test]
+fn a_cut_link_between_two_restarted_nodes_counts_if_the_younger_one_reports_it() {
+    let mut nodes = cluster("abc", 3);
+    (nodes[1].uptime_ms, nodes[2].uptime_ms) = (8000, 7000);
+    nodes[1].unreachable_members = vec!["n2".to_owned()];
+    assert!(judge(&nodes).is_healthy());
+    nodes[2].unreachable_members = vec!["n1".to_owned()];
+    assert_eq!(judge(&nodes).tolerated_failures(), Some(0));
+}
