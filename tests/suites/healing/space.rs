@@ -108,7 +108,11 @@ async fn a_follower_that_is_full_alone_heals_after_deletes() -> Result<()> {
     let node = &cluster.nodes()[0];
     let rows = disk_bytes() / 6 / BYTES as u64;
     write(node, 0..rows, |_| BYTES).await?;
-    ensure!(run_on(&cluster, "cluster status").await?["tolerated_failures"] == 0);
+    // A follower can refuse a large append before it reaches its reserve. It then counts only when it lags.
+    wait::until_true("the status to show the follower", TIMEOUT, || async {
+        run_on(&cluster, "cluster status").await.is_ok_and(|status| status["tolerated_failures"] == 0)
+    })
+    .await?;
     for number in rows / 10..rows {
         Protocol::Grpc.delete(node, number).await?;
     }
