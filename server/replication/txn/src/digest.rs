@@ -31,15 +31,12 @@ pub struct ReplicaDigest {
 /// The current position of a replica. With it, all replicas can begin at the same time.
 pub async fn position(reads: &ReadCoordinator) -> Result<DigestPosition, ReadFailure> {
     let read = reads.single_read(KeySet::NONE, ReadAt::Newest, Consistency::Stale).await?;
-    let (ts, oldest) = comparable_times(&read);
-    Ok(DigestPosition { index: read.index(), ts, oldest: Some(oldest) })
-}
-
-/// The newest and the oldest timestamp. The local watermark is raised lazily, so that of another replica may be higher.
-fn comparable_times(read: &TimestampedView) -> (Timestamp, Timestamp) {
     let oldest = read.oldest().max(read.applied().state.oldest);
-    // In an idle group, the oldest readable timestamp can be higher than the last commit.
-    (read.applied().state.applied_up_to().max(oldest), oldest)
+    Ok(DigestPosition {
+        index: read.index(),
+        ts: read.applied().state.applied_up_to().max(oldest),
+        oldest: Some(oldest),
+    })
 }
 
 pub async fn compute(
@@ -50,7 +47,8 @@ pub async fn compute(
 ) -> Result<ReplicaDigest, ReadFailure> {
     let first = reads.single_read(KeySet::NONE, ReadAt::Newest, Consistency::Stale).await?;
     let Some(at) = at else {
-        let (ts, oldest) = comparable_times(&first);
+        // In an idle group, the oldest readable timestamp can be higher than the last commit.
+        let (ts, oldest) = (first.applied().state.applied_up_to().max(first.oldest()), first.oldest());
         return digest(first, ts, oldest).await;
     };
     // Prevent garbage collection of versions that the first replica still had.
