@@ -181,7 +181,10 @@ impl<'a> Answers<'a> {
     fn cut_links(self, node: &'a DescribeResponse) -> impl Iterator<Item = &'a String> {
         // If both ends have just restarted, the younger one knows that its failed calls are recent.
         let is_settled = |other: &DescribeResponse| {
-            other.uptime_ms > RECONNECT_MS || (STARTUP_MS..=other.uptime_ms).contains(&node.uptime_ms)
+            let younger_one_reports =
+                node.uptime_ms <= other.uptime_ms || other.unreachable_members.contains(&node.node_name);
+            other.uptime_ms > RECONNECT_MS
+                || (younger_one_reports && node.uptime_ms.min(other.uptime_ms) >= STARTUP_MS)
         };
         node.unreachable_members.iter().filter(move |name| self.of(name).is_some_and(is_settled))
     }

@@ -96,3 +96,14 @@ fn a_cut_link_between_two_restarted_nodes_counts_if_the_younger_one_reports_it()
     nodes[2].unreachable_members = vec!["n1".to_owned()];
     assert_eq!(judge(&nodes).tolerated_failures(), Some(0));
 }
+
+#[test]
+fn both_ends_of_a_cut_link_are_named_whichever_seems_younger() {
+    let mut nodes = cluster("abc", 3);
+    nodes[1].unreachable_members = vec!["n2".to_owned()];
+    nodes[2].unreachable_members = vec!["n1".to_owned()];
+    for uptime_ms in [6999, 7000, 7001] {
+        (nodes[1].uptime_ms, nodes[2].uptime_ms) = (7000, uptime_ms);
+        assert_eq!(judge(&nodes).problems.len(), 2);
+    }
+}
