@@ -34,6 +34,8 @@ pub(super) struct Attempts {
     pub is_contended: bool,
     /// The next run must not share its batch.
     pub is_alone: bool,
+    /// The next run must not wait for the groups of other requests.
+    pub is_separate: bool,
     pub setbacks: u32,
     /// The time limit begins with the first setback.
     deadline: Option<Instant>,

@@ -1,10 +1,11 @@
-//! A lane executes the jobs that have the same home group and the same other groups.
+//! A lane executes the jobs that have the same home group and the same [`Reach`].
 //!
 //! The lane takes all queued jobs, and runs them one after another in one transaction. Each job sees the writes of the
 //! jobs before it. So jobs for the same key never conflict, and a row that changes many times is written only once. The
 //! answers are sent after the commit. Meanwhile, the next batch is collected.
 //!
-//! A lane never waits for a group that is not its own. So a group that is down stops only the jobs that need it.
+//! Normally, all jobs across groups share one lane, and therefore one two-phase commit. If a group does not answer, the
+//! jobs get a lane for each set of groups. A group that is down then stops only the jobs that need it (ADR 97).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -16,9 +17,8 @@ use bytes::Bytes;
 use elastickv_sys::task;
 use elastickv_types::GroupId;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::ExecutorState;
 use super::attempts::Attempts;
 use super::commit::is_contention;
 use super::job::{Batch, JobNumber, RunOutcome, is_full};
@@ -29,6 +29,7 @@ use super::transaction::{
 };
 use super::turns::Turns;
 use super::waiting::{SeenState, WaitingJobs};
+use super::{Executor, ExecutorState};
 use crate::error::{ErrorKind, StoreError};
 use crate::groups::Group;
 
@@ -37,10 +38,18 @@ const SHARED_ATTEMPTS: u32 = 4;
 /// How often a lane with waiting jobs checks whether this node still leads, and whether their callers still wait.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The groups other than the home that the jobs of a lane may use.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum Reach {
+    Only(BTreeSet<GroupId>),
+    /// Each batch has the groups of all its jobs.
+    Any,
+}
+
 pub(super) struct Lane {
     executor: Arc<ExecutorState>,
     group: Arc<Group>,
-    others: BTreeSet<GroupId>,
+    reach: Reach,
     jobs: LaneJobs,
     turns: Option<Turns>,
     freshness: Freshness,
@@ -66,11 +75,11 @@ enum BatchEnd {
 }
 
 impl Lane {
-    pub fn new(executor: Arc<ExecutorState>, group: Arc<Group>, others: BTreeSet<GroupId>) -> Self {
+    pub fn new(executor: Arc<ExecutorState>, group: Arc<Group>, reach: Reach) -> Self {
         Self {
             executor,
             group,
-            others,
+            reach,
             jobs: LaneJobs::default(),
             turns: None,
             freshness: Freshness::Acknowledged,
@@ -94,7 +103,11 @@ impl Lane {
                 self.jobs.wake(seen.changes_since(&earlier, &self.group), now);
             }
             if !self.jobs.queue.is_empty() || !self.jobs.changed_keys.is_empty() {
-                self.run_batch().await;
+                if self.is_local() {
+                    self.run_batch().await;
+                } else {
+                    Box::pin(self.run_batch_across_groups(&mut incoming)).await;
+                }
                 continue;
             }
             self.turns = None;
@@ -102,7 +115,7 @@ impl Lane {
                 // Jobs are submitted under this lock, so none can arrive between the check and the removal.
                 let mut lanes = self.executor.lanes.lock();
                 if incoming.is_empty() {
-                    lanes.remove(&(self.group.id(), self.others.clone()));
+                    lanes.remove(&(self.group.id(), self.reach.clone()));
                     return;
                 }
                 continue;
@@ -116,10 +129,44 @@ impl Lane {
         }
     }
 
+    fn is_local(&self) -> bool {
+        matches!(&self.reach, Reach::Only(others) if others.is_empty())
+    }
+
+    /// A batch that takes longer counts as stalled.
+    fn patience(&self) -> Duration {
+        self.group.handle().config().election_timeout
+    }
+
+    /// After a stall, new jobs do not wait for the end of the batch.
+    async fn run_batch_across_groups(&mut self, incoming: &mut mpsc::UnboundedReceiver<QueuedJob>) {
+        let executor = Executor(self.executor.clone());
+        let group = self.group.clone();
+        let (patience, is_shared) = (self.patience(), self.reach == Reach::Any);
+        let mut batch = std::pin::pin!(self.run_batch());
+        while timeout(patience, &mut batch).await.is_err() {
+            *executor.0.last_stall.lock() = Some(Instant::now());
+            while is_shared && let Ok(mut queued) = incoming.try_recv() {
+                queued.attempts.is_separate = true;
+                executor.submit(&group, queued);
+            }
+        }
+    }
+
+    async fn begin(&mut self, freshness: Freshness) -> Result<PendingTransaction, StoreError> {
+        let (shared, patience) = (&self.executor.shared, self.patience());
+        if let Reach::Only(others) = &self.reach {
+            return shared.begin_transaction(&self.group, others, freshness, self.turns.as_mut()).await;
+        }
+        let others = self.jobs.queue.values().flat_map(|queued| &queued.attempts.others).copied().collect();
+        let begun = Box::pin(shared.begin_transaction(&self.group, &others, freshness, self.turns.as_mut()));
+        timeout(patience, begun).await.unwrap_or(Err(StoreError::DataGroupUnavailable))
+    }
+
     /// The snapshot is taken after all jobs in the queue have arrived, so it contains all writes that they must see.
     async fn run_batch(&mut self) {
         let executor = self.executor.clone();
-        let is_local = self.others.is_empty();
+        let is_local = self.is_local();
         let shared = &executor.shared;
         let is_contended = self.jobs.queue.values().next().is_some_and(|oldest| oldest.attempts.is_contended);
         if is_contended && self.turns.is_none() {
@@ -127,11 +174,10 @@ impl Lane {
         }
         let _pass = if is_local && self.turns.is_none() { self.group.gate.pass().await } else { None };
         let freshness = mem::replace(&mut self.freshness, Freshness::Acknowledged);
-        let pending =
-            match shared.begin_transaction(&self.group, &self.others, freshness, self.turns.as_mut()).await {
-                Ok(pending) => pending,
-                Err(error) => return self.fail_all(&error),
-            };
+        let pending = match self.begin(freshness).await {
+            Ok(pending) => pending,
+            Err(error) => return self.fail_all(&error),
+        };
 
         // A job that reads from other groups may wait for one of them.
         let progress = Arc::new(BatchProgress::new(if is_local {
@@ -207,8 +253,18 @@ impl Lane {
 
     fn retry_or_fail(&mut self, mut queued: QueuedJob, error: &StoreError) {
         if error.is_moved() {
+            // The range may be that of another job, and may stay frozen for long.
+            queued.attempts.is_separate = true;
             queued.finish(JobOutcome::Obstructed(Obstacles::default()));
             return;
+        }
+        if self.reach == Reach::Any && !is_contention(error) && error.kind() != ErrorKind::OutcomeUnknown {
+            // The cause may be in the groups of another job.
+            if error.kind() == ErrorKind::Unavailable {
+                *self.executor.last_stall.lock() = Some(Instant::now());
+            }
+            queued.attempts.is_separate = true;
+            return Executor(self.executor.clone()).submit(&self.group, queued);
         }
         let attempts = &mut queued.attempts;
         let runs_again = if is_contention(error) {

@@ -20,13 +20,14 @@ mod turns;
 mod waiting;
 
 use std::any::Any;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use elastickv_types::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use crate::access::Quotas;
 use crate::calls::Router;
@@ -36,7 +37,7 @@ use crate::kv::{CrossGroupCommitter, KeyValues};
 use crate::names::NameSecret;
 use attempts::Attempts;
 use key_watcher::AwaitChange;
-use lane::Lane;
+use lane::{Lane, Reach};
 use queued_job::{AnyJob, JobOutcome, QueuedJob, WithOutput};
 use reads::ReadQueues;
 use supervision::Supervision;
@@ -92,8 +93,7 @@ impl Executors {
 #[debug("Executor({})", _0.supervision.name)]
 pub struct Executor(Arc<ExecutorState>);
 
-/// The home group, and the other groups that the jobs of a lane may use.
-type LaneId = (GroupId, BTreeSet<GroupId>);
+type LaneId = (GroupId, Reach);
 
 struct ExecutorState {
     shared: Arc<Executors>,
@@ -101,6 +101,8 @@ struct ExecutorState {
     /// A queue needs no limit, because each connection has at most one request in flight.
     lanes: Mutex<HashMap<LaneId, mpsc::UnboundedSender<QueuedJob>>>,
     last_job: AtomicU64,
+    /// When a batch across groups has last waited too long for one of them.
+    last_stall: Mutex<Option<Instant>>,
 }
 
 impl Executor {
@@ -113,6 +115,7 @@ impl Executor {
             supervision,
             lanes: Mutex::default(),
             last_job: AtomicU64::new(0),
+            last_stall: Mutex::default(),
         }))
     }
 
@@ -156,9 +159,22 @@ impl Executor {
         }
     }
 
+    fn reach_for(&self, attempts: &Attempts) -> Reach {
+        // While a group is down, each of its batches stalls once per request timeout.
+        let is_recent = |stall: Instant| stall.elapsed() < 2 * self.0.shared.router.request_timeout();
+        if attempts.others.is_empty()
+            || attempts.is_separate
+            || self.0.last_stall.lock().is_some_and(is_recent)
+        {
+            Reach::Only(attempts.others.clone())
+        } else {
+            Reach::Any
+        }
+    }
+
     /// A lane exists only while it has jobs.
     fn submit(&self, group: &Arc<Group>, queued: QueuedJob) {
-        let id = (group.id(), queued.attempts.others.clone());
+        let id = (group.id(), self.reach_for(&queued.attempts));
         let mut lanes = self.0.lanes.lock();
         let queued = match lanes.get(&id) {
             Some(lane) => match lane.send(queued) {
