@@ -289,11 +289,11 @@ impl ReadCoordinator {
         found.map_err(|error| GroupError::Stopped(error.to_string()).into())
     }
 
-    pub async fn begin(&self, at: ReadAt) -> Result<Timestamp, ReadFailure> {
+    pub async fn begin(&self, keys: KeySet<'_>, at: ReadAt) -> Result<Timestamp, ReadFailure> {
         if SafetyRule::FreshReads.is_disabled() {
             return Ok(self.read_point(self.stale(at)?).open_in_place(KeySet::NONE)?.at);
         }
-        self.check_retained(self.repeatable(KeySet::NONE, at).await?)
+        self.check_retained(self.repeatable(keys, at).await?)
     }
 
     fn check_retained(&self, at: Timestamp) -> Result<Timestamp, ReadFailure> {

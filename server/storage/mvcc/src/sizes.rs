@@ -6,7 +6,7 @@ use elastickv_engine::Direction;
 use elastickv_types::{KeySpan, Span, Timestamp};
 
 use crate::key_iter::KeyIter;
-use crate::row::{RowHeader, RowState};
+use crate::row::{ROW_HEADER_BYTES, RowHeader, RowState};
 use crate::row_reader::RowReader;
 use crate::rowkey::RowKey;
 use crate::{Result, expiry};
@@ -34,6 +34,37 @@ impl RowReader<'_> {
                 let bytes = entry.user_key.len() + value_bytes;
                 add(entry.user_key, bytes as u64);
             }
+        }
+        Ok(None)
+    }
+
+    /// Calls `visit` with each key that has a value at `at`, and with its expiry time. Continues like
+    /// [`Self::key_sizes`]. It uses only the headers of the rows, which it does not authenticate.
+    pub fn live_keys(
+        &self,
+        span: KeySpan<'_>,
+        at: Timestamp,
+        max_rows: usize,
+        mut visit: impl FnMut(Bytes, u64),
+    ) -> Result<Option<Bytes>> {
+        self.check_retained(at)?;
+        let heads = self.view.heads(self.keyspace, RowKey::range(span.start, span.end), ROW_HEADER_BYTES)?;
+        let mut last_key = None;
+        for (visited, pair) in heads.enumerate() {
+            let (raw_key, head) = pair?;
+            let RowKey { user_key, commit_ts } = self.decode(&raw_key)?;
+            let is_judged = last_key.as_ref() == Some(&user_key);
+            if visited >= max_rows && (is_judged || user_key != span.start) {
+                return Ok(Some(if is_judged { [&user_key[..], &[0]].concat().into() } else { user_key }));
+            }
+            if is_judged || commit_ts > at {
+                continue;
+            }
+            let (header, _) = RowHeader::split(head.bytes)?;
+            if !header.tombstone && !expiry::is_expired(header.expire_at, at) {
+                visit(user_key.clone(), header.expire_at);
+            }
+            last_key = Some(user_key);
         }
         Ok(None)
     }

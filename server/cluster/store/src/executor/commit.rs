@@ -73,15 +73,20 @@ impl Executors {
         }
         let entered = if others.is_empty() && turns.is_none() {
             None
+        } else if turns.is_none() && matches!(freshness, Freshness::Validated | Freshness::At(_)) {
+            Some(Timestamp::ZERO)
         } else {
             Some(Box::pin(enter_groups(&self.router, group.id(), others, turns)).await?)
         };
         let wall_times =
             WallTimes { current: group.clock().wall_time(), latest: group.clock().latest_wall_time() };
         let point = match (entered.filter(|_| !others.is_empty()), freshness) {
+            (_, Freshness::At(at)) => Box::pin(group.read_point_at(at)).await?,
             (Some(at), _) => Box::pin(group.read_point_at(at.max(group.clock().now()))).await?,
             (None, Freshness::Stale) => group.read_point(Consistency::Stale).await?,
-            (None, Freshness::Acknowledged) => group.read_point(Consistency::Linearizable).await?,
+            (None, Freshness::Acknowledged | Freshness::Validated) => {
+                group.read_point(Consistency::Linearizable).await?
+            }
             (None, Freshness::Settled) => group.settled_read_point().await?,
         };
         Ok(PendingTransaction::new(

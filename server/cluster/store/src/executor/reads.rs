@@ -23,7 +23,7 @@ use super::commit::is_contention;
 use super::job::Home;
 use super::transaction::{FinishedTransaction, Freshness, Obstacles, PendingTransaction, Transaction};
 use super::turns::Turns;
-use crate::error::StoreError;
+use crate::error::{ErrorKind, StoreError};
 use crate::groups::Group;
 
 const FIRST_SLICE: Duration = Duration::from_millis(10);
@@ -81,7 +81,11 @@ impl Executor {
         let mut turns = None;
         let mut late_runs = 0_usize;
         loop {
-            let is_validated = freshness != Freshness::Stale;
+            if let Freshness::At(_) = freshness {
+                // A snapshot without other groups would see all applied writes.
+                attempts.others.insert(home.group.id());
+            }
+            let is_validated = !matches!(freshness, Freshness::Stale | Freshness::At(_));
             let read = read.clone();
             let keys = attempts.keys.clone();
             let execute = move |pending: PendingTransaction| run(pending, &keys, is_validated, read);
@@ -100,7 +104,7 @@ impl Executor {
                     continue;
                 }
                 Ok(ReadRun::Ended { needs_settled_snapshot: true, .. })
-                    if freshness == Freshness::Acknowledged =>
+                    if matches!(freshness, Freshness::Acknowledged | Freshness::Validated) =>
                 {
                     freshness = Freshness::Settled;
                     continue;
@@ -116,6 +120,12 @@ impl Executor {
             };
             if error.is_moved() {
                 Box::pin(attempts.overcome(shared, home, Obstacles::default())).await?;
+            } else if freshness == Freshness::Validated
+                && error.kind() != ErrorKind::Unavailable
+                && !attempts.others.is_empty()
+            {
+                // The clock of another leader may be ahead.
+                freshness = Freshness::Acknowledged;
             } else if is_contention(&error) && attempts.count_setback(&shared.router) {
                 turns = turns.or_else(|| Turns::new(&shared.router));
             } else {

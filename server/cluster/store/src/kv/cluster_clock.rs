@@ -9,11 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use elastickv_txn::{ReadAt, ReadFailure};
-use elastickv_types::{GroupId, Timestamp};
+use elastickv_types::{GroupId, Span, Timestamp};
 use futures_util::future::{join_all, try_join_all};
 
-use crate::calls::{Call, Procedure, Router};
+use super::KeyValues;
+use crate::access::Requester;
+use crate::calls::{Call, CallKind, Procedure, Router};
 use crate::error::StoreError;
+use crate::privilege::Role;
 
 #[derive(Debug)]
 pub(super) struct ClusterClock {
@@ -68,6 +71,42 @@ impl Procedure for ReadClocks {
     }
 }
 
+/// Returns a timestamp at or above the acknowledged writes of some spans.
+struct CoverSpans;
+
+impl Procedure for CoverSpans {
+    const NAME: &'static str = "clock.spans";
+    type Request = Vec<Span>;
+    type Response = Timestamp;
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        spans: &Vec<Span>,
+    ) -> Result<Timestamp, StoreError> {
+        Ok(latest(try_join_all(spans.iter().map(|span| group.begin_for(span.keys()))).await?))
+    }
+}
+
+impl KeyValues {
+    /// A timestamp at or above the acknowledged writes of some spans. It needs only their groups, and only one round.
+    pub async fn timestamp_for(&self, spans: &[Span]) -> Result<Timestamp, StoreError> {
+        self.with_catalog(Requester::INTERNAL, Role::Read, |catalog| async move {
+            let mut by_group = BTreeMap::<_, Vec<Span>>::new();
+            for span in spans {
+                for segment in catalog.segments(span.keys()) {
+                    by_group.entry(segment.group).or_default().push(segment.span);
+                }
+            }
+            let calls = by_group.iter().map(|(id, spans)| {
+                self.route(Requester::INTERNAL, &catalog, *id, CallKind::Read).run(&CoverSpans, spans)
+            });
+            try_join_all(calls).await.map(latest)
+        })
+        .await
+    }
+}
+
 fn latest(times: Vec<Timestamp>) -> Timestamp {
     times.into_iter().fold(Timestamp::ZERO, Timestamp::max)
 }
@@ -76,6 +115,7 @@ impl ClusterClock {
     pub fn start(router: &Router) -> Arc<Self> {
         router.register(Arc::new(ReadClock));
         router.register(Arc::new(ReadClocks));
+        router.register(Arc::new(CoverSpans));
         Arc::new(Self {
             router: router.clone(),
             begun: AtomicU64::new(0),

@@ -1,24 +1,24 @@
-//! The numbers of keys for `INFO`.
+//! The numbers of keys for `DBSIZE` and `INFO`.
 //!
-//! Counters in the store would make each `SET` read its key, and an expiry writes nothing that could lower them. So a
-//! node counts the keys in the background, and reuses the result. The longer a count takes, the longer it is reused.
+//! Counters in the store would make each `SET` read its key, and an expiry writes nothing that could lower them. So the
+//! leaders count the headers of their rows, at one timestamp. `INFO` reuses a count: the longer it took, the longer.
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{
-    Call, CallKind, Executor, Freshness, Home, Procedure, ReadPace, Store, StoreError, Transaction,
-};
+use elastickv_store::{Call, CallKind, Procedure, Store, StoreError};
 use elastickv_sys::task;
+use elastickv_types::{Span, Timestamp};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::storage::{DATABASES, database_of_root, database_span, partition_at};
+use crate::storage::{DATABASES, database_of_root, database_span, skip_to_roots};
 
-const ROWS_PER_CALL: NonZeroUsize = NonZeroUsize::new(2048).unwrap();
+const CALL_TIME: Duration = Duration::from_millis(200);
+const PARALLEL_SPANS: usize = 16;
 /// A count is reused for this many times its duration.
 const REUSE_FACTOR: u32 = 50;
 /// How long `INFO` waits for a new count.
@@ -36,7 +36,6 @@ pub type Counts = [KeyCount; DATABASES as usize];
 
 #[derive(Debug)]
 pub struct KeyCounter {
-    executor: Executor,
     last: watch::Sender<Counts>,
     /// When the last count becomes outdated. A running count holds the lock.
     due: Arc<Mutex<Instant>>,
@@ -51,9 +50,9 @@ impl KeyCount {
 }
 
 impl KeyCounter {
-    pub fn start(store: &Store, executor: Executor) -> Arc<Self> {
+    pub fn start(store: &Store) -> Arc<Self> {
         let due = Arc::new(Mutex::new(Instant::now()));
-        let counter = Arc::new(Self { executor, last: watch::Sender::default(), due });
+        let counter = Arc::new(Self { last: watch::Sender::default(), due });
         store.register(counter.clone());
         counter
     }
@@ -72,42 +71,66 @@ impl KeyCounter {
     }
 
     pub async fn count(&self, store: &Store) -> Result<Counts, StoreError> {
-        let (mut total, mut next) = (Counts::default(), Some(database_span(0..=DATABASES - 1).start));
-        while let Some(from) = next {
-            let counts;
-            (counts, next) = store.call_home(self, &partition_at(&from), &from, CallKind::LongRead).await?;
-            total.iter_mut().zip(counts).for_each(|(total, count)| total.add(count));
-        }
+        let total = self.count_in(store, &[database_span(0..=DATABASES - 1)]).await?;
         self.last.send_replace(total);
+        Ok(total)
+    }
+
+    pub async fn count_in(&self, store: &Store, spans: &[Span]) -> Result<Counts, StoreError> {
+        let at = store.kv().timestamp_for(spans).await?;
+        let catalog = store.groups().catalog();
+        let segments = Vec::from_iter(spans.iter().flat_map(|span| catalog.segments(span.keys())));
+        let counts = stream::iter(segments).map(|segment| self.count_span(store, segment.span, at));
+        counts
+            .buffer_unordered(PARALLEL_SPANS)
+            .try_fold(Counts::default(), |total, more| async move { Ok(sum(total, more)) })
+            .await
+    }
+
+    async fn count_span(&self, store: &Store, mut rest: Span, at: Timestamp) -> Result<Counts, StoreError> {
+        let mut total = Counts::default();
+        while rest.start < rest.end {
+            let (counts, next) =
+                store.call_home(self, &rest.start, &(rest.clone(), at), CallKind::Read).await?;
+            total = sum(total, counts);
+            rest.start = next;
+        }
         Ok(total)
     }
 }
 
-/// Counts some keys from a position on, and returns the next position.
+fn sum(mut total: Counts, more: Counts) -> Counts {
+    total.iter_mut().zip(more).for_each(|(total, count)| total.add(count));
+    total
+}
+
+/// Counts the first keys of a span, and returns where the rest begins.
 impl Procedure for KeyCounter {
     const NAME: &'static str = "redis.count-keys";
-    type Request = Bytes;
-    type Response = (Counts, Option<Bytes>);
+    type Request = (Span, Timestamp);
+    type Response = (Counts, Bytes);
 
     async fn execute(
         &self,
         Call { group, .. }: Call<'_>,
-        from: &Bytes,
+        (span, at): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
-        let (start, end) = (from.clone(), database_span(0..=DATABASES - 1).end);
-        let count = move |rows: &Transaction| {
-            let (page, mut counts) = (rows.scan_unvalidated(&start, &end, ROWS_PER_CALL)?, Counts::default());
-            for (key, row) in page.rows {
-                if let Some(count) =
-                    database_of_root(&key).and_then(|index| counts.get_mut(usize::from(index)))
-                {
-                    let time_left = row.expire_at.map_or(0, |at| at.saturating_sub(rows.now_ms()));
-                    count.add(KeyCount { keys: 1, expiring: row.expire_at.is_some().into(), time_left });
-                }
+        // The end of the span may have moved to another group. If its start has, the read fails, and is routed again.
+        let end = group.next_owned(span.keys()).map_or(span.end.clone(), |owned| owned.end);
+        let mut rest = Span { start: span.start.clone(), end };
+        let mut counts = Counts::default();
+        let mut add = |key: Bytes, expire_at: u64| {
+            if let Some(count) = database_of_root(&key).and_then(|index| counts.get_mut(usize::from(index))) {
+                let time_left = expire_at.saturating_sub(at.unix_ms());
+                count.add(KeyCount { keys: 1, expiring: (expire_at > 0).into(), time_left });
             }
-            Ok((counts, page.next))
         };
-        let home = Home { group, partition: &partition_at(from) };
-        self.executor.read(home, Freshness::Acknowledged, ReadPace::Unlimited, count).await?
+        let began = Instant::now();
+        while rest.start < rest.end && began.elapsed() < CALL_TIME {
+            let next = group.live_keys(rest.keys(), *at, &mut add).await?;
+            rest.start = next.map_or(rest.end.clone(), skip_to_roots);
+            tokio::task::yield_now().await;
+        }
+        Ok((counts, rest.start))
     }
 }

@@ -29,6 +29,10 @@ impl RedisService {
             let reply = Box::pin(shared.scripts.kill_everywhere(store, command.name)).await;
             return Ok(request.single_reply(&reply.unwrap_or_else(CommandError::into_reply)));
         }
+        if let Some(spans) = request.counted_spans(shared.commands) {
+            let counts = Box::pin(self.key_counter.count_in(store, &spans)).await?;
+            return Ok(request.single_reply(&counts.iter().map(|count| count.keys).sum::<u64>().into()));
+        }
         // With one group, any home will do. If it is always the same, a connection has only one stored response.
         request.home =
             if store.is_distributed() { request.first_partition(shared.commands) } else { partition(0, 0) };

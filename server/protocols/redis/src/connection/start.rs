@@ -31,7 +31,7 @@ impl RedisService {
         store.register(directory.clone());
         Arc::new(Self {
             slots: SlotDirectory::start(&store, settings.advertise_cluster.clone()),
-            key_counter: KeyCounter::start(&store, executor.executor.clone()),
+            key_counter: KeyCounter::start(&store),
             store,
             executor,
             clients: Clients::new(settings.max_clients, settings.statistics.clone()),

@@ -87,6 +87,9 @@ impl RunRequest {
             .has_command(self.shared.commands, |command| command.scheduling == Scheduling::Slow)
         {
             true => (Freshness::Settled, self.shared.script_time().max(DATABASE_READ_TIME)),
+            false if self.shared.store.is_distributed() && request.names_all_keys(self.shared.commands) => {
+                (Freshness::Validated, self.shared.script_time())
+            }
             false => (Freshness::Acknowledged, self.shared.script_time()),
         };
         let shared = self.shared.clone();

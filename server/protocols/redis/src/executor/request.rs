@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Permissions, RequestNumber, Transaction};
+use elastickv_store::{Action, Permissions, RequestNumber, Resource, ResourceKind, Transaction};
 use elastickv_types::key_spaces::REDIS_CODE;
-use elastickv_types::{FullNodeId, Timestamp};
+use elastickv_types::{FullNodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::context::{Command, CommandTable, Scheduling};
@@ -117,6 +117,14 @@ impl Request {
         self.has_command(table, Command::may_write)
     }
 
+    /// Only a command without keys, such as `SCAN`, reads rows that are not validated.
+    pub fn names_all_keys(&self, table: &CommandTable) -> bool {
+        self.commands.iter().all(|Invocation { words, .. }| {
+            let keys = table.find(words).ok().and_then(|(command, _)| command.keys.select(words));
+            keys.is_some_and(|keys| !keys.is_empty())
+        })
+    }
+
     fn database(&self) -> u8 {
         database_index(self.commands.first().map_or(0, |call| call.database))
     }
@@ -156,6 +164,20 @@ impl Request {
     pub fn only_command(&self, table: &CommandTable) -> Option<(&'static Command, &[Bytes])> {
         let (RequestKind::Pipeline, [call]) = (self.kind, self.commands.as_slice()) else { return None };
         Some((table.find(&call.words).ok()?.0, &call.words))
+    }
+
+    /// The rows of a `DBSIZE` that needs no names, because its client may read all keys.
+    pub fn counted_spans(&self, table: &CommandTable) -> Option<Vec<Span>> {
+        self.only_command(table).filter(|(command, _)| command.name == "dbsize")?;
+        let database = self.database();
+        let span = |slots: &RangeInclusive<u16>| Span {
+            start: partition(database, *slots.start()),
+            end: partition(database, slots.end() + 1),
+        };
+        let spans = self.listed_slots.as_deref().unwrap_or(&[0..=SLOTS - 1]).iter().map(span).collect();
+        self.permissions
+            .allows(Action::Read, Resource::all(ResourceKind::Redis(Some(database))))
+            .then_some(spans)
     }
 
     /// A request with the first command of a pipeline, or with a whole transaction.

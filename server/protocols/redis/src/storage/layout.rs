@@ -85,6 +85,10 @@ pub fn database_span(databases: RangeInclusive<u8>) -> Span {
     Span { start: partition(*databases.start(), 0), end: partition(*databases.end(), SLOTS) }
 }
 
+pub fn skip_to_roots(position: Bytes) -> Bytes {
+    skip_to(ROOT_TAG, position)
+}
+
 /// Advances a scan over the rows that have other tags.
 pub fn skip_to(tag: u8, position: Bytes) -> Bytes {
     match tag_of(&position) {

@@ -28,7 +28,7 @@ pub use collection::{Collection, Tree};
 pub use database::{Database, KeyPage, ScanMode};
 pub use layout::{
     CodeTable, Cursor, DATABASES, EVENTS_KEY, TREES, UNBLOCK_TAG, database_of_root, database_span, partition,
-    partition_at, root_key, split_name,
+    partition_at, root_key, skip_to_roots, split_name,
 };
 pub use orphans::collect_orphans;
 

@@ -223,7 +223,31 @@ impl Coordinator {
     /// Returns a timestamp for repeatable reads. All up-to-date replicas return the same data for this timestamp. The
     /// timestamp stays usable until garbage collection passes it.
     pub async fn begin(&self, at: ReadAt) -> Result<Timestamp, ReadFailure> {
-        self.reads.begin(at).await
+        self.reads.begin(KeySet::NONE, at).await
+    }
+
+    /// Like [`Self::begin`], but also above the committed transactions that still hold keys of the span.
+    pub async fn begin_for(&self, span: KeySpan<'_>) -> Result<Timestamp, ReadFailure> {
+        self.reads.begin(KeySet::Span(span), ReadAt::Newest).await
+    }
+
+    /// One page of [`RowReader::live_keys`](elastickv_mvcc::RowReader::live_keys). `at` may be from another leader.
+    pub async fn live_keys(
+        &self,
+        span: KeySpan<'_>,
+        at: Timestamp,
+        visit: impl FnMut(Bytes, u64),
+    ) -> Result<Option<Bytes>, ReadFailure> {
+        self.reads.wait_for_leadership().await?;
+        self.clock().advance_to(at);
+        let read = self
+            .reads
+            .repeatable_read(KeySet::Span(span), ReadAt::Timestamp(at), Consistency::Linearizable)
+            .await?;
+        Ok(self
+            .read_pool
+            .read_page(move || read.rows().live_keys(span, at, PageLimit::VISITED, visit))
+            .await?)
     }
 
     pub async fn get(

@@ -59,6 +59,11 @@ pub enum Freshness {
     Acknowledged,
     /// All acknowledged writes, and all writes that are being replicated.
     Settled,
+    /// Like `Acknowledged`, for a read whose rows are all validated. It does not ask other groups for their time, because
+    /// the validation also finds a write above its timestamp.
+    Validated,
+    /// For one part of a read whose parts share a timestamp. Nothing is validated.
+    At(Timestamp),
 }
 
 /// The result of one step of a scan.
