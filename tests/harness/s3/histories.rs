@@ -123,11 +123,12 @@ impl ObjectClients {
             &mut self.recorder.calls.history().transactions,
             &locked(&self.recorder.deletions),
         )?;
+        let listings = split_listings(&mut self.recorder.calls.history().transactions);
         let findings = self.recorder.calls.check();
         ensure!(findings.is_clean(), "S3: {findings}");
         let history = self.recorder.calls.history();
         let committed = |method| history.committed_appends.get(&method).copied().unwrap_or(0);
-        let listings = history.transactions.iter().filter(|it| it.reads.len() > 1).count();
+
         Ok([
             ("writes", committed(Method::Write)),
             ("deletes", committed(Method::Delete)),
@@ -280,6 +281,19 @@ impl HistoryClient {
         self.recorder.calls.record_transaction(call, method, &[(key, Some(element))], vec![base]);
         result.map(drop)
     }
+}
+
+/// Across groups, a listing is linearizable for each key, but not as a whole (ADR 97). Returns the number of listings.
+fn split_listings(transactions: &mut Vec<Transaction>) -> usize {
+    let listings = Vec::from_iter(transactions.extract_if(.., |it| it.reads.len() > 1));
+    for Transaction { call, reads, .. } in &listings {
+        transactions.extend(reads.iter().map(|read| Transaction {
+            call: *call,
+            reads: vec![read.clone()],
+            appends: Vec::new(),
+        }));
+    }
+    listings.len()
 }
 
 /// Waits until each chunk belongs to an object, and checks that it is not newer than that object. Returns their number.

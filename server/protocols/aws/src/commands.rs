@@ -47,6 +47,8 @@ pub enum Mode {
     /// Recent writes may be missing, but an idle group stays idle.
     StaleRead,
     Read,
+    /// For one part of a read whose parts share a timestamp.
+    ReadAt(Timestamp),
     /// For a command that may run twice.
     IdempotentWrite,
     Write(RequestNumber),
@@ -136,7 +138,7 @@ impl<S: CommandSet> Commands<S> {
     }
 
     async fn send(&self, encoded: EncodedCommand) -> Result<<Self as Procedure>::Response, StoreError> {
-        let is_read = matches!(encoded.mode, Mode::StaleRead | Mode::Read);
+        let is_read = matches!(encoded.mode, Mode::StaleRead | Mode::Read | Mode::ReadAt(_));
         let kind = if is_read { CallKind::LongRead } else { CallKind::RepeatableWrite };
         self.store.call_home(self, &encoded.home, &encoded, kind).await
     }
@@ -174,6 +176,9 @@ impl<S: CommandSet> Procedure for Commands<S> {
             Mode::Read => Some(
                 self.executor.read(home, Freshness::Acknowledged, ReadPace::Sliced(time_limit), run).await?,
             ),
+            Mode::ReadAt(at) => {
+                Some(self.executor.read(home, Freshness::At(at), ReadPace::Sliced(time_limit), run).await?)
+            }
             Mode::IdempotentWrite => self.executor.write(home, job()).await?,
             Mode::Write(number) => {
                 let output = self.executor.write_once(home, call.origin, number, job()).await;

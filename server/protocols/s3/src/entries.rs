@@ -50,7 +50,7 @@ impl S3Service {
             after: Marker { key: after, ..Marker::default() },
             limit,
         };
-        let page = self.commands.run(list, Mode::Read).await?;
+        let page = self.list_page(list).await?;
         let entries = page.entries.into_iter().filter_map(|(key, entry)| {
             let ListEntry::Version { version, .. } = entry else { return None };
             let bytes = Some(version.object?.size);

@@ -28,6 +28,7 @@ mod error;
 #[cfg(feature = "testing")]
 pub mod fuzz;
 mod http;
+mod listing;
 mod lookups;
 mod maintenance;
 mod payload;

@@ -61,7 +61,7 @@ pub(crate) async fn list(request: &mut S3Request<'_>, kind: ListKind) -> Result<
     if list.prefix.contains('\0') {
         return Err(Error::argument("prefix", "", "A prefix must not contain the character NUL."));
     }
-    let page = request.read(list).await?;
+    let page = request.service.list_page(list).await?;
     let prefixes =
         page.prefixes.iter().map(|prefix| element("CommonPrefixes").with("Prefix", listing.encode(prefix)));
     let result = listing

@@ -1,4 +1,4 @@
-//! Lists objects, versions and uploads. One transaction merges the rows of all shards, so a page is a snapshot.
+//! Lists objects, versions and uploads. The leader of each group merges the rows of its own shards.
 //!
 //! The rows of each shard are sorted by key. A k-way merge has one cursor for each shard and kind of row, and always
 //! takes the smallest next row. With a delimiter, all keys with one *common prefix* become one entry, like a folder.
@@ -19,7 +19,7 @@ use super::uploads::Upload;
 use crate::error::{Error, Result};
 
 /// A page ends early after this many scans or rows. Each common prefix can need one scan of each shard.
-const MAX_SCANS: usize = 1000;
+const MAX_SCANS: usize = 40_000;
 const MAX_VISITED_ROWS: usize = 50_000;
 const ROWS_AFTER_SEEK: usize = 4;
 const MAX_SCAN_ROWS: usize = 256;
@@ -42,7 +42,7 @@ pub struct Marker {
     pub upload: Option<Id>,
 }
 
-#[derive(derive_more::Debug, Serialize, Deserialize)]
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
 #[debug("List({bucket}, {kind:?})")]
 pub struct List {
     pub bucket: BucketId,
@@ -52,6 +52,13 @@ pub struct List {
     pub delimiter: String,
     pub after: Marker,
     pub limit: usize,
+}
+
+/// The part of a listing that some shards have.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListShards {
+    pub list: List,
+    pub shards: Vec<ShardId>,
 }
 
 #[derive(Default, derive_more::Debug, Serialize, Deserialize)]
@@ -113,12 +120,12 @@ impl Cursor {
 
 impl List {
     /// The versions of the marker's key are listed from below this sequence number.
-    fn marker_sequence(&self, rows: &Transaction) -> Result<u64> {
-        Ok(match self.after.version {
+    fn marker_sequence(&self, rows: &Transaction, shards: &[ShardId]) -> Result<u64> {
+        let object = ObjectKey { bucket: self.bucket, key: self.after.key.clone() };
+        Ok(match self.after.version.filter(|_| shards.contains(&object.shard())) {
             None => 0,
             Some(VersionId::Unique(sequence, _)) => sequence,
             Some(VersionId::Null) => {
-                let object = ObjectKey { bucket: self.bucket, key: self.after.key.clone() };
                 let found = Shard::open(rows, object.shard())?.find(&object.key, self.after.version)?;
                 found.map_or(u64::MAX, |(version, _)| version.sequence)
             }
@@ -126,7 +133,7 @@ impl List {
     }
 
     /// A cursor for the rows that have the prefix and follow the marker.
-    fn cursor(&self, shard: ShardId, tag: Tag, marker_sequence: u64) -> Cursor {
+    fn cursor(&self, shard: ShardId, tag: Tag, marker_sequence: u64, scan_rows: usize) -> Cursor {
         let Span { start, end } = Span::with_prefix(&shard.key(tag, &[self.prefix.as_bytes()]));
         let key = &self.after.key;
         let after_marker = match (tag, self.after.version, self.after.upload) {
@@ -138,21 +145,23 @@ impl List {
             (Tag::Upload, _, Some(id)) => shard.named_key(tag, key, &[&id[..], &[0]].concat()),
             _ => shard.key(tag, &[key.as_bytes(), &[1]]),
         };
-        // Without seeks, a little more than the average share of a shard usually needs only one scan.
-        let scan_rows = if self.delimiter.is_empty() { self.limit / 12 } else { 0 } + ROWS_AFTER_SEEK;
+
         let unread = Some(start.max(after_marker));
         Cursor { tag, prefix: shard.key(tag, &[]), buffer: VecDeque::new(), unread, end, scan_rows }
     }
 
-    fn cursors(&self, marker_sequence: u64) -> Vec<Cursor> {
+    fn cursors(&self, shards: &[ShardId], marker_sequence: u64) -> Vec<Cursor> {
         let tags: &[Tag] = match self.kind {
             ListKind::Objects => &[Tag::Current],
             ListKind::Versions => &[Tag::Current, Tag::Noncurrent],
             ListKind::Uploads => &[Tag::Upload],
         };
+        // Without seeks, a little more than the average share of a shard usually needs only one scan.
+        let scan_rows = if self.delimiter.is_empty() { self.limit * 4 / 3 / shards.len().max(1) } else { 0 }
+            + ROWS_AFTER_SEEK;
         let mut cursors = Vec::new();
-        for shard in self.bucket.shards() {
-            cursors.extend(tags.iter().map(|tag| self.cursor(shard, *tag, marker_sequence)));
+        for shard in shards {
+            cursors.extend(tags.iter().map(|tag| self.cursor(*shard, *tag, marker_sequence, scan_rows)));
         }
         cursors
     }
@@ -181,7 +190,7 @@ impl ListEntry {
         Ok(entry)
     }
 
-    fn marker(&self, key: &str) -> Marker {
+    pub fn marker(&self, key: &str) -> Marker {
         let key = key.to_owned();
         match self {
             Self::Upload(upload) => Marker { key, version: None, upload: Some(upload.id) },
@@ -192,21 +201,33 @@ impl ListEntry {
     }
 }
 
-impl LeaderCommand<Error> for List {
+impl ListShards {
+    fn first(&self) -> ShardId {
+        self.shards.first().copied().unwrap_or(self.list.bucket.shard(0))
+    }
+}
+
+impl LeaderCommand<Error> for ListShards {
     const NAME: &'static str = "list";
     type Output = ListPage;
 
     fn home(&self) -> Bytes {
-        self.bucket.shard(0).partition()
+        self.first().partition()
     }
 
     fn run(self, rows: &Transaction) -> Result<ListPage> {
-        let generation = Shard::open(rows, self.bucket.shard(0))?.settings.generation;
+        self.list.read_page(rows, &Shard::open(rows, self.first())?, &self.shards)
+    }
+}
+
+impl List {
+    fn read_page(&self, rows: &Transaction, first: &Shard<'_>, shards: &[ShardId]) -> Result<ListPage> {
+        let generation = first.settings.generation;
         if self.limit == 0 {
             return Ok(ListPage::default());
         }
-        let marker_sequence = self.marker_sequence(rows)?;
-        let mut cursors = self.cursors(marker_sequence);
+        let marker_sequence = self.marker_sequence(rows, shards)?;
+        let mut cursors = self.cursors(shards, marker_sequence);
         let mut page = ListPage::default();
         let mut scans = 0;
         let mut last = None;

@@ -31,7 +31,7 @@ pub use buckets::{
 pub use expiry::{Expire, ExpiryCursor};
 pub use garbage::{BeginBlob, BegunBlob, DeleteGarbage, Inspect, RenewBlobs};
 pub use layout::{Blob, BucketId, CHUNK_BYTES, Id, ObjectKey, ShardId, is_bookkeeping};
-pub use listing::{List, ListEntry, ListKind, ListPage, Marker};
+pub use listing::{List, ListEntry, ListKind, ListPage, ListShards, Marker};
 pub use objects::{
     ChangeObject, Condition, DeleteObjects, Deleted, Deletion, FoundObject, GetObject, NewContent,
     ObjectChange, PutObject, matches_etag,
@@ -51,7 +51,7 @@ impl CommandSet for BucketCommands {
         CommandEntry::of::<PutObject>(),
         CommandEntry::of::<DeleteObjects>(),
         CommandEntry::of::<ChangeObject>(),
-        CommandEntry::of::<List>(),
+        CommandEntry::of::<ListShards>(),
         CommandEntry::of::<BeginBlob>(),
         CommandEntry::of::<RenewBlobs>(),
         CommandEntry::of::<CreateUpload>(),
