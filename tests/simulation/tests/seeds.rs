@@ -247,3 +247,9 @@ fn the_policy_keeps_the_deks_young_for_a_year() -> Result<()> {
     );
     control_with("--clients=policy", "key-policy", "crash", &["overdue DEK"])
 }
+
+#[test]
+#[ignore = "release: slow control"]
+fn control_a_divided_pipeline_loses_its_order() -> Result<()> {
+    control_with("--clients=adapters", "pipeline-order", "slow-link", &["reordered pipeline"])
+}

@@ -147,6 +147,8 @@ pub enum SafetyRule {
     UploadFence,
     /// The timestamp of an object is above those of its chunks. Otherwise, a backup could contain only the object.
     ChunkOrder,
+    /// Only the port for Redis Cluster clients divides a pipeline by group.
+    PipelineOrder,
     // The server turns the remaining rules into parameters of its groups, its clock and its store.
     ReadValidation,
     Sessions,

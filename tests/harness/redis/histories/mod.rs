@@ -4,6 +4,7 @@
 
 mod client;
 mod lists;
+mod pipelines;
 mod queues;
 mod registers;
 
@@ -27,6 +28,7 @@ pub struct RedisClients {
     pub recorder: Arc<Recorder<Method>>,
     running: JoinSet<HistoryClient>,
     handing_over: JoinSet<Vec<Handover>>,
+    ordering: JoinSet<Option<String>>,
     nodes: Vec<Endpoint>,
 }
 
@@ -38,7 +40,8 @@ impl RedisClients {
         let pair = |id| queues::hand_over(nodes.clone(), StdRng::seed_from_u64(!seed ^ id), recorder.clone());
         let (running, handing_over) =
             ((0..clients).map(client).collect(), (0..clients.into()).map(pair).collect());
-        Self { recorder, running, handing_over, nodes }
+        let ordering = JoinSet::from_iter([pipelines::check_order(nodes.clone(), recorder.clone())]);
+        Self { recorder, running, handing_over, ordering, nodes }
     }
 
     /// Stops the clients, reads all lists once more, and checks the history.
@@ -55,6 +58,7 @@ impl RedisClients {
             reader.lock().await.read_all_lists().await.map(|()| problems)
         })
         .await?;
+        problems.extend(self.ordering.join_all().await.into_iter().flatten());
         let findings = self.recorder.check();
         problems.extend((!findings.is_clean()).then(|| findings.to_string()));
         ensure!(problems.is_empty(), "Redis: {}", problems.join("\n"));

@@ -38,7 +38,7 @@ const RESPONSE_LIFETIME: Duration = REPEAT_WINDOW.saturating_mul(10);
 pub struct RequestNumber {
     /// A random id of the connection.
     pub session: [u8; 16],
-    /// Increases with each request of the connection. A connection has at most one request in flight.
+    /// Increases with each request of the connection. A connection has at most one request in flight for each home.
     pub sequence: u64,
 }
 

@@ -35,7 +35,7 @@ const HALF_CLOSED_READ_TIME: Duration = Duration::from_secs(1);
 /// Data commands that were parsed, but not yet executed.
 #[derive(Default)]
 pub struct Pipeline {
-    commands: VecDeque<(&'static Command, Vec<Bytes>)>,
+    pub(super) commands: VecDeque<(&'static Command, Vec<Bytes>)>,
     bytes: usize,
     /// Where the first command continues, if it is unfinished.
     resume_at: Option<Bytes>,
@@ -90,7 +90,7 @@ fn is_http(words: &[Bytes]) -> bool {
 }
 
 /// Waits for a read, unless the client leaves or is evicted. Dropping the read ends it on the leader too.
-async fn unless_disconnected<T>(
+pub(super) async fn unless_disconnected<T>(
     socket: &mut Socket<impl Transport>,
     client: &Client,
     next_probe: &mut Instant,
@@ -272,7 +272,11 @@ impl<S: Transport> Connection<S> {
             self.check_memory()?;
             // The leader may execute only a few commands of a request. Resending all remaining commands each time would
             // take quadratic time.
-            count = (2 * self.execute_request(count).await?).max(1);
+            let answered = match self.divisible_commands(count) {
+                0 => self.execute_request(count).await?,
+                divisible => Box::pin(self.execute_by_group(divisible)).await?,
+            };
+            count = (2 * answered).max(1);
             self.session.access.expire_identity();
             self.apply_backpressure().await?;
         }
@@ -307,15 +311,20 @@ impl<S: Transport> Connection<S> {
             }
             Err(error) => vec![self.session.encode_store_error(&error)?; self.pipeline.commands.len()],
         };
-        self.last_activity = Instant::now();
-        let took = self.last_activity - began;
+        let took = began.elapsed();
         if is_typical {
             (self.session.service.settings.record_latency)(took);
         }
+        self.answer_first_commands(&replies, took, is_resumed);
+        Ok(replies.len())
+    }
+
+    pub(super) fn answer_first_commands(&mut self, replies: &[Bytes], took: Duration, is_resumed: bool) {
+        self.last_activity = Instant::now();
         // The leader does not measure single commands, so each command gets an equal share of the time.
         let share = took / u32::try_from(replies.len().max(1)).unwrap_or(u32::MAX);
         self.socket.output.reserve(replies.iter().map(Bytes::len).sum());
-        for reply in &replies {
+        for reply in replies {
             let Some((command, words)) = self.pipeline.commands.pop_front() else { break };
             self.pipeline.bytes -= memory_of(&words);
             self.session.record_call(command, &words, share, reply);
@@ -328,7 +337,6 @@ impl<S: Transport> Connection<S> {
             }
             self.write_reply(reply);
         }
-        Ok(replies.len())
     }
 
     /// If the client disconnects while its command is blocked, the call is dropped. This ends the wait on the leader.

@@ -9,6 +9,7 @@ mod codec;
 mod commands;
 mod directory;
 mod dispatch;
+mod divided_pipeline;
 mod handler;
 mod key_counts;
 mod parameters;
