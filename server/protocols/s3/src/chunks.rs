@@ -33,8 +33,11 @@ use crate::storage::{Blob, BucketCommands, BucketId, CHUNK_BYTES, Id, RenewBlobs
 
 /// The chunks of one request that are being written or read.
 const WINDOW: usize = 4;
-/// The chunks that one group replicates at a time. Heartbeats and small writes wait behind them.
-const CHUNKS_PER_GROUP: usize = 2;
+/// The bytes of chunks that one group replicates at a time.
+const BYTES_PER_GROUP: usize = 8 << 20;
+/// Other writes wait behind the chunks. So for some time after such a write, each byte counts several times.
+const SHARED_LOG_FACTOR: usize = 8;
+const SHARED_LOG_TIME: Duration = Duration::from_secs(1);
 const RENEWALS_PER_LEASE: u32 = 4;
 /// A transfer outlasts a failure of this many request timeouts, because a client could only start again.
 const RETRY_TIMEOUTS: u32 = 4;
@@ -100,9 +103,11 @@ impl Procedure for Chunks {
         WriteChunk { key, value, after, until_ms }: &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         group.wait_for_leadership().await?;
-        let new = || Arc::new(Semaphore::new(CHUNKS_PER_GROUP));
+        let new = || Arc::new(Semaphore::new(BYTES_PER_GROUP));
         let permits = self.permits.lock().entry(group.id()).or_insert_with(new).clone();
-        let _permit = timeout(router.request_timeout(), permits.acquire())
+        let factor = if group.has_other_writes_than_chunks(SHARED_LOG_TIME) { SHARED_LOG_FACTOR } else { 1 };
+        let cost = BYTES_PER_GROUP.min(factor * value.len()) as u32;
+        let _permit = timeout(router.request_timeout(), permits.acquire_many(cost))
             .await
             .map_err(|_| StoreError::TooManyCalls)?;
         if group.clock().wall_time().unix_ms() >= *until_ms && !SafetyRule::UploadFence.is_disabled() {

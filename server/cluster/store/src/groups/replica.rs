@@ -5,6 +5,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::GroupHandle;
@@ -41,6 +42,8 @@ pub struct Group {
     pub(crate) settled: Mutex<Vec<TransactionId>>,
     pub(crate) gate: Arc<TurnGate>,
     pub(crate) executed_calls: AtomicU64,
+    /// The last write that was not the chunk of an object.
+    last_other_write: Mutex<Option<Instant>>,
     pub(crate) coordinated: AtomicU64,
     pub(crate) coordinated_in_parallel: AtomicU64,
 }
@@ -86,6 +89,7 @@ impl Group {
             settled: Mutex::default(),
             gate: Arc::default(),
             executed_calls: AtomicU64::new(0),
+            last_other_write: Mutex::default(),
             coordinated: AtomicU64::new(0),
             coordinated_in_parallel: AtomicU64::new(0),
         })
@@ -173,7 +177,14 @@ impl Group {
         std::mem::take(&mut self.samples.lock())
     }
 
+    pub fn has_other_writes_than_chunks(&self, within: Duration) -> bool {
+        self.last_other_write.lock().is_some_and(|at| at.elapsed() < within)
+    }
+
     pub(crate) fn sample_writes(&self, mutations: &Mutations) {
+        if mutations.iter().any(|mutation| !mutation.key().starts_with(S3_CHUNKS)) {
+            *self.last_other_write.lock() = Some(Instant::now());
+        }
         for mutation in mutations.iter() {
             self.sample(mutation.key(), mutation.bytes());
         }
