@@ -3,6 +3,7 @@
 //! The modules form layers. Each module uses only the modules above it.
 
 mod build;
+mod coalesce;
 mod ffi;
 
 mod exit;

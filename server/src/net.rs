@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use elastickv_tls::NodeDialer;
+use elastickv_tls::{HandshakeRejection, NodeDialer, dial_plaintext};
 use elastickv_types::PeerAddress;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use http::{Request, Response};
+use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Endpoint;
 use tower::ServiceExt;
 
+use crate::coalesce::CoalescedStream;
 use crate::exit::StopReason;
 
 /// This timeout must be longer than the TLS handshake timeout of a crowded listener.
@@ -81,7 +83,6 @@ pub fn channel(address: &PeerAddress, dialer: Option<NodeDialer>) -> Result<Chan
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
     let endpoint = endpoint
         .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .http2_keep_alive_interval(KEEP_ALIVE)
@@ -90,14 +91,20 @@ pub fn channel(address: &PeerAddress, dialer: Option<NodeDialer>) -> Result<Chan
         // The data of cancelled calls counts as errors. So clients could make this node close the connection.
         .http2_max_local_error_reset_streams(None);
     let channel = match dialer {
-        Some(dialer) => {
-            endpoint.connect_with_connector_lazy(tower::service_fn(move |uri| dialer.clone().dial(uri)))
-        }
-        None => endpoint.connect_lazy(),
+        Some(dialer) => endpoint.connect_with_connector_lazy(tower::service_fn(move |uri| {
+            dialer.clone().dial(uri).map_ok(coalesced)
+        })),
+        None => endpoint.connect_with_connector_lazy(tower::service_fn(|uri| {
+            dial_plaintext(uri, HandshakeRejection::default()).map_ok(coalesced)
+        })),
     };
     Ok(Channel::new(move |request| {
         channel.clone().oneshot(request).map_err(|error| Status::from_error(error.into())).boxed()
     }))
+}
+
+fn coalesced<S>(connection: TokioIo<S>) -> TokioIo<CoalescedStream<S>> {
+    TokioIo::new(CoalescedStream::new(connection.into_inner()))
 }
 
 /// Whether a call failed before a connection was established, so that nothing was sent.

@@ -17,9 +17,9 @@ use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
 use super::call_memory::ConnectionMemory;
-use super::coalesce::WriteCoalescer;
 use super::connection_limit::ConnectionPermit;
 use super::throttle::{CallCounter, ReadThrottle};
+use crate::coalesce::WriteCoalescer;
 
 /// How long a connection may stay open without authentication.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -15,7 +15,6 @@ mod authorize;
 mod bounded_body;
 mod call_memory;
 mod caller;
-mod coalesce;
 mod connection;
 mod connection_limit;
 mod handshakes;

@@ -12,12 +12,14 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 
 use bytes::{Buf, BytesMut};
 use elastickv_sys::task;
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-const MAX_BUFFER_BYTES: usize = 64 << 10;
+/// A node can have many thousands of clients, but only a few connections to each member.
+const CLIENT_BUFFER_BYTES: usize = 64 << 10;
+const MEMBER_BUFFER_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Default)]
-pub(super) struct WriteCoalescer {
+pub struct WriteCoalescer<const MAX_BUFFER_BYTES: usize = CLIENT_BUFFER_BYTES> {
     buffer: BytesMut,
     flush: Option<Arc<DelayedFlush>>,
 }
@@ -35,7 +37,7 @@ impl Wake for DelayedFlush {
     }
 }
 
-impl WriteCoalescer {
+impl<const MAX_BUFFER_BYTES: usize> WriteCoalescer<MAX_BUFFER_BYTES> {
     pub fn poll_write(
         &mut self,
         mut stream: Pin<&mut (impl AsyncWrite + ?Sized)>,
@@ -98,6 +100,57 @@ impl WriteCoalescer {
     }
 }
 
+/// A connection to another member, on which the calls that are ready together share a system call.
+#[derive(Debug)]
+pub struct CoalescedStream<S> {
+    stream: S,
+    coalescer: WriteCoalescer<MEMBER_BUFFER_BYTES>,
+}
+
+impl<S> CoalescedStream<S> {
+    pub fn new(stream: S) -> Self {
+        Self { stream, coalescer: WriteCoalescer::default() }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for CoalescedStream<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, coalescer } = self.get_mut();
+        let _pending = coalescer.poll_due_flush(Pin::new(&mut *stream), cx)?;
+        Pin::new(stream).poll_read(cx, into)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescedStream<S> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let Self { stream, coalescer } = self.get_mut();
+        coalescer.poll_write(Pin::new(stream), cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, coalescer } = self.get_mut();
+        coalescer.poll_flush(Pin::new(stream), cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, coalescer } = self.get_mut();
+        ready!(coalescer.poll_flush_now(Pin::new(&mut *stream), cx))?;
+        Pin::new(stream).poll_shutdown(cx)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
@@ -136,14 +189,14 @@ mod tests {
     #[tokio::test]
     async fn a_slow_client_gets_all_bytes_in_order_and_the_buffer_stays_small() {
         let (mut stream, mut client) = tokio::io::duplex(1000);
-        let sizes = [1, 40_000, 40_000, MAX_BUFFER_BYTES + 1, 7, MAX_BUFFER_BYTES, 3];
+        let sizes = [1, 40_000, 40_000, CLIENT_BUFFER_BYTES + 1, 7, CLIENT_BUFFER_BYTES, 3];
         let parts: Vec<_> = (0..).zip(sizes).map(|(byte, size)| vec![byte; size]).collect();
         let expected = parts.concat();
         task::spawn(async move {
             let mut coalescer = WriteCoalescer::default();
             for part in parts {
                 send(&mut coalescer, &mut stream, &part).await;
-                assert!(coalescer.buffer.len() <= MAX_BUFFER_BYTES);
+                assert!(coalescer.buffer.len() <= CLIENT_BUFFER_BYTES);
             }
             until_sent(&mut coalescer, &mut stream).await;
         });
