@@ -19,7 +19,7 @@ use super::page::{ENDS_BYTES, EntrySlices, Page};
 use crate::error::{DAMAGED, Result};
 
 /// A larger page is split, unless it has too few entries.
-const MAX_PAGE_BYTES: usize = if cfg!(test) { 128 } else { 4096 };
+const MAX_PAGE_BYTES: usize = if cfg!(test) { 128 } else { 1024 };
 /// A smaller page is merged with a neighbor, if both fit into one page.
 const MIN_PAGE_BYTES: usize = MAX_PAGE_BYTES / 4;
 /// An edit is full at this size. So its entries usually fit into one page.
