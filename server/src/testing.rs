@@ -40,7 +40,7 @@ pub struct TestingSettings {
     nonces_file: Option<PathBuf>,
     /// Initial value of the nonce counter.
     #[arg(long = "testing-first-nonce", value_name = "COUNTER")]
-    first_nonce: Option<u32>,
+    first_nonce: Option<u64>,
     /// File that controls when KEKs are unavailable.
     #[arg(long = "testing-kek-fault-file", value_name = "FILE")]
     kek_fault_file: Option<PathBuf>,

@@ -24,8 +24,8 @@ use crate::report::missing_answers::missing_answers_error;
 /// The answer of each member, by name. Members that did not answer the initial status query are missing.
 pub type MemberReply = BTreeMap<String, Result<v1::EncryptionStatusResponse, RpcFailure>>;
 
-/// How many times a node may encrypt with one key between two restarts. The counter in the nonce has 32 bits.
-pub const NONCE_BUDGET: u64 = 1 << 32;
+/// How many times a node may encrypt with one key between two restarts.
+pub const NONCE_BUDGET: u64 = elastickv_crypto::NONCES_PER_SOURCE;
 /// The leader rotates a key automatically after this number of nonces.
 pub const ROTATION_NONCES: u64 = NONCE_BUDGET / 10 * 9;
 /// The maximum age of a key if the policy has none.

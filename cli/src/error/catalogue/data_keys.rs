@@ -39,7 +39,7 @@ super::entries! {
         title: "a node has used most of its nonces for a DEK",
         state: "data is safe; when the nonces are used up, the node gets new ones automatically",
         hint: "{cli} encryption rotate-dek --purpose storage   # or --purpose raft",
-        story: "Each encryption needs a nonce (a unique number). A node gets a set of 2^32 nonces for each DEK when it \
+        story: "Each encryption needs a nonce (a unique number). A node gets a set of 2^38 nonces for each DEK when it \
                 starts, and another set when it runs out of nonces. Each set is called an epoch. A node can use at \
                 most 65,535 epochs with one DEK. The leader rotates the DEK automatically when a node has used 90% of \
                 a set.",

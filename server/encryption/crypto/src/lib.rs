@@ -42,7 +42,7 @@ pub use context::{EntryContext, ROW_HEADER_BYTES, RowContext};
 pub use envelope::{ENVELOPE_OVERHEAD_BYTES, EnvelopeHeader};
 pub use error::{CryptoError, Result};
 pub use key::{Dek, KeyMaterial, Raft, Storage, Usage};
-pub use nonce::{FreshNonce, NonceSalt, NonceSource};
+pub use nonce::{FreshNonce, NONCES_PER_SOURCE, NonceSalt, NonceSource};
 pub use object::{OBJECT_SALT_BYTES, OBJECT_TAG_BYTES};
 pub use storage::{Compression, MAX_VALUE_BYTES};
 pub use wrapping::{WrapContext, WrappingKey};

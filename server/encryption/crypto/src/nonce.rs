@@ -20,6 +20,9 @@ use crate::aead::NONCE_BYTES;
 use crate::key::{Dek, Usage};
 use crate::{CryptoError, Result, nonce_hooks};
 
+/// One rewrite must be able to encrypt all rows of a node. The usual limit of 2^32 applies only to random nonces.
+pub const NONCES_PER_SOURCE: u64 = 1 << 38;
+
 /// Four random bytes per nonce source.
 #[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
 #[debug("NonceSalt(..)")]
@@ -51,9 +54,6 @@ pub struct NonceSource<U: Usage> {
 }
 
 impl<U: Usage> NonceSource<U> {
-    /// The number of nonces per source.
-    pub const CAPACITY: u64 = u32::MAX as u64;
-
     /// The caller guarantees that no other source was ever created for this key, node, epoch and salt.
     pub fn new(key: &Dek<U>, node: ShortNodeId, epoch: LocalEpoch, salt: NonceSalt) -> Self {
         let created = AtomicU64::new(nonce_hooks::skipped_nonces());
@@ -62,25 +62,22 @@ impl<U: Usage> NonceSource<U> {
 
     pub fn next(&self) -> Result<FreshNonce<U>> {
         // Relaxed ordering is enough: it only matters that no two calls get the same value.
-        let before = self.created.fetch_add(1, Ordering::Relaxed);
-        let counter =
-            u32::try_from(before + 1).map_err(|_| CryptoError::NoncesExhausted { key: self.key })?;
-        let fields = [
-            u64::from(self.node.get()) << 48 | u64::from(self.epoch.get()) << 32 | u64::from(self.salt.0),
-            u64::from(counter) << 32,
-        ];
-        let mut bytes = [0; NONCE_BYTES];
-        bytes
-            .iter_mut()
-            .zip(fields.iter().flat_map(|field| field.to_be_bytes()))
-            .for_each(|(to, byte)| *to = byte);
+        let counter = self.created.fetch_add(1, Ordering::Relaxed) + 1;
+        if counter > NONCES_PER_SOURCE {
+            return Err(CryptoError::NoncesExhausted { key: self.key });
+        }
+        // The counter carries over into the salt.
+        let salted = (u64::from(self.salt.0) << 32).wrapping_add(counter);
+        let nonce =
+            u128::from(self.node.get()) << 80 | u128::from(self.epoch.get()) << 64 | u128::from(salted);
+        let [_, _, _, _, bytes @ ..] = nonce.to_be_bytes();
         nonce_hooks::created(self.key, &bytes);
         Ok(FreshNonce { key: self.key, bytes, usage: PhantomData })
     }
 
     /// The number of nonces created so far.
     pub fn used(&self) -> u64 {
-        self.created.load(Ordering::Relaxed).min(Self::CAPACITY)
+        self.created.load(Ordering::Relaxed).min(NONCES_PER_SOURCE)
     }
 
     pub fn epoch(&self) -> LocalEpoch {
@@ -89,8 +86,8 @@ impl<U: Usage> NonceSource<U> {
 
     /// Skips all nonces before this counter value, so that tests can exhaust a source.
     #[cfg(any(test, feature = "testing"))]
-    pub fn skip_to(&self, counter: u32) {
-        self.created.fetch_max(u64::from(counter).saturating_sub(1), Ordering::Relaxed);
+    pub fn skip_to(&self, counter: u64) {
+        self.created.fetch_max(counter.saturating_sub(1), Ordering::Relaxed);
     }
 }
 

@@ -18,7 +18,7 @@ pub fn observe(observer: impl Fn(KeyId, &[u8; NONCE_BYTES]) + Send + Sync + 'sta
 }
 
 /// Makes new nonce sources skip all nonces before this counter value.
-pub fn begin_at(counter: u32) {
+pub fn begin_at(counter: u64) {
     FIRST_COUNTER.store(counter, Ordering::SeqCst);
 }
 

@@ -500,7 +500,7 @@ impl KeystoreState {
 #[cfg(test)]
 impl Keystore {
     /// Skips most nonces of the current epoch.
-    pub(crate) fn skip_to(&self, purpose: Purpose, counter: u32) {
+    pub(crate) fn skip_to(&self, purpose: Purpose, counter: u64) {
         let keyring = self.published.load();
         match purpose {
             Purpose::Storage => {

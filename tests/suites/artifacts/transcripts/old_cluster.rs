@@ -27,7 +27,7 @@ const AGE: Duration = Duration::from_secs(100 * 86_400);
 const LARGE_VALUE_BYTES: usize = 1 << 20;
 const WAITING_WRITES: usize = 127;
 /// The test consumes nonces until the node has only this many left.
-const NONCES_LEFT: u32 = 20;
+const NONCES_LEFT: u64 = 20;
 /// A storage reserve that is smaller than the free space of any disk.
 const SMALL_RESERVE: u64 = 16 << 20;
 
@@ -198,7 +198,12 @@ async fn forgotten_request(
 
 /// First the node has almost no nonces left in its current epoch. Then it has no nonces left.
 async fn exhausted_nonces(operator: &mut Operator, cluster: &Cluster, index: NodeIndex) -> Result<()> {
-    restart_with(cluster, index, format!("--testing-first-nonce={}", u32::MAX - NONCES_LEFT)).await?;
+    restart_with(
+        cluster,
+        index,
+        format!("--testing-first-nonce={}", elastickv_crypto::NONCES_PER_SOURCE - NONCES_LEFT),
+    )
+    .await?;
     cluster.settle(TIMEOUT).await?;
     operator.run_successfully("kv put colour blue")?;
     operator.expect_error("EK-1310", "encryption status", 0)?;

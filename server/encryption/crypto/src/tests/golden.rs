@@ -22,7 +22,7 @@ fn documented_test_key<U: Usage>(id: u32) -> TestKey<U> {
     TestKey::of(documented_material(id, U::PURPOSE), 7, 0xa1b2_c3d4)
 }
 
-fn check_row(name: &str, value: &[u8], skipped: u32) {
+fn check_row(name: &str, value: &[u8], skipped: u64) {
     let (key, row_key) =
         (documented_test_key::<Storage>(0x0102_0304), documented_bytes(ENVELOPES, "row key"));
     let row = documented_bytes(ENVELOPES, name);

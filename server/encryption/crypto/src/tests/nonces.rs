@@ -35,15 +35,18 @@ fn nonces_have_the_documented_layout() {
 #[test]
 fn an_exhausted_nonce_counter_stays_exhausted() {
     let key = load(0, 1);
-    key.nonces.skip_to(u32::MAX);
-    assert_eq!(nonce(&key.encrypted(b"v"))[8..], [0xff; 4]);
+    key.nonces.skip_to(u32::MAX.into());
+    assert_eq!(nonce(&key.encrypted(b"v"))[2..], [0, 0, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff]);
+    assert_eq!(nonce(&key.encrypted(b"v"))[2..], [0, 0, 0, 0, 0, 2, 0, 0, 0, 0]);
+    key.nonces.skip_to(crate::NONCES_PER_SOURCE);
+    key.encrypted(b"v");
     for _ in 0..1000 {
         let exhausted = key.nonces.next().map(|_| ());
         assert_eq!(exhausted, Err(CryptoError::NoncesExhausted { key: key.dek.id() }));
     }
     key.nonces.skip_to(1);
     assert!(key.nonces.next().is_err());
-    assert_eq!(key.nonces.used(), NonceSource::<Storage>::CAPACITY);
+    assert_eq!(key.nonces.used(), crate::NONCES_PER_SOURCE);
 }
 
 #[test]

@@ -299,7 +299,7 @@ fn a_failed_write_blocks_later_writes_until_a_restart() {
 #[test]
 fn the_next_epoch_starts_when_the_nonces_are_exhausted() {
     let (_, node, keystore, _) = bootstrapped();
-    keystore.skip_to(Purpose::Storage, u32::MAX);
+    keystore.skip_to(Purpose::Storage, elastickv_crypto::NONCES_PER_SOURCE);
     let epoch = || keystore.keyring().encrypting_key(Purpose::Storage).unwrap().1.get();
     keystore.key_and_nonce::<Storage>().unwrap();
     assert_eq!((epoch(), node.epochs()), (0, vec![0, 0]));
@@ -316,7 +316,7 @@ fn encryption_fails_if_the_epochs_of_the_key_are_exhausted() {
     let keystore = Node { replaced: [key(1), key(2)].into(), ..node }.start().unwrap();
     adopt(&keystore, &table(keystore.load_token()).register(&keystore));
     assert!(keystore.status().iter().all(|key| key.epoch > LocalEpoch::WARN_ABOVE));
-    keystore.skip_to(Purpose::Storage, u32::MAX);
+    keystore.skip_to(Purpose::Storage, elastickv_crypto::NONCES_PER_SOURCE);
     keystore.key_and_nonce::<Storage>().unwrap();
     for _ in 0..3 {
         let refused = keystore.key_and_nonce::<Storage>().unwrap_err();
@@ -355,7 +355,7 @@ fn only_the_process_that_recorded_an_epoch_can_use_it() {
 #[test]
 fn concurrent_threads_advance_an_exhausted_epoch_once() {
     let (_, node, keystore, _) = bootstrapped();
-    keystore.skip_to(Purpose::Raft, u32::MAX - 500);
+    keystore.skip_to(Purpose::Raft, elastickv_crypto::NONCES_PER_SOURCE - 500);
     let spawn = |_| {
         let keystore = Arc::clone(&keystore);
         let encrypt = move |_| super::nonces::encrypted(keystore.key_and_nonce().unwrap());

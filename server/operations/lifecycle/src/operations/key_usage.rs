@@ -1,6 +1,6 @@
 //! Automatic rotation of keys that are nearly used up.
 //!
-//! Each nonce contains a 32-bit counter and a 16-bit epoch. A process that runs out of counter values or epochs cannot
+//! Each nonce contains a limited counter and a 16-bit epoch. A process that runs out of counter values or epochs cannot
 //! encrypt anymore. So the leader rotates a key as soon as any member gets close to one of these limits.
 
 use elastickv_types::{KeyId, LocalEpoch, Purpose};
@@ -9,7 +9,7 @@ use crate::member_report::MemberReport;
 use crate::ports::ClusterView;
 
 /// A key is rotated after this many encryptions in one epoch. This is 90% of the counter's range.
-const MAX_ENCRYPTIONS: u64 = (1 << 32) / 10 * 9;
+const MAX_ENCRYPTIONS: u64 = elastickv_crypto::NONCES_PER_SOURCE / 10 * 9;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RotationDue {

@@ -138,8 +138,8 @@ async fn a_key_is_rotated_at_nine_tenths_of_its_capacity() {
         let (view, reports) = sim.ops[0].ask_all_members().await.unwrap();
         rotation_due(&view, &reports)
     };
-    assert_eq!(due_at(3_865_470_559).await, None);
-    assert!(due_at(3_865_470_566).await.is_some());
+    assert_eq!(due_at(247_390_116_245).await, None);
+    assert!(due_at(247_390_116_246).await.is_some());
 }
 
 #[tokio::test(start_paused = true)]
