@@ -243,6 +243,9 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     fn lost_values(&self, keyspace: &KeyspaceName, after: &Bytes, limit: usize) -> Result<Vec<Bytes>>;
     fn damage(&self) -> DamageSummary;
     fn disk_bytes(&self) -> Result<u64>;
+
+    /// About how many entries and bytes a keyspace has, with its garbage. Reads no file.
+    fn estimate_size(&self, keyspace: &KeyspaceName) -> Result<(u64, u64)>;
 }
 
 /// The maximum key length: lsm-tree stores it in 16 bits.

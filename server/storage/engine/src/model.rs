@@ -211,6 +211,11 @@ impl Engine for ModelEngine {
         DamageSummary::default()
     }
 
+    fn estimate_size(&self, keyspace: &KeyspaceName) -> Result<(u64, u64)> {
+        let rows = self.lock_for_read()?.current.get(keyspace).cloned().unwrap_or_default();
+        Ok((rows.len() as u64, rows.values().map(|value| value.len() as u64).sum()))
+    }
+
     fn disk_bytes(&self) -> Result<u64> {
         let rows = |rows: &Arc<Rows>| rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
         Ok(self.lock_for_read()?.current.values().map(rows).sum::<usize>() as u64)

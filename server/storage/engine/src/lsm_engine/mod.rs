@@ -151,6 +151,15 @@ impl Engine for LsmEngine {
         self.store.damage.0.lock().clone()
     }
 
+    fn estimate_size(&self, keyspace: &KeyspaceName) -> Result<(u64, u64)> {
+        let trees = self.store.trees();
+        let version = trees.get(keyspace).ok_or_else(|| self.store.context.no_keyspace(keyspace))?;
+        let in_memory = version.memtables().map(|memtable| (memtable.len() as u64, memtable.size()));
+        let in_tables = version.levels.tables().map(|table| (table.file.info.entries, table.file.info.bytes));
+        let add = |(entries, bytes), (more_entries, more_bytes)| (entries + more_entries, bytes + more_bytes);
+        Ok(in_memory.chain(in_tables).fold((0, version.tree.values.bytes()), add))
+    }
+
     fn disk_bytes(&self) -> Result<u64> {
         let counted = disk_usage::bytes_below(&*self.store.options.files, &self.store.dir);
         let values: u64 = self.store.keyspace_trees().iter().map(|tree| tree.values.bytes()).sum();

@@ -243,6 +243,14 @@ impl LocalRewriter {
         if self.group.replica().rewrite_key().is_none() {
             return self.wait(job, "NoEncryptingKey", NO_ENCRYPTING_KEY);
         }
+        match task::in_place(|| self.group.replica().begin_rewrite_with_estimate(job.id())) {
+            Ok(true) => {
+                *memory = RewriteMemory { is_counted: true, ..RewriteMemory::default() };
+                return Duration::ZERO;
+            }
+            Ok(false) => {}
+            Err(error) => return self.handle_error(job, &error),
+        }
         let mut throughput = self.take_turn().await;
         let counting = memory.counting.take().filter(|(of, _)| *of == job.id());
         let (group, began) = (self.group.clone(), self.now());

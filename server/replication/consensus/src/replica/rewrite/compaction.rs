@@ -155,8 +155,10 @@ impl Replica {
         let (mut progress, complete) = (from, rewriter.failed.load(Ordering::Relaxed) == 0);
         progress.done.add(rewriter.done());
         // The compaction has seen every row that existed at its start, and a later write of an old row would have reset
-        // the progress. So a second pass over all rows runs only as a precaution, if the counts differ.
-        if complete && progress.done == progress.total {
+        // the progress. So a second pass over all rows runs only as a precaution, if the counts differ. Without
+        // plaintext it is not needed, because no key is retired without a count of its rows.
+        if complete && (progress.done == progress.total || self.encrypted_only.get()) {
+            progress.total = progress.done;
             progress.phase = RewritePhase::Locks;
         }
         self.save_progress(&latch, progress.clone(), false)?;

@@ -225,6 +225,21 @@ impl Replica {
         self.save_progress(&latch, progress, false)
     }
 
+    /// Starts a job without a scan, and returns whether that was possible. Only a scan can find the work that an
+    /// interruption has left, or confirm that no plaintext row was missed.
+    pub fn begin_rewrite_with_estimate(&self, job: OperationId) -> Result<bool, RewriteError> {
+        let under =
+            self.rewrite_key().filter(|_| self.follows_node_keys()).ok_or(RewriteError::KeyChanged)?;
+        let latch = self.latch.hold();
+        if !self.encrypted_only.get() || self.rewrite_progress(job).is_some() {
+            return Ok(false);
+        }
+        let generation = self.applied().generation;
+        let (rows, bytes) = self.engine.estimate_size(&self.keyspaces.rows(generation))?;
+        let progress = RewriteProgress::new(job, generation, under, RowAmount { rows, bytes });
+        self.save_progress(&latch, progress, false).map(|()| true)
+    }
+
     pub fn rewrite_step(
         &self,
         from: RewriteProgress,
