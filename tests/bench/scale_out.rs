@@ -176,7 +176,7 @@ async fn distribute(cluster: &Cluster) -> Result<()> {
     let (range_bytes, paused) = (Some(bytes / RANGES), Some(false));
     admin.configure(v1::ConfigurePlacementRequest { range_bytes, paused, ..Default::default() }).await?;
     let status = admin.wait_until_balanced(BALANCE_TIMEOUT).await?;
-    ensure!(status.groups.len() > 9, "there are only {} groups", status.groups.len());
+    ensure!(status.groups.len() >= 9, "there are only {} groups", status.groups.len());
     admin.pause().await
 }
 

@@ -10,6 +10,10 @@ use crate::{RangeModel, Reason, ReplicaState};
 
 /// Ranges move only at a slightly larger imbalance than replicas, because every replica of the target writes them.
 const EXTRA_RANGE_TOLERANCE: u64 = 3;
+/// A difference must exceed the moved weight by the average node divided by these numbers. A node has only a few
+/// replicas, so the small corrections need ranges.
+const REPLICA_MARGIN_DIVISOR: u64 = 10;
+const RANGE_MARGIN_DIVISOR: u64 = 30;
 
 /// A node that should give data to another node.
 #[derive(Clone, Copy)]
@@ -21,7 +25,7 @@ struct Imbalance {
 impl<'a> Projection<'a> {
     pub fn balance_bytes(&mut self) {
         // The groups that are still to be filled will change the sizes of all nodes.
-        if self.has_ranges(GroupId::CONTROL) {
+        if self.has_ranges(GroupId::CONTROL) || self.is_filling() {
             return;
         }
         while let Some((group, Imbalance { from, to })) = self.best_replica_move()
@@ -36,6 +40,11 @@ impl<'a> Projection<'a> {
         {
             self.plan_move(ranges, to, Reason::UnevenBytes);
         }
+    }
+
+    fn is_filling(&self) -> bool {
+        self.actions.iter().any(|action| action.reason == Reason::LargeGroup)
+            || self.cluster.ranges.iter().any(|range| range.moving_to.is_some())
     }
 
     /// While a group of a node changes, the node may or may not lose that replica. It gets no data until that is clear.
@@ -79,10 +88,10 @@ impl<'a> Projection<'a> {
     }
 
     /// The largest weight that is worth moving between two nodes that differ by `gap`.
-    fn largest_move(&self, gap: u64) -> u64 {
+    fn largest_move(&self, gap: u64, margin_divisor: u64) -> u64 {
         let mean =
             self.nodes.values().map(|usage| usage.weight).sum::<u64>() / self.nodes.len().max(1) as u64;
-        gap.saturating_sub((gap / 5 * 2).max(mean / 10))
+        gap.saturating_sub((gap / 5 * 2).max(mean / margin_divisor))
     }
 
     fn best_replica_move(&self) -> Option<(GroupId, Imbalance)> {
@@ -92,7 +101,7 @@ impl<'a> Projection<'a> {
         let is_uneven = |heavy, light| heavy * 100 > min * tolerance || max * 100 > light * tolerance;
         self.imbalances(is_uneven).into_iter().find_map(|imbalance| {
             let gap = self.usage(imbalance.from).weight - self.usage(imbalance.to).weight;
-            let useful = 1..=self.largest_move(gap);
+            let useful = 1..=self.largest_move(gap, REPLICA_MARGIN_DIVISOR);
             let leads =
                 |id| self.cluster.groups.get(&id).is_some_and(|group| group.leader == Some(imbalance.from));
             let groups = self
@@ -108,16 +117,24 @@ impl<'a> Projection<'a> {
         let tolerance = self.tolerance() + EXTRA_RANGE_TOLERANCE;
         self.imbalances(|heavy, light| heavy * 100 > light * tolerance).into_iter().find_map(
             |imbalance @ Imbalance { from, to }| {
-                let targets = || self.data_groups().filter(|(_, group)| group.nodes.contains(&to));
-                let pairs = self.movable_groups(imbalance).flat_map(|source| {
-                    let targets = targets().filter(|(_, group)| !group.nodes.contains(&from));
+                // Otherwise, the zones cause the difference.
+                self.movable_groups(imbalance).next()?;
+                // A move must relieve the one node or fill the other, and must not do the opposite.
+                let burden = |group: &ProjectedGroup<'_>| {
+                    i8::from(group.nodes.contains(&from)) - i8::from(group.nodes.contains(&to))
+                };
+                let pairs = self.data_groups().flat_map(|source| {
+                    let targets =
+                        self.data_groups().filter(move |(_, target)| burden(target) < burden(source.1));
                     targets.map(move |target| (source, target))
                 });
                 let moves = pairs.filter_map(|((source_id, source), (target_id, target))| {
                     let gap =
                         self.mean_weight(source, target).checked_sub(self.mean_weight(target, source))?;
-                    let limit = self.largest_move(gap).min(capacity.saturating_sub(target.weight));
-                    let limit = limit.min(self.group_room(target_id));
+                    let limit = self
+                        .largest_move(gap, RANGE_MARGIN_DIVISOR)
+                        .min(capacity.saturating_sub(target.weight));
+                    let limit = limit.min(self.group_room(target_id)).min(self.spare_weight(source));
                     let ranges =
                         self.choose_ranges(source_id, gap / 2, limit, |range| !self.is_busy(range))?;
                     let weight = self.weight(ranges);

@@ -26,6 +26,10 @@ pub struct PlannerSettings {
     pub range_requests_per_second: u64,
     /// The maximum number of new replicas and moves of ranges in progress, in the whole cluster.
     pub max_copies: usize,
+    /// The size limit of a range grows until the data fills at most this many ranges.
+    pub max_full_ranges: u64,
+    /// Each node gets another group to lead when the average group exceeds this size.
+    pub group_bytes: u64,
     /// Only replace missing replicas, remove extra ones, and drain nodes. Set this while placement is paused, and
     /// while the sizes of some ranges are unknown.
     pub repair_only: bool,
@@ -33,7 +37,15 @@ pub struct PlannerSettings {
 
 impl PlannerSettings {
     pub fn new(replicas: usize, range_bytes: u64) -> Self {
-        Self { replicas, range_bytes, range_requests_per_second: 2500, max_copies: 8, repair_only: false }
+        Self {
+            replicas,
+            range_bytes,
+            range_requests_per_second: 2500,
+            max_copies: 8,
+            max_full_ranges: 32_768,
+            group_bytes: 128 << 30,
+            repair_only: false,
+        }
     }
 }
 

@@ -46,6 +46,10 @@ impl ClusterModel {
         let mut bytes = 0;
         for (id, group) in &mut self.groups {
             group.replicas.retain(|_, state| *state != ReplicaState::Leaving);
+            if !sizes.contains_key(id) {
+                // A new group is about to elect its first leader.
+                group.leader = group.leader.or(group.replicas.keys().next().copied());
+            }
             for (node, state) in &mut group.replicas {
                 let is_live = self.nodes.get(node).is_some_and(|node| node.state == NodeHealth::Live);
                 if *state == ReplicaState::Joining && is_live {

@@ -11,11 +11,11 @@ use crate::{PlacementChange, RangeModel, Reason};
 const MAX_RANGES_PER_MOVE: u64 = 16;
 
 impl<'a> Projection<'a> {
-    /// With six replicas, one replica more changes a node by 17 %. A large cluster gets more replicas per node,
-    /// because the extremes of many nodes are further apart.
+    /// One group for each node to lead. A second one would halve the batches, and so double the log entries and syncs.
     pub fn wanted_groups(&self) -> usize {
-        let replicas_per_node = (self.nodes.len() / 2).clamp(6, 10);
-        (self.nodes.len() * replicas_per_node).div_ceil(self.settings.replicas.max(1)).max(1)
+        let nodes = self.nodes.len().max(1);
+        let per_node = (self.total_weight() / nodes as u64).div_ceil(self.settings.group_bytes);
+        nodes * per_node.max(1) as usize
     }
 
     fn total_weight(&self) -> u64 {
@@ -35,6 +35,16 @@ impl<'a> Projection<'a> {
     /// The weight up to which other rules may fill a group without causing a move back.
     pub fn group_capacity(&self) -> u64 {
         self.max_group_weight() / 10 * 9
+    }
+
+    /// A lighter group gets more ranges, unless there are more groups than leaders need.
+    fn min_group_weight(&self) -> u64 {
+        if self.data_groups().count() <= self.wanted_groups() { self.ideal_group_weight() / 4 * 3 } else { 0 }
+    }
+
+    /// The weight that other rules may take from a group without causing a move back.
+    pub fn spare_weight(&self, group: &ProjectedGroup<'_>) -> u64 {
+        group.weight.saturating_sub(self.min_group_weight() / 8 * 9)
     }
 
     pub fn has_ranges(&self, id: GroupId) -> bool {
@@ -65,6 +75,27 @@ impl<'a> Projection<'a> {
                 Some(_) => return,
                 None => return self.create_group(reason),
             }
+        }
+    }
+
+    /// Gives a new node a group to lead. Each of the other groups gives away what it has above the ideal size.
+    pub fn fill_light_group(&mut self) {
+        let ideal = self.ideal_group_weight();
+        let (to, weight) = self.lightest_target();
+        if weight >= self.min_group_weight()
+            || self.has_ranges(GroupId::CONTROL)
+            || !self.actions.is_empty()
+            || self.data_groups().any(|(_, group)| !group.is_settled)
+        {
+            return;
+        }
+        let Some((from, source)) = self.data_groups().max_by_key(|(_, group)| group.weight) else { return };
+        let wanted = source.weight.saturating_sub(ideal).min(ideal - weight);
+        let limit = (source.weight - weight) / 2;
+        match (self.choose_ranges(from, wanted, limit, |range| !self.is_busy(range)), to) {
+            (Some(ranges), Some(to)) => self.plan_move(ranges, to, Reason::LargeGroup),
+            (Some(_), None) => self.create_group(Reason::LargeGroup),
+            (None, _) => {}
         }
     }
 

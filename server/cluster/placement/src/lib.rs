@@ -47,6 +47,7 @@ pub fn plan(cluster: &ClusterModel) -> Vec<PlacementAction> {
         projection.spread_over_zones();
         projection.split_and_merge();
         projection.even_out_groups();
+        projection.fill_light_group();
         projection.spread_load();
         projection.gather_small_ranges();
         projection.balance_bytes();

@@ -54,9 +54,11 @@ impl<'a> Projection<'a> {
     pub fn new(cluster: &'a ClusterModel) -> Self {
         let staying = cluster.nodes.iter().filter(|(_, node)| node.state <= NodeHealth::Suspect);
         let control = ProjectedGroup { is_settled: true, ..ProjectedGroup::default() };
+        let total: u64 = cluster.ranges.iter().map(|range| range.bytes).sum();
+        let range_bytes = cluster.settings.range_bytes.max(total / cluster.settings.max_full_ranges);
         let mut projection = Self {
             cluster,
-            settings: cluster.settings,
+            settings: PlannerSettings { range_bytes, ..cluster.settings },
             groups: BTreeMap::from([(GroupId::CONTROL, control)]),
             nodes: staying.map(|(id, _)| (*id, NodeUsage::default())).collect(),
             resized: BTreeSet::new(),

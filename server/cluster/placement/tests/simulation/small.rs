@@ -35,7 +35,12 @@ fn join_and_die(world: &mut World) -> Result<[f64; 3], Violation> {
     world.join("zone 0");
     let after_join = spread_at_rest(world)?;
     world.set_state(world.live_nodes()[0], NodeHealth::Dead);
-    Ok([at_first, after_join, spread_at_rest(world)?])
+    // Now there is one group too many, so some nodes have four replicas and the others have three.
+    let after_death = match spread_at_rest(world) {
+        Err(Violation::Uneven(spread)) if spread <= 1.4 => spread,
+        other => other?,
+    };
+    Ok([at_first, after_join, after_death])
 }
 
 #[test]
@@ -49,7 +54,7 @@ fn few_nodes_are_even_at_first_and_after_a_join_and_after_a_death() {
                 spreads.unwrap_or_else(|e| panic!("{nodes} nodes, {ranges} ranges, seed {seed}: {e:?}"));
             worst = spreads.into_iter().fold(worst, f64::max);
             replicas = replicas.max(world.most_replicas_on_a_node());
-            assert!(world.cluster.groups.len() * 3 <= (nodes + 1) * 6);
+            assert!(world.cluster.groups.len() <= nodes + 1);
         }
         println!("{nodes} nodes: max/min at most {worst:.3}, at most {replicas} replicas on a node");
     }
@@ -233,4 +238,14 @@ fn the_forecast_is_close_to_what_happens() {
         );
         world.join("zone 0");
     }
+}
+
+#[test]
+fn a_large_store_gets_larger_ranges_and_more_groups() {
+    let mut world = World::new(crate::seed(), 4, 1, 1, 1000 * RANGE_BYTES..=1000 * RANGE_BYTES);
+    world.cluster.settings.max_full_ranges = 50;
+    world.cluster.settings.group_bytes = 100 * RANGE_BYTES;
+    spread_at_rest(&mut world).unwrap();
+    assert!((50..=150).contains(&world.cluster.ranges.len()), "{}", world.cluster.ranges.len());
+    assert_eq!(groups_in_use(&world).len(), 12);
 }
