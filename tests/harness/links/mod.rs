@@ -43,6 +43,8 @@ pub enum LinkState {
     Reset,
     /// Each connection is limited to this many bytes per second.
     Slow(u32),
+    /// All data arrives this much later.
+    Delayed(std::time::Duration),
 }
 
 /// How many times the links had an effect.

@@ -1,5 +1,6 @@
 //! A TCP relay that applies the state of the links.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use anyhow::{Context, Result};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, timeout_at};
 
 use super::owner::{self, ConnectionOwner};
 use super::{LinkMatrix, LinkState, Links, NodeIndex};
@@ -112,8 +114,26 @@ impl RelayDirection {
 
     async fn pump(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
         let mut chunk = vec![0; CHUNK_BYTES];
+        let mut delayed = VecDeque::<(Instant, Vec<u8>)>::new();
         loop {
-            let Ok(read) = from.read(&mut chunk).await else { return };
+            let read = match delayed.front() {
+                Some((due, _)) => timeout_at(*due, from.read(&mut chunk)).await.ok(),
+                None => Some(from.read(&mut chunk).await),
+            };
+            let Ok(read) = read.transpose() else { return };
+            if let (LinkState::Delayed(delay), Some(read @ 1..)) = (self.link(), read) {
+                delayed.extend(chunk.get(..read).map(|bytes| (Instant::now() + delay, bytes.to_vec())));
+                continue;
+            }
+            // Undelayed data must not overtake the delayed data.
+            while let Some((_, bytes)) =
+                delayed.pop_front_if(|(due, _)| read.is_some() || *due <= Instant::now())
+            {
+                if to.write_all(&bytes).await.is_err() {
+                    return;
+                }
+            }
+            let Some(read) = read else { continue };
             if !self.wait_until_open().await {
                 return;
             }

@@ -6,6 +6,7 @@ mod capacity;
 mod catalog;
 mod clients;
 mod clocks;
+mod counts;
 mod encryption;
 mod histories;
 mod hosting;
