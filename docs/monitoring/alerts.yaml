@@ -245,7 +245,7 @@ groups:
           summary: "members have different active {{ $labels.purpose }} keys: at least one of them is behind"
           action: "See which member is behind: elastickv-admin encryption status"
       - alert: ElastickvNoncesRunOut
-        expr: elastickv_encryption_writes_per_dek > 3221225472
+        expr: elastickv_encryption_writes_per_dek > 206158430208
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has used three quarters of its nonces for key {{ $labels.key_id }}"

@@ -128,7 +128,7 @@ pub fn troubled() -> MemberReply {
     faulty.keys[1].encrypting_key = false;
     let message = "the KEK can not be reached".to_owned();
     faulty.keys[1].closed_by = Some(v1::Reason { name: "KekUnavailable".to_owned(), message });
-    faulty.keys[2].encryptions = 4_200_000_000;
+    faulty.keys[2].encryptions = 268_800_000_000;
     let off = v1::MemberFacts {
         encryption_enabled: false,
         kek: None,

@@ -1,7 +1,7 @@
 //! Test hooks. A test can observe all nonces, and can make a nonce source start close to its last nonce.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use elastickv_types::KeyId;
 
@@ -10,7 +10,7 @@ use crate::aead::NONCE_BYTES;
 type Observer = Box<dyn Fn(KeyId, &[u8; NONCE_BYTES]) + Send + Sync>;
 
 static OBSERVER: OnceLock<Observer> = OnceLock::new();
-static FIRST_COUNTER: AtomicU32 = AtomicU32::new(1);
+static FIRST_COUNTER: AtomicU64 = AtomicU64::new(1);
 
 /// Calls `observer` with each nonce that this process creates, before the nonce is used.
 pub fn observe(observer: impl Fn(KeyId, &[u8; NONCE_BYTES]) + Send + Sync + 'static) {
@@ -23,7 +23,7 @@ pub fn begin_at(counter: u64) {
 }
 
 pub(crate) fn skipped_nonces() -> u64 {
-    u64::from(FIRST_COUNTER.load(Ordering::SeqCst)).saturating_sub(1)
+    FIRST_COUNTER.load(Ordering::SeqCst).saturating_sub(1)
 }
 
 pub(crate) fn created(key: KeyId, nonce: &[u8; NONCE_BYTES]) {

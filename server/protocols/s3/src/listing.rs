@@ -15,7 +15,7 @@ const EXTRA_ENTRIES: usize = 64;
 
 impl S3Service {
     pub(crate) async fn list_page(&self, list: List) -> Result<ListPage> {
-        let catalog = self.store.groups().catalog();
+        let catalog = self.port.store.groups().catalog();
         let mut by_group = BTreeMap::<_, Vec<ShardId>>::new();
         for shard in list.bucket.shards() {
             by_group.entry(catalog.range_of(&shard.partition()).group).or_default().push(shard);
@@ -23,7 +23,11 @@ impl S3Service {
         let mode = match by_group.len() {
             1 => Mode::Read,
             _ => Mode::ReadAt(
-                self.store.kv().timestamp_for(&[Span::with_prefix(&list.bucket.shards_prefix())]).await?,
+                self.port
+                    .store
+                    .kv()
+                    .timestamp_for(&[Span::with_prefix(&list.bucket.shards_prefix())])
+                    .await?,
             ),
         };
         let parts = Vec::from_iter(by_group.into_values());

@@ -25,7 +25,7 @@ pub async fn forecast_shows_dates_for_known_rates(cluster: &Cluster) -> Result<(
     ensure!(age["full_at"].is_string() && age["limit"] == "90", "{age}");
     // At this rate, the nonces of a node are used up within a day.
     let (exit, busy) =
-        run(cluster, "encryption forecast --encryptions-per-second 100000 --fail-on warn").await?;
+        run(cluster, "encryption forecast --encryptions-per-second 6400000 --fail-on warn").await?;
     let has_date = |budget: &&Value| budget["rate_is"] == "given" && budget["full_at"].is_string();
     ensure!(exit == 4 && list(&busy["data"]["budgets"]).iter().filter(has_date).count() == 2, "{busy}");
     Ok(())

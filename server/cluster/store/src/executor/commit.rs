@@ -7,12 +7,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_fsm::{Catalog, ReadSet};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{Consistency, WriteError, WriteRequest};
-use elastickv_types::GroupId;
+use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
@@ -104,7 +105,11 @@ impl Executors {
     ///
     /// Each commit needs an entry in the log of the home group. So a later leader of that group sees the writes or
     /// their locks, or they never commit.
-    pub(super) async fn commit_transaction(&self, finished: FinishedTransaction) -> Result<(), StoreError> {
+    pub(super) async fn commit_transaction(
+        &self,
+        finished: FinishedTransaction,
+        prepare_time: Duration,
+    ) -> Result<(), StoreError> {
         let FinishedTransaction { group, catalog, write, first_expiry } = finished;
         let limit = self.router.request_timeout();
         let committed = match catalog {
@@ -114,8 +119,8 @@ impl Executors {
             }
             Some(catalog) if !group.serves_alone(&write) => {
                 let plan = CommitPlan::for_home(group.id(), &catalog, &write, first_expiry)?;
-                // The participants get the full timeout. If they miss it, the transaction is certainly aborted.
-                timeout(2 * limit, Box::pin(self.committer.commit(group, plan))).await
+                // If the participants miss their time, the transaction is certainly aborted.
+                timeout(2 * limit, Box::pin(self.committer.commit_within(group, plan, prepare_time))).await
             }
             _ => timeout(limit, group.write_alone(write, first_expiry)).await,
         };

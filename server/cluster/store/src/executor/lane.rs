@@ -153,13 +153,18 @@ impl Lane {
         }
     }
 
+    fn separate(&self, mut queued: QueuedJob) {
+        queued.attempts.is_separate = true;
+        Executor(self.executor.clone()).submit(&self.group, queued);
+    }
+
     async fn begin(&mut self, freshness: Freshness) -> Result<PendingTransaction, StoreError> {
         let (shared, patience) = (&self.executor.shared, self.patience());
         if let Reach::Only(others) = &self.reach {
             return shared.begin_transaction(&self.group, others, freshness, self.turns.as_mut()).await;
         }
         let others = self.jobs.queue.values().flat_map(|queued| &queued.attempts.others).copied().collect();
-        let begun = Box::pin(shared.begin_transaction(&self.group, &others, freshness, self.turns.as_mut()));
+        let begun = Box::pin(shared.begin_transaction(&self.group, &others, freshness, None));
         timeout(patience, begun).await.unwrap_or(Err(StoreError::DataGroupUnavailable))
     }
 
@@ -203,7 +208,17 @@ impl Lane {
         self.jobs = jobs;
         match end {
             BatchEnd::Commit(finished) => {
-                let result = shared.commit_transaction(finished).await;
+                let mut time_limit = shared.router.request_timeout();
+                if self.reach == Reach::Any {
+                    time_limit = time_limit.min(self.patience());
+                    // One job has filled the batch, probably with calls in sequence. Such jobs are faster in parallel.
+                    if self.jobs.executed.len() == 1 {
+                        mem::take(&mut self.jobs.queue)
+                            .into_values()
+                            .for_each(|queued| self.separate(queued));
+                    }
+                }
+                let result = shared.commit_transaction(finished, time_limit).await;
                 self.answer_executed(result);
             }
             BatchEnd::NeedsSettledSnapshot => {
@@ -258,13 +273,12 @@ impl Lane {
             queued.finish(JobOutcome::Obstructed(Obstacles::default()));
             return;
         }
-        if self.reach == Reach::Any && !is_contention(error) && error.kind() != ErrorKind::OutcomeUnknown {
-            // The cause may be in the groups of another job.
-            if error.kind() == ErrorKind::Unavailable {
+        if self.reach == Reach::Any && error.kind() != ErrorKind::OutcomeUnknown {
+            // The cause may be in the groups of another job. After a conflict, a turn must not block all of these groups.
+            if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::StorageFull) {
                 *self.executor.last_stall.lock() = Some(Instant::now());
             }
-            queued.attempts.is_separate = true;
-            return Executor(self.executor.clone()).submit(&self.group, queued);
+            return self.separate(queued);
         }
         let attempts = &mut queued.attempts;
         let runs_again = if is_contention(error) {

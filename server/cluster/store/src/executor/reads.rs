@@ -111,7 +111,8 @@ impl Executor {
                 }
                 Ok(ReadRun::Ended { output, unvalidated: None, .. }) => return Ok(output),
                 Ok(ReadRun::Ended { output, unvalidated: Some(finished), .. }) => {
-                    match Box::pin(shared.commit_transaction(finished)).await {
+                    match Box::pin(shared.commit_transaction(finished, shared.router.request_timeout())).await
+                    {
                         Ok(()) => return Ok(output),
                         Err(error) => error,
                     }
@@ -177,7 +178,7 @@ impl Executor {
                 // A thread of the pool must not wait for another lookup, which may need a thread of the pool too.
                 let uses_pool = permit.is_none() && pending.is_local();
                 let execute = move || {
-                    pending.meter.begin_slice(slice);
+                    pending.meter.begin_slice(slice, slice == time_limit);
                     let _permit = permit;
                     execute(pending)
                 };

@@ -281,7 +281,7 @@ impl Simulation {
 
     fn nearly_exhaust_counter(&mut self, dir: usize) {
         let purpose = Purpose::ALL[self.random_below(2) as usize];
-        let counter = u32::MAX - self.random_below(300) as u32;
+        let counter = elastickv_crypto::NONCES_PER_SOURCE - self.random_below(300);
         let Some(keystore) = &self.dirs[dir].keystore else { return };
         keystore.skip_to(purpose, counter);
         self.counts.counters_exhausted += 1;

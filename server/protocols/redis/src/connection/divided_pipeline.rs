@@ -30,10 +30,11 @@ const MAX_PARTS: usize = 4;
 /// The replies of the first commands of the pipeline, as far as they have arrived.
 type EarlyReplies = VecDeque<Option<Bytes>>;
 
-/// Scripts and the patterns of `SORT` can use keys that the command does not name.
+/// Scripts, `SORT` and `GEORADIUS` can use keys that the command does not name.
 fn only_slot(command: &Command, words: &[Bytes]) -> Option<u16> {
-    let keys =
-        command.keys.select(words).filter(|_| !command.runs_code() && !command.name.starts_with("sort"))?;
+    let has_hidden_keys =
+        command.runs_code() || ["sort", "georadius"].iter().any(|name| command.name.starts_with(name));
+    let keys = command.keys.select(words).filter(|_| !has_hidden_keys)?;
     let mut slots = keys.iter().map(|key| slot_of(key));
     slots.next().filter(|first| slots.all(|slot| slot == *first))
 }
@@ -63,8 +64,8 @@ impl<S: Transport> Connection<S> {
         let mut part_limit = count;
         while !replies.is_empty() {
             let began = Instant::now();
-            let parts = self.next_parts(&replies, part_limit);
-            part_limit = 2 * self.run_round(&parts, &mut replies).await?;
+            let parts = self.next_parts(&replies);
+            part_limit = 2 * self.run_round(&parts, part_limit, &mut replies).await?;
             let ready =
                 Vec::from_iter(std::iter::from_fn(|| replies.pop_front_if(|reply| reply.is_some())?));
             (self.session.service.settings.record_latency)(began.elapsed());
@@ -77,7 +78,7 @@ impl<S: Transport> Connection<S> {
     }
 
     /// The positions of the commands in each part.
-    fn next_parts(&self, replies: &EarlyReplies, part_limit: usize) -> Vec<Vec<usize>> {
+    fn next_parts(&self, replies: &EarlyReplies) -> Vec<Vec<usize>> {
         let mut by_group = BTreeMap::<_, Vec<usize>>::new();
         for (position, (reply, group)) in replies.iter().zip(self.groups_of_commands()).enumerate() {
             if reply.is_none() {
@@ -88,18 +89,20 @@ impl<S: Transport> Connection<S> {
         parts.sort();
         let early_bytes: usize = replies.iter().flatten().map(Bytes::len).sum();
         parts.truncate(if early_bytes > MAX_EARLY_REPLY_BYTES { 1 } else { MAX_PARTS });
-        parts.iter_mut().for_each(|part| part.truncate(part_limit));
+
         parts
     }
 
-    /// Returns the most replies that one part has got.
+    /// Sends up to `limit` commands of each part. An error answers the whole part. Returns the most replies of a part.
     async fn run_round(
         &mut self,
         parts: &[Vec<usize>],
+        limit: usize,
         replies: &mut EarlyReplies,
     ) -> Result<usize, Disconnect> {
         let service = self.session.service.clone();
-        let requests = Vec::from_iter(parts.iter().map(|part| self.request_for(part)));
+        let requests =
+            Vec::from_iter(parts.iter().map(|part| self.request_for(part.get(..limit).unwrap_or(part))));
         let only_reads = requests.iter().all(|(_, kind)| *kind == CallKind::LongRead);
         let calls = join_all(requests.into_iter().map(|(request, kind)| service.call_leader(request, kind)));
         let responses = if only_reads {

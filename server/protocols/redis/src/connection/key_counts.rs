@@ -1,7 +1,7 @@
 //! The numbers of keys for `DBSIZE` and `INFO`.
 //!
 //! Counters in the store would make each `SET` read its key, and an expiry writes nothing that could lower them. So the
-//! leaders count the headers of their rows, at one timestamp. `INFO` reuses a count: the longer it took, the longer.
+//! leaders count the headers of their rows. `INFO` reuses a count: the longer it took, the longer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +12,15 @@ use elastickv_sys::task;
 use elastickv_types::{Span, Timestamp};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::storage::{DATABASES, database_of_root, database_span, skip_to_roots};
 
 const CALL_TIME: Duration = Duration::from_millis(200);
-const PARALLEL_SPANS: usize = 16;
+const PARALLEL_SPANS: usize = 4;
+/// Counts share the threads for pages with all scans.
+const PARALLEL_COUNTS: usize = 2;
 /// A count is reused for this many times its duration.
 const REUSE_FACTOR: u32 = 50;
 /// How long `INFO` waits for a new count.
@@ -36,6 +38,7 @@ pub type Counts = [KeyCount; DATABASES as usize];
 
 #[derive(Debug)]
 pub struct KeyCounter {
+    running: Semaphore,
     last: watch::Sender<Counts>,
     /// When the last count becomes outdated. A running count holds the lock.
     due: Arc<Mutex<Instant>>,
@@ -52,7 +55,8 @@ impl KeyCount {
 impl KeyCounter {
     pub fn start(store: &Store) -> Arc<Self> {
         let due = Arc::new(Mutex::new(Instant::now()));
-        let counter = Arc::new(Self { last: watch::Sender::default(), due });
+        let counter =
+            Arc::new(Self { running: Semaphore::new(PARALLEL_COUNTS), last: watch::Sender::default(), due });
         store.register(counter.clone());
         counter
     }
@@ -71,13 +75,16 @@ impl KeyCounter {
     }
 
     pub async fn count(&self, store: &Store) -> Result<Counts, StoreError> {
-        let total = self.count_in(store, &[database_span(0..=DATABASES - 1)]).await?;
+        let _running = self.running.acquire().await;
+        // Without a common timestamp, the count works on full disks, and may outlast the retention of old versions.
+        let total = self.count_span(store, database_span(0..=DATABASES - 1), None).await?;
         self.last.send_replace(total);
         Ok(total)
     }
 
     pub async fn count_in(&self, store: &Store, spans: &[Span]) -> Result<Counts, StoreError> {
-        let at = store.kv().timestamp_for(spans).await?;
+        let _running = self.running.acquire().await;
+        let at = Some(store.kv().timestamp_for(spans).await?);
         let catalog = store.groups().catalog();
         let segments = Vec::from_iter(spans.iter().flat_map(|span| catalog.segments(span.keys())));
         let counts = stream::iter(segments).map(|segment| self.count_span(store, segment.span, at));
@@ -87,7 +94,12 @@ impl KeyCounter {
             .await
     }
 
-    async fn count_span(&self, store: &Store, mut rest: Span, at: Timestamp) -> Result<Counts, StoreError> {
+    async fn count_span(
+        &self,
+        store: &Store,
+        mut rest: Span,
+        at: Option<Timestamp>,
+    ) -> Result<Counts, StoreError> {
         let mut total = Counts::default();
         while rest.start < rest.end {
             let (counts, next) =
@@ -107,7 +119,7 @@ fn sum(mut total: Counts, more: Counts) -> Counts {
 /// Counts the first keys of a span, and returns where the rest begins.
 impl Procedure for KeyCounter {
     const NAME: &'static str = "redis.count-keys";
-    type Request = (Span, Timestamp);
+    type Request = (Span, Option<Timestamp>);
     type Response = (Counts, Bytes);
 
     async fn execute(
@@ -118,16 +130,24 @@ impl Procedure for KeyCounter {
         // The end of the span may have moved to another group. If its start has, the read fails, and is routed again.
         let end = group.next_owned(span.keys()).map_or(span.end.clone(), |owned| owned.end);
         let mut rest = Span { start: span.start.clone(), end };
+        let at = match at {
+            Some(at) => *at,
+            None => group.begin_for(rest.keys()).await?,
+        };
+        // On a full disk, the timestamp can be old.
+        let now_ms = at.max(group.clock().wall_time()).unix_ms();
         let mut counts = Counts::default();
         let mut add = |key: Bytes, expire_at: u64| {
-            if let Some(count) = database_of_root(&key).and_then(|index| counts.get_mut(usize::from(index))) {
-                let time_left = expire_at.saturating_sub(at.unix_ms());
+            let time_left = expire_at.saturating_sub(now_ms);
+            if let Some(count) = database_of_root(&key).and_then(|index| counts.get_mut(usize::from(index)))
+                && (expire_at == 0 || time_left > 0)
+            {
                 count.add(KeyCount { keys: 1, expiring: (expire_at > 0).into(), time_left });
             }
         };
         let began = Instant::now();
         while rest.start < rest.end && began.elapsed() < CALL_TIME {
-            let next = group.live_keys(rest.keys(), *at, &mut add).await?;
+            let next = group.live_keys(rest.keys(), at, &mut add).await?;
             rest.start = next.map_or(rest.end.clone(), skip_to_roots);
             tokio::task::yield_now().await;
         }

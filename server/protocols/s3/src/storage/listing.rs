@@ -239,7 +239,7 @@ impl List {
             let Some(cursor) = filled.min_by(|a, b| a.buffer.front().cmp(&b.buffer.front())) else { break };
             let Some((position, value)) = cursor.buffer.pop_front() else { break };
             let is_long = scans > MAX_SCANS || visited > MAX_VISITED_ROWS;
-            if is_long && last.is_some() {
+            if (is_long || rows.meter().has_used_half_of_limit()) && last.is_some() {
                 return Ok(ListPage { next: last, ..page });
             }
             let key = name_in(&position)?;

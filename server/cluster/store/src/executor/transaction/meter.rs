@@ -32,6 +32,7 @@ pub struct Meter {
     /// Set for a read of a client.
     large_keys: Option<LargeKeys>,
     is_first_slice: bool,
+    is_last_slice: bool,
     work: Cell<usize>,
     is_late: Cell<bool>,
 }
@@ -61,6 +62,7 @@ impl Meter {
             slice: None,
             large_keys: None,
             is_first_slice: false,
+            is_last_slice: false,
             work: Cell::new(0),
             is_late: Cell::new(false),
         }
@@ -73,7 +75,8 @@ impl Meter {
         CancelOnDrop(self.shared.clone())
     }
 
-    pub(crate) fn begin_slice(&mut self, slice: Duration) {
+    pub(crate) fn begin_slice(&mut self, slice: Duration, is_last: bool) {
+        self.is_last_slice = is_last;
         self.slice = Some((Instant::now(), slice));
     }
 
@@ -120,6 +123,11 @@ impl Meter {
     pub fn should_yield(&self) -> bool {
         self.slice.is_some_and(|(began, slice)| began.elapsed() >= YIELD_TIME.min(slice / 2))
             || self.account().is_evicted()
+    }
+
+    /// Whether a read should return a partial result, because it will get no longer slice.
+    pub fn has_used_half_of_limit(&self) -> bool {
+        self.is_last_slice && self.slice.is_some_and(|(began, slice)| began.elapsed() >= slice / 2)
     }
 
     /// Loads the value of a key. A large value does not fit into the first slice.

@@ -200,8 +200,18 @@ impl CrossGroupCommitter {
         group: Arc<Group>,
         plan: CommitPlan,
     ) -> Result<CommittedWrite, StoreError> {
+        self.commit_within(group, plan, self.router.request_timeout()).await
+    }
+
+    /// Aborts the transaction unless all participants prepare it in time.
+    pub(crate) async fn commit_within(
+        &self,
+        group: Arc<Group>,
+        plan: CommitPlan,
+        prepare_time: Duration,
+    ) -> Result<CommittedWrite, StoreError> {
         let committer = self.clone();
-        let deadline = Instant::now() + self.router.request_timeout();
+        let deadline = Instant::now() + prepare_time;
         // An attempt must continue if the client goes away, because only the attempt knows its outcome.
         let attempts = task::spawn(async move {
             let mut parallel_deadline = committer.parallel_deadline(&group, &plan);
