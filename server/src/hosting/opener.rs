@@ -18,14 +18,18 @@ use crate::hosting::disk_space;
 use crate::peers::Peers;
 use crate::refusal;
 
-/// A node has several data groups. So the segments and the cache of their logs are smaller by this factor.
-const DATA_LOG_DIVISOR: u64 = 4;
+/// A node has several data groups. So their memtables, and the segments and caches of their logs, are smaller.
+const DATA_GROUP_DIVISOR: u64 = 4;
 /// Each log has up to two unfilled segments. To limit this waste on a small disk, a segment is at most this fraction
 /// of the disk.
 const SEGMENTS_PER_DISK: u64 = 256;
-/// With larger flushes, compactions copy each row less often (ADR 77). Data groups use the default size, because a node
-/// has several of them.
-const CONTROL_MEMTABLE_BYTES: u64 = 32 << 20;
+/// With larger flushes, compactions copy each row less often (ADR 97).
+const MEMTABLES_PER_MEMORY: u64 = 16;
+/// All unflushed rows must fit into the space that the logs leave free.
+const MEMTABLES_PER_RESERVE: u64 = 8;
+const MAX_MEMTABLE_BYTES: u64 = 64 << 20;
+/// A store that has room for memtables of this size also collects twice as many flushed runs.
+const LARGE_MEMTABLE_BYTES: u64 = 32 << 20;
 /// A step of a compaction writes a few tables, which must fit into the reserve.
 const TABLES_PER_RESERVE: u64 = 32;
 const TABLES_PER_DISK: u64 = 1024;
@@ -123,8 +127,9 @@ impl GroupOpener {
 
     fn store_options(&self, group: GroupId) -> LsmOptions {
         let defaults = LsmOptions::default();
-        let memtable_bytes =
-            if group == GroupId::CONTROL { CONTROL_MEMTABLE_BYTES } else { defaults.memtable_bytes };
+        let memtable_bytes = (self.config.memory.total / MEMTABLES_PER_MEMORY / size_divisor(group))
+            .min(self.config.storage_reserve / MEMTABLES_PER_RESERVE)
+            .clamp(defaults.memtable_bytes, MAX_MEMTABLE_BYTES);
         let scale = (self.config.storage_reserve / TABLES_PER_RESERVE)
             .max(self.disk_bytes() / TABLES_PER_DISK)
             .clamp(MIN_TABLE_BYTES / 2, defaults.table_bytes);
@@ -133,7 +138,8 @@ impl GroupOpener {
         self.config.testing.store_options(LsmOptions {
             table_bytes: scale.max(MIN_TABLE_BYTES),
             memtable_bytes: scaled(memtable_bytes),
-            max_memtable_bytes: scaled(defaults.max_memtable_bytes),
+            max_memtable_bytes: scaled(defaults.max_memtable_bytes.max(memtable_bytes / 2 * 5)),
+            flushed_runs: defaults.flushed_runs * if memtable_bytes >= LARGE_MEMTABLE_BYTES { 2 } else { 1 },
             // Other replicas have the rows under the same keys, but not the other records.
             is_mirrored: |keyspace| !GroupKeyspaces::holds_rows(keyspace),
             reserve_bytes: disk_space::store_reserve(self.config.storage_reserve),
@@ -146,7 +152,7 @@ impl GroupOpener {
 
     fn group_config(&self, group: GroupId) -> GroupConfig {
         let defaults = GroupConfig::default();
-        let divisor = if group == GroupId::CONTROL { 1 } else { DATA_LOG_DIVISOR };
+        let divisor = size_divisor(group);
         let max_segment_bytes = defaults.log.max_segment_bytes / divisor;
         GroupConfig {
             log: LogOptions {
@@ -172,6 +178,10 @@ impl GroupOpener {
             ..defaults
         }
     }
+}
+
+fn size_divisor(group: GroupId) -> u64 {
+    if group == GroupId::CONTROL { 1 } else { DATA_GROUP_DIVISOR }
 }
 
 fn set_aside(files: &SharedFiles, group_dir: &Path, dir: &Path) -> std::io::Result<PathBuf> {

@@ -23,8 +23,8 @@ const MIN_FLUSH_DIVISOR: u64 = 80;
 /// A flush starts early if the spare space is less than `max_memtable_bytes` plus this many flushes. So `persist` needs
 /// little space when the disk is full.
 const SPARE_FLUSHES: u64 = 16;
-/// Background flushes wait for compactions when a tree has this many flushed runs.
-const MAX_FLUSHED_RUNS: usize = 12;
+/// Background flushes wait for compactions when a tree has this many times its normal number of flushed runs.
+const MAX_BACKLOG_FACTOR: usize = 3;
 /// The replaced tables of open views may use the spare space divided by this number, or else that of a few tables.
 const KEPT_SPACE_DIVISOR: u64 = 8;
 const MIN_KEPT_TABLES: u64 = 4;
@@ -122,10 +122,9 @@ impl LsmStore {
         if !is_due || (found_disk_full && spare < 2 * bytes) {
             return;
         }
+        let max_runs = MAX_BACKLOG_FACTOR * self.options.flushed_runs;
         // A flush must not wait for a compaction that lacks disk space.
-        if !found_disk_full
-            && self.trees().values().any(|version| version.levels.flushed.len() >= MAX_FLUSHED_RUNS)
-        {
+        if !found_disk_full && self.trees().values().any(|version| version.levels.flushed.len() >= max_runs) {
             return self.start_compaction();
         }
         drop(self.change(|| self.run_on("flush", |work| &work.flusher, Self::flush_and_compact)));
@@ -215,7 +214,7 @@ impl LsmStore {
         let mut views = self.views.lock();
         views.delays_compaction = views.oldest();
         drop(views);
-        Ok(self.levels_of(tree).urgent_compaction())
+        Ok(self.levels_of(tree).urgent_compaction(&self.options))
     }
 
     /// While a view stays open, such as that of a copy, each compaction uses more space instead of less.

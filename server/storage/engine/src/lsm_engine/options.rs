@@ -38,6 +38,8 @@ pub struct LsmOptions {
     /// Writers wait if this many bytes are not flushed yet. Below this limit, writes succeed even on a full disk. So
     /// after a crash, a node can always apply the lost writes again.
     pub max_memtable_bytes: u64,
+    /// The flushed runs are compacted when there are this many. With more, a row is copied less often, but scans are slower.
+    pub flushed_runs: usize,
     /// The size limit of a table. A step of a compaction writes up to four tables.
     pub table_bytes: u64,
     /// A mirrored keyspace stores each value twice, and never returns [`LOST_VALUE`](crate::LOST_VALUE) by itself.
@@ -61,6 +63,7 @@ impl Default for LsmOptions {
         Self {
             memtable_bytes: 16 * MIB,
             max_memtable_bytes: 80 * MIB,
+            flushed_runs: 4,
             table_bytes: 8 * MIB,
             is_mirrored: |_| false,
             value_file_bytes: 256 * 1024,

@@ -4,8 +4,7 @@ use super::compaction::Source;
 use super::levels::{LAST_LEVEL, Levels, Table, bytes_of};
 use super::options::LsmOptions;
 
-/// The flushed runs are compacted when there are this many.
-const FLUSHED_RUNS: u64 = 4;
+const MIN_FIRST_LEVEL_TABLES: u64 = 4;
 /// The size ratio of consecutive levels.
 const GROWTH: u64 = 10;
 /// A compaction starts early if it frees this share of the bytes that it reads.
@@ -17,9 +16,9 @@ const SPARE_PER_FIRST_LEVEL: u64 = 4;
 
 /// Flushed runs must be compacted even while a view keeps the old tables, so the disk must hold this level twice.
 pub(super) fn first_level_bytes(options: &LsmOptions, spare_bytes: u64) -> u64 {
-    (FLUSHED_RUNS * options.memtable_bytes)
+    (options.flushed_runs as u64 * options.memtable_bytes)
         .min(spare_bytes / SPARE_PER_FIRST_LEVEL)
-        .max(FLUSHED_RUNS * options.table_bytes)
+        .max(MIN_FIRST_LEVEL_TABLES * options.table_bytes)
 }
 
 fn highest(scored: impl Iterator<Item = (f64, Source)>, minimum: f64) -> Option<Source> {
@@ -60,14 +59,14 @@ impl Levels {
     }
 
     /// Only the work without which writers would have to wait.
-    pub(super) fn urgent_compaction(&self) -> Option<Source> {
-        self.all_flushed().filter(|_| self.flushed.len() as u64 >= 2 * FLUSHED_RUNS)
+    pub(super) fn urgent_compaction(&self, options: &LsmOptions) -> Option<Source> {
+        self.all_flushed().filter(|_| self.flushed.len() >= 2 * options.flushed_runs)
     }
 
     pub(super) fn next_compaction(&self, options: &LsmOptions, spare_bytes: u64) -> Option<Source> {
         self.source_with(|table| table.file.is_damaged())
-            .or_else(|| self.urgent_compaction())
-            .or_else(|| self.fullest(first_level_bytes(options, spare_bytes)))
+            .or_else(|| self.urgent_compaction(options))
+            .or_else(|| self.fullest(options.flushed_runs, first_level_bytes(options, spare_bytes)))
             // Its file keeps the space of the moved entries.
             .or_else(|| self.source_with(Table::is_partly_moved))
             .or_else(|| self.most_garbage(options))
@@ -83,9 +82,9 @@ impl Levels {
     }
 
     /// Relieves the level that is furthest above its limit.
-    fn fullest(&self, first_level_bytes: u64) -> Option<Source> {
+    fn fullest(&self, flushed_runs: usize, first_level_bytes: u64) -> Option<Source> {
         let flushed =
-            self.all_flushed().map(|source| (self.flushed.len() as f64 / FLUSHED_RUNS as f64, source));
+            self.all_flushed().map(|source| (self.flushed.len() as f64 / flushed_runs as f64, source));
         let levels = (0..LAST_LEVEL).filter_map(|level| {
             let limit = self.ideal_bytes(level).max(first_level_bytes);
             Some((bytes_of(&self.level(level).0) as f64 / limit as f64, self.cheapest_to_move(level)?))
