@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use clap::Parser;
 use elastickv_tests::{test_slots, workspace};
 use serde::Serialize;
 use serde_json::json;
 
+use crate::comparison::TurnSeries;
 use crate::load::{LoadOperation, LoadShape, VALUE_BYTES};
 use crate::measurement::{self, Measurement, StoreSummary};
 use crate::medium::Medium;
 use crate::metrics::Timings;
 use crate::report;
 use crate::store::StoreKind;
+use crate::turns::Turn;
 
 const CLIENTS_PER_CONNECTION: usize = 16;
 /// How many of the leader's steps are printed. The result file contains all steps.
@@ -185,4 +188,24 @@ impl ComparisonCell {
             println!("  {step:60} {:>10.0} x {:>9.1} us", timing.count, timing.mean_us());
         }
     }
+}
+
+/// Short runs beside etcd, on disk.
+pub async fn throughput() -> Result<Vec<TurnSeries>> {
+    use LoadOperation::{Get, Put};
+    let line = "compare --quick --rounds=1 --seconds=6 --warm-up=1 --keys=20000 --stores=encrypted,etcd";
+    let (options, mut series) = (CompareOptions::parse_from(line.split(' ')), Vec::new());
+    for (operation, clients) in [(Put, 1), (Put, 64), (Put, 256), (Get, 64)] {
+        let cell = measure(Medium::Disk, options.shape(operation, clients), &options).await?;
+        report::print_table(cell.rows());
+        for (contender, side) in ["elastickv", "etcd"].into_iter().zip(cell.sides.values()) {
+            let StoreSummary { per_second, p50_us, p99_us, servers_cpu_us, errors, .. } = *side;
+            ensure!(errors == 0, "{errors} calls to {contender} have failed");
+            let turns = vec![Turn { per_second, p50_us, p99_us, servers_cpu_us }];
+            let workload =
+                format!("{operation:?}, {clients} {}", if clients == 1 { "client" } else { "clients" });
+            series.push(TurnSeries { workload, contender, turns });
+        }
+    }
+    Ok(series)
 }

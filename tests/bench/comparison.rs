@@ -16,9 +16,9 @@ pub trait Contender {
 /// The turns of one contender.
 #[derive(Clone, Debug, Serialize)]
 pub struct TurnSeries {
-    workload: String,
-    contender: &'static str,
-    turns: Vec<Turn>,
+    pub workload: String,
+    pub contender: &'static str,
+    pub turns: Vec<Turn>,
 }
 
 /// Measure in the order A B C, C B A, and so on.

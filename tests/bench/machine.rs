@@ -20,7 +20,7 @@ pub fn describe() -> Value {
     })
 }
 
-fn commit() -> String {
+pub fn commit() -> String {
     let root = elastickv_tests::workspace::root();
     let output = Command::new("git").current_dir(root).args(["describe", "--always", "--dirty"]).output();
     output.map(|out| String::from_utf8_lossy(&out.stdout).trim().to_owned()).unwrap_or_default()

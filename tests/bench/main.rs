@@ -15,6 +15,7 @@
 )]
 
 mod builds;
+mod chart;
 mod compare;
 mod comparison;
 mod dynamodb;
@@ -27,6 +28,7 @@ mod machine;
 mod measurement;
 mod medium;
 mod metrics;
+mod page;
 mod probe;
 mod redis;
 mod report;
@@ -59,6 +61,8 @@ struct Arguments {
 
 #[derive(Subcommand, Debug)]
 enum Benchmark {
+    /// Measure all figures of docs/performance.md, and update that page, which takes about 12 minutes
+    Page,
     /// Compare throughput and latency with etcd
     Compare(compare::CompareOptions),
     /// Check the performance targets of the Redis protocol, which takes about 4 minutes
@@ -81,6 +85,7 @@ impl Arguments {
     async fn run(self) -> Result<()> {
         let file = |name| self.output.clone().unwrap_or_else(|| report::new_file(name));
         match self.benchmark {
+            Benchmark::Page => page::run().await,
             Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,

@@ -1,18 +1,22 @@
 //! How the capacity of an encrypted cluster grows from three nodes to nine.
 //!
 //! All nodes share one machine, so the total throughput cannot grow. The measure is the number of requests per CPU
-//! second of the busiest node. With a machine for each node, that node would limit the cluster.
+//! second of the busiest node, without its idle work. With a machine for each node, that node would limit the cluster.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::dynamodb::{DynamoClient, simple_table};
-use elastickv_tests::redis::Connection;
-use elastickv_tests::{test_slots, workspace};
+use elastickv_tests::links::NodeIndex;
+use elastickv_tests::redis::{Connection, own_keys};
+use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_tests::{ports, test_slots, workspace};
 use futures_util::future::try_join_all;
+use rand::seq::IndexedRandom;
 use serde::Serialize;
 use serde_json::json;
 
@@ -29,12 +33,19 @@ const RANGES: u64 = 48;
 const BALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The workloads of each cluster. The first one writes the keys.
 const CLUSTERS: [&[Workload]; 3] = [
-    &[Workload::Set, Workload::Get, Workload::HotKey, Workload::MsetOfFour],
+    &[
+        Workload::Set,
+        Workload::ClusterSet,
+        Workload::Get,
+        Workload::ClusterGet,
+        Workload::HotKey,
+        Workload::MsetOfFour,
+    ],
     &[Workload::PutItem],
     &[Workload::PutItemWithGlobalIndex],
 ];
 
-#[derive(clap::Args, Clone, Debug)]
+#[derive(clap::Parser, Clone, Debug)]
 pub struct ScaleOutOptions {
     /// Also measure this server binary
     #[arg(long, value_name = "FILE")]
@@ -51,26 +62,42 @@ pub struct ScaleOutOptions {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, clap::ValueEnum)]
-enum Workload {
+pub enum Workload {
     Set,
+    ClusterSet,
     Get,
+    ClusterGet,
     HotKey,
     MsetOfFour,
     PutItem,
     PutItemWithGlobalIndex,
 }
 
-#[derive(Debug, Serialize)]
-struct Row {
-    build: &'static str,
-    workload: Workload,
-    /// Requests per CPU second of the busiest node.
-    three_nodes: f64,
-    nine_nodes: f64,
+impl Workload {
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Set => "SET",
+            Self::ClusterSet => "SET, Cluster clients",
+            Self::Get => "GET",
+            Self::ClusterGet => "GET, Cluster clients",
+            Self::HotKey => "INCR of one hot key",
+            Self::MsetOfFour => "MSET of four keys",
+            Self::PutItem => "PutItem",
+            Self::PutItemWithGlobalIndex => "PutItem with a global index",
+        }
+    }
 }
 
-pub async fn run(options: ScaleOutOptions, file: &Path) -> Result<()> {
-    let _slot = test_slots::acquire_all().await?;
+#[derive(Debug, Serialize)]
+pub struct Row {
+    build: &'static str,
+    pub workload: Workload,
+    /// Requests per CPU second of the busiest node.
+    pub three_nodes: f64,
+    pub nine_nodes: f64,
+}
+
+pub async fn measure_all(options: &ScaleOutOptions) -> Result<Vec<Row>> {
     let builds = [("this build", Some(workspace::plain_server()?)), ("baseline", options.baseline.clone())];
     let mut rows = Vec::new();
     for all in CLUSTERS {
@@ -79,17 +106,23 @@ pub async fn run(options: ScaleOutOptions, file: &Path) -> Result<()> {
         let Some(&filling) = all.first().filter(|_| !workloads.is_empty()) else { continue };
         for (build, server) in builds.iter().filter_map(|(build, server)| Some((*build, server.as_ref()?))) {
             eprintln!("measuring {workloads:?} with {build}");
-            let three = measure(server, 3, filling, &workloads, &options).await?;
-            let nine = measure(server, 9, filling, &workloads, &options).await?;
+            let three = measure(server, 3, filling, &workloads, options).await?;
+            let nine = measure(server, 9, filling, &workloads, options).await?;
             let row =
                 |(&workload, (three_nodes, nine_nodes))| Row { build, workload, three_nodes, nine_nodes };
             rows.extend(workloads.iter().zip(three.into_iter().zip(nine)).map(row));
         }
     }
+    Ok(rows)
+}
+
+pub async fn run(options: ScaleOutOptions, file: &Path) -> Result<()> {
+    let _slot = test_slots::acquire_all().await?;
+    let rows = measure_all(&options).await?;
     report::print_table(rows.iter().map(|Row { build, workload, three_nodes, nine_nodes }| {
         vec![
             ("BUILD", (*build).to_owned()),
-            ("WORKLOAD", format!("{workload:?}")),
+            ("WORKLOAD", workload.title().to_owned()),
             ("3 NODES", format!("{three_nodes:.0}")),
             ("9 NODES", format!("{nine_nodes:.0}")),
             ("RATIO", format!("{:.2}", nine_nodes / three_nodes)),
@@ -108,23 +141,28 @@ async fn measure(
     let time = Duration::from_secs(options.seconds);
     let config = ClusterConfig::with_server_defaults("bench", server.to_owned()).below(Medium::Tmpfs.dir()?);
     let config = config.setting("election-timeout", "3s").setting("request-timeout", "30s");
-    let cluster = config.encrypted().with_redis().with_dynamodb().start_with_learners(nodes).await?;
+    let cluster_ports = (0..nodes).map(|_| ports::free()).collect::<Result<Vec<_>, _>>()?;
+    let flags = |index: NodeIndex| {
+        Vec::from_iter(cluster_ports.get(index.0).map(|port| format!("--redis-cluster-listen={port}")))
+    };
+    let cluster = config.encrypted().with_redis().with_dynamodb().start_with_arguments(nodes, flags).await?;
     cluster.encrypt().await?;
     fill(&cluster, filling).await?;
     if nodes > 3 {
         distribute(&cluster).await?;
     }
+    let processes = || cluster.nodes().iter().filter_map(|node| node.process.id());
+    let cpu = async || processes().map(|id| cpu_seconds(&[id])).collect::<Result<Vec<_>>>();
+    let (_, before, after) = run_clients(Vec::<Client>::new(), time, time, cpu).await?;
+    let idle = report::median(after.iter().zip(before).map(|(after, before)| after - before));
     let mut results = Vec::new();
     for &workload in workloads {
-        let clients = cluster
-            .nodes()
-            .iter()
-            .cycle()
-            .take(nodes * options.clients)
-            .map(|node| Client::connect(node, workload));
-        let processes = || cluster.nodes().iter().filter_map(|node| node.process.id());
-        let cpu = async || processes().map(|id| cpu_seconds(&[id])).collect::<Result<Vec<_>>>();
-        let (load, before, after) = run_clients(try_join_all(clients).await?, time / 4, time, cpu).await?;
+        let entries = cluster.nodes().iter().cycle().take(nodes * options.clients);
+        let mut clients = try_join_all(entries.map(|node| Client::connect(node, workload))).await?;
+        if matches!(workload, Workload::ClusterSet | Workload::ClusterGet) {
+            connect_to_owners(&mut clients, &cluster_ports).await?;
+        }
+        let (load, before, after) = run_clients(clients, time / 4, time, cpu).await?;
         if let Some(error) = &load.first_error {
             eprintln!(
                 "{workload:?} on {nodes} nodes: {} requests have failed, first with: {error}",
@@ -132,7 +170,7 @@ async fn measure(
             );
         }
         let busiest = after.iter().zip(before).map(|(after, before)| after - before).fold(0.0, f64::max);
-        results.push(load.operations as f64 / busiest);
+        results.push(load.operations as f64 / (busiest - idle));
     }
     cluster.finish().await?;
     Ok(results)
@@ -180,22 +218,38 @@ async fn distribute(cluster: &Cluster) -> Result<()> {
     admin.pause().await
 }
 
+/// Each client uses the keys of one node. A node gets clients in proportion to its keys.
+async fn connect_to_owners(clients: &mut [Client], ports: &[SocketAddr]) -> Result<()> {
+    let own = wait::until("the slots", TIMEOUT, || own_keys(ports, KEYS)).await?;
+    let owners = ports.iter().zip(&own).flat_map(|owner| std::iter::repeat_n(owner, owner.1.len()));
+    for ((port, keys), client) in owners.step_by((KEYS as usize / clients.len()).max(1)).zip(clients) {
+        (client.redis, client.keys) = (Connection::open(*port).await?, keys.clone());
+    }
+    Ok(())
+}
+
 struct Client {
     workload: Workload,
+    keys: Vec<u64>,
     redis: Connection,
     dynamodb: DynamoClient,
 }
 
 impl Client {
     async fn connect(node: &Node, workload: Workload) -> Result<Self> {
-        Ok(Self { workload, redis: node.redis().await?, dynamodb: node.dynamodb() })
+        Ok(Self {
+            workload,
+            keys: (0..KEYS).collect(),
+            redis: node.redis().await?,
+            dynamodb: node.dynamodb(),
+        })
     }
 
     async fn use_key(&mut self, key: u64) -> Result<()> {
         let value = hex::encode([(); VALUE_BYTES / 2].map(|()| rand::random::<u8>()));
         let line = match self.workload {
-            Workload::Set => format!("SET {key} {value}"),
-            Workload::Get => format!("GET {key}"),
+            Workload::Set | Workload::ClusterSet => format!("SET {key} {value}"),
+            Workload::Get | Workload::ClusterGet => format!("GET {key}"),
             Workload::HotKey => "INCR counter".to_owned(),
             Workload::MsetOfFour => {
                 (0..4).fold("MSET".to_owned(), |line, n| format!("{line} {} {value}", (key + n * 997) % KEYS))
@@ -209,12 +263,13 @@ impl Client {
                     .map(drop);
             }
         };
-        self.redis.run(&line).await.map(drop)
+        self.redis.run(&line).await?.success().map(drop)
     }
 }
 
 impl Caller for Client {
     async fn call(&mut self) -> Result<()> {
-        self.use_key(rand::random_range(0..KEYS)).await
+        let key = *self.keys.choose(&mut rand::rng()).context("no keys")?;
+        self.use_key(key).await
     }
 }

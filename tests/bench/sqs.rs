@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde_json::{Value as Json, json};
 use tokio::task::JoinSet;
 
-use crate::comparison::{self, Contender};
+use crate::comparison::{self, Contender, TurnSeries};
 use crate::load::{Caller, random_value};
 use crate::medium::Medium;
 use crate::redis::server::RedisServer;
@@ -93,7 +93,7 @@ pub async fn run(options: SqsOptions, file: &Path) -> Result<()> {
         eprintln!("measuring {part:?}");
         let server = Server::start().await?;
         results.push(match part {
-            Part::Throughput => throughput(&server, if options.quick { 2 } else { 14 }).await?,
+            Part::Throughput => json!(beside_valkey(&server, if options.quick { 2 } else { 14 }).await?),
             Part::Backlog => backlog(&server, 1_000_000 / scale, 8000 / scale).await?,
             Part::Polls => polls(&server, 5000 / scale).await?,
         });
@@ -237,7 +237,13 @@ impl Contender for Load<'_> {
     }
 }
 
-async fn throughput(server: &Server, rounds: u32) -> Result<Json> {
+pub async fn throughput(rounds: u32) -> Result<Vec<TurnSeries>> {
+    let server = Server::start().await?;
+    let series = beside_valkey(&server, rounds).await?;
+    server.cluster.finish().await.map(|()| series)
+}
+
+async fn beside_valkey(server: &Server, rounds: u32) -> Result<Vec<TurnSeries>> {
     let (valkey, mut rows, mut results) =
         (RedisServer::valkey(Medium::Disk, 2).await?, Vec::new(), Vec::new());
     valkey.connect().await?.run("XGROUP CREATE jobs g $ MKSTREAM").await?.success()?;
@@ -253,7 +259,7 @@ async fn throughput(server: &Server, rounds: u32) -> Result<Json> {
         results.extend([ours, theirs]);
     }
     report::print_table(rows.into_iter());
-    Ok(json!(results))
+    Ok(results)
 }
 
 async fn backlog(server: &Server, messages: u64, receives: u64) -> Result<Json> {

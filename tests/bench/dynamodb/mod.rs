@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 use elastickv_tests::{test_slots, workspace};
 use futures_util::future::try_join_all;
 use serde::Serialize;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use self::server::DynamoServer;
 use self::workload::DynamoOperation::{GetItem, PutItem, Query, TransactWriteItems};
@@ -20,6 +20,8 @@ use self::workload::{CLIENTS, DynamoLoad};
 use crate::comparison::{self, TurnSeries};
 use crate::medium::Medium;
 use crate::report;
+
+pub const PARTITIONS: u64 = 1_000;
 
 #[derive(clap::Args, Clone, Debug, Serialize)]
 pub struct DynamoOptions {
@@ -37,7 +39,12 @@ pub async fn run(options: DynamoOptions, file: &Path) -> Result<()> {
         "use a release build: cargo run --release -p bench -- dynamodb"
     );
     let _slot = test_slots::acquire_all().await?;
-    let ((rounds, partitions), medium) = (if options.quick { (2, 100) } else { (14, 1_000) }, options.medium);
+    let (rounds, partitions) = if options.quick { (2, 100) } else { (14, PARTITIONS) };
+    let series = throughput(rounds, partitions, options.medium).await?;
+    report::save(file, json!({"settings": options, "series": series}))
+}
+
+pub async fn throughput(rounds: u32, partitions: u64, medium: Medium) -> Result<Vec<TurnSeries>> {
     // These two come first, because their installation could cause an election.
     let (dynoxide, dynalite) = (DynamoServer::dynoxide(medium).await?, DynamoServer::dynalite(medium).await?);
     let servers = [
@@ -67,9 +74,7 @@ pub async fn run(options: DynamoOptions, file: &Path) -> Result<()> {
     println!("\nRatios of throughput have a 95% confidence interval. dynalite has no transactions.");
     println!("An acknowledged write is:");
     servers.iter().for_each(|server| println!("  {}: {}", server.name, server.durability));
-    let durability = Json::from_iter(servers.iter().map(|server| (server.name, server.durability)));
-    report::save(file, json!({"settings": options, "durability": durability, "series": results.concat()}))?;
-    try_join_all(servers.map(DynamoServer::end)).await.map(drop)
+    try_join_all(servers.map(DynamoServer::end)).await.map(|_| results.concat())
 }
 
 /// `all` has the results of the same workload, in the order of the servers.

@@ -117,6 +117,11 @@ pub async fn run(options: RedisOptions, file: &Path) -> Result<()> {
     saved
 }
 
+pub async fn throughput(rounds: u32) -> Result<Vec<TurnSeries>> {
+    let mut results = RedisResults { rounds, ..RedisResults::default() };
+    Box::pin(results.measure_part(RedisPart::Compare, Medium::Disk)).await.map(|()| results.series)
+}
+
 impl RedisResults {
     async fn measure_part(&mut self, part: RedisPart, medium: Medium) -> Result<()> {
         let ours = RedisServer::elastickv(medium).await?;
@@ -146,7 +151,7 @@ impl RedisResults {
         // No target refers to this contender. It shows what replication with `WAIT` costs on this machine.
         let replicated = RedisServer::valkey(medium, 2).await?;
         let servers = [
-            ("encrypted", ours),
+            ("elastickv", ours),
             ("Valkey", &valkey),
             ("Kvrocks", &kvrocks),
             ("Valkey, 3 nodes", &replicated),

@@ -15,7 +15,7 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::dynamodb::Credentials;
 use elastickv_tests::s3::S3Client;
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::{test_slots, workspace};
+use elastickv_tests::{partitions, test_slots, workspace};
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use rand::Rng;
@@ -23,7 +23,7 @@ use serde::Serialize;
 use serde_json::{Value as Json, json};
 use tokio::io::AsyncReadExt;
 
-use crate::comparison::{self, Contender};
+use crate::comparison::{self, Contender, TurnSeries};
 use crate::medium::Medium;
 use crate::resource_usage::{cpu_seconds, disk_usage, mib};
 use crate::turns::Turn;
@@ -53,6 +53,7 @@ pub struct S3Options {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
 enum Part {
     Throughput,
+    Listing,
     Large,
 }
 
@@ -84,7 +85,8 @@ pub async fn run(options: S3Options, file: &Path) -> Result<()> {
     {
         eprintln!("measuring {part:?}");
         results.push(match part {
-            Part::Throughput => throughput(if options.quick { 1 } else { 4 }).await?,
+            Part::Throughput => json!(throughput(if options.quick { 1 } else { 4 }).await?),
+            Part::Listing => json!(beside_a_lister().await?),
             Part::Large => large(if options.quick { 64 } else { 2048 }, options.rate).await?,
         });
     }
@@ -165,7 +167,7 @@ impl Contender for Load<'_> {
     }
 }
 
-async fn throughput(rounds: u32) -> Result<Json> {
+pub async fn throughput(rounds: u32) -> Result<Vec<TurnSeries>> {
     let (cluster, ours) = Server::start(elastickv::cluster_config(Medium::Disk)?).await?;
     let (garage, seaweedfs) = (Peer::garage().await?, Peer::seaweedfs().await?);
     let (mut rows, mut results) = (Vec::new(), Vec::new());
@@ -192,7 +194,7 @@ async fn throughput(rounds: u32) -> Result<Json> {
         }
     }
     report::print_table(rows.into_iter());
-    cluster.finish().await.map(|()| json!(results))
+    cluster.finish().await.map(|()| results)
 }
 
 /// Runs `work`, while one Redis client writes small values. Returns the seconds, and the p99 of these writes in µs.
@@ -213,6 +215,42 @@ async fn with_small_writes(cluster: &Cluster, work: impl Future<Output = Result<
     work.await?;
     is_done.store(true, Ordering::Relaxed);
     Ok((began.elapsed().as_secs_f64(), writes.await??))
+}
+
+/// The p99 of small Redis writes, while one client lists a bucket again and again.
+pub async fn beside_a_lister() -> Result<Vec<report::Row>> {
+    let (cluster, server) = Server::start(elastickv::cluster_config(Medium::Disk)?.with_redis()).await?;
+    let fill_folder = async |folder| {
+        let mut client = server.client();
+        for number in 0..128 {
+            client.run(&format!("PUT /{BUCKET}/{folder}/{number}"), "x").await?;
+        }
+        anyhow::Ok(())
+    };
+    try_join_all((0..64).map(fill_folder)).await?;
+    let list = async |query| {
+        let (began, mut client) = (Instant::now(), server.client());
+        while began.elapsed() < TURN * 3 {
+            client.run(&format!("GET /{BUCKET}?list-type=2{query}"), "").await?;
+        }
+        Ok(())
+    };
+    let p99 = |(_, micros): (f64, f64)| format!("{:.1}", micros / 1e3);
+    let mut rows = Vec::new();
+    for groups in [1, 2] {
+        if groups > 1 {
+            let buckets = partitions::buckets(&elastickv::leader(&cluster).await?.client()).await?;
+            cluster.divide_at(&partitions::bucket_parts(&buckets, 2)).await?;
+        }
+        rows.push(vec![
+            ("groups", groups.to_string()),
+            ("listing objects", p99(with_small_writes(&cluster, list("")).await?)),
+            ("listing folders", p99(with_small_writes(&cluster, list("&delimiter=%2F")).await?)),
+            ("no lister", p99(with_small_writes(&cluster, tokio::time::sleep(TURN * 3).map(Ok)).await?)),
+        ]);
+    }
+    report::print_table(rows.iter().cloned());
+    cluster.finish().await.map(|()| rows)
 }
 
 async fn large(pieces: usize, rate: Option<NonZeroU32>) -> Result<Json> {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::{LinkState, NodeIndex};
-use elastickv_tests::redis::Connection;
+use elastickv_tests::redis::{Connection, own_keys};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{partitions, ports, scale, test_slots};
 use futures_util::future::try_join_all;
@@ -224,18 +224,6 @@ async fn one_group_writes_few_bytes_with_few_system_calls() -> Result<()> {
     cluster.finish().await
 }
 
-/// Keys that each node serves without a redirection.
-async fn own_keys(ports: &[SocketAddr]) -> Result<Vec<Vec<usize>>> {
-    let reads = Vec::from_iter((0..1000).map(|key| ["GET".to_owned(), key.to_string()]));
-    let mut own = Vec::new();
-    for port in ports {
-        let replies = Connection::open(*port).await?.pipeline(&reads).await?;
-        own.push(Vec::from_iter((0..replies.len()).filter(|key| !replies[*key].is_error("MOVED"))));
-    }
-    ensure!(own.concat().len() == reads.len() && !own.contains(&Vec::new()), "the slots are not spread");
-    Ok(own)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: measures time"]
 async fn the_clients_of_nine_nodes_share_their_commits() -> Result<()> {
@@ -248,7 +236,8 @@ async fn the_clients_of_nine_nodes_share_their_commits() -> Result<()> {
     admin.resume().await?;
     admin.wait_until_balanced(5 * TIMEOUT).await?;
     admin.pause().await?;
-    let own = wait::until("the slots", TIMEOUT, || own_keys(&ports)).await?;
+    let own = wait::until("the slots", TIMEOUT, || own_keys(&ports, 1000)).await?;
+    ensure!(!own.contains(&Vec::new()), "a node has no slots");
     let set_own = |client: usize| {
         let keys = &own[client % own.len()];
         format!("SET {{{}}}{}", keys[rand::random_range(0..keys.len())], pair(KEYS))
