@@ -40,6 +40,25 @@ async fn keys_of_healthy_groups_work_while_other_groups_are_down_or_links_are_cu
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn writes_across_healthy_groups_do_not_share_the_fate_of_others() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let (cluster, groups) = start(ClusterConfig::for_ranges("shared-lane")).await?;
+    cluster.kill(&[cluster.named("n1")?.index, cluster.named("n4")?.index])?;
+    let home = cluster.node(cluster.group_leader(groups[0]).await?);
+    let write = async |other: &str| {
+        let [own, foreign] = ["first", other].map(|tag| format!("{{{tag}}}{}", rand::random::<u64>()));
+        home.redis().await?.call(&["MSET", &own, "1", &foreign, "1"]).await
+    };
+    wait::until("the new leaders", TIMEOUT, async || write("third").await?.success()).await?;
+    let replies = try_join_all(["second", "third"].repeat(16).into_iter().map(|other| write(other))).await?;
+    for pair in replies.chunks(2) {
+        ensure!(pair[0].is_error("CLUSTERDOWN") && !pair[1].is_error(""), "{pair:?}");
+    }
+    cluster.finish().await
+}
+
 /// Until a node has noticed a failure, a lease may allow reads, and a write may have an unknown outcome.
 async fn wait_until_noticed(node: &Node, lost: &Node) -> Result<()> {
     let line = format!("member_unreachable{{member=\"{}\"}}", lost.name);

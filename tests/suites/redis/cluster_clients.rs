@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::nemesis::{self, Churn, ChurnConfig};
 use elastickv_tests::node_js::NodeJs;
 use elastickv_tests::redis::{Connection, Reply};
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::{partitions, ports, python, test_slots, workspace};
+use elastickv_tests::{partitions, ports, python, scale, test_slots, workspace};
+use futures_util::future::try_join_all;
 
 use crate::redis::frameworks::Framework;
 
@@ -95,6 +97,62 @@ async fn cluster_clients_run_through_a_rebalance_and_a_leader_kill() -> Result<(
     advance().await?;
     drop(clients);
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn divided_pipelines_run_each_command_once_and_in_order_during_moves_and_kills() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let (cluster, addresses) = start("redis-pipelines").await?;
+    let (admin, places) = (cluster.ranges(), [["n1", "n2", "n4"], ["n2", "n3", "n4"], ["n1", "n3", "n4"]]);
+    admin.pause().await?;
+    let groups = admin.spread(&partitions::redis_parts(8)[1..], &places).await?;
+    let destinations = places.map(|nodes| nodes.map(String::from).to_vec()).to_vec();
+    let churn = Churn::start(
+        admin,
+        ChurnConfig { seed: nemesis::seed(), split_keys: partitions::redis_parts(16), destinations },
+    );
+    let faults = async {
+        for (round, group) in (1..=scale::pick(3, 20)).zip(groups.iter().cycle()) {
+            churn.wait_for(round, TIMEOUT).await?;
+            let leader = cluster.group_leader(*group).await?;
+            cluster.kill(&[leader])?;
+            cluster.group_leader(*group).await?;
+            cluster.start(leader)?;
+            cluster.settle(TIMEOUT).await?;
+        }
+        anyhow::Ok(())
+    };
+    let mut checked = 0;
+    let clients = async {
+        loop {
+            checked +=
+                try_join_all(addresses.iter().copied().map(count_up_new_keys)).await?.iter().sum::<i64>();
+        }
+    };
+    tokio::select! {
+    result = faults => result?,
+    result = clients => return result,
+    }
+    println!("{checked} replies, {:?}", churn.finish().await);
+    ensure!(checked > 1000);
+    cluster.finish().await
+}
+
+/// Returns how many commands were executed. A command with an error, such as `MOVED`, must have no effect.
+async fn count_up_new_keys(address: SocketAddr) -> Result<i64> {
+    let (first_key, mut counts) = (rand::random::<u64>(), [0; 16]);
+    let commands = Vec::from_iter(
+        (0..64).map(|number| ["INCR".to_owned(), format!("{first_key}:{}", number % counts.len())]),
+    );
+    let replies = async { Connection::open(address).await?.pipeline(&commands).await };
+    for (key, reply) in (0..counts.len()).cycle().zip(replies.await.unwrap_or_default()) {
+        if let Reply::Integer(count) = reply {
+            counts[key] += 1;
+            ensure!(count == counts[key], "increment {} has returned {count}", counts[key]);
+        }
+    }
+    Ok(counts.iter().sum())
 }
 
 /// Also returns the addresses for Cluster clients.

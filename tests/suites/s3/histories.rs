@@ -14,7 +14,7 @@ const DATA_GROUPS: [[&str; 3]; 2] = [["n1", "n2", "n4"], ["n2", "n3", "n4"]];
 /// With `ELASTICKV_SCALE=full`, the run has 24 faults.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow"]
-async fn conditional_writes_deletes_and_listings_are_linearizable_during_faults() -> Result<()> {
+async fn each_key_is_linearizable_in_writes_deletes_and_listings_during_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::for_ranges("s3-histories").setting("gc-retention", "10s");
     let cluster = config.encrypted().with_s3().with_links().start_with_learners(4).await?;

@@ -100,3 +100,18 @@ fn garbage_is_freed_after_a_flush_has_used_most_of_the_reserve() {
     engine.reclaim_space(&|| false).unwrap();
     assert!(disk.free_bytes() >= 7 * MIB, "{}", disk.free_bytes());
 }
+
+/// With tables of the normal size, this store would have 8 GiB. Its writer often waits for compactions.
+#[test]
+#[ignore = "release: slow"]
+fn a_store_with_a_thousand_tables_keeps_its_rows_and_its_size() {
+    const ROWS: u64 = 4000;
+    let dir = temp_dir();
+    let options = LsmOptions { flushed_runs: 8, ..options_with_memtable(16 * VALUE_BYTES) };
+    let engine = open_with(dir.path(), options, &["rows"]);
+    fill(&engine, ROWS);
+    let first = engine.disk_bytes().unwrap();
+    fill(&engine, ROWS);
+    assert!(engine.disk_bytes().unwrap() <= first / 10 * 13);
+    assert_eq!(pairs(&*engine.view().unwrap(), "rows", KeyRange::ALL, Direction::Forward).len() as u64, ROWS);
+}

@@ -260,3 +260,18 @@ fn a_compaction_is_cancelled_if_its_key_is_replaced() {
     assert!(error.is_cancelled(), "{error}");
     assert_eq!((node.counted().clear.rows, node.at()), (4, from));
 }
+
+#[test]
+fn only_a_store_without_plaintext_is_rewritten_without_a_count() {
+    let node = Node::new();
+    let other_job = OperationId::from_bytes([7; 16]);
+    assert!(!node.replica.begin_rewrite_with_estimate(other_job).unwrap());
+    node.begin();
+    node.run_to_end();
+    node.replica.encrypted_only.set(true);
+    node.rotate();
+    assert!(node.replica.begin_rewrite_with_estimate(other_job).unwrap());
+    node.compact(node.replica.rewrite_progress(other_job).unwrap());
+    assert_eq!(node.replica.rewrite_progress(other_job).unwrap().phase, RewritePhase::Locks);
+    assert_eq!((node.rows_under(1), node.rows_under(3)), (0, 4));
+}
