@@ -214,6 +214,8 @@ fn run<T>(
     let is_validated = is_validated && !pending.is_local();
     let rows = pending.open(is_validated)?;
     rows.prefetch(keys)?;
+    // After a slow call, a pipeline would end before it has used the fetched rows.
+    rows.meter().restart_slice();
     let output = read(&rows);
     rows.check_reads()?;
     rows.discard_writes();

@@ -28,7 +28,7 @@ pub struct Meter {
     /// The rows that the transaction itself keeps.
     rows: MemoryCharge,
     /// When a read of a client began, and how long it may run.
-    slice: Option<(Instant, Duration)>,
+    slice: Cell<Option<(Instant, Duration)>>,
     /// Set for a read of a client.
     large_keys: Option<LargeKeys>,
     is_first_slice: bool,
@@ -59,7 +59,7 @@ impl Meter {
             shared: Arc::new(SharedMeter { results: account.new_charge(), is_cancelled: false.into() }),
             working: account.new_charge(),
             rows: account.new_charge(),
-            slice: None,
+            slice: Cell::new(None),
             large_keys: None,
             is_first_slice: false,
             is_last_slice: false,
@@ -77,7 +77,12 @@ impl Meter {
 
     pub(crate) fn begin_slice(&mut self, slice: Duration, is_last: bool) {
         self.is_last_slice = is_last;
-        self.slice = Some((Instant::now(), slice));
+        self.slice.set(Some((Instant::now(), slice)));
+    }
+
+    /// The time until now does not count.
+    pub(crate) fn restart_slice(&self) {
+        self.slice.update(|slice| slice.map(|(_, length)| (Instant::now(), length)));
     }
 
     pub(crate) fn is_late(&self) -> bool {
@@ -107,7 +112,7 @@ impl Meter {
 
     /// Fails if the read must end. The caller has processed this many bytes since its last call.
     pub fn check(&self, bytes: usize) -> Result<(), StoreError> {
-        let Some((began, slice)) = self.slice else { return Ok(()) };
+        let Some((began, slice)) = self.slice.get() else { return Ok(()) };
         self.work.update(|work| work.saturating_add(bytes).saturating_add(WORK_PER_CHECK));
         if self.work.get() >= WORK_PER_CLOCK_READ {
             self.work.set(0);
@@ -121,13 +126,13 @@ impl Meter {
 
     /// Whether a read that consists of independent steps should return the results that it has.
     pub fn should_yield(&self) -> bool {
-        self.slice.is_some_and(|(began, slice)| began.elapsed() >= YIELD_TIME.min(slice / 2))
+        self.slice.get().is_some_and(|(began, slice)| began.elapsed() >= YIELD_TIME.min(slice / 2))
             || self.account().is_evicted()
     }
 
     /// Whether a read should return a partial result, because it will get no longer slice.
     pub fn has_used_half_of_limit(&self) -> bool {
-        self.is_last_slice && self.slice.is_some_and(|(began, slice)| began.elapsed() >= slice / 2)
+        self.is_last_slice && self.slice.get().is_some_and(|(began, slice)| began.elapsed() >= slice / 2)
     }
 
     /// Loads the value of a key. A large value does not fit into the first slice.
@@ -149,7 +154,7 @@ impl Meter {
     /// The transaction has loaded `loaded` bytes, and now has `kept` bytes of rows in memory.
     pub(crate) fn record_rows(&self, loaded: usize, kept: usize) -> Result<(), StoreError> {
         // A writer must be able to read its own records, whatever the clients do.
-        if self.slice.is_some() {
+        if self.slice.get().is_some() {
             self.check(loaded)?;
             self.rows.resize(kept)?;
         }
