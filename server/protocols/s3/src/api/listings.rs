@@ -5,6 +5,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use elastickv_sys::task;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::acl::owner;
@@ -16,6 +17,7 @@ use crate::storage::{Attributes, List, ListEntry, ListKind, ListPage, Marker};
 use crate::xml::{Element, element};
 
 const MAX_ENTRIES: usize = 1000;
+const ELEMENTS_PER_ENTRY: usize = 8;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
 
 pub fn url_encoded(text: &str) -> String {
@@ -62,17 +64,8 @@ pub(crate) async fn list(request: &mut S3Request<'_>, kind: ListKind) -> Result<
         return Err(Error::argument("prefix", "", "A prefix must not contain the character NUL."));
     }
     let page = request.service.list_page(list).await?;
-    let prefixes =
-        page.prefixes.iter().map(|prefix| element("CommonPrefixes").with("Prefix", listing.encode(prefix)));
-    let result = listing
-        .head(&page, max_entries)
-        .with("Prefix", listing.echo("prefix").unwrap_or_default())
-        .with_some("Delimiter", listing.echo("delimiter"))
-        .with_some("EncodingType", is_encoded.then_some("url"))
-        .with("IsTruncated", page.next.is_some())
-        .children(page.entries.iter().map(|(key, entry)| listing.entry(key, entry)))
-        .children(prefixes);
-    Ok(S3Reply::xml(&result))
+    let elements = ELEMENTS_PER_ENTRY * page.entries.len() + 2 * page.prefixes.len();
+    Ok(task::in_place_if_many(elements, move || S3Reply::xml(&listing.result(&page, max_entries))))
 }
 
 /// A continuation token is the last key of the previous page, in Base64.
@@ -119,6 +112,18 @@ impl Listing<'_> {
                 ..key("key-marker")
             },
         })
+    }
+
+    fn result(&self, page: &ListPage, max_entries: usize) -> Element {
+        let prefixes =
+            page.prefixes.iter().map(|prefix| element("CommonPrefixes").with("Prefix", self.encode(prefix)));
+        self.head(page, max_entries)
+            .with("Prefix", self.echo("prefix").unwrap_or_default())
+            .with_some("Delimiter", self.echo("delimiter"))
+            .with_some("EncodingType", self.is_encoded.then_some("url"))
+            .with("IsTruncated", page.next.is_some())
+            .children(page.entries.iter().map(|(key, entry)| self.entry(key, entry)))
+            .children(prefixes)
     }
 
     /// The root element, with the markers of this page and of the next one.
