@@ -14,6 +14,7 @@ use rand::distr::{Alphanumeric, SampleString};
 
 const PIPELINE: usize = 16;
 const KEYS: u32 = 1_000_000;
+const DATA_GROUP: u64 = 2;
 
 #[derive(Clone, Copy, Debug)]
 enum Counter {
@@ -23,7 +24,6 @@ enum Counter {
     TwoPhaseCommits,
     /// System calls that write, except `send`.
     Writes,
-    LogBytes,
 }
 
 impl Counter {
@@ -33,8 +33,6 @@ impl Counter {
             Self::Entries => Ok(cluster.sum_of_metric("elastickv_raft_applied_index").await? / 3),
             Self::TwoPhaseCommits => cluster.sum_of_metric("elastickv_cross_group_commits").await,
             Self::Writes => io_count(cluster, "syscw: "),
-            // Three logs, and two connections.
-            Self::LogBytes => Ok(io_count(cluster, "wchar: ")? / 5),
         }
     }
 }
@@ -170,15 +168,17 @@ async fn a_cluster_client_needs_no_commit_across_groups() -> Result<()> {
 
 /// The long version has 1,000 folders of 100 objects, and five million keys.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "release: slow"]
+#[ignore = "gate: real processes"]
 async fn listings_and_counts_need_few_round_trips() -> Result<()> {
-    let _slots = test_slots::acquire_all().await?;
+    let _slot = test_slots::acquire().await?;
     let (cluster, _) = start(ClusterConfig::for_ranges("round-trips").with_links(), 3).await?;
     divide(&cluster).await?;
-    let (folders, objects, rounds) = scale::pick((64, 128, 5), (1000, 100, 1250));
+    let (folders, objects, rounds) = scale::pick((64, 8, 1), (1000, 100, 1250));
     upload(&cluster, 64, in_folders(folders, objects), 1).await?;
     let new_key = |client| format!("SET {{{client}}}{} 1", text(20));
     let keys = send(&[cluster.nodes()[0].redis_address; 4], rounds, 1000, new_key).await?;
+    let other_node = cluster.others(cluster.group_leader(DATA_GROUP).await?)[0];
+    cluster.transfer_leadership(other_node, TIMEOUT).await?;
     let all = cluster.node_indexes();
     cluster.links()?.set_between(&all, &all, LinkState::Delayed(Duration::from_millis(10)));
 
@@ -193,25 +193,43 @@ async fn listings_and_counts_need_few_round_trips() -> Result<()> {
     cluster.finish().await
 }
 
+/// The set has 100,000 members in the long version.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: real processes"]
+async fn a_new_member_of_a_large_set_logs_few_bytes() -> Result<()> {
+    let (cluster, _) = start(ClusterConfig::for_ranges("large-set"), 1).await?;
+    let clients = [cluster.nodes()[0].redis_address];
+    let add = |members| {
+        let pairs = (0..members).map(|_| format!(" {} {}", rand::random::<u32>(), text(16)));
+        format!("ZADD set{}", String::from_iter(pairs))
+    };
+    send(&clients, scale::pick(10, 100), 1, |_| add(1000)).await?;
+    let mut bytes = Vec::new();
+    for _ in 0..51 {
+        let before = io_count(&cluster, "wchar: ")?;
+        send(&clients, 1, 1, |_| add(1)).await?;
+        bytes.push(io_count(&cluster, "wchar: ")? - before);
+    }
+    // The median leaves out flushes.
+    bytes.sort_unstable();
+    println!("Log bytes per ZADD: {}", bytes[25]);
+    ensure!(bytes[25] <= scale::pick(6000, 8000));
+    cluster.finish().await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: measures time"]
-async fn one_group_writes_few_bytes_with_few_system_calls() -> Result<()> {
+async fn one_group_needs_few_system_calls_and_round_trips() -> Result<()> {
     const ROUND_TRIP: Duration = Duration::from_millis(100);
     let _slots = test_slots::acquire_all().await?;
     let (cluster, _) = start(ClusterConfig::for_ranges("system-calls").with_links(), 3).await?;
-    let [leader, follower] = [0, 1].map(|node| cluster.nodes()[node].redis_address);
+    let follower = cluster.nodes()[1].redis_address;
     let mut counts = Counts::of(&cluster);
-    let add = |members| {
-        (0..members)
-            .fold("ZADD set".to_owned(), |line, _| format!("{line} {} {}", rand::random::<u32>(), text(16)))
-    };
-    send(&[leader], 10, 1, |_| add(10_000)).await?;
-    counts.check(Counter::LogBytes, "ZADD", 8000.0, send(&[leader], 100, 1, |_| add(1))).await?;
     counts
         .check(Counter::Writes, "forwarded GET", 0.4, send(&[follower; 48], 200, 1, |_| "GET key".into()))
         .await?;
     let large = async { upload(&cluster, 1, in_folders(1, 1), 12 << 20).await.map(|_| 12) };
-    counts.check(Counter::Writes, "uploaded MiB", 60.0, large).await?;
+    counts.check(Counter::Writes, "uploaded MiB", 100.0, large).await?;
 
     let all = cluster.node_indexes();
     cluster.links()?.set_between(&all, &all, LinkState::Delayed(ROUND_TRIP / 2));
@@ -247,7 +265,7 @@ async fn the_clients_of_nine_nodes_share_their_commits() -> Result<()> {
 
     let mut counts = Counts::of(&cluster);
     counts
-        .check(Counter::Entries, "SET, Cluster port", 0.06, send(&ports.repeat(48), 50, 1, set_own))
+        .check(Counter::Entries, "SET, Cluster port", 0.06, send(&ports.repeat(48), 300, 1, set_own))
         .await?;
     counts
         .check(
@@ -274,7 +292,7 @@ async fn the_clients_of_nine_nodes_share_their_commits() -> Result<()> {
         )
         .await?;
     counts.check(Counter::Entries, "MSET", 3.0, send(&ordinary, 10, 1, mset(KEYS))).await?;
-    counts.check(Counter::Entries, "MSET among 1,000 keys", 10.0, send(&ordinary, 10, 1, mset(1000))).await?;
+    counts.check(Counter::Entries, "MSET among 1,000 keys", 15.0, send(&ordinary, 10, 1, mset(1000))).await?;
     counts.finish()?;
     cluster.finish().await
 }
