@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use elastickv_crypto::ENVELOPE_OVERHEAD_BYTES;
-use elastickv_engine::Direction;
+use elastickv_engine::{Direction, LOST_VALUE};
 use elastickv_types::{KeySpan, Span, Timestamp};
 
 use crate::key_iter::KeyIter;
@@ -60,9 +60,16 @@ impl RowReader<'_> {
             if is_judged || commit_ts > at {
                 continue;
             }
-            let (header, _) = RowHeader::split(head.bytes)?;
-            if !header.tombstone && !expiry::is_expired(header.expire_at, at) {
-                visit(user_key.clone(), header.expire_at);
+            let (tombstone, expire_at) = if head.bytes == LOST_VALUE {
+                // The cipher asks the other replicas for a copy.
+                let row = self.cipher.decrypt(&raw_key, head.bytes)?;
+                (row.tombstone, row.expire_at)
+            } else {
+                let (header, _) = RowHeader::split(head.bytes)?;
+                (header.tombstone, header.expire_at)
+            };
+            if !tombstone && !expiry::is_expired(expire_at, at) {
+                visit(user_key.clone(), expire_at);
             }
             last_key = Some(user_key);
         }
