@@ -28,7 +28,7 @@ pub struct PlannerSettings {
     pub max_copies: usize,
     /// The size limit of a range grows until the data fills at most this many ranges.
     pub max_full_ranges: u64,
-    /// Each node gets another group to lead when the average group exceeds this size.
+    /// The cluster gets another group when the average group exceeds this size.
     pub group_bytes: u64,
     /// Only replace missing replicas, remove extra ones, and drain nodes. Set this while placement is paused, and
     /// while the sizes of some ranges are unknown.

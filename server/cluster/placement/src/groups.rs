@@ -13,9 +13,8 @@ const MAX_RANGES_PER_MOVE: u64 = 16;
 impl<'a> Projection<'a> {
     /// One group for each node to lead. A second one would halve the batches, and so double the log entries and syncs.
     pub fn wanted_groups(&self) -> usize {
-        let nodes = self.nodes.len().max(1);
-        let per_node = (self.total_weight() / nodes as u64).div_ceil(self.settings.group_bytes);
-        nodes * per_node.max(1) as usize
+        let for_size = self.total_weight().div_ceil(self.settings.group_bytes) as usize;
+        self.nodes.len().max(for_size).max(1)
     }
 
     fn total_weight(&self) -> u64 {
@@ -89,11 +88,19 @@ impl<'a> Projection<'a> {
         {
             return;
         }
-        let Some((from, source)) = self.data_groups().max_by_key(|(_, group)| group.weight) else { return };
-        let wanted = source.weight.saturating_sub(ideal).min(ideal - weight);
-        let limit = (source.weight - weight) / 2;
-        match (self.choose_ranges(from, wanted, limit, |range| !self.is_busy(range)), to) {
-            (Some(ranges), Some(to)) => self.plan_move(ranges, to, Reason::LargeGroup),
+        let room = to.map_or(u64::MAX, |to| self.group_room(to));
+        let offers =
+            self.data_groups().filter(|(_, source)| source.weight >= ideal).filter_map(|(from, source)| {
+                let wanted = (source.weight - ideal).min(ideal - weight);
+                let limit = room.min((source.weight - weight) / 2);
+                // If all ranges are busy, an empty group needs one of them.
+                let ranges = self
+                    .choose_ranges(from, wanted, limit, |range| !self.is_busy(range))
+                    .or_else(|| self.choose_ranges(from, wanted, limit, |_| weight == 0))?;
+                Some((source.weight, ranges))
+            });
+        match (offers.max_by_key(|(source_weight, _)| *source_weight), to) {
+            (Some((_, ranges)), Some(to)) => self.plan_move(ranges, to, Reason::LargeGroup),
             (Some(_), None) => self.create_group(Reason::LargeGroup),
             (None, _) => {}
         }

@@ -244,8 +244,17 @@ fn the_forecast_is_close_to_what_happens() {
 fn a_large_store_gets_larger_ranges_and_more_groups() {
     let mut world = World::new(crate::seed(), 4, 1, 1, 1000 * RANGE_BYTES..=1000 * RANGE_BYTES);
     world.cluster.settings.max_full_ranges = 50;
-    world.cluster.settings.group_bytes = 100 * RANGE_BYTES;
+    world.cluster.settings.group_bytes = 87 * RANGE_BYTES;
     spread_at_rest(&mut world).unwrap();
     assert!((50..=150).contains(&world.cluster.ranges.len()), "{}", world.cluster.ranges.len());
     assert_eq!(groups_in_use(&world).len(), 12);
+}
+
+#[test]
+fn a_new_node_gets_a_group_although_all_ranges_are_busy() {
+    let mut world = settled(4, 40);
+    world.cluster.ranges.iter_mut().for_each(|range| range.requests_per_second = 1000);
+    world.join("zone 0");
+    world.settle().unwrap();
+    assert_eq!(groups_in_use(&world).len(), 5);
 }
