@@ -7,20 +7,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Call, CallKind, Procedure, Store, StoreError};
+use elastickv_store::{Call, CallKind, Procedure, ReadAt, Store, StoreError};
 use elastickv_sys::task;
 use elastickv_types::{Span, Timestamp};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout};
 
+use crate::executor::DATABASE_READ_TIME;
 use crate::storage::{DATABASES, database_of_root, database_span, skip_to_roots};
 
 const CALL_TIME: Duration = Duration::from_millis(200);
 const PARALLEL_SPANS: usize = 4;
 /// Counts share the threads for pages with all scans.
 const PARALLEL_COUNTS: usize = 2;
+const QUEUE_TIME: Duration = Duration::from_secs(10);
 /// A count is reused for this many times its duration.
 const REUSE_FACTOR: u32 = 50;
 /// How long `INFO` waits for a new count.
@@ -75,7 +77,7 @@ impl KeyCounter {
     }
 
     pub async fn count(&self, store: &Store) -> Result<Counts, StoreError> {
-        let _running = self.running.acquire().await;
+        let _running = self.wait_for_turn().await?;
         // Without a common timestamp, the count works on full disks, and may outlast the retention of old versions.
         let total = self.count_span(store, database_span(0..=DATABASES - 1), None).await?;
         self.last.send_replace(total);
@@ -83,15 +85,20 @@ impl KeyCounter {
     }
 
     pub async fn count_in(&self, store: &Store, spans: &[Span]) -> Result<Counts, StoreError> {
-        let _running = self.running.acquire().await;
+        let _running = self.wait_for_turn().await?;
         let at = Some(store.kv().timestamp_for(spans).await?);
         let catalog = store.groups().catalog();
         let segments = Vec::from_iter(spans.iter().flat_map(|span| catalog.segments(span.keys())));
         let counts = stream::iter(segments).map(|segment| self.count_span(store, segment.span, at));
-        counts
+        let total = counts
             .buffer_unordered(PARALLEL_SPANS)
-            .try_fold(Counts::default(), |total, more| async move { Ok(sum(total, more)) })
-            .await
+            .try_fold(Counts::default(), |total, more| async move { Ok(sum(total, more)) });
+        timeout(DATABASE_READ_TIME, total).await.map_err(|_| StoreError::ReadTimedOut(DATABASE_READ_TIME))?
+    }
+
+    async fn wait_for_turn(&self) -> Result<SemaphorePermit<'_>, StoreError> {
+        let permit = timeout(QUEUE_TIME, self.running.acquire()).await;
+        permit.ok().and_then(Result::ok).ok_or(StoreError::TooManyLongReads)
     }
 
     async fn count_span(
@@ -130,12 +137,9 @@ impl Procedure for KeyCounter {
         // The end of the span may have moved to another group. If its start has, the read fails, and is routed again.
         let end = group.next_owned(span.keys()).map_or(span.end.clone(), |owned| owned.end);
         let mut rest = Span { start: span.start.clone(), end };
-        let at = match at {
-            Some(at) => *at,
-            None => group.begin_for(rest.keys()).await?,
-        };
+
         // On a full disk, the timestamp can be old.
-        let now_ms = at.max(group.clock().wall_time()).unix_ms();
+        let now_ms = at.unwrap_or(Timestamp::ZERO).max(group.clock().wall_time()).unix_ms();
         let mut counts = Counts::default();
         let mut add = |key: Bytes, expire_at: u64| {
             let time_left = expire_at.saturating_sub(now_ms);
@@ -147,7 +151,8 @@ impl Procedure for KeyCounter {
         };
         let began = Instant::now();
         while rest.start < rest.end && began.elapsed() < CALL_TIME {
-            let next = group.live_keys(rest.keys(), at, &mut add).await?;
+            let next =
+                group.live_keys(rest.keys(), at.map_or(ReadAt::Newest, ReadAt::Timestamp), &mut add).await?;
             rest.start = next.map_or(rest.end.clone(), skip_to_roots);
             tokio::task::yield_now().await;
         }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_store::{CallKind, StoreError};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::service::RedisService;
 use crate::context::Command;
 use crate::error::CommandError;
-use crate::executor::{BlockedRead, DATABASE_READ_TIME, Outcome, Request, Response, Unblock};
+use crate::executor::{BlockedRead, Outcome, Request, Response, Unblock};
 use crate::storage::partition;
 
 pub fn call_kind<'a>(mut commands: impl Iterator<Item = &'a Command>) -> CallKind {
@@ -30,9 +30,7 @@ impl RedisService {
             return Ok(request.single_reply(&reply.unwrap_or_else(CommandError::into_reply)));
         }
         if let Some(spans) = request.counted_spans(shared.commands) {
-            let counts = timeout(DATABASE_READ_TIME, Box::pin(self.key_counter.count_in(store, &spans)))
-                .await
-                .map_err(|_| StoreError::ReadTimedOut(DATABASE_READ_TIME))??;
+            let counts = Box::pin(self.key_counter.count_in(store, &spans)).await?;
             return Ok(request.single_reply(&counts.iter().map(|count| count.keys).sum::<u64>().into()));
         }
         // With one group, any home will do. If it is always the same, a connection has only one stored response.

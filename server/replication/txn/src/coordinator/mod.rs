@@ -235,18 +235,17 @@ impl Coordinator {
     pub async fn live_keys(
         &self,
         span: KeySpan<'_>,
-        at: Timestamp,
+        at: ReadAt,
         visit: impl FnMut(Bytes, u64),
     ) -> Result<Option<Bytes>, ReadFailure> {
-        self.reads.wait_for_leadership().await?;
-        self.clock().advance_to(at);
-        let read = self
-            .reads
-            .repeatable_read(KeySet::Span(span), ReadAt::Timestamp(at), Consistency::Linearizable)
-            .await?;
+        if let ReadAt::Timestamp(at) = at {
+            self.reads.wait_for_leadership().await?;
+            self.clock().advance_to(at);
+        }
+        let read = self.reads.single_read(KeySet::Span(span), at, Consistency::Linearizable).await?;
         Ok(self
             .read_pool
-            .read_page(move || read.rows().live_keys(span, at, PageLimit::VISITED, visit))
+            .read_page(move || read.rows().live_keys(span, read.at, PageLimit::VISITED, visit))
             .await?)
     }
 
