@@ -59,6 +59,17 @@ pub(super) fn is_contention(error: &StoreError) -> bool {
         || matches!(error, StoreError::Write(WriteError::Prepared(_) | WriteError::ReadInFuture { .. }))
 }
 
+/// Limits the time of calls to other groups that change nothing.
+pub(super) async fn within<T>(
+    patience: Option<Duration>,
+    calls: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    match patience {
+        Some(patience) => timeout(patience, calls).await.unwrap_or(Err(StoreError::DataGroupUnavailable)),
+        None => calls.await,
+    }
+}
+
 impl Executors {
     /// Chooses the timestamp of a transaction. With other groups, it is at or above the commits of all of them.
     pub(super) async fn begin_transaction(
@@ -108,17 +119,19 @@ impl Executors {
     pub(super) async fn commit_transaction(
         &self,
         finished: FinishedTransaction,
-        prepare_time: Duration,
+        patience: Option<Duration>,
     ) -> Result<(), StoreError> {
         let FinishedTransaction { group, catalog, write, first_expiry } = finished;
         let limit = self.router.request_timeout();
         let committed = match catalog {
             None if write.mutations.is_empty() => return Ok(()),
             Some(catalog) if write.mutations.is_empty() => {
-                return self.validate_reads(&catalog, &write, first_expiry.map(|expiry| expiry.at)).await;
+                let validated = self.validate_reads(&catalog, &write, first_expiry.map(|expiry| expiry.at));
+                return within(patience, Box::pin(validated)).await;
             }
             Some(catalog) if !group.serves_alone(&write) => {
                 let plan = CommitPlan::for_home(group.id(), &catalog, &write, first_expiry)?;
+                let prepare_time = patience.map_or(limit, |patience| patience.min(limit));
                 // If the participants miss their time, the transaction is certainly aborted.
                 timeout(2 * limit, Box::pin(self.committer.commit_within(group, plan, prepare_time))).await
             }

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::attempts::Attempts;
-use super::commit::is_contention;
+use super::commit::{is_contention, within};
 use super::job::{Batch, JobNumber, RunOutcome, is_full};
 use super::queued_job::{JobOutcome, QueuedJob};
 use super::supervision::BatchProgress;
@@ -165,7 +165,9 @@ impl Lane {
         }
         let others = self.jobs.queue.values().flat_map(|queued| &queued.attempts.others).copied().collect();
         let begun = Box::pin(shared.begin_transaction(&self.group, &others, freshness, None));
-        timeout(patience, begun).await.unwrap_or(Err(StoreError::DataGroupUnavailable))
+        let mut pending = within(Some(patience), begun).await?;
+        pending.patience = Some(patience);
+        Ok(pending)
     }
 
     /// The snapshot is taken after all jobs in the queue have arrived, so it contains all writes that they must see.
@@ -184,6 +186,7 @@ impl Lane {
             Err(error) => return self.fail_all(&error),
         };
 
+        let patience = pending.patience;
         // A job that reads from other groups may wait for one of them.
         let progress = Arc::new(BatchProgress::new(if is_local {
             Duration::ZERO
@@ -208,17 +211,11 @@ impl Lane {
         self.jobs = jobs;
         match end {
             BatchEnd::Commit(finished) => {
-                let mut time_limit = shared.router.request_timeout();
-                if self.reach == Reach::Any {
-                    time_limit = time_limit.min(self.patience());
-                    // One job has filled the batch, probably with calls in sequence. Such jobs are faster in parallel.
-                    if self.jobs.executed.len() == 1 {
-                        mem::take(&mut self.jobs.queue)
-                            .into_values()
-                            .for_each(|queued| self.separate(queued));
-                    }
+                // One job has filled the batch, probably with calls in sequence. Such jobs are faster in parallel.
+                if self.reach == Reach::Any && self.jobs.executed.len() == 1 {
+                    mem::take(&mut self.jobs.queue).into_values().for_each(|queued| self.separate(queued));
                 }
-                let result = shared.commit_transaction(finished, time_limit).await;
+                let result = shared.commit_transaction(finished, patience).await;
                 self.answer_executed(result);
             }
             BatchEnd::NeedsSettledSnapshot => {

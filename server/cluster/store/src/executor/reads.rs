@@ -111,8 +111,7 @@ impl Executor {
                 }
                 Ok(ReadRun::Ended { output, unvalidated: None, .. }) => return Ok(output),
                 Ok(ReadRun::Ended { output, unvalidated: Some(finished), .. }) => {
-                    match Box::pin(shared.commit_transaction(finished, shared.router.request_timeout())).await
-                    {
+                    match Box::pin(shared.commit_transaction(finished, None)).await {
                         Ok(()) => return Ok(output),
                         Err(error) => error,
                     }

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroUsize;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_engine::Direction;
@@ -122,6 +123,8 @@ pub(crate) struct PendingTransaction {
 
     wall_times: WallTimes,
     pub meter: Meter,
+    /// How long a read may wait for another group, if that is less than usual.
+    pub patience: Option<Duration>,
 }
 
 /// If the ceiling of the clock cannot be raised, a snapshot is older than these times. A TTL must not start in the
@@ -162,14 +165,15 @@ impl PendingTransaction {
             others,
             point,
             wall_times,
+            patience: None,
         }
     }
 
     /// Opens the snapshot. May block the thread.
     pub fn open(self, records_reads: bool) -> Result<Transaction, StoreError> {
-        let Self { router, names, quotas, group, others, point, wall_times, meter } = self;
+        let Self { router, names, quotas, group, others, point, wall_times, meter, patience } = self;
         let limits = *group.limits();
-        let snapshot = Snapshot::new(router, names, group, point.open()?, others);
+        let snapshot = Snapshot::new(router, names, group, point.open()?, others, patience);
         let now_ms = snapshot.now().max(wall_times.current).unix_ms();
         Ok(Transaction {
             snapshot,

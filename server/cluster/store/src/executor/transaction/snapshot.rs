@@ -8,6 +8,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_engine::Direction;
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::calls::{Call, Procedure, Router};
 use crate::error::{ErrorKind, StoreError};
+use crate::executor::commit::within;
 use crate::groups::Group;
 use crate::names::{NameHash, NameSecret};
 
@@ -36,6 +38,7 @@ pub(crate) struct Snapshot {
     view: TimestampedView,
     /// The groups that may be asked. If there is one, the snapshot also waits for the prepared transactions at home.
     others: BTreeSet<GroupId>,
+    patience: Option<Duration>,
     at: Timestamp,
     catalog: OnceCell<Arc<Catalog>>,
     obstacles: RefCell<Obstacles>,
@@ -146,6 +149,7 @@ impl Snapshot {
         group: Arc<Group>,
         view: TimestampedView,
         others: BTreeSet<GroupId>,
+        patience: Option<Duration>,
     ) -> Self {
         // A transaction may have been settled after the timestamp of the view was chosen, and above it. Its client may
         // have had the answer long before.
@@ -157,6 +161,7 @@ impl Snapshot {
             group,
             view,
             others,
+            patience,
             at,
             catalog: OnceCell::new(),
             obstacles: RefCell::default(),
@@ -262,10 +267,10 @@ impl Snapshot {
     fn ask(&self, queries: Vec<(GroupId, RowQuery)>) -> Result<Vec<RowAnswer>, StoreError> {
         self.check_reads()?;
         let router = self.router.clone();
-        let at = self.at;
+        let (at, patience) = (self.at, self.patience);
         let answers = task::wait_for(async move {
             let ask = async |(group, query)| router.call_other_group(&ReadRows, group, &(at, query)).await;
-            try_join_all(queries.into_iter().map(ask).collect::<Vec<_>>()).await
+            within(patience, try_join_all(queries.into_iter().map(ask).collect::<Vec<_>>())).await
         });
         answers.unwrap_or(Err(StoreError::Stopping)).inspect_err(|error| {
             if !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Damaged) {
