@@ -1,6 +1,7 @@
 //! A scan in pages must return the same result as a scan in one piece, in both directions. Each page uses a
 //! new view, and each token is encoded and decoded.
 
+use bytes::Bytes;
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::test_support::{TempLsmEngine, TestEngine};
 use elastickv_engine::{Direction, Engine};
@@ -92,5 +93,43 @@ proptest! {
     #[test]
     fn pages_add_up_to_the_range_on_disk(changes in changes(), scans in prop::collection::vec(scan(), 1..12)) {
         compare::<TempLsmEngine>(&changes, &scans)?;
+    }
+}
+
+/// Has a copy of each lost row, and refuses to decrypt any other.
+#[derive(Debug)]
+struct OnlyCopies;
+
+impl crate::RowCipher for OnlyCopies {
+    fn encrypt_into(&self, _: &[u8], _: crate::RowDraft<'_>, _: &mut bytes::BytesMut) -> crate::Result<()> {
+        unreachable!("the test only reads")
+    }
+
+    fn decrypt(&self, _: &[u8], value: Bytes) -> crate::Result<crate::DecryptedRow> {
+        assert_eq!(value, crate::LOST_VALUE);
+        Ok(crate::DecryptedRow { tombstone: false, expire_at: 0, body: Bytes::new() })
+    }
+}
+
+#[test]
+fn live_keys_decrypts_only_the_copies_of_lost_rows() {
+    let engine = engine();
+    for key in ["deleted", "kept", "overwritten"] {
+        put(&engine, key.as_bytes(), ts(1), Some(b"old"), 0);
+    }
+    put(&engine, b"deleted", ts(2), None, 0);
+    put(&engine, b"overwritten", ts(2), Some(b"new"), 0);
+    put(&engine, b"expired", ts(2), Some(b"new"), 1);
+    put(&engine, b"future", ts(10 << 16), Some(b"new"), 0);
+    put_raw(&engine, crate::RowKey::encode(b"lost", ts(2)), crate::LOST_VALUE.into());
+    let view = engine.view().unwrap();
+    let rows = crate::RowReader { cipher: &OnlyCopies, ..reader(&*view) };
+    for page_rows in 1..10 {
+        let (mut found, mut next) = (Vec::new(), Some(Bytes::new()));
+        while let Some(start) = next {
+            let span = elastickv_types::KeySpan { start: &start, end: b"" };
+            next = rows.live_keys(span, ts(9 << 16), page_rows, |key, _| found.push(key)).unwrap();
+        }
+        assert_eq!(found, ["kept", "lost", "overwritten"]);
     }
 }
