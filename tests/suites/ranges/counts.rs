@@ -11,6 +11,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{partitions, ports, scale, test_slots};
 use futures_util::future::try_join_all;
 use rand::distr::{Alphanumeric, SampleString};
+use rustix::process::{Pid, setpriority_process};
 
 const PIPELINE: usize = 16;
 const KEYS: u32 = 1_000_000;
@@ -142,6 +143,18 @@ async fn start(config: ClusterConfig, nodes: usize) -> Result<(Cluster, Vec<Sock
     Ok((cluster, addresses))
 }
 
+/// Otherwise, the clients of many nodes wait for the CPU, and the batches are as small as those of far fewer clients.
+fn prefer_clients(cluster: &Cluster) -> Result<()> {
+    for id in cluster.nodes().iter().filter_map(|node| node.process.id()) {
+        for thread in std::fs::read_dir(format!("/proc/{id}/task"))? {
+            let thread = Pid::from_raw(thread?.file_name().to_string_lossy().parse()?);
+            // The thread may have ended.
+            let _ = setpriority_process(thread, 15);
+        }
+    }
+    Ok(())
+}
+
 async fn divide(cluster: &Cluster) -> Result<()> {
     let buckets = partitions::buckets(&cluster.nodes()[0].client()).await?;
     cluster.divide_at(&[partitions::redis_parts(2), partitions::bucket_parts(&buckets, 2)].concat()).await
@@ -254,6 +267,7 @@ async fn the_clients_of_nine_nodes_share_their_commits() -> Result<()> {
     admin.resume().await?;
     admin.wait_until_balanced(5 * TIMEOUT).await?;
     admin.pause().await?;
+    prefer_clients(&cluster)?;
     let own = wait::until("the slots", TIMEOUT, || own_keys(&ports, 1000)).await?;
     ensure!(!own.contains(&Vec::new()), "a node has no slots");
     let set_own = |client: usize| {
@@ -292,7 +306,8 @@ async fn the_clients_of_nine_nodes_share_their_commits() -> Result<()> {
         )
         .await?;
     counts.check(Counter::Entries, "MSET", 3.0, send(&ordinary, 10, 1, mset(KEYS))).await?;
-    counts.check(Counter::Entries, "MSET among 1,000 keys", 15.0, send(&ordinary, 10, 1, mset(1000))).await?;
+    // Most of these conflict, and then commit alone.
+    counts.check(Counter::Entries, "MSET among 1,000 keys", 20.0, send(&ordinary, 10, 1, mset(1000))).await?;
     counts.finish()?;
     cluster.finish().await
 }
