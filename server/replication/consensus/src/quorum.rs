@@ -45,10 +45,10 @@ impl Quorum {
         if metrics.state != ServerState::Leader {
             return metrics.last_leader_contact.is_some_and(|time| time.elapsed() <= self.timeout);
         }
-        // The votes that elected the leader are its first answers.
-        metrics.membership_config.voter_ids().count() <= 1
-            || self.leading_since(metrics.current_term).elapsed() <= self.timeout
+        // The votes that elected the leader are its first answers. Listing the voters allocates, so it comes last.
+        self.leading_since(metrics.current_term).elapsed() <= self.timeout
             || metrics.last_quorum_acked.is_some_and(|time| time.elapsed() <= self.timeout)
+            || metrics.membership_config.voter_ids().count() <= 1
     }
 
     /// The index of the last entry that a majority has acknowledged.
