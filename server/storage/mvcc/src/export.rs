@@ -52,7 +52,8 @@ impl VersionExport {
             let row = RawRow::new(rows, raw_key, value)?;
             let row_bytes = row.raw_key.len() + row.value.len();
             if let Some(version) = self.decrypt_if_readable(rows, row)? {
-                bytes += row_bytes;
+                // The stored row may be compressed.
+                bytes += row_bytes.max(version.key.len() + version.version.value.len());
                 page.push(version);
             }
         }

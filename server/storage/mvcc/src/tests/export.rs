@@ -59,3 +59,28 @@ proptest! {
         prop_assert_eq!(sizes, expected.collect::<Vec<_>>());
     }
 }
+
+/// Each stored row is a compressed kilobyte.
+#[derive(Debug)]
+struct ExpandingCipher;
+
+impl RowCipher for ExpandingCipher {
+    fn encrypt_into(&self, _: &[u8], _: RowDraft<'_>, _: &mut bytes::BytesMut) -> Result<()> {
+        unreachable!("the test only reads")
+    }
+
+    fn decrypt(&self, _: &[u8], _: Bytes) -> Result<DecryptedRow> {
+        Ok(DecryptedRow { tombstone: false, expire_at: 0, body: vec![0; 1000].into() })
+    }
+}
+
+#[test]
+fn compressed_rows_count_with_their_full_size() {
+    let engine = engine();
+    (0..50).for_each(|key| put(&engine, &[key], ts(1), Some(b""), 0));
+    let view = engine.view().unwrap();
+    let limits = FeedLimits { page_bytes: 3000, ..FeedLimits::default() };
+    let mut export = VersionExport::new(Span::ALL.keys(), ts(0), ts(1), limits);
+    let page = export.step(&RowReader { cipher: &ExpandingCipher, ..reader(&*view) }).unwrap();
+    assert_eq!(page.len(), 3);
+}
