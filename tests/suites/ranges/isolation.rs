@@ -52,7 +52,7 @@ async fn writes_across_healthy_groups_do_not_share_the_fate_of_others() -> Resul
         home.redis().await?.call(&["MSET", &own, "1", &foreign, "1"]).await
     };
     wait::until("the new leaders", TIMEOUT, async || write("third").await?.success()).await?;
-    let replies = try_join_all(["second", "third"].repeat(16).into_iter().map(|other| write(other))).await?;
+    let replies = try_join_all(["second", "third"].repeat(16).into_iter().map(write)).await?;
     for pair in replies.chunks(2) {
         ensure!(pair[0].is_error("CLUSTERDOWN") && !pair[1].is_error(""), "{pair:?}");
     }
