@@ -121,9 +121,6 @@ async fn close_timestamp(group: &Group, spans: &SpanSet, at: Timestamp) -> Resul
 /// Pauses for a third of the time, which leaves capacity for clients.
 async fn read_rows(group: &Group, request: &ExportRequest) -> Result<(Vec<BackupRow>, Option<Bytes>)> {
     let ExportRequest { selection, spans, object_bytes, .. } = request;
-    // The recent changes leave out blocked keys, even for a transaction that has committed before the restore.
-    let needs_scan = request.restore.is_some()
-        && matches!(selection, Selection::Changes { after, up_to } if after < up_to);
     let mut rows = Vec::new();
     let mut bytes = 0;
     let mut from = request.from.clone();
@@ -141,11 +138,9 @@ async fn read_rows(group: &Group, request: &ExportRequest) -> Result<(Vec<Backup
             });
             let recent = group.handle().recent_changes();
             let limits = page_limits(object_bytes - bytes);
-            let select = || match needs_scan {
-                true => stored.rows().select(spans, *selection, &from, limits),
-                false => stored.rows().select_recent(recent, spans, *selection, &from, limits),
-            };
-            Ok(is_served.then(select).transpose()?)
+            Ok(is_served
+                .then(|| stored.rows().select_recent(recent, spans, *selection, &from, limits))
+                .transpose()?)
         })?;
         let SelectedPage { versions, bytes: page_bytes, next } =
             page.ok_or_else(|| group_unavailable(group.id(), "a range is moving or is being restored"))?;

@@ -95,11 +95,12 @@ impl AddedRows {
         Self(added)
     }
 
-    /// Removes the rows of the keys in `start..end`.
-    pub fn remove(&mut self, start: &[u8], end: &[u8]) {
-        let KeyRange { start, end } = RowKey::range(start, end);
-        self.0
-            .retain(|(_, row_key)| !RangeBounds::<Bytes>::contains(&(start.as_ref(), end.as_ref()), row_key));
+    /// Removes the rows of a span whose commit timestamps are in `committed`.
+    pub fn remove(&mut self, span: &Span, committed: impl RangeBounds<Timestamp>) {
+        let KeyRange { start, end } = RowKey::range(&span.start, &span.end);
+        let is_inside =
+            |row_key: &Bytes| RangeBounds::<Bytes>::contains(&(start.as_ref(), end.as_ref()), row_key);
+        self.0.retain(|(commit_ts, row_key)| !(committed.contains(commit_ts) && is_inside(row_key)));
     }
 }
 

@@ -362,9 +362,14 @@ impl Replica {
         let (mut added, written_rows) = (AddedRows::of(&batch, &rows), gc::count_rows(&batch, &rows));
         let ownership = &applied.state.ownership;
         // Imported and restored rows are old versions, not new changes.
-        let restored = ownership.restore.iter().flat_map(|restore| restore.spans.iter());
-        for span in restored.chain(ownership.import.iter().map(|import| &import.span)) {
-            added.remove(&span.start, &span.end);
+        if let Some(import) = &ownership.import {
+            added.remove(&import.span, ..);
+        }
+        // A transaction across groups may still settle on the keys of a restore. The next backup needs its rows.
+        if let Some(restore) = &ownership.restore
+            && let Some(restored_at) = restore.commit_ts
+        {
+            restore.spans.iter().for_each(|span| added.remove(span, restored_at..=restored_at));
         }
         {
             let mut state = self.state.try_write().unwrap_or_else(|| task::in_place(|| self.state.write()));

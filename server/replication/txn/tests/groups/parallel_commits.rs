@@ -3,10 +3,10 @@
 //! All tests run in simulated time. A run with a disabled safety rule is the control: it must show the bug.
 
 use elastickv_consensus::GroupError;
-use elastickv_fsm::KeySet;
+use elastickv_fsm::{Command, KeySet, OwnershipCommand};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::*;
-use elastickv_types::{GroupId, Timestamp, TransactionId};
+use elastickv_types::{GroupId, SpanSet, Timestamp, TransactionId};
 
 use crate::read_set;
 use crate::support::*;
@@ -135,4 +135,22 @@ async fn a_write_conflicts_with_a_parallel_commit_that_its_read_has_missed() {
             (!is_control).then_some(WriteError::Conflict { key: "k".into(), commit_ts })
         );
     }
+}
+
+/// The next increment of a backup reads only the keys in this index.
+#[tokio::test(start_paused = true)]
+async fn a_commit_that_settles_during_a_restore_is_a_recent_change() {
+    let cluster = InProcessCluster::one().await;
+    let group = cluster.coordinator();
+    let vote = prepare(group, put("committed", "1")).await.unwrap();
+    let id = group.clock().now();
+    let block = OwnershipCommand::BeginRestore { id, spans: SpanSet::all() };
+    group.propose(&Command::Ownership(block)).await.unwrap();
+    group.settle(ID, Some(vote)).await.unwrap();
+
+    let commit_ts = group.clock().now().saturating_next();
+    let write =
+        OwnershipCommand::Restore { id, step: 1, commit_ts, mutations: put("restored", "1").mutations };
+    group.propose(&Command::Ownership(write)).await.unwrap();
+    assert_eq!(group.handle().recent_changes().keys_after(vote.previous(), 10).unwrap(), ["committed"]);
 }
