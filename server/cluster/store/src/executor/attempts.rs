@@ -50,6 +50,12 @@ impl Attempts {
         Self { others, ..Self::default() }
     }
 
+    /// The first turn of a request is shared with other requests. If that fails, it gets its own.
+    pub fn mark_contended(&mut self) {
+        self.is_separate &= self.is_contended;
+        self.is_contended = true;
+    }
+
     /// Returns whether the request may run again.
     pub fn count_setback(&mut self, router: &Router) -> bool {
         self.setbacks += 1;
@@ -89,7 +95,9 @@ impl Attempts {
             sleep(MOVE_PAUSE).await;
             return Ok(());
         }
-        self.is_contended |= self.setbacks > 1;
+        if self.setbacks > 1 {
+            self.mark_contended();
+        }
         let settled =
             timeout_at(self.deadline(router), home.group.wait_until_settled(&Vec::from_iter(prepared))).await;
         Ok(settled.map_err(|_| StoreError::DataGroupUnavailable)?.map_err(ReadFailure::from)?)
