@@ -50,12 +50,6 @@ impl Attempts {
         Self { others, ..Self::default() }
     }
 
-    /// The first turn of a request is shared with other requests. If that fails, it gets its own.
-    pub fn mark_contended(&mut self) {
-        self.is_separate &= self.is_contended;
-        self.is_contended = true;
-    }
-
     /// Returns whether the request may run again.
     pub fn count_setback(&mut self, router: &Router) -> bool {
         self.setbacks += 1;
@@ -95,9 +89,7 @@ impl Attempts {
             sleep(MOVE_PAUSE).await;
             return Ok(());
         }
-        if self.setbacks > 1 {
-            self.mark_contended();
-        }
+        self.is_contended |= self.setbacks > 1;
         let settled =
             timeout_at(self.deadline(router), home.group.wait_until_settled(&Vec::from_iter(prepared))).await;
         Ok(settled.map_err(|_| StoreError::DataGroupUnavailable)?.map_err(ReadFailure::from)?)

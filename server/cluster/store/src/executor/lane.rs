@@ -44,9 +44,6 @@ pub(super) enum Reach {
     Only(BTreeSet<GroupId>),
     /// Each batch has the groups of all its jobs.
     Any,
-    /// Like [`Self::Any`], for jobs that have had a conflict of their own. They share a turn. With one turn each, they
-    /// could wait for longer than the gate allows, and would then conflict again.
-    Contended,
 }
 
 pub(super) struct Lane {
@@ -136,10 +133,6 @@ impl Lane {
         matches!(&self.reach, Reach::Only(others) if others.is_empty())
     }
 
-    fn is_shared(&self) -> bool {
-        matches!(self.reach, Reach::Any | Reach::Contended)
-    }
-
     /// A batch that takes longer counts as stalled.
     fn patience(&self) -> Duration {
         self.group.handle().config().election_timeout
@@ -149,7 +142,7 @@ impl Lane {
     async fn run_batch_across_groups(&mut self, incoming: &mut mpsc::UnboundedReceiver<QueuedJob>) {
         let executor = Executor(self.executor.clone());
         let group = self.group.clone();
-        let (patience, is_shared) = (self.patience(), self.is_shared());
+        let (patience, is_shared) = (self.patience(), self.reach == Reach::Any);
         let mut batch = std::pin::pin!(self.run_batch());
         while timeout(patience, &mut batch).await.is_err() {
             *executor.0.last_stall.lock() = Some(Instant::now());
@@ -171,7 +164,7 @@ impl Lane {
             return shared.begin_transaction(&self.group, others, freshness, self.turns.as_mut()).await;
         }
         let others = self.jobs.queue.values().flat_map(|queued| &queued.attempts.others).copied().collect();
-        let begun = Box::pin(shared.begin_transaction(&self.group, &others, freshness, self.turns.as_mut()));
+        let begun = Box::pin(shared.begin_transaction(&self.group, &others, freshness, None));
         let mut pending = within(Some(patience), begun).await?;
         pending.patience = Some(patience);
         Ok(pending)
@@ -219,7 +212,7 @@ impl Lane {
         match end {
             BatchEnd::Commit(finished) => {
                 // One job has filled the batch, probably with calls in sequence. Such jobs are faster in parallel.
-                if self.is_shared() && self.jobs.executed.len() == 1 {
+                if self.reach == Reach::Any && self.jobs.executed.len() == 1 {
                     mem::take(&mut self.jobs.queue).into_values().for_each(|queued| self.separate(queued));
                 }
                 let result = shared.commit_transaction(finished, patience).await;
@@ -243,7 +236,7 @@ impl Lane {
 
     /// Returns the jobs of a batch to their callers, or queues them again. `result` is that of the commit.
     fn answer_executed(&mut self, result: Result<(), StoreError>) {
-        if self.is_shared() || !result.as_ref().is_err_and(is_contention) {
+        if !result.as_ref().is_err_and(is_contention) {
             self.turns = None;
         }
         for (mut queued, outcome) in mem::take(&mut self.jobs.executed) {
@@ -277,7 +270,7 @@ impl Lane {
             queued.finish(JobOutcome::Obstructed(Obstacles::default()));
             return;
         }
-        if self.is_shared() && error.kind() != ErrorKind::OutcomeUnknown {
+        if self.reach == Reach::Any && error.kind() != ErrorKind::OutcomeUnknown {
             // The cause may be in the groups of another job. After a conflict, a turn must not block all of these groups.
             if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::StorageFull) {
                 *self.executor.last_stall.lock() = Some(Instant::now());
@@ -285,9 +278,8 @@ impl Lane {
             return self.separate(queued);
         }
         let attempts = &mut queued.attempts;
-        let was_contended = attempts.is_contended;
         let runs_again = if is_contention(error) {
-            attempts.mark_contended();
+            attempts.is_contended = true;
             attempts.is_alone |= attempts.setbacks >= SHARED_ATTEMPTS;
             attempts.count_setback(&self.executor.shared.router)
         } else if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::StorageFull) && !attempts.is_alone {
@@ -297,12 +289,10 @@ impl Lane {
         } else {
             false
         };
-        if !runs_again {
-            queued.finish(JobOutcome::Failed(error.clone()))
-        } else if attempts.is_contended && !was_contended && !self.is_local() {
-            Executor(self.executor.clone()).submit(&self.group, queued)
-        } else {
+        if runs_again {
             self.jobs.enqueue([queued])
+        } else {
+            queued.finish(JobOutcome::Failed(error.clone()))
         }
     }
 }

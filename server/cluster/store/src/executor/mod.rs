@@ -164,11 +164,10 @@ impl Executor {
         let is_recent = |stall: Instant| stall.elapsed() < 2 * self.0.shared.router.request_timeout();
         if attempts.others.is_empty()
             || attempts.is_separate
+            || attempts.is_contended
             || self.0.last_stall.lock().is_some_and(is_recent)
         {
             Reach::Only(attempts.others.clone())
-        } else if attempts.is_contended {
-            Reach::Contended
         } else {
             Reach::Any
         }
