@@ -259,8 +259,9 @@ async fn one_group_needs_few_system_calls_and_round_trips() -> Result<()> {
 #[ignore = "release: measures time"]
 async fn the_clients_of_nine_nodes_share_their_commits() -> Result<()> {
     let _slots = test_slots::acquire_all().await?;
-    let (cluster, ports) =
-        start(ClusterConfig::for_ranges("nine").election_timeout(Duration::from_secs(4)), 9).await?;
+    // The nodes are overloaded on purpose. In the last step, a request can lose its conflicts until the load ends.
+    let config = ClusterConfig::for_ranges("nine").election_timeout(Duration::from_secs(4));
+    let (cluster, ports) = start(config.setting("request-timeout", "60s"), 9).await?;
     let admin = cluster.ranges();
     admin.pause().await?;
     admin.split(&partitions::redis_parts(36)[1..]).await?;

@@ -22,6 +22,8 @@ use crate::error::StoreError;
 const MIN_RUNS: u32 = 3;
 /// The pause while a range is moving, or while the catalog of this node is outdated.
 const MOVE_PAUSE: Duration = Duration::from_millis(10);
+/// A shorter wait for a prepared transaction does not show that one of its groups is down.
+const MIN_SETTLE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default, derive_more::Debug)]
 #[debug("Attempts(with {others:?}, {setbacks} setbacks)")]
@@ -80,7 +82,12 @@ impl Attempts {
             return Ok(());
         }
         if !self.count_setback(router) {
-            return Err(StoreError::DataGroupUnavailable);
+            // The earlier waits for prepared transactions have ended, so their groups work.
+            return Err(if prepared.is_empty() {
+                StoreError::DataGroupUnavailable
+            } else {
+                WriteError::Busy.into()
+            });
         }
         if prepared.is_empty() {
             // The next run finds its groups again. One of the old groups may be gone.
@@ -90,8 +97,8 @@ impl Attempts {
             return Ok(());
         }
         self.is_contended |= self.setbacks > 1;
-        let settled =
-            timeout_at(self.deadline(router), home.group.wait_until_settled(&Vec::from_iter(prepared))).await;
+        let deadline = self.deadline(router).max(Instant::now() + MIN_SETTLE_TIME);
+        let settled = timeout_at(deadline, home.group.wait_until_settled(&Vec::from_iter(prepared))).await;
         Ok(settled.map_err(|_| StoreError::DataGroupUnavailable)?.map_err(ReadFailure::from)?)
     }
 }
