@@ -327,9 +327,13 @@ impl Repository {
             is_newer
                 && moment.unix_ms().is_none_or(|unix_ms| listed.id < id_prefix(unix_ms.saturating_add(1)))
         };
-        if let Some(error) = all.iter().filter(may_cover).find_map(|listed| listed.description.as_ref().err())
-        {
-            return Err(error.clone());
+        for Listed { id, description } in all.iter().filter(may_cover) {
+            // The remains of an unfinished backup cover no time. An interrupted deletion or a late write leaves them.
+            if let Err(error) = description
+                && !matches!(self.summary(id).await, Ok(None))
+            {
+                return Err(error.clone());
+            }
         }
         chosen.cloned().ok_or_else(|| self.not_covered(intact(), id, moment))
     }

@@ -113,6 +113,17 @@ async fn a_moment_selects_its_backup_and_its_versions() {
     assert!(error.message.ends_with(&time_text(START_MS + 20_000)), "{error}");
 }
 
+#[tokio::test]
+async fn a_write_that_arrives_after_the_deletion_of_its_backup_blocks_no_restore() {
+    let fixture = Fixture::new(true);
+    fixture.write(cluster(1), 0, &[]).await;
+    let abandoned =
+        Backup::create(fixture.repository.clone(), (cluster(1), ts(5_000), true), None).await.unwrap();
+    fixture.repository.delete(&abandoned.description().header.id).await.unwrap();
+    abandoned.write_rows(&[BackupRow::tombstone("k".into())], true).await.unwrap();
+    assert_eq!(fixture.read(Moment::Newest).await.unwrap(), "00020000");
+}
+
 /// The write with the timestamp 10,000 was acknowledged at the wall time 9,700.
 #[tokio::test]
 async fn a_wall_time_includes_the_writes_of_a_clock_that_was_ahead() {
