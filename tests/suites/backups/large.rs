@@ -30,7 +30,8 @@ async fn three_times_the_size_of_a_disk_is_restored_onto_new_nodes() -> Result<(
     let config = ClusterConfig::for_ranges("large-restore").with_kek_of(&source).storage_reserve("2MiB");
     // The defaults are meant for disks that are a thousand times larger.
     let config = config.setting("snapshot-log-size", "2MiB").setting("snapshot-copy-limit", 0);
-    let mut cluster = config.prepare().await?;
+    // All nodes share the memory of one machine.
+    let mut cluster = config.setting("memory", "512MiB").prepare().await?;
     let voters = cluster.node_indexes();
     while cluster.nodes().len() < nodes {
         cluster.add_joining_node().await?;
