@@ -20,6 +20,7 @@ A privilege is a role, or a grant of the form ACTIONS=RESOURCE. Quote it for the
              manage    create and change tables, queues, buckets, backups, functions
              drop      delete those, ranges and object versions; flush, purge
              all       all of these; combine others with commas
+             bypass    override the object lock in governance mode; not in all
   resources  kv:NAME  redis:NAME  redis/DATABASE:NAME  channel:NAME  table:NAME
              queue:NAME  bucket:NAME  bucket:NAME/KEY  scripts  functions  *
 A NAME that ends with * is a prefix. Lua scripts need write=scripts.
@@ -184,7 +185,7 @@ pub struct CanArgs {
     #[command(flatten)]
     pub name: UserNameArgs,
     /// What the user wants to do
-    #[arg(value_parser = ["read", "write", "append", "manage", "drop"])]
+    #[arg(value_parser = ["read", "write", "append", "manage", "drop", "bypass"])]
     pub action: String,
     /// A resource as in a grant, such as kv:prices/tea, redis/0:shop:cart or table:orders
     pub resource: String,

@@ -59,10 +59,13 @@ pub enum Action {
     Drop,
     /// Only sends messages to a queue, or uploads new objects to a bucket.
     Append,
+    /// Overrides the object lock in governance mode.
+    Bypass,
 }
 
 impl Action {
-    pub(crate) const ALL: [Self; 5] = [Self::Read, Self::Write, Self::Manage, Self::Drop, Self::Append];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Read, Self::Write, Self::Manage, Self::Drop, Self::Append, Self::Bypass];
     /// What the word `all` stands for.
     pub(crate) const FULL_ACCESS: [Self; 4] = [Self::Read, Self::Write, Self::Manage, Self::Drop];
 
@@ -77,6 +80,8 @@ impl FromStr for Action {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|action| action.to_string() == text);
-        found.ok_or_else(|| format!("{text:?} is not an action; use read, write, append, manage or drop"))
+        found.ok_or_else(|| {
+            format!("{text:?} is not an action; use read, write, append, manage, drop or bypass")
+        })
     }
 }

@@ -245,18 +245,24 @@ impl FromStr for Grant {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (actions, resource) = text.split_once('=').ok_or_else(|| {
+        let (names, resource) = text.split_once('=').ok_or_else(|| {
             format!(
                 "{text:?} is neither a role (monitor, operate, admin) nor a grant such as write=redis:shop:*"
             )
         })?;
-        let actions: Vec<Action> = match actions {
-            "all" => Action::FULL_ACCESS.into(),
-            _ => actions.split(',').map(str::parse).collect::<Result<_, _>>()?,
-        };
+        let mut actions = Vec::new();
+        for name in names.split(',') {
+            match name {
+                "all" => actions.extend(Action::FULL_ACCESS),
+                _ => actions.push(name.parse()?),
+            }
+        }
         let Resource { kind, name, is_prefix } = Resource::parse(resource)?;
         if actions.contains(&Action::Append) && !matches!(kind, ResourceKind::Queue | ResourceKind::Bucket) {
             return Err(format!("{text:?} is invalid: the action append exists only for queues and buckets"));
+        }
+        if actions.contains(&Action::Bypass) && kind != ResourceKind::Bucket {
+            return Err(format!("{text:?} is invalid: the action bypass exists only for buckets"));
         }
         let actions = actions.into_iter().fold(0, |bits, action| bits | action.bit());
         Ok(Self { actions, kind, name: String::from_utf8_lossy(name).into_owned(), is_prefix })
@@ -265,16 +271,11 @@ impl FromStr for Grant {
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let actions: Vec<_> = self.actions().map(|action| action.to_string()).collect();
-        write!(
-            f,
-            "{}=",
-            if Action::FULL_ACCESS.iter().all(|action| self.actions & action.bit() != 0) {
-                "all".to_owned()
-            } else {
-                actions.join(",")
-            }
-        )?;
+        if Action::FULL_ACCESS.iter().all(|action| self.actions & action.bit() != 0) {
+            f.write_str(if self.includes(Action::Bypass) { "all,bypass=" } else { "all=" })?;
+        } else {
+            write!(f, "{}=", Vec::from_iter(self.actions().map(|action| action.to_string())).join(","))?;
+        }
         match self.kind {
             ResourceKind::Everything => return f.write_str("*"),
             ResourceKind::Functions => return f.write_str("functions"),
@@ -375,6 +376,18 @@ mod tests {
 
     fn user(texts: &str) -> Permissions {
         Permissions::of_user("shop".to_owned(), grants(texts))
+    }
+
+    #[test]
+    fn bypass_is_no_part_of_all() {
+        let object = Resource::named(ResourceKind::Bucket, b"vault/a");
+        assert!(!user("all=*").allows(Action::Bypass, object));
+        assert!(user("all,bypass=bucket:vault").allows(Action::Bypass, object));
+        assert_eq!(
+            "bypass,all=bucket:vault".parse::<Grant>().unwrap().to_string(),
+            "all,bypass=bucket:vault"
+        );
+        assert!("bypass=queue:jobs".parse::<Grant>().is_err());
     }
 
     #[test]
