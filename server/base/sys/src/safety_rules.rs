@@ -141,6 +141,10 @@ pub enum SafetyRule {
     SignedHeaders,
     /// The transaction that writes or deletes an object also checks the conditions of the request.
     ObjectConditions,
+    /// A queue skips the events of a bucket that it has already got.
+    EventWatermark,
+    /// Neither a request, a lifecycle rule nor a restore deletes a locked version of an object.
+    ObjectLock,
     /// A download keeps the chunks of its object, and an upload keeps its own chunks.
     ChunkLeases,
     /// An upload cannot commit after the deletion of its chunks has begun.

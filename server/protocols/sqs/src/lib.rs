@@ -44,6 +44,7 @@ mod service;
 mod storage;
 
 pub use admin::{Administration, QueueOverview};
+pub use attributes::{is_fifo, queue_of_arn};
 pub use error::{Code, Error};
 pub use message::{AttributeValue, Message};
 pub use service::{QueueMeasurement, SqsService, SqsSettings};

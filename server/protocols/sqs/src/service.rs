@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
-use elastickv_aws::Port;
+use bytes::Bytes;
+use elastickv_aws::{ACCOUNT, Port};
+use elastickv_types::Timestamp;
 use parking_lot::Mutex;
 
-use crate::calls::Calls;
+use crate::calls::{Calls, Mode};
+use crate::error::Result;
 use crate::maintenance;
+use crate::message::Message;
 use crate::polling::Polls;
-use crate::storage::Depth;
+use crate::storage::{Depth, Relay};
 
 #[derive(Debug)]
 pub struct SqsSettings {
@@ -44,5 +48,28 @@ impl SqsService {
         let service = Arc::new(Self { port, settings, calls, polls: Polls::default() });
         maintenance::start(service.clone());
         service
+    }
+
+    /// Sends numbered messages of the server to a standard queue, which skips the numbers that it has got from `source`.
+    /// The commit has a timestamp above `after`, and at or below the result.
+    pub async fn relay(
+        &self,
+        queue: &str,
+        source: Option<Bytes>,
+        bodies: Vec<(u64, String)>,
+        after: Timestamp,
+    ) -> Result<Timestamp> {
+        let bytes = bodies.iter().map(|(_, body)| body.len()).sum();
+        self.port.store.quotas().admit(format_args!("queue:{queue}"), bytes)?;
+        let message = |body| Message {
+            id: self.port.random.bytes16(),
+            body,
+            sender: ACCOUNT.to_owned(),
+            ..Message::default()
+        };
+        let messages = bodies.into_iter().map(|(number, body)| (number, message(body))).collect();
+        let relay = Relay { queue: self.calls.queue(queue).await?.id, source, messages };
+        let ((), at) = self.calls.commands.run_after(after, relay, Mode::IdempotentWrite).await?;
+        Ok(at)
     }
 }

@@ -15,6 +15,7 @@ pub const SHARDS: u8 = 8;
 
 const SETTINGS_TAG: u8 = b'd';
 const GENERATION_TAG: u8 = b'g';
+const WATERMARK_TAG: u8 = b'w';
 const PAGE_ROWS: NonZeroUsize = NonZeroUsize::new(100).expect("it is not zero");
 
 /// The kinds of rows in the directory.
@@ -84,6 +85,10 @@ impl QueueId {
 
     pub fn settings_key(self, shard: u8) -> Bytes {
         [SQS_SHARDS, &self.0, &[shard, SETTINGS_TAG]].concat().into()
+    }
+
+    pub fn watermark_key(self, shard: u8, source: &[u8]) -> Bytes {
+        [SQS_SHARDS, &self.0, &[shard, WATERMARK_TAG], source].concat().into()
     }
 
     /// The prefix of the rows that a purge discards.

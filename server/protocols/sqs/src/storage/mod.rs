@@ -14,6 +14,7 @@ mod layout;
 mod messages;
 mod queues;
 mod redrive;
+mod relay;
 pub mod restore;
 mod shard;
 mod upkeep;
@@ -29,6 +30,7 @@ pub use messages::{
 };
 pub use queues::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange};
 pub use redrive::{EndMove, ListMoves, MoveStatus, MoveStep, MoveTask, StartMove};
+pub use relay::Relay;
 pub use upkeep::{DeleteGarbage, Depth, FindWork, Garbage, Tidy};
 
 #[derive(Debug)]
@@ -40,6 +42,7 @@ impl CommandSet for QueueCommands {
     const DIRECTORY: &'static [u8] = SQS_DIRECTORY;
     const COMMANDS: &'static [CommandEntry<Error>] = &[
         CommandEntry::of::<Send>(),
+        CommandEntry::of::<Relay>(),
         CommandEntry::of::<Receive>(),
         CommandEntry::of::<LoadMessages>(),
         CommandEntry::of::<UpdateMessages>(),
