@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 
-use elastickv_s3::{BucketUsage, S3Statistics};
+use elastickv_s3::{BucketMeasurement, S3Statistics};
 
 use super::MetricsPage;
 
-/// Only this many of the largest buckets are reported.
+/// Only this many buckets are reported: first those with the oldest undelivered events, then the largest.
 const MAX_BUCKETS: usize = 200;
 
 impl MetricsPage {
@@ -17,15 +17,19 @@ impl MetricsPage {
         let help = "Bytes of objects that S3 clients have downloaded";
         self.counter("s3_sent_bytes", help, statistics.sent_bytes.load(Relaxed));
         let mut buckets = statistics.buckets.lock().clone();
-        buckets.sort_by_key(|(_, usage)| Reverse(usage.bytes + usage.upload_bytes));
+        buckets.sort_by_key(|(_, bucket)| {
+            Reverse((bucket.event_delay_ms, bucket.usage.bytes + bucket.usage.upload_bytes))
+        });
         buckets.truncate(MAX_BUCKETS);
-        let mut add = |name, help, value: fn(&BucketUsage) -> i64| {
-            let values = buckets.iter().map(|(id, usage)| (id.clone(), value(usage).cast_unsigned()));
-            self.family(name, help, "bucket", values);
+        let mut add = |name, help, value: fn(&BucketMeasurement) -> u64| {
+            self.family(name, help, "bucket", buckets.iter().map(|(id, bucket)| (id.clone(), value(bucket))));
         };
-        add("s3_objects", "Objects, by the id of the bucket", |usage| usage.objects);
-        add("s3_stored_bytes", "Size of all versions, by the id of the bucket", |usage| usage.bytes);
+        add("s3_objects", "Objects, by the id of the bucket", |bucket| bucket.usage.objects.cast_unsigned());
+        let help = "Size of all versions, by the id of the bucket";
+        add("s3_stored_bytes", help, |bucket| bucket.usage.bytes.cast_unsigned());
         let help = "Size of the multipart uploads that are not completed, by the id of the bucket";
-        add("s3_upload_bytes", help, |usage| usage.upload_bytes);
+        add("s3_upload_bytes", help, |bucket| bucket.usage.upload_bytes.cast_unsigned());
+        let help = "Events that have not reached their queue, by the id of the bucket";
+        add("s3_pending_events", help, BucketMeasurement::pending_events);
     }
 }

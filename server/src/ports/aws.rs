@@ -38,12 +38,10 @@ impl AwsServer {
             gc_retention: node.config.gc_retention,
             statistics: node.metrics.buckets.clone(),
         };
-        Self {
-            dynamodb: DynamodbService::start(port(node.metrics.dynamodb.clone()), node.config.gc_retention),
-            sqs: SqsService::start(port(node.metrics.sqs.clone()), sqs),
-            s3: S3Service::start(port(node.metrics.s3.clone()), s3),
-            acceptors: Vec::new(),
-        }
+        let dynamodb = DynamodbService::start(port(node.metrics.dynamodb.clone()), node.config.gc_retention);
+        let sqs = SqsService::start(port(node.metrics.sqs.clone()), sqs);
+        let s3 = S3Service::start(port(node.metrics.s3.clone()), s3, sqs.clone());
+        Self { dynamodb, sqs, s3, acceptors: Vec::new() }
     }
 
     pub fn listen(

@@ -46,6 +46,10 @@ impl RowFormats for ProtocolRows {
         })
     }
 
+    fn check_unlocked<'a>(&self, cluster: &'a dyn RowSource) -> BoxFuture<'a, SelectResult<()>> {
+        Box::pin(s3::check_unlocked(cluster))
+    }
+
     fn names<'a>(
         &self,
         source: &'a dyn RowSource,

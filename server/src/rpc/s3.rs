@@ -2,7 +2,7 @@
 
 use elastickv_proto::v1;
 use elastickv_proto::v1::s3_server::S3;
-use elastickv_s3::BucketOverview;
+use elastickv_s3::{BucketMeasurement, BucketOverview};
 use tonic::{Request, Response};
 
 use super::RpcResult;
@@ -25,8 +25,14 @@ impl S3 for DataService {
 }
 
 fn bucket(overview: BucketOverview) -> v1::S3Bucket {
-    let BucketOverview { id, name, created_ms, versioning, access, has_lifecycle, usage } = overview;
-    let usage = usage.map(|usage| v1::BucketUsage {
+    let BucketOverview { id, name, created_ms, versioning, access, has_lifecycle, has_object_lock, measured } =
+        overview;
+    let pending_events = measured
+        .iter()
+        .flat_map(BucketMeasurement::events_by_queue)
+        .map(|(queue, count)| v1::PendingEvents { queue, count })
+        .collect();
+    let usage = measured.map(|BucketMeasurement { usage, .. }| v1::BucketUsage {
         objects: usage.objects.cast_unsigned(),
         versions: usage.versions.cast_unsigned(),
         bytes: usage.bytes.cast_unsigned(),
@@ -41,5 +47,7 @@ fn bucket(overview: BucketOverview) -> v1::S3Bucket {
         access: access.to_owned(),
         has_lifecycle,
         usage,
+        has_object_lock,
+        pending_events,
     }
 }

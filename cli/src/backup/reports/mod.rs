@@ -172,7 +172,11 @@ impl Report for BackupDeleteReport {
     fn table(&self) -> Table {
         let BackupView { id, target, .. } = &self.backup;
         let done = if self.objects_deleted { "deleted" } else { "the cluster no longer lists" };
-        Table::new().line(format!("{done} backup {id} in {target}"))
+        let is_bucket = target.contains("://") && !target.starts_with("file:");
+        let versions = "If the bucket has versioning or object lock, it keeps the objects as old versions.";
+        Table::new()
+            .line(format!("{done} backup {id} in {target}"))
+            .lines((self.objects_deleted && is_bucket).then_some(versions))
     }
 
     fn short(&self) -> String {

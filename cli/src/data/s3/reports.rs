@@ -31,6 +31,7 @@ pub struct BucketView {
     /// public if the cluster allowed public data.
     pub access: String,
     pub has_lifecycle: bool,
+    pub has_object_lock: bool,
     pub objects: Option<Decimal>,
     /// All versions, including the current ones and delete markers.
     pub versions: Option<Decimal>,
@@ -39,11 +40,23 @@ pub struct BucketView {
     /// The multipart uploads that are not completed.
     pub uploads: Option<Decimal>,
     pub upload_bytes: Option<Decimal>,
+    pub pending_events: Option<Vec<PendingEventsView>>,
+}
+
+/// The events of a bucket that have not reached their queue.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct PendingEventsView {
+    pub queue: String,
+    pub count: Decimal,
 }
 
 impl From<v1::S3Bucket> for BucketView {
     fn from(bucket: v1::S3Bucket) -> Self {
         let count = |count: fn(v1::BucketUsage) -> u64| bucket.usage.map(count).map(Decimal);
+        let pending = bucket
+            .pending_events
+            .into_iter()
+            .map(|events| PendingEventsView { queue: events.queue, count: Decimal(events.count) });
         Self {
             objects: count(|usage| usage.objects),
             versions: count(|usage| usage.versions),
@@ -56,11 +69,23 @@ impl From<v1::S3Bucket> for BucketView {
             versioning: bucket.versioning,
             access: bucket.access,
             has_lifecycle: bucket.has_lifecycle,
+            has_object_lock: bucket.has_object_lock,
+            pending_events: bucket.usage.map(|_| pending.collect()),
         }
     }
 }
 
 impl BucketView {
+    fn event_lines(&self) -> impl Iterator<Item = String> {
+        self.pending_events.iter().flatten().map(|PendingEventsView { queue, count }| {
+            format!(
+                "Bucket {} has {} for the queue {queue}.",
+                self.name,
+                counted(count.0, "undelivered event")
+            )
+        })
+    }
+
     fn uploads_text(&self) -> Option<String> {
         let (count, bytes) = self.uploads.zip(self.upload_bytes).filter(|(count, _)| count.0 > 0)?;
         Some(format!("{count} ({})", bytes_text(bytes.0)))
@@ -92,8 +117,9 @@ impl Report for BucketsReport {
             .left("ACCESS", Always, |bucket| {
                 Cell::new(if bucket.access == "private" { Tone::Plain } else { Tone::Warn }, &bucket.access)
             })
+            .left("LOCK", IfRoom(4), |bucket| Cell::maybe(bucket.has_object_lock.then_some("on")))
             .left("ID", IfRoom(1), |bucket| &bucket.id);
-        page.grid(grid)
+        page.grid(grid).lines(self.buckets.iter().flat_map(BucketView::event_lines))
     }
 
     fn short(&self) -> String {

@@ -75,7 +75,8 @@ impl Report for KekReport {
             .line(format!("The DEKs and {backups} need the KEK {}. Keep it.", self.kek))
             .lines((!self.rewrapped_deks).then(|| Cell::new(Tone::Warn, unchanged)))
             .lines(self.leak.iter().flat_map(LeakView::lines))
-            .line("Not checked: copies of backups, targets that `backup list` omits, and other clusters.");
+            .line("Not checked: copies of backups, targets that `backup list` omits, and other clusters.")
+            .line("A target with versioning or object lock keeps the keys that the old KEK opens.");
         match &self.old_kek {
             _ if self.old_kek_is_needed => table,
             _ if self.may_have_older_backups => table.line(Cell::new(

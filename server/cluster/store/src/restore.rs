@@ -32,6 +32,8 @@ pub enum SelectError {
     InvalidName(&'static str),
     #[error("the definition of a {0} cannot be decoded")]
     Undecodable(&'static str),
+    #[error("a restore must not replace a bucket with object lock; {0}")]
+    Locked(&'static str),
     #[error(transparent)]
     Source(Box<dyn std::error::Error + Send + Sync>),
 }

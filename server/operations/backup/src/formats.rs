@@ -29,6 +29,9 @@ pub trait RowFormats: Send + Sync {
         context: &'a RestoreContext<'a>,
     ) -> BoxFuture<'a, SelectResult<RestoreSelection>>;
 
+    /// Fails if the cluster has rows that no restore may replace.
+    fn check_unlocked<'a>(&self, cluster: &'a dyn RowSource) -> BoxFuture<'a, SelectResult<()>>;
+
     /// The name and the keys of each table, queue or bucket.
     fn names<'a>(
         &self,

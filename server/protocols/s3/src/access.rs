@@ -1,8 +1,8 @@
 //! Who sends a request, and what it may do.
 //!
-//! A signed request needs the roles for its operation, and a grant for its bucket or object. Policies and ACLs do not
-//! apply to it. A request without a signature is *anonymous*. It can only read, and only if the policy of the bucket or
-//! an ACL allows that for everyone. The cluster must also allow public data.
+//! A signed request needs the roles for its operation, and a grant for its bucket or object. A request without a
+//! signature is *anonymous*. Without a grant, a request can only read, and only if the policy of the bucket or an ACL
+//! allows that for everyone. The cluster must also allow public data.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,7 +11,9 @@ use elastickv_store::{AccessKey, Action, AuditedCall, Identity, Resource, Resour
 
 use crate::error::{Code, Error, Result};
 use crate::request::S3Request;
-use crate::storage::{FoundObject, GetObject, VersionId};
+use crate::service::S3Service;
+use crate::settings::PublicRead;
+use crate::storage::{FoundObject, GetObject, ShardId, VersionId};
 
 /// The grant that an operation needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +36,15 @@ pub enum RequiredGrant {
     Write,
     Manage,
     Drop,
+}
+
+/// What a bucket says about a read that no grant allows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PublicAccess {
+    Allowed,
+    /// The ACL of the object decides.
+    IfObjectIsPublic,
+    Denied,
 }
 
 /// A client with a valid signature.
@@ -65,6 +76,21 @@ impl Caller {
     }
 }
 
+impl S3Service {
+    /// A missing bucket looks like a private one.
+    pub(crate) async fn public_access(&self, bucket: &str, read: PublicRead<'_>) -> Result<PublicAccess> {
+        if !self.allows_public_data() {
+            return Ok(PublicAccess::Denied);
+        }
+        match self.access_settings(bucket).await {
+            Ok(bucket) if bucket.allows_anyone(read) => Ok(PublicAccess::Allowed),
+            Ok(bucket) if read.key.is_some() && bucket.honors_acls() => Ok(PublicAccess::IfObjectIsPublic),
+            Err(error) if error.code.status() >= 500 => Err(error),
+            _ => Ok(PublicAccess::Denied),
+        }
+    }
+}
+
 impl S3Request<'_> {
     /// Verifies the signature of the head. The returned verifier checks the signatures in a chunked body.
     pub fn authenticate(&self, signature: &S3Signature<'_>) -> Result<(Caller, Option<ChunkVerifier>)> {
@@ -83,6 +109,22 @@ impl S3Request<'_> {
 
     pub fn check_object(&self, action: Action, key: &str) -> Result<()> {
         self.caller()?.check(action, &format!("{}/{key}", self.bucket))
+    }
+
+    /// Without the grant, the header has no effect. Some tools send it with every deletion.
+    pub fn bypasses_governance(&self, key: &str) -> bool {
+        self.is_flag_set("x-amz-bypass-governance-retention")
+            && self.check_object(Action::Bypass, key).is_ok()
+    }
+
+    /// Enforces a policy that requires TLS. The policy itself stays accessible, so that a mistake can be undone.
+    pub(crate) async fn check_transport(&self, shard: ShardId) -> Result<()> {
+        let is_exempt =
+            self.uses_tls || self.bucket.is_empty() || self.operation.name.ends_with("BucketPolicy");
+        if !is_exempt && self.service.requires_tls(shard).await? {
+            return Err(Code::AccessDenied.with("The policy of the bucket denies requests without TLS."));
+        }
+        Ok(())
     }
 
     /// Checks the roles and the grants of a signed request.
@@ -119,10 +161,10 @@ impl S3Request<'_> {
         }
     }
 
-    /// Whether the request changes a bucket or an ACL, or destroys a version.
+    /// Whether the request changes a bucket, an ACL or a lock, or destroys a version.
     fn is_audited(&self) -> bool {
         matches!(self.operation.access, RequiredGrant::Manage | RequiredGrant::Drop)
-            || self.operation.name == "PutObjectAcl"
+            || matches!(self.operation.name, "PutObjectAcl" | "PutObjectRetention" | "PutObjectLegalHold")
             || (self.operation.name == "DeleteObject" && self.parameter("versionId").is_some())
     }
 
@@ -140,6 +182,7 @@ impl S3Request<'_> {
         subject
             .extend((!key.is_empty()).then(|| hasher.conceal("object", &format!("{}/{key}", self.bucket))));
         subject.extend(version.map(|version| format!("version {version}")));
+        subject.extend(self.bypasses_governance(key).then(|| "bypass-governance".to_owned()));
         Ok(self.store().access().begin_audit(
             &self.caller()?.identity,
             self.connection.address,
@@ -162,31 +205,26 @@ impl S3Request<'_> {
         if self.service.allows_public_data() { Ok(()) } else { Err(Code::AccessDenied.with(text)) }
     }
 
-    /// Checks a request without a signature. It learns nothing about a private bucket, not even that it exists.
-    pub(crate) async fn authorize_anyone(&self) -> Result<()> {
-        if !self.service.allows_public_data() {
-            return Err(Code::AccessDenied.into());
-        }
-        let (action, key) = match self.operation.name {
-            "GetObject" | "HeadObject" if self.parameter("versionId").is_some() => {
-                ("s3:GetObjectVersion", Some(&self.key))
+    /// Checks a request that no grant allows. It learns nothing about a private bucket, not even that it exists.
+    pub(crate) async fn authorize_anyone(&mut self, missing_grant: Error) -> Result<()> {
+        let of_bucket = |action, prefix| PublicRead { action, key: None, prefix };
+        let prefix = Some(self.parameter("prefix").unwrap_or_default());
+        let read = match self.operation.name {
+            "GetObject" | "HeadObject" => {
+                PublicRead::of_object(&self.key, self.parameter("versionId").is_some())
             }
-            "GetObject" | "HeadObject" => ("s3:GetObject", Some(&self.key)),
-            "HeadBucket" | "ListObjects" | "ListObjectsV2" => ("s3:ListBucket", None),
-            "ListObjectVersions" => ("s3:ListBucketVersions", None),
-            "GetBucketLocation" => ("s3:GetBucketLocation", None),
-            _ => return Err(Code::AccessDenied.into()),
+            "HeadBucket" => of_bucket("s3:ListBucket", None),
+            "ListObjects" | "ListObjectsV2" => of_bucket("s3:ListBucket", prefix),
+            "ListObjectVersions" => of_bucket("s3:ListBucketVersions", prefix),
+            "GetBucketLocation" => of_bucket("s3:GetBucketLocation", None),
+            _ => return Err(missing_grant),
         };
-        let hide = |error: Error| if error.code.status() < 500 { Code::AccessDenied.into() } else { error };
-        let bucket = self.service.access_settings(&self.bucket).await.map_err(hide)?;
-        if bucket.allows_anyone(action, key.map(String::as_str)) {
-            return Ok(());
+        match self.service.public_access(&self.bucket, read).await? {
+            PublicAccess::Allowed => {}
+            PublicAccess::IfObjectIsPublic => self.needs_public_object.store(true, Relaxed),
+            PublicAccess::Denied => return Err(missing_grant),
         }
-        if key.is_none() || !bucket.honors_acls() {
-            return Err(Code::AccessDenied.into());
-        }
-        // Only the ACL of the object can still allow the request. `find_object` checks it.
-        self.needs_public_object.store(true, Relaxed);
+        self.missing_grant = Some(missing_grant);
         Ok(())
     }
 
@@ -194,9 +232,10 @@ impl S3Request<'_> {
     pub(crate) async fn find_object(&self, with_content: bool) -> Result<FoundObject> {
         let get = GetObject { object: self.object(), version: self.version()?, with_content };
         let found = self.service.commands.run(get, Mode::Read).await?;
-        if self.needs_public_object.swap(false, Relaxed) && !found.object.attributes.is_public {
+        if self.needs_public_object.load(Relaxed) && !found.object.attributes.is_public {
             return Err(Code::AccessDenied.into());
         }
+        self.needs_public_object.store(false, Relaxed);
         Ok(found)
     }
 }

@@ -24,7 +24,14 @@ pub fn body(input: &[u8]) {
 }
 
 fn document(input: &[u8]) {
-    for setting in [Setting::Cors, Setting::Lifecycle, Setting::Tags, Setting::PublicAccessBlock] {
+    for setting in [
+        Setting::Cors,
+        Setting::Lifecycle,
+        Setting::Tags,
+        Setting::PublicAccessBlock,
+        Setting::Notifications,
+        Setting::ObjectLock,
+    ] {
         let root = setting.root();
         if let Ok(valid) = Element::parse(input, root).and_then(|document| setting.validate(document)) {
             assert_eq!(setting.validate(valid.clone()), Ok(valid));

@@ -27,16 +27,15 @@ use crate::payload::Payload;
 use crate::request::{ReplyBody, S3Reply, S3Request, check_key, is_bucket_name};
 use crate::service::S3Service;
 use crate::settings::{Setting, cors_headers};
-use crate::storage::BucketId;
+use crate::storage::{BucketId, ShardId};
 use crate::xml::element;
 
 /// The beginnings of the headers that ask for something that we do not enforce.
-const UNSUPPORTED_HEADERS: [(&str, &str); 10] = [
+const UNSUPPORTED_HEADERS: [(&str, &str); 9] = [
     ("x-amz-server-side-encryption-customer-", "keys of clients (SSE-C)"),
     ("x-amz-copy-source-server-side-encryption-", "keys of clients (SSE-C)"),
     ("x-amz-server-side-encryption-aws-kms-", "keys of single objects (SSE-KMS)"),
     ("x-amz-server-side-encryption-context", "keys of single objects (SSE-KMS)"),
-    ("x-amz-object-lock-", "object lock"),
     ("x-amz-grant-", "grants in ACLs"),
     ("x-amz-mfa", "MFA"),
     ("x-amz-write-offset-", "appends to objects"),
@@ -67,11 +66,17 @@ impl HttpHandler for S3Service {
             id: format!("{:016X}", random::fast_u64()),
             headers: parts.headers.clone(),
             query: aws::query_parameters(&parts).map(|(name, value)| (name.into(), value.into())).collect(),
+            uses_tls: match aws::header(&parts, "x-forwarded-proto") {
+                Some("https") => true,
+                Some("http") => false,
+                _ => self.settings.uses_tls,
+            },
             bucket_url: String::new(),
             bucket: String::new(),
             key: String::new(),
             bucket_id: BucketId::default(),
             caller: None,
+            missing_grant: None,
             needs_public_object: false.into(),
             audit: None.into(),
             payload: Payload::new(Box::pin(body), length),
@@ -79,12 +84,12 @@ impl HttpHandler for S3Service {
         };
         let mut cors = Vec::new();
         let result = request.run(&parts, &mut cors).await;
-        // Only the object itself can show that an anonymous client may know about the bucket.
+        // Only the object itself can show that a client without a grant may know about the bucket.
         let is_hidden = |error: &Error| {
             request.needs_public_object.load(Relaxed) && ![500, 503].contains(&error.code.status())
         };
-        let result =
-            result.map_err(|error| if is_hidden(&error) { Code::AccessDenied.into() } else { error });
+        let result = result
+            .map_err(|error| request.missing_grant.clone().filter(|_| is_hidden(&error)).unwrap_or(error));
         if result.is_ok() {
             connection.transfer().record_progress();
         }
@@ -135,21 +140,29 @@ impl S3Request<'_> {
                     let (caller, verifier) = self.authenticate(&signature)?;
                     self.caller = Some(caller);
                     self.begin_audit_if_needed().await?;
-                    self.authorize(access)?;
+                    if let Err(missing_grant) = self.authorize(access) {
+                        self.authorize_anyone(missing_grant).await?;
+                    }
                     self.payload.expect_hashes(&self.headers, verifier)?;
                 }
-                None => self.authorize_anyone().await?,
+                None => self.authorize_anyone(Code::AccessDenied.into()).await?,
             }
             self.prepare().await?;
         }
         (self.operation.run)(self).await
     }
 
-    /// A presigned URL has its `x-amz-*` headers in the query. As in the signature, the last of several equal
-    /// parameters counts, and a header comes before all of them.
+    /// A presigned URL has its `x-amz-*` headers and its conditions in the query. As in the signature, the last of
+    /// several equal parameters counts, and an `x-amz-*` header comes before all of them.
     fn add_query_headers(&mut self, parts: &Parts) -> Result<()> {
         let parameters = aws::query_parameters(parts).map(|(name, value)| (name.to_ascii_lowercase(), value));
-        for (name, value) in BTreeMap::from_iter(parameters.filter(|(name, _)| name.starts_with("x-amz-"))) {
+        for (name, value) in BTreeMap::from_iter(parameters) {
+            if ["if-match", "if-none-match"].contains(&name.as_str()) {
+                // Such a header need not be signed, so it must not replace the condition.
+                self.headers.remove(&name);
+            } else if !name.starts_with("x-amz-") {
+                continue;
+            }
             // The SDK for JavaScript presigns uploads with the checksum of an empty body.
             let is_placeholder = name == "x-amz-checksum-crc32" && value == "AAAAAA==";
             if !is_placeholder {
@@ -179,8 +192,7 @@ impl S3Request<'_> {
         if !key.is_empty() {
             check_key(&self.key)?;
         }
-        let is_secure = self.service.settings.uses_tls || self.header("x-forwarded-proto") == Some("https");
-        let scheme = if is_secure { "https" } else { "http" };
+        let scheme = if self.uses_tls { "https" } else { "http" };
         self.bucket_url = if in_host.is_some() {
             format!("{scheme}://{host}/")
         } else {
@@ -229,8 +241,8 @@ impl S3Request<'_> {
         }
     }
 
-    /// The last step before an authorized request runs. It refuses unsupported headers, and sets the id of the
-    /// bucket.
+    /// The last step before an authorized request runs. It refuses unsupported headers, sets the id of the bucket,
+    /// and checks whether the bucket requires TLS.
     pub(crate) async fn prepare(&mut self) -> Result<()> {
         for name in self.headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with("x-amz-")) {
             if let Some((_, feature)) =
@@ -247,7 +259,9 @@ impl S3Request<'_> {
             self.payload.expect_checksum(&self.headers)?;
         }
         self.bucket_id = self.service.bucket_id(&self.bucket).await?;
-        Ok(())
+        let is_available = |shard: &ShardId| !self.store().seems_unavailable(&shard.partition());
+        let any_shard = if self.key.is_empty() { self.bucket_id.shards().find(is_available) } else { None };
+        self.check_transport(any_shard.unwrap_or_else(|| self.object().shard())).await
     }
 
     /// Updates the metrics, and writes the audit log.

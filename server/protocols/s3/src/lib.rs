@@ -17,7 +17,8 @@
 //! ```
 //!
 //! The node of the client checks the signature, the grants and the checksums. It stores the chunks of a large body, and
-//! then publishes the object with one command. `maintenance` deletes unused chunks and expired objects.
+//! then publishes the object with one command. `maintenance` deletes unused chunks and expired objects, and
+//! `events` tells queues about the changes.
 
 mod access;
 mod api;
@@ -25,6 +26,7 @@ mod checksum;
 mod chunks;
 mod entries;
 mod error;
+mod events;
 #[cfg(feature = "testing")]
 pub mod fuzz;
 mod http;
@@ -36,8 +38,9 @@ mod request;
 mod service;
 mod settings;
 mod storage;
+mod tls_policies;
 mod xml;
 
 pub use error::Error;
 pub use service::{BucketOverview, S3Service, S3Settings, S3Statistics};
-pub use storage::{BucketUsage, is_bookkeeping, restore};
+pub use storage::{BucketMeasurement, is_bookkeeping, restore};

@@ -1,6 +1,7 @@
 //! The background work on buckets. Two workers visit all buckets in each round:
 //!
-//! - The *sweep* deletes the chunks that no object uses, measures each bucket, and forgets deleted buckets.
+//! - The *sweep* deletes the chunks that no object uses, measures each bucket, and forgets deleted buckets. It also
+//!   starts the delivery of the events that it finds.
 //! - The *expiry* applies the lifecycle rules, and ends abandoned uploads.
 //!
 //! Both run on the leader of the group that serves the directory of buckets. The rows show which work is left, so a new
@@ -24,7 +25,7 @@ use crate::error::{Code, Error, Result};
 use crate::service::S3Service;
 use crate::settings::{DAY_MS, LifecycleRule, Setting};
 use crate::storage::{
-    BucketId, BucketSummary, BucketUsage, Expire, ExpiryCursor, ForgetBucket, GetBucket, Inspect,
+    BucketId, BucketMeasurement, BucketSummary, Expire, ExpiryCursor, ForgetBucket, GetBucket, Inspect,
     ListBuckets, ShardId,
 };
 
@@ -34,6 +35,8 @@ const PAUSE_FACTOR: u32 = 4;
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The garbage of one bucket and group is deleted for this long, and then has to wait for the next sweep.
 const DELETION_TIME: Duration = Duration::from_secs(30);
+/// `doctor` reports older events.
+const MAX_EVENT_DELAY_MS: u64 = 60_000;
 const CONCURRENT_BUCKETS: usize = 4;
 const LISTED_BUCKETS: usize = 10_000;
 
@@ -96,22 +99,33 @@ async fn all_buckets(service: &S3Service, worker: &Worker) -> Vec<BucketSummary>
 
 async fn sweep_regularly(service: &S3Service, group: &Group) {
     let worker = &group.handle().worker("S3 sweep");
+    let events = &group.handle().worker("S3 events");
     // Only the node that measures the buckets may report them.
     let measurements = &service.settings.statistics.buckets;
     let _clear = scopeguard::guard((), |()| measurements.lock().clear());
     loop {
         let began = Instant::now();
         let sweep = BucketSweep { service, worker, unavailable: Mutex::default() };
-        let measured = stream::iter(all_buckets(service, worker).await)
+        let measured: Vec<_> = stream::iter(all_buckets(service, worker).await)
             .map(|bucket| sweep.visit_bucket(bucket))
             .buffer_unordered(CONCURRENT_BUCKETS)
             .filter_map(ready)
             .collect()
             .await;
+        events.record_round(check_event_delays(&measured));
         *measurements.lock() = measured;
         worker.end_round();
         pause_after_round(service, began).await;
     }
+}
+
+fn check_event_delays(buckets: &[(String, BucketMeasurement)]) -> Result<(), WorkerError> {
+    let Some((id, late)) = buckets.iter().find(|(_, bucket)| bucket.event_delay_ms > MAX_EVENT_DELAY_MS)
+    else {
+        return Ok(());
+    };
+    let problem = "a queue is missing, unavailable or over its quota; `s3 buckets` names it";
+    Err(WorkerError::permanent(format!("bucket {id} has {} late events: {problem}", late.pending_events())))
 }
 
 /// One round of the sweep.
@@ -124,8 +138,8 @@ struct BucketSweep<'a> {
 
 impl BucketSweep<'_> {
     /// Returns the id and the usage of the bucket. `None` if the bucket is deleted, or if a group has not answered.
-    async fn visit_bucket(&self, bucket: BucketSummary) -> Option<(String, BucketUsage)> {
-        let mut total = Some(BucketUsage::default());
+    async fn visit_bucket(&self, bucket: BucketSummary) -> Option<(String, BucketMeasurement)> {
+        let mut total = Some(BucketMeasurement::default());
         for (group, shards) in self.service.shards_by_group(bucket.id) {
             let usage = self.visit_group(bucket.id, group, shards).await;
             total = total.zip(usage).map(|(total, usage)| total.plus(usage));
@@ -139,7 +153,12 @@ impl BucketSweep<'_> {
         Some((bucket.id.to_string(), total))
     }
 
-    async fn visit_group(&self, bucket: BucketId, group: GroupId, shards: Vec<u8>) -> Option<BucketUsage> {
+    async fn visit_group(
+        &self,
+        bucket: BucketId,
+        group: GroupId,
+        shards: Vec<u8>,
+    ) -> Option<BucketMeasurement> {
         if self.unavailable.lock().contains(&group) {
             return None;
         }
@@ -151,12 +170,15 @@ impl BucketSweep<'_> {
     }
 
     /// Returns the last measured usage of the shards.
-    async fn delete_garbage(&self, bucket: BucketId, shards: Vec<u8>) -> Result<BucketUsage> {
+    async fn delete_garbage(&self, bucket: BucketId, shards: Vec<u8>) -> Result<BucketMeasurement> {
         let commands = &self.service.commands;
         let deadline = Instant::now() + DELETION_TIME;
         loop {
             let inspect = Inspect { bucket, shards: shards.clone(), finds_garbage: true };
             let (usage, deletions) = commands.run(inspect, Mode::StaleRead).await?;
+            for (backlog, _) in &usage.backlogs {
+                self.service.deliveries.start(backlog);
+            }
             if deletions.is_empty() || Instant::now() >= deadline {
                 return Ok(usage);
             }

@@ -13,6 +13,7 @@ use http::response::Builder;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::{DateTimeParser, DateTimePrinter};
 use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::access::Caller;
 use crate::api::S3Operation;
@@ -20,12 +21,14 @@ use crate::checksum::{Checksum, Hashers};
 use crate::error::{Code, Error, Result};
 use crate::payload::{ByteStream, Payload};
 use crate::service::S3Service;
+use crate::settings::Expiration;
 use crate::storage::{BucketId, Object, ObjectKey, VersionId};
 use crate::xml::{self, Element};
 
 const MAX_KEY_BYTES: usize = 1024;
 /// A larger document would block other async tasks.
 const QUICK_BYTES: usize = 64 << 10;
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
 
 #[derive(derive_more::Debug)]
 #[debug("S3Request({})", operation.name)]
@@ -37,6 +40,8 @@ pub struct S3Request<'a> {
     /// It includes the `x-amz-*` parameters of the query, which a presigned URL uses in place of headers.
     pub headers: HeaderMap,
     pub query: BTreeMap<String, String>,
+    /// Whether the client has used TLS, with this node or with a proxy.
+    pub uses_tls: bool,
     /// The URL of the bucket, with a final slash.
     pub bucket_url: String,
     /// These are empty if the request has none.
@@ -45,7 +50,9 @@ pub struct S3Request<'a> {
     pub bucket_id: BucketId,
     /// `None` if the request has no signature.
     pub caller: Option<Caller>,
-    /// The request has no signature, and neither the bucket nor the object has allowed it yet.
+    /// Set if no grant allows the request. It gets this error unless the data is public.
+    pub missing_grant: Option<Error>,
+    /// Neither a grant, the bucket nor the object has allowed the request yet.
     pub needs_public_object: AtomicBool,
     /// Set if the request gets a line in the audit log.
     pub audit: Mutex<Option<AuditedCall>>,
@@ -96,11 +103,16 @@ pub fn check_key(key: &str) -> Result<()> {
 
 /// As on AWS, times have whole seconds.
 fn timestamp(unix_ms: u64) -> Timestamp {
-    Timestamp::from_second((unix_ms / 1000).cast_signed()).unwrap_or_default()
+    Timestamp::from_second((unix_ms / 1000).cast_signed()).unwrap_or(Timestamp::MAX)
 }
 
 pub fn xml_time(unix_ms: u64) -> String {
     format!("{:.3}", timestamp(unix_ms))
+}
+
+/// Like [`xml_time`], with milliseconds.
+pub fn exact_time(unix_ms: u64) -> String {
+    format!("{:.3}", Timestamp::from_millisecond(unix_ms.cast_signed()).unwrap_or(Timestamp::MAX))
 }
 
 pub fn http_time(unix_ms: u64) -> String {
@@ -111,6 +123,10 @@ pub fn http_time(unix_ms: u64) -> String {
 pub fn is_modified_since(header: Option<&str>, modified_ms: u64) -> Option<bool> {
     let since = DateTimeParser::new().relaxed_weekday(true).parse_timestamp(header?).ok()?;
     Some(timestamp(modified_ms) > since)
+}
+
+pub fn url_encoded(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 pub fn quoted_etag(md5: &Checksum) -> String {
@@ -124,6 +140,10 @@ impl S3Request<'_> {
 
     pub fn header(&self, name: &str) -> Option<&str> {
         header(&self.headers, name)
+    }
+
+    pub fn is_flag_set(&self, header: &str) -> bool {
+        self.header(header).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     pub fn parameter(&self, name: &str) -> Option<&str> {
@@ -244,6 +264,13 @@ impl S3Reply {
 
     pub fn version(self, version: Option<VersionId>) -> Self {
         self.header_if("x-amz-version-id", version)
+    }
+
+    pub fn expiration(self, expiration: Option<&Expiration>) -> Self {
+        let text = |Expiration { at_ms, rule }: &Expiration| {
+            format!(r#"expiry-date="{}", rule-id="{}""#, http_time(*at_ms), url_encoded(rule))
+        };
+        self.header_if("x-amz-expiration", expiration.map(text))
     }
 
     pub fn encryption(self, is_encrypted: bool) -> Self {

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use elastickv_aws::{Commands, Mode, Port};
+use elastickv_sqs::SqsService;
 use elastickv_store::{Action, EntryError, Permissions, Resource, ResourceKind};
 use elastickv_types::GroupId;
 use futures_util::future::try_join_all;
@@ -14,11 +15,13 @@ use parking_lot::Mutex;
 
 use crate::chunks::Chunks;
 use crate::error::Result;
+use crate::events::Deliveries;
 use crate::lookups::UnsignedLookups;
 use crate::maintenance;
 use crate::storage::{
-    BucketCommands, BucketId, BucketSummary, BucketUsage, Inspect, ListBuckets, ShardId, Versioning,
+    BucketCommands, BucketId, BucketMeasurement, BucketSummary, Inspect, ListBuckets, ShardId, Versioning,
 };
+use crate::tls_policies::TlsPolicies;
 
 /// The limits for the length of a lease.
 const MIN_GRACE: Duration = Duration::from_secs(2);
@@ -43,7 +46,7 @@ pub struct S3Statistics {
     pub received_bytes: AtomicU64,
     pub sent_bytes: AtomicU64,
     /// The result of the last sweep, by the ids of the buckets. It is empty on all nodes but one.
-    pub buckets: Mutex<Vec<(String, BucketUsage)>>,
+    pub buckets: Mutex<Vec<(String, BucketMeasurement)>>,
 }
 
 /// The state that the S3 connections of a node share.
@@ -54,7 +57,9 @@ pub struct S3Service {
     pub(crate) settings: S3Settings,
     pub(crate) commands: Arc<Commands<BucketCommands>>,
     pub(crate) chunks: Arc<Chunks>,
+    pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) lookups: UnsignedLookups,
+    pub(crate) tls_policies: TlsPolicies,
 }
 
 #[derive(derive_more::Debug)]
@@ -69,18 +74,26 @@ pub struct BucketOverview {
     /// "private", "public", "public objects", "blocked" or "unknown".
     pub access: &'static str,
     pub has_lifecycle: bool,
+    pub has_object_lock: bool,
     /// `None` if a group of the bucket does not answer, or if the caller may not read the whole bucket.
-    pub usage: Option<BucketUsage>,
+    pub measured: Option<BucketMeasurement>,
 }
 
 impl S3Service {
     /// Every node must start this service, even without a listener, because a leader executes the commands of all nodes.
-    pub fn start(port: Arc<Port>, settings: S3Settings) -> Arc<Self> {
+    pub fn start(port: Arc<Port>, settings: S3Settings, queues: Arc<SqsService>) -> Arc<Self> {
         let commands = Commands::start(BucketCommands, &port.store);
         let chunks =
             Chunks::start(&port.store, commands.clone(), settings.gc_retention.clamp(MIN_GRACE, MAX_GRACE));
-        let service =
-            Arc::new(Self { port, settings, commands, chunks, lookups: UnsignedLookups::default() });
+        let service = Arc::new(Self {
+            port,
+            settings,
+            deliveries: Deliveries::new(commands.clone(), queues),
+            commands,
+            chunks,
+            lookups: UnsignedLookups::default(),
+            tls_policies: TlsPolicies::default(),
+        });
         maintenance::start(service.clone());
         service
     }
@@ -103,9 +116,9 @@ impl S3Service {
             stream::iter(self.commands.run(request, Mode::Read).await?).map(|bucket| async move {
                 let may_read = permissions
                     .allows(Action::Read, Resource::named(ResourceKind::Bucket, bucket.name.as_bytes()));
-                let usage = self.measure(bucket.id).await.ok();
+                let measured = self.measure(bucket.id).await.ok();
                 BucketOverview {
-                    access: self.access_of(&bucket, usage),
+                    access: self.access_of(&bucket, measured.as_ref()),
                     id: bucket.id.to_string(),
                     name: bucket.name,
                     created_ms: bucket.created_ms,
@@ -115,7 +128,8 @@ impl S3Service {
                         Versioning::Suspended => "suspended",
                     },
                     has_lifecycle: bucket.has_lifecycle,
-                    usage: usage.filter(|_| may_read),
+                    has_object_lock: bucket.has_object_lock,
+                    measured: measured.filter(|_| may_read),
                 }
             });
         Ok(overviews.buffered(CONCURRENT_BUCKETS).collect().await)
@@ -125,22 +139,27 @@ impl S3Service {
         self.port.store.users().rules().allows_public_data.unwrap_or(self.settings.is_public_by_default)
     }
 
-    fn access_of(&self, bucket: &BucketSummary, usage: Option<BucketUsage>) -> &'static str {
-        let if_allowed = match usage {
+    fn access_of(&self, bucket: &BucketSummary, measured: Option<&BucketMeasurement>) -> &'static str {
+        let if_allowed = match measured.map(|measured| measured.usage.public_versions) {
             _ if bucket.is_public => "public",
             _ if !bucket.honors_acls => return "private",
-            Some(BucketUsage { public_versions: 0, .. }) => return "private",
+            Some(0) => return "private",
             Some(_) => "public objects",
             None => return "unknown",
         };
         if self.allows_public_data() { if_allowed } else { "blocked" }
     }
 
-    async fn measure(&self, bucket: BucketId) -> Result<BucketUsage> {
+    async fn measure(&self, bucket: BucketId) -> Result<BucketMeasurement> {
         let inspect =
             |shards| self.commands.run(Inspect { bucket, shards, finds_garbage: false }, Mode::Read);
         let parts = try_join_all(self.shards_by_group(bucket).into_values().map(inspect)).await?;
-        Ok(parts.into_iter().fold(BucketUsage::default(), |total, (usage, _)| total.plus(usage)))
+        Ok(parts.into_iter().fold(BucketMeasurement::default(), |total, (part, _)| total.plus(part)))
+    }
+
+    /// The time of the majority.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.port.store.groups().control().clock().wall_time().unix_ms()
     }
 
     /// Computes the id for a name. The bucket need not exist.

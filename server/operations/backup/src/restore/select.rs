@@ -179,7 +179,10 @@ impl Backups {
                 self.select_users(&context, source, &mut selection).await?;
                 selection
             }
-            _ => RestoreSelection::in_place(SpanSet::all()),
+            _ => {
+                self.parts.formats.check_unlocked(cluster).await?;
+                RestoreSelection::in_place(SpanSet::all())
+            }
         };
         // The restore blocks these keys, so no client writes a row with the old secret.
         selection.replaced = selection.replaced.union(&must_be_empty);

@@ -99,9 +99,11 @@ impl<'a> S3Signature<'a> {
         match ["AWSAccessKeyId", "Signature", "Expires"].map(|name| query.get(name)) {
             [None, None, _] => Ok(None),
             [Some(key_id), Some(base64), Some(expires)] => {
-                let end =
+                let end: i64 =
                     expires.parse().map_err(|_| denied("Invalid date (should be seconds since epoch)"))?;
-                Ok(Some(version2(key_id, base64, expires, 0..=end)))
+                // The URL does not say when it was signed.
+                let start = end.saturating_sub(MAX_LIFETIME_SECONDS + MAX_SKEW_MINUTES * 60);
+                Ok(Some(version2(key_id, base64, expires, start..=end)))
             }
             _ => Err(denied(
                 "Query-string authentication requires the Signature, Expires and AWSAccessKeyId parameters",
@@ -137,6 +139,9 @@ impl<'a> S3Signature<'a> {
         let verified = match &self.scheme {
             Scheme::Version4(signature) => {
                 verify_version4(signature, self.is_presigned, secret, now).map(Some)
+            }
+            Scheme::Version2 { valid, .. } if self.is_presigned && now < *valid.start() => {
+                Err(denied("Expires must be at most seven days in the future"))
             }
             Scheme::Version2 { valid, .. } if !valid.contains(&now) => {
                 Err(Refusal::new(RefusalKind::WrongTime, ""))

@@ -1,11 +1,14 @@
 //! The operations on buckets and their settings.
 
-use elastickv_store::Action;
+use std::collections::BTreeSet;
+
+use elastickv_store::{Action, Resource, ResourceKind};
 
 use super::{SETTING_BYTES, acl, writes};
 use crate::error::{Code, Error, Result};
+use crate::events::test_message;
 use crate::request::{S3Reply, S3Request, xml_time};
-use crate::settings::{Policy, Setting};
+use crate::settings::{NotificationRule, Policy, Setting};
 use crate::storage::{Bucket, BucketChange, ChangeBucket, CreateBucket, GetBucket, ListBuckets, Versioning};
 use crate::xml::{Element, element, malformed};
 
@@ -23,6 +26,7 @@ impl S3Request<'_> {
     pub(super) async fn change_bucket(&self, change: BucketChange, status: u16) -> Result<S3Reply> {
         let revision = self.service.port.random.u64();
         self.write(ChangeBucket { id: self.bucket_id, revision, change }).await?;
+        self.service.tls_policies.forget(self.bucket_id);
         Ok(S3Reply::new(status))
     }
 }
@@ -54,12 +58,6 @@ pub(crate) async fn list(request: &mut S3Request<'_>) -> Result<S3Reply> {
 }
 
 pub(crate) async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
-    if request
-        .header("x-amz-bucket-object-lock-enabled")
-        .is_some_and(|value| value.eq_ignore_ascii_case("true"))
-    {
-        return Err(Error::unsupported("object lock"));
-    }
     let configuration =
         request.read_optional_xml("CreateBucketConfiguration", SETTING_BYTES).await?.unwrap_or_default();
     let location = configuration.allow_only(&["LocationConstraint", "Tags"])?.text_of("LocationConstraint");
@@ -86,6 +84,14 @@ pub(crate) async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
     }
     if let Some(ownership) = request.header("x-amz-object-ownership") {
         add_setting(&mut bucket, Setting::Ownership, element("Rule").with("ObjectOwnership", ownership))?;
+    }
+    if request.is_flag_set("x-amz-bucket-object-lock-enabled") {
+        bucket.versioning = Versioning::Enabled;
+        add_setting(
+            &mut bucket,
+            Setting::ObjectLock,
+            Element { text: "Enabled".to_owned(), ..element("ObjectLockEnabled") },
+        )?;
     }
     if bucket.is_listable {
         request.begin_publication().await?;
@@ -146,17 +152,18 @@ pub(crate) async fn get_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(S3Reply::new(200).with_body("application/json", policy.text))
 }
 
-/// Each accepted policy allows something for everyone, so it is public.
 pub(crate) async fn get_policy_status(request: &mut S3Request<'_>) -> Result<S3Reply> {
-    request.find_bucket().await?.policy.ok_or(Code::NoSuchBucketPolicy)?;
-    Ok(S3Reply::xml(&element("PolicyStatus").with("IsPublic", true)))
+    let policy = request.find_bucket().await?.policy.ok_or(Code::NoSuchBucketPolicy)?;
+    Ok(S3Reply::xml(&element("PolicyStatus").with("IsPublic", policy.is_public())))
 }
 
 pub(crate) async fn put_policy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     // Otherwise, the caller could publish what it may not read.
     request.caller()?.check(Action::Read, &request.bucket)?;
     let policy = Policy::parse(&request.read_body(SETTING_BYTES).await?, &request.bucket)?;
-    request.begin_publication().await?;
+    if policy.is_public() {
+        request.begin_publication().await?;
+    }
     request.change_bucket(BucketChange::Policy(Some(policy)), 204).await
 }
 
@@ -170,7 +177,7 @@ pub(crate) async fn get_setting(request: &mut S3Request<'_>, setting: Setting) -
         element(setting.root()).child(element("Rule").child(cipher).with("BucketKeyEnabled", false))
     });
     let stored = request.find_bucket().await?.documents.remove(&setting);
-    let document = stored.or(default).ok_or(setting.not_found())?;
+    let document = stored.or(default).map_or_else(|| setting.when_absent(), Ok)?;
     let (name, value) = TRANSITION_HEADER;
     Ok(S3Reply::xml(&document).header_if(name, (setting == Setting::Lifecycle).then_some(value)))
 }
@@ -186,17 +193,51 @@ fn check_grants(request: &S3Request<'_>, setting: Setting, is_removal: bool) -> 
     }
 }
 
+async fn read_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<Element> {
+    let document = request.read_optional_xml(setting.root(), setting.max_bytes()).await?;
+    setting.validate(document.ok_or(Code::MissingRequestBodyError)?)
+}
+
 pub(crate) async fn put_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
     check_grants(request, setting, false)?;
     if setting == Setting::Encryption {
         writes::require_encryption(request)?;
     }
-    let document = setting.validate(request.read_xml(setting.root(), setting.max_bytes()).await?)?;
+    let document = read_setting(request, setting).await?;
     let is_empty = setting == Setting::Tags && document.children.iter().all(|set| set.children.is_empty());
     let change = BucketChange::Document(setting, (!is_empty).then_some(document));
     let reply = request.change_bucket(change, if setting == Setting::Tags { 204 } else { 200 }).await?;
     let (name, value) = TRANSITION_HEADER;
     Ok(reply.header_if(name, (setting == Setting::Lifecycle).then_some(value)))
+}
+
+pub(crate) async fn put_notifications(request: &mut S3Request<'_>) -> Result<S3Reply> {
+    let document = read_setting(request, Setting::Notifications).await?;
+    let mut queues =
+        BTreeSet::from_iter(NotificationRule::all_of(&document)?.into_iter().map(|rule| rule.queue));
+    let change = BucketChange::Document(Setting::Notifications, (!queues.is_empty()).then_some(document));
+    let caller = request.caller()?;
+    for queue in &queues {
+        // Events reveal the names of objects.
+        caller.check(Action::Read, &request.bucket)?;
+        caller
+            .identity
+            .permissions()
+            .check(Action::Append, Resource::named(ResourceKind::Queue, queue.as_bytes()))?;
+    }
+    if request.is_flag_set("x-amz-skip-destination-validation") {
+        queues.clear();
+    }
+    let deliveries = &request.service.deliveries;
+    for queue in &queues {
+        deliveries.test_queue(queue, None).await?;
+    }
+    let reply = request.change_bucket(change, 200).await?;
+    for queue in &queues {
+        // The configuration is stored, so the request must not fail.
+        drop(deliveries.test_queue(queue, Some(test_message(request))).await);
+    }
+    Ok(reply)
 }
 
 pub(crate) async fn delete_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {

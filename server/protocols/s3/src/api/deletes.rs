@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use super::LIST_BYTES;
 use crate::access::finish_audit;
 use crate::error::{Code, Error, Result};
+use crate::events::EventOrigin;
 use crate::request::{S3Reply, S3Request, check_key};
 use crate::storage::{DeleteObjects, Deleted, Deletion, ObjectKey};
 use crate::xml::{Element, element, malformed};
@@ -29,26 +30,32 @@ fn check(
         key: key.to_owned(),
         version: version.map(str::parse).transpose()?,
         if_match: if_match.map(str::to_owned),
+        bypasses_governance: request.bypasses_governance(key),
     })
 }
 
 async fn run(request: &S3Request<'_>, deletions: Vec<Deletion>) -> Result<Vec<Result<Deleted>>> {
     let marker = request.service.port.random.bytes16();
-    request
+    let results = request
         .write(DeleteObjects {
             bucket: request.bucket_id,
             deletions,
             marker,
             grace_ms: request.grace_ms(),
             is_bucket_full: request.check_quota(0).is_err(),
+            origin: EventOrigin::of(request),
         })
-        .await
+        .await?;
+    for backlog in results.iter().flatten().filter_map(|deleted| deleted.backlog.as_ref()) {
+        request.service.deliveries.start(backlog);
+    }
+    Ok(results)
 }
 
 pub(crate) async fn delete(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let deletion = check(request, &request.key, request.parameter("versionId"), request.header("if-match"))?;
     let version = deletion.version;
-    let Deleted { marker } = run(request, vec![deletion]).await?.pop().ok_or(Code::InternalError)??;
+    let Deleted { marker, .. } = run(request, vec![deletion]).await?.pop().ok_or(Code::InternalError)??;
     Ok(S3Reply::new(204).version(marker.or(version)).header_if("x-amz-delete-marker", marker.map(|_| true)))
 }
 
@@ -129,7 +136,7 @@ fn entry(object: &Element, result: Result<Deleted>) -> Element {
             .with_some("VersionId", object.text_of("VersionId"))
     };
     match result {
-        Ok(Deleted { marker }) => named("Deleted")
+        Ok(Deleted { marker, .. }) => named("Deleted")
             .with_some("DeleteMarker", marker.map(|_| true))
             .with_some("DeleteMarkerVersionId", marker),
         Err(error) => named("Error").with("Code", &error).with("Message", error.message),

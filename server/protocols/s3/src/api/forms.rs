@@ -12,12 +12,11 @@ use http::HeaderMap;
 use jiff::Timestamp;
 use serde_json::Value as Json;
 
-use super::listings::url_encoded;
 use super::writes;
 use crate::access::RequiredGrant;
 use crate::error::{Code, Error, Result};
-use crate::request::{S3Reply, S3Request, check_key, quoted_etag};
-use crate::settings::{MAX_OBJECT_TAGS, parse_tags};
+use crate::request::{S3Reply, S3Request, check_key, quoted_etag, url_encoded};
+use crate::settings::{EventKind, MAX_OBJECT_TAGS, parse_tags};
 use crate::storage::FoundObject;
 use crate::xml::{Element, element};
 
@@ -43,7 +42,7 @@ pub(crate) async fn post(request: &mut S3Request<'_>) -> Result<S3Reply> {
 
     replace_headers(request, &fields)?;
     request.prepare().await?;
-    let stored = writes::put_body(request).await?;
+    let stored = writes::put_body(request, EventKind::Post).await?;
     Ok(success_reply(request, &fields, &stored))
 }
 

@@ -6,23 +6,17 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use elastickv_sys::task;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::acl::owner;
 use super::multipart::parse_upload_id;
 use crate::checksum::kind_name;
 use crate::error::{Error, Result};
-use crate::request::{S3Reply, S3Request, quoted_etag, xml_time};
+use crate::request::{S3Reply, S3Request, quoted_etag, url_encoded, xml_time};
 use crate::storage::{Attributes, List, ListEntry, ListKind, ListPage, Marker};
 use crate::xml::{Element, element};
 
 const MAX_ENTRIES: usize = 1000;
 const ELEMENTS_PER_ENTRY: usize = 8;
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
-
-pub fn url_encoded(text: &str) -> String {
-    utf8_percent_encode(text, ESCAPED).to_string()
-}
 
 pub fn storage_class(attributes: &Attributes) -> &str {
     attributes.storage_class.as_deref().unwrap_or("STANDARD")

@@ -8,6 +8,7 @@ mod buckets;
 mod deletes;
 mod forms;
 mod listings;
+mod locks;
 mod multipart;
 mod reads;
 mod writes;
@@ -27,8 +28,7 @@ const SETTING_BYTES: usize = 256 << 10;
 const LIST_BYTES: usize = 4 << 20;
 /// The parameters that name an operation that we lack.
 const UNSUPPORTED_SUBRESOURCES: &str = "abac analytics annotation default-storage-class intelligent-tiering inventory \
-    legal-hold metadataConfiguration metadataTable metrics part renameObject restore retention select select-type session \
-    torrent";
+    metadataConfiguration metadataTable metrics part renameObject restore select select-type session torrent";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PathTarget {
@@ -76,6 +76,10 @@ static OPERATIONS: &[S3Operation] = &operations![
     DeleteObjectTagging DELETE Object "tagging" Write writes::delete_tags;
     GetObjectAcl GET Object "acl" Read acl::get_of_object;
     PutObjectAcl PUT Object "acl" Write acl::put_of_object;
+    GetObjectRetention GET Object "retention" Read locks::get_retention;
+    PutObjectRetention PUT Object "retention" Write locks::put_retention;
+    GetObjectLegalHold GET Object "legal-hold" Read locks::get_legal_hold;
+    PutObjectLegalHold PUT Object "legal-hold" Write locks::put_legal_hold;
     CreateMultipartUpload POST Object "uploads" Upload multipart::create;
     UploadPart PUT Object "uploadId" Upload multipart::put_part;
     UploadPartCopy PUT Object "uploadId" Upload multipart::copy_part;
@@ -117,16 +121,18 @@ static OPERATIONS: &[S3Operation] = &operations![
     GetBucketOwnershipControls GET Bucket "ownershipControls" Inspect buckets::get_setting, Setting::Ownership;
     PutBucketOwnershipControls PUT Bucket "ownershipControls" Manage buckets::put_setting, Setting::Ownership;
     DeleteBucketOwnershipControls DELETE Bucket "ownershipControls" Manage buckets::delete_setting, Setting::Ownership;
+    GetBucketNotificationConfiguration GET Bucket "notification" Inspect buckets::get_setting, Setting::Notifications;
+    PutBucketNotificationConfiguration PUT Bucket "notification" Manage buckets::put_notifications;
+    GetObjectLockConfiguration GET Bucket "object-lock" Describe buckets::get_setting, Setting::ObjectLock;
+    PutObjectLockConfiguration PUT Bucket "object-lock" Manage buckets::put_setting, Setting::ObjectLock;
     // No bucket has these settings, but tools read them.
     GetBucketAccelerateConfiguration GET Bucket "accelerate" Inspect buckets::get_empty, "AccelerateConfiguration";
     GetBucketLogging GET Bucket "logging" Inspect buckets::get_empty, "BucketLoggingStatus";
-    GetBucketNotificationConfiguration GET Bucket "notification" Inspect buckets::get_empty, "NotificationConfiguration";
     GetBucketRequestPayment GET Bucket "requestPayment" Inspect buckets::get_payer;
     GetBucketReplication GET Bucket "replication" Inspect buckets::get_absent, Code::ReplicationConfigurationNotFoundError;
     DeleteBucketReplication DELETE Bucket "replication" Manage buckets::delete_absent;
     GetBucketWebsite GET Bucket "website" Inspect buckets::get_absent, Code::NoSuchWebsiteConfiguration;
     DeleteBucketWebsite DELETE Bucket "website" Manage buckets::delete_absent;
-    GetObjectLockConfiguration GET Bucket "object-lock" Inspect buckets::get_absent, Code::ObjectLockConfigurationNotFoundError;
     Preflight OPTIONS Object "" Unsigned succeed;
     Preflight OPTIONS Bucket "" Unsigned succeed;
 ];

@@ -8,13 +8,15 @@ use std::collections::BTreeMap;
 use elastickv_sys::task;
 
 use super::acl::owner;
-use super::listings::{storage_class, url_encoded};
+use super::listings::storage_class;
 use super::writes::CopySource;
 use super::{LIST_BYTES, reads, writes};
 use crate::checksum::{Algorithm, Checksum, kind_name};
 use crate::error::{Code, Error, Result};
+use crate::events::EventOrigin;
 use crate::payload::{checksum_header, wrong_checksum};
-use crate::request::{S3Reply, S3Request, quoted_etag, xml_time};
+use crate::request::{S3Reply, S3Request, quoted_etag, url_encoded, xml_time};
+use crate::settings::EventKind;
 use crate::storage::{
     AbortUpload, CreateUpload, FoundObject, FoundParts, Id, ListParts, MAX_PARTS, NewContent, Object, Part,
     PutObject, PutPart, Upload,
@@ -174,7 +176,10 @@ pub(crate) async fn complete(request: &mut S3Request<'_>) -> Result<S3Reply> {
         .with("ETag", quoted_etag(etag))
         .with(checksum.algorithm.element(), checksum)
         .with("ChecksumType", checksum.kind());
-    Ok(S3Reply::xml(&result).version(stored.version).encryption(attributes.is_encrypted))
+    Ok(S3Reply::xml(&result)
+        .version(stored.version)
+        .expiration(stored.expiration.as_ref())
+        .encryption(attributes.is_encrypted))
 }
 
 /// This node computes the checksums. The commit only checks that no part was replaced meanwhile.
@@ -193,8 +198,10 @@ async fn complete_upload(request: &S3Request<'_>, id: Id, document: &Element) ->
         content: NewContent::Upload(id, parts),
         condition: writes::condition(request)?,
         grace_ms: request.grace_ms(),
+        event: EventKind::Multipart,
+        origin: EventOrigin::of(request),
     };
-    request.write(put).await
+    Ok(writes::announce(request, request.write(put).await?))
 }
 
 /// Compares the assembled object with the checksum and the size in the headers.

@@ -14,6 +14,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::HeaderValue;
 
 use super::listings::storage_class;
+use super::locks;
 use super::writes::STORED_HEADERS;
 use crate::checksum::Checksum;
 use crate::chunks::NO_RECORD;
@@ -156,17 +157,17 @@ pub fn open(
     let blobs = parts.into_iter().map(|part| part.blob).collect();
     let lease = chunks.lease(key.shard(), found.id, NO_RECORD);
     let caller = request.caller.clone();
+    let is_public = request.missing_grant.is_some();
     let store = request.store().clone();
     let charge = caller.is_none().then(|| reserve_for_stranger(&store, found.object.size)).transpose()?;
     let stream =
         chunks.read(key.bucket, blobs, range, lease, request.connection.transfer(), caller.is_some());
     Ok(Box::pin(stream.map(move |bytes| {
-        match &caller {
-            Some(caller) => caller.check_still_allowed(&store)?,
-            None if store.users().rules().allows_public_data == Some(false) => {
-                return Err(Code::AccessDenied.into());
-            }
-            None => {}
+        if let Some(caller) = &caller {
+            caller.check_still_allowed(&store)?;
+        }
+        if is_public && store.users().rules().allows_public_data == Some(false) {
+            return Err(Code::AccessDenied.into());
         }
         // The connection can keep the last chunk after the end of the stream.
         Ok(Bytes::from_owner(Piece { bytes: bytes?, _charge: charge.clone() }))
@@ -231,6 +232,9 @@ pub(crate) async fn get(request: &mut S3Request<'_>, with_body: bool) -> Result<
     if wants_checksum && let Some(checksum) = checksum {
         reply = reply.checksum(&checksum, object);
     }
+    if request.missing_grant.is_none() {
+        reply = locks::describe(reply, object.attributes.lock);
+    }
     let content_range =
         is_partial.then(|| format!("bytes {}-{}/{}", range.start, range.end - 1, object.size));
     let shows_part_count = request.parameter("partNumber").is_some() && object.etag.parts > 0;
@@ -242,6 +246,7 @@ pub(crate) async fn get(request: &mut S3Request<'_>, with_body: bool) -> Result<
         .header_if("x-amz-mp-parts-count", shows_part_count.then_some(object.etag.parts))
         .header_if("x-amz-tagging-count", Some(object.attributes.tags.len()).filter(|count| *count > 0))
         .header_if("x-amz-storage-class", object.attributes.storage_class.as_ref())
+        .expiration(found.expiration.as_ref())
         .encryption(object.attributes.is_encrypted);
     if !with_body {
         return Ok(reply);

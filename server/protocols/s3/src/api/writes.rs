@@ -18,16 +18,18 @@ use elastickv_store::Action;
 use elastickv_types::Timestamp;
 use percent_encoding::percent_decode_str;
 
-use super::{SETTING_BYTES, acl, reads};
+use super::{SETTING_BYTES, acl, locks, reads};
+use crate::access::PublicAccess;
 use crate::checksum::{Algorithm, Checksums, Hashers};
 use crate::chunks::Destination;
 use crate::error::{Code, Error, Result};
+use crate::events::EventOrigin;
 use crate::payload::Payload;
 use crate::request::{S3Reply, S3Request, check_key, is_bucket_name, quoted_etag, xml_time};
-use crate::settings::{MAX_OBJECT_TAGS, check_cipher, check_tags, parse_tags};
+use crate::settings::{EventKind, MAX_OBJECT_TAGS, PublicRead, check_cipher, check_tags, parse_tags};
 use crate::storage::{
-    Attributes, BeginBlob, BegunBlob, Blob, ChangeObject, Condition, FoundObject, GetObject, Id, NewContent,
-    Object, ObjectChange, ObjectKey, Part, PutObject,
+    Attributes, BacklogId, BeginBlob, BegunBlob, Blob, ChangeObject, Condition, FoundObject, GetObject, Id,
+    NewContent, Object, ObjectChange, ObjectKey, Part, PutObject,
 };
 use crate::xml::element;
 
@@ -70,6 +72,7 @@ pub(crate) async fn attributes(request: &S3Request<'_>) -> Result<Attributes> {
         storage_class: (storage_class != "STANDARD").then(|| storage_class.to_owned()),
         is_public: acl::is_public(request)?,
         is_encrypted: request.store().encrypts_new_data(),
+        lock: locks::of_upload(request).await?,
     };
     if attributes.is_public {
         acl::check_publication(request).await?;
@@ -215,12 +218,22 @@ async fn receive(
     Ok((Part { number: 1, blob, modified_ms: 0, checksums: verify(request, hashers)? }, latest))
 }
 
+/// Starts the delivery of the event of a new object.
+pub fn announce(request: &S3Request<'_>, (stored, backlog): (FoundObject, Option<BacklogId>)) -> FoundObject {
+    if let Some(backlog) = backlog {
+        request.service.deliveries.start(&backlog);
+    }
+    stored
+}
+
 /// Stores the body of the request as an object.
 async fn store_object(
     request: &mut S3Request<'_>,
     attributes: Attributes,
     algorithm: Option<Algorithm>,
+    event: EventKind,
 ) -> Result<FoundObject> {
+    let origin = EventOrigin::of(request);
     let key = request.object();
     let condition = condition(request)?;
     let grace_ms = request.grace_ms();
@@ -233,12 +246,14 @@ async fn store_object(
             content,
             condition,
             grace_ms,
+            event,
+            origin,
         })
     };
     let Some(length) = request.payload.length.filter(|length| *length <= MAX_INLINE_BYTES) else {
         let commit = |part: Part| command(part.blob.size, &part.checksums.clone(), NewContent::Blob(part));
         let (stored, _) = store_blob(request, None, algorithm, commit).await?;
-        return Ok(stored);
+        return Ok(announce(request, stored));
     };
     request.check_quota(length as usize)?;
     request.charge.grow(length as usize)?;
@@ -250,12 +265,13 @@ async fn store_object(
     hashers.update(&body);
     let content = NewContent::Inline(request.service.port.random.bytes16(), body.into());
     let checksums = verify(request, hashers)?;
-    request.write(command(request.payload.position, &checksums, content)?).await
+    let stored = request.write(command(request.payload.position, &checksums, content)?).await?;
+    Ok(announce(request, stored))
 }
 
-pub(crate) async fn put_body(request: &mut S3Request<'_>) -> Result<FoundObject> {
+pub(crate) async fn put_body(request: &mut S3Request<'_>, event: EventKind) -> Result<FoundObject> {
     let attributes = attributes(request).await?;
-    store_object(request, attributes, request.payload.algorithm).await
+    store_object(request, attributes, request.payload.algorithm, event).await
 }
 
 /// Adds the headers that describe a new object.
@@ -265,6 +281,7 @@ pub fn describe(reply: S3Reply, stored: &FoundObject) -> S3Reply {
         .header("etag", quoted_etag(etag))
         .checksum(checksum, &stored.object)
         .version(stored.version)
+        .expiration(stored.expiration.as_ref())
         .encryption(attributes.is_encrypted)
 }
 
@@ -274,7 +291,7 @@ pub(crate) async fn put(request: &mut S3Request<'_>) -> Result<S3Reply> {
             Code::InvalidArgument.with("This operation does not accept a version-id or a part number.")
         );
     }
-    Ok(describe(S3Reply::new(200), &put_body(request).await?))
+    Ok(describe(S3Reply::new(200), &put_body(request, EventKind::Put).await?))
 }
 
 #[derive(Debug)]
@@ -298,14 +315,21 @@ pub(crate) async fn find_source(request: &S3Request<'_>) -> Result<CopySource> {
         .split_once('/')
         .filter(|(bucket, key)| is_bucket_name(bucket) && check_key(key).is_ok())
         .ok_or_else(invalid)?;
-    request.caller()?.check(Action::Read, name)?;
+
     let object = ObjectKey { bucket: request.service.bucket_id(bucket).await?, key: key.to_owned() };
     let get = GetObject {
         object: object.clone(),
         version: version.map(str::parse).transpose()?,
         with_content: true,
     };
-    let found = request.read(get).await.map_err(|error| match error.code {
+    let found = match request.caller()?.check(Action::Read, name) {
+        Ok(()) => request.read(get).await,
+        Err(missing_grant) => find_public_source(request, bucket, get).await?.ok_or(missing_grant),
+    };
+    if found.is_ok() {
+        request.check_transport(object.shard()).await?;
+    }
+    let found = found.map_err(|error| match error.code {
         Code::NoSuchBucket => error.detail("BucketName", bucket),
         Code::NoSuchKey | Code::NoSuchVersion => error.detail("Key", key),
         Code::MethodNotAllowed => Code::InvalidRequest.with(
@@ -317,6 +341,27 @@ pub(crate) async fn find_source(request: &S3Request<'_>) -> Result<CopySource> {
         return Err(Code::PreconditionFailed.detail("Condition", condition));
     }
     Ok(CopySource { key: object, found, names_version: version.is_some() })
+}
+
+/// `None` if the object is private or missing. Tags are never public.
+async fn find_public_source(
+    request: &S3Request<'_>,
+    bucket: &str,
+    get: GetObject,
+) -> Result<Option<FoundObject>> {
+    let read = PublicRead::of_object(&get.object.key, get.version.is_some());
+    let access = request.service.public_access(bucket, read).await?;
+    if access == PublicAccess::Denied {
+        return Ok(None);
+    }
+    match request.read(get).await {
+        Ok(mut found) if access == PublicAccess::Allowed || found.object.attributes.is_public => {
+            found.object.attributes.tags.clear();
+            Ok(Some(found))
+        }
+        Err(error) if error.code.status() >= 500 => Err(error),
+        _ => Ok(None),
+    }
 }
 
 /// Makes a range of the source the body of the request.
@@ -378,14 +423,17 @@ pub(crate) async fn copy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let source_version = found.version;
     let size = found.object.size;
     read_from(request, &source, found, 0..size).await?;
-    let FoundObject { object, modified_ms, version, .. } =
-        store_object(request, attributes, Some(algorithm)).await?;
+    let FoundObject { object, modified_ms, version, expiration, .. } =
+        store_object(request, attributes, Some(algorithm), EventKind::Copy).await?;
     let result = element("CopyObjectResult")
         .with("LastModified", xml_time(modified_ms))
         .with("ETag", quoted_etag(&object.etag))
         .with(algorithm.element(), &object.checksum)
         .with("ChecksumType", object.checksum.kind());
-    let reply = S3Reply::xml(&result).version(version).encryption(object.attributes.is_encrypted);
+    let reply = S3Reply::xml(&result)
+        .version(version)
+        .expiration(expiration.as_ref())
+        .encryption(object.attributes.is_encrypted);
     Ok(reply.header_if("x-amz-copy-source-version-id", source_version))
 }
 

@@ -23,6 +23,7 @@ const FILTERS: [&str; 4] = ["Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSiz
 #[derive(Clone, Default, derive_more::Debug, Serialize, Deserialize)]
 #[debug("LifecycleRule")]
 pub struct LifecycleRule {
+    id: String,
     prefix: String,
     tags: Vec<(String, String)>,
     larger_than: Option<u64>,
@@ -37,6 +38,14 @@ pub struct LifecycleRule {
     pub kept_versions: u32,
     /// The period for a multipart upload, from its start.
     upload_days: Option<u32>,
+}
+
+/// When a rule deletes a current version.
+#[derive(derive_more::Debug, Serialize, Deserialize)]
+#[debug("Expiration({at_ms})")]
+pub struct Expiration {
+    pub at_ms: u64,
+    pub rule: String,
 }
 
 /// Checks all rules, and adds an id to each rule that has none.
@@ -63,8 +72,12 @@ pub fn validate(mut document: Element) -> Result<Element> {
 }
 
 /// As on AWS, a period ends at the next midnight UTC.
+fn end_of_period(days: u32, since_ms: u64) -> u64 {
+    (since_ms + u64::from(days) * DAY_MS).next_multiple_of(DAY_MS)
+}
+
 fn has_passed(days: Option<u32>, since_ms: u64, now_ms: u64) -> bool {
-    days.is_some_and(|days| (since_ms + u64::from(days) * DAY_MS).next_multiple_of(DAY_MS) <= now_ms)
+    days.is_some_and(|days| end_of_period(days, since_ms) <= now_ms)
 }
 
 /// `action` must have one of the elements `names`, and no other. Returns the value of the first one.
@@ -113,6 +126,7 @@ impl LifecycleRule {
             .map(|text| text.parse::<Timestamp>().map_err(|_| malformed()))
             .transpose()?;
         let parsed = Self {
+            id: rule.text_of("ID").unwrap_or_default().to_owned(),
             prefix: filter.text_of("Prefix").unwrap_or_default().to_owned(),
             tags: filter.all("Tag").map(parse_tag).collect::<Result<_>>()?,
             larger_than: filter.value_of("ObjectSizeGreaterThan")?,
@@ -157,8 +171,21 @@ impl LifecycleRule {
             && self.smaller_than.is_none_or(|limit| size < limit)
     }
 
-    pub fn expires_current(&self, modified_ms: u64, now_ms: u64) -> bool {
-        has_passed(self.days, modified_ms, now_ms) || self.date_ms.is_some_and(|date| date <= now_ms)
+    /// When the rule deletes a current version that it selects.
+    pub fn expiry_ms(&self, modified_ms: u64) -> Option<u64> {
+        self.days.map(|days| end_of_period(days, modified_ms)).or(self.date_ms)
+    }
+
+    pub fn first_expiration(
+        rules: &[Self],
+        key: &str,
+        object: &Object,
+        modified_ms: u64,
+    ) -> Option<Expiration> {
+        let selecting = rules.iter().filter(|rule| rule.selects(key, Some(object)));
+        let (at_ms, rule) =
+            selecting.filter_map(|rule| Some((rule.expiry_ms(modified_ms)?, &rule.id))).min()?;
+        Some(Expiration { at_ms, rule: rule.clone() })
     }
 
     /// Applies only to a delete marker that is the last version of its key.

@@ -7,6 +7,8 @@
 
 mod cors;
 mod lifecycle;
+mod notifications;
+mod object_lock;
 mod policy;
 
 use std::collections::BTreeSet;
@@ -17,11 +19,13 @@ use crate::error::{Code, Error, Result};
 use crate::storage::Bucket;
 use crate::xml::{Element, element, malformed};
 pub use cors::cors_headers;
-pub use lifecycle::{DAY_MS, LifecycleRule};
-pub use policy::Policy;
+pub use lifecycle::{DAY_MS, Expiration, LifecycleRule};
+pub use notifications::{EventKind, NotificationRule};
+pub use object_lock::{DefaultRetention, Retention, RetentionMode, VersionLock};
+pub use policy::{Policy, PublicRead};
 
 /// These limit the time for decoding the definition of a bucket.
-const MAX_ELEMENTS: usize = 1200;
+const MAX_ELEMENTS: usize = 1500;
 const MAX_LIFECYCLE_ELEMENTS: usize = 10_000;
 const MAX_BUCKET_TAGS: usize = 50;
 pub const MAX_OBJECT_TAGS: usize = 10;
@@ -35,6 +39,8 @@ pub enum Setting {
     PublicAccessBlock,
     Ownership,
     Encryption,
+    Notifications,
+    ObjectLock,
 }
 
 impl Setting {
@@ -49,27 +55,32 @@ impl Setting {
             Self::PublicAccessBlock => "PublicAccessBlockConfiguration",
             Self::Ownership => "OwnershipControls",
             Self::Encryption => "ServerSideEncryptionConfiguration",
+            Self::Notifications => "NotificationConfiguration",
+            Self::ObjectLock => "ObjectLockConfiguration",
         }
     }
 
-    /// The error for a bucket without this setting.
-    pub fn not_found(self) -> Code {
-        match self {
+    /// The answer for a bucket without this setting.
+    pub fn when_absent(self) -> Result<Element> {
+        let code = match self {
+            Self::Notifications => return Ok(element(self.root())),
             Self::Cors => Code::NoSuchCORSConfiguration,
             Self::Lifecycle => Code::NoSuchLifecycleConfiguration,
             Self::Tags => Code::NoSuchTagSet,
             Self::PublicAccessBlock => Code::NoSuchPublicAccessBlockConfiguration,
             Self::Ownership => Code::OwnershipControlsNotFoundError,
             Self::Encryption => Code::ServerSideEncryptionConfigurationNotFoundError,
-        }
+            Self::ObjectLock => Code::ObjectLockConfigurationNotFoundError,
+        };
+        Err(code.into())
     }
 
     /// Each anonymous request reads all documents of its bucket.
     pub fn max_bytes(self) -> usize {
         match self {
             Self::Lifecycle => 256 << 10,
-            Self::Cors | Self::Tags => 64 << 10,
-            Self::PublicAccessBlock | Self::Ownership | Self::Encryption => 2 << 10,
+            Self::Cors | Self::Tags | Self::Notifications => 64 << 10,
+            Self::PublicAccessBlock | Self::Ownership | Self::Encryption | Self::ObjectLock => 2 << 10,
         }
     }
 
@@ -84,6 +95,8 @@ impl Setting {
         match self {
             Self::Cors => cors::validate(&document)?,
             Self::Lifecycle => return lifecycle::validate(document),
+            Self::Notifications => return notifications::validate(document),
+            Self::ObjectLock => _ = DefaultRetention::of(&document)?,
             Self::Tags => return Ok(tags_document(&parse_tags(&document, MAX_BUCKET_TAGS)?)),
             Self::PublicAccessBlock => return complete_access_block(&document),
             Self::Ownership => {
@@ -132,6 +145,10 @@ pub fn check_cipher(name: &str) -> Result<()> {
 }
 
 impl Bucket {
+    pub fn has_object_lock(&self) -> bool {
+        self.documents.contains_key(&Setting::ObjectLock)
+    }
+
     fn has_block(&self, flag: &str) -> bool {
         self.documents
             .get(&Setting::PublicAccessBlock)
@@ -170,7 +187,7 @@ impl Bucket {
     }
 
     fn effective_policy(&self) -> Option<&Policy> {
-        self.policy.as_ref().filter(|_| !self.has_block("RestrictPublicBuckets"))
+        self.policy.as_ref().filter(|policy| policy.is_public() && !self.has_block("RestrictPublicBuckets"))
     }
 
     /// Whether the policy or the ACL of the bucket allows something without a signature.
@@ -185,10 +202,9 @@ impl Bucket {
         (policy.is_some() && policy != earlier_policy) || (is_listable(self) && !is_listable(earlier))
     }
 
-    /// `action` is the name in a policy. `key` is `None` for an action on the bucket itself.
-    pub fn allows_anyone(&self, action: &str, key: Option<&str>) -> bool {
-        (action.starts_with("s3:ListBucket") && self.is_listable && self.honors_acls())
-            || self.effective_policy().is_some_and(|policy| policy.allows(action, key))
+    pub fn allows_anyone(&self, read: PublicRead<'_>) -> bool {
+        (read.action.starts_with("s3:ListBucket") && self.is_listable && self.honors_acls())
+            || self.effective_policy().is_some_and(|policy| policy.allows(read))
     }
 }
 

@@ -3,22 +3,26 @@
 //! The directory has the definition, and each shard has a copy of the settings that objects need. One transaction
 //! changes all of them. A write of an object reads the copy, so it conflicts with the deletion of its bucket.
 //!
-//! A deleted bucket can still have unfinished uploads and unused chunks. Its definition remains as a tombstone, so that
-//! the background work finds them. [`ForgetBucket`] removes the tombstone.
+//! A deleted bucket can still have unfinished uploads, unused chunks and events. Its definition remains as a tombstone,
+//! so that the background work finds them. [`ForgetBucket`] removes the tombstone.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use elastickv_store::{Permissions, Resource, ResourceKind, Transaction};
+use elastickv_store::{Permissions, Resource, ResourceKind, Row, Transaction, record};
 use serde::{Deserialize, Serialize};
 
 use super::LeaderCommand;
 use super::garbage::Garbage;
-use super::layout::{BucketId, Tag, definitions, directory, first, get, put, scan};
-use super::shard::{BucketSettings, BucketUsage};
+use super::layout::{BucketId, ShardId, Tag, definitions, directory, first, get, put, scan};
+use super::outbox::{Notifications, Outbox};
+use super::shard::{BucketSettings, BucketUsage, ExpiryRules, Shard};
 use crate::error::{Code, Error, Result};
-use crate::settings::{Policy, Setting};
+use crate::settings::{DefaultRetention, LifecycleRule, NotificationRule, Policy, Setting};
 use crate::xml::Element;
+
+/// The record of a restore of all data needs a few kilobytes for each bucket that it skips.
+const MAX_LOCKED_BUCKETS: usize = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub enum Versioning {
@@ -62,6 +66,7 @@ pub struct BucketSummary {
     pub is_public: bool,
     pub honors_acls: bool,
     pub has_lifecycle: bool,
+    pub has_object_lock: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -73,6 +78,10 @@ pub struct GetBucket(pub BucketId);
 /// Like [`GetBucket`], without the documents that say nothing about access.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct GetAccessSettings(pub BucketId);
+
+/// Needs only the group of the shard.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetShardSettings(pub ShardId);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ChangeBucket {
@@ -111,18 +120,82 @@ impl Bucket {
         if self.location.is_empty() { "us-east-1" } else { &self.location }
     }
 
-    /// Writes the definition, and the copy of the settings in each shard.
-    fn save(&self, rows: &Transaction) -> Result<()> {
-        let Self { generation, revision, versioning, .. } = *self;
-        for key in self.id.shards().map(|shard| shard.key(Tag::Settings, &[])) {
-            if self.is_deleted {
-                rows.delete(key)?;
-            } else {
-                put(rows, key, &BucketSettings { generation, revision, versioning })?;
+    /// The copies of the settings in all shards. `None` means that the row must not exist.
+    pub(super) fn shard_rows(&self) -> Result<BTreeMap<Bytes, Option<Row>>> {
+        let document = |setting| self.documents.get(&setting);
+        let mut expiry_rules = document(Setting::Lifecycle).map_or(Ok(Vec::new()), LifecycleRule::all_of)?;
+        expiry_rules.retain(|rule| rule.expiry_ms(0).is_some());
+        let notifications = Notifications {
+            bucket: self.name.clone(),
+            region: self.region().to_owned(),
+            rules: document(Setting::Notifications).map_or(Ok(Vec::new()), NotificationRule::all_of)?,
+        };
+        let settings = BucketSettings {
+            generation: self.generation,
+            revision: self.revision,
+            versioning: self.versioning,
+            has_object_lock: self.has_object_lock(),
+            default_retention: document(Setting::ObjectLock).map_or(Ok(None), DefaultRetention::of)?,
+            requires_tls: self.policy.as_ref().is_some_and(|policy| policy.requires_tls),
+            has_expiry_rules: !expiry_rules.is_empty(),
+            has_notifications: !notifications.rules.is_empty(),
+        };
+        let mut rows = BTreeMap::new();
+        for (tag, exists, value) in [
+            (Tag::Settings, !self.is_deleted, record::encode(&settings)),
+            (
+                Tag::ExpiryRules,
+                settings.has_expiry_rules,
+                record::encode(&ExpiryRules { rules: expiry_rules }),
+            ),
+            (Tag::Notifications, settings.has_notifications, record::encode(&notifications)),
+        ] {
+            let row = exists.then_some(Row { value, expire_at: None });
+            rows.extend(self.id.shards().map(|shard| (shard.key(tag, &[]), row.clone())));
+        }
+        Ok(rows)
+    }
+
+    /// Like [`Self::shard_rows`], without the rows that are the same for an earlier definition.
+    pub(super) fn changed_shard_rows(&self, earlier: &Self) -> Result<BTreeMap<Bytes, Option<Row>>> {
+        let earlier = earlier.shard_rows()?;
+        let mut rows = self.shard_rows()?;
+        rows.retain(|key, row| earlier.get(key) != Some(row));
+        Ok(rows)
+    }
+
+    fn tombstone(&self) -> Self {
+        Self {
+            id: self.id,
+            name: self.name.clone(),
+            revision: self.revision,
+            is_deleted: true,
+            ..Self::default()
+        }
+    }
+
+    /// Writes the definition, and the copies of the settings.
+    fn save(&self, rows: &Transaction, earlier: &Self) -> Result<()> {
+        if self.has_object_lock() && !earlier.has_object_lock() && count_locked(rows)? >= MAX_LOCKED_BUCKETS {
+            return Err(Code::TooManyBuckets.into());
+        }
+        for (key, row) in self.changed_shard_rows(earlier)? {
+            match row {
+                Some(row) => rows.put(key, row)?,
+                None => rows.delete(key)?,
             }
         }
         put(rows, self.id.definition_key(), self)
     }
+}
+
+fn count_locked(rows: &Transaction) -> Result<usize> {
+    let mut count = 0;
+    scan(rows, &definitions(), &[], |_, bucket: Bucket| {
+        count += usize::from(bucket.has_object_lock());
+        Ok(true)
+    })?;
+    Ok(count)
 }
 
 impl LeaderCommand<Error> for CreateBucket {
@@ -135,12 +208,22 @@ impl LeaderCommand<Error> for CreateBucket {
 
     fn run(self, rows: &Transaction) -> Result<()> {
         let Self(new) = self;
-        match get::<Bucket>(rows, &new.id.definition_key())?.filter(|bucket| !bucket.is_deleted) {
-            // In this region, AWS accepts a repeated request.
-            Some(existing) if existing.location.is_empty() && new.location.is_empty() => Ok(()),
-            Some(_) => Err(Code::BucketAlreadyOwnedByYou.into()),
-            None => Bucket { created_ms: rows.now_ms(), ..new }.save(rows),
+        let Some(existing) =
+            get::<Bucket>(rows, &new.id.definition_key())?.filter(|bucket| !bucket.is_deleted)
+        else {
+            let absent = new.tombstone();
+            return Bucket { created_ms: rows.now_ms(), ..new }.save(rows, &absent);
+        };
+        // In the default region, AWS accepts a repeated request, and resets the ACL.
+        let is_default_region = existing.location.is_empty() && new.location.is_empty();
+        if !is_default_region || (new.has_object_lock() && !existing.has_object_lock()) {
+            return Err(Code::BucketAlreadyOwnedByYou.into());
         }
+        if existing.is_listable == new.is_listable {
+            return Ok(());
+        }
+        ChangeBucket { id: new.id, revision: new.revision, change: BucketChange::Listable(new.is_listable) }
+            .run(rows)
     }
 }
 
@@ -154,7 +237,9 @@ impl LeaderCommand<Error> for GetBucket {
 
     fn run(self, rows: &Transaction) -> Result<Bucket> {
         let found = get::<Bucket>(rows, &self.0.definition_key())?;
-        Ok(found.filter(|bucket| !bucket.is_deleted).ok_or(Code::NoSuchBucket)?)
+        let bucket = found.filter(|bucket| !bucket.is_deleted).ok_or(Code::NoSuchBucket)?;
+        // A definition from a forged backup must not direct a change to another bucket.
+        Ok(Bucket { id: self.0, ..bucket })
     }
 }
 
@@ -173,6 +258,19 @@ impl LeaderCommand<Error> for GetAccessSettings {
     }
 }
 
+impl LeaderCommand<Error> for GetShardSettings {
+    const NAME: &'static str = "get-shard-settings";
+    type Output = BucketSettings;
+
+    fn home(&self) -> Bytes {
+        self.0.partition()
+    }
+
+    fn run(self, rows: &Transaction) -> Result<BucketSettings> {
+        Ok(Shard::open(rows, self.0)?.settings)
+    }
+}
+
 impl LeaderCommand<Error> for ChangeBucket {
     const NAME: &'static str = "change-bucket";
     type Output = ();
@@ -183,8 +281,12 @@ impl LeaderCommand<Error> for ChangeBucket {
 
     fn run(self, rows: &Transaction) -> Result<()> {
         let Self { id, revision, change } = self;
-        let mut bucket = Bucket { revision, ..GetBucket(id).run(rows)? };
+        let earlier = GetBucket(id).run(rows)?;
+        let mut bucket = Bucket { revision, ..earlier.clone() };
         match change {
+            BucketChange::Versioning(Versioning::Off | Versioning::Suspended) if bucket.has_object_lock() => {
+                return Err(Code::InvalidBucketState.into());
+            }
             BucketChange::Versioning(versioning) => bucket.versioning = versioning,
             BucketChange::Listable(is_listable) => {
                 if is_listable {
@@ -193,10 +295,14 @@ impl LeaderCommand<Error> for ChangeBucket {
                 bucket.is_listable = is_listable;
             }
             BucketChange::Policy(policy) => {
-                if policy.is_some() {
+                if policy.as_ref().is_some_and(Policy::is_public) {
                     bucket.check_public_policy()?;
                 }
                 bucket.policy = policy;
+            }
+            BucketChange::Document(Setting::ObjectLock, _) if bucket.versioning != Versioning::Enabled => {
+                let text = "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
+                return Err(Code::InvalidBucketState.with(text));
             }
             BucketChange::Document(setting, Some(document)) => {
                 bucket.documents.insert(setting, document);
@@ -209,10 +315,10 @@ impl LeaderCommand<Error> for ChangeBucket {
                 if versions.sum::<Result<i64>>()? > 0 {
                     return Err(Code::BucketNotEmpty.into());
                 }
-                bucket = Bucket { id, name: bucket.name, revision, is_deleted: true, ..Bucket::default() };
+                bucket = bucket.tombstone();
             }
         }
-        bucket.save(rows)
+        bucket.save(rows, &earlier)
     }
 }
 
@@ -244,6 +350,7 @@ impl LeaderCommand<Error> for ListBuckets {
                     versioning: bucket.versioning,
                     is_public: bucket.is_public(),
                     honors_acls: bucket.honors_acls(),
+                    has_object_lock: bucket.has_object_lock(),
                     has_lifecycle: bucket.documents.contains_key(&Setting::Lifecycle),
                 };
                 first.insert(bucket.name, summary);
@@ -273,9 +380,13 @@ impl LeaderCommand<Error> for ForgetBucket {
         }
         for shard in id.shards() {
             let has_garbage = first::<Garbage>(rows, &shard.key(Tag::Garbage, &[]), &[])?.is_some();
-            if has_garbage || BucketUsage::of(rows, shard)? != BucketUsage::default() {
+            let has_events = !Outbox::of(rows, shard)?.backlogs.is_empty();
+            if has_garbage || has_events || BucketUsage::of(rows, shard)? != BucketUsage::default() {
                 return Ok(());
             }
+        }
+        for shard in id.shards() {
+            rows.delete(shard.key(Tag::Outbox, &[]))?;
         }
         Ok(rows.delete(id.definition_key())?)
     }
@@ -283,7 +394,6 @@ impl LeaderCommand<Error> for ForgetBucket {
 
 #[cfg(test)]
 mod tests {
-    use elastickv_store::record;
 
     use super::*;
     use crate::xml::{MAX_DEPTH, element};
@@ -309,8 +419,8 @@ mod tests {
         };
         record::assert_format(
             &bucket,
-            b"\x9b\xc4\x08BUCKETID\xa6photos\x01\x02\x03\xc2\xa2eu\xa7Enabled\xc3\x92\xa4text\
-              \x91\x92\x91\xacs3:GetObject\x91\xa1*\x81\xa4Tags\x93\xa1A\xa0\x91\x93\xa1B\xa4text\
+            b"\x9b\xc4\x08BUCKETID\xa6photos\x01\x02\x03\xc2\xa2eu\xa7Enabled\xc3\x93\xa4text\
+              \x91\x93\x91\xacs3:GetObject\x91\xa1*\xc0\xc2\x81\xa4Tags\x93\xa1A\xa0\x91\x93\xa1B\xa4text\
               \x90",
         );
     }

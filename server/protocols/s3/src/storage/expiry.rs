@@ -16,7 +16,8 @@ use super::layout::{ShardId, Tag, decode, get, name_in, scan};
 use super::shard::{BucketSettings, Shard, Version, VersionState};
 use super::uploads::Upload;
 use crate::error::{Error, Result};
-use crate::settings::LifecycleRule;
+use crate::events::ObjectEvent;
+use crate::settings::{EventKind, LifecycleRule};
 
 const ROWS_PER_STEP: NonZeroUsize = NonZeroUsize::new(200).expect("it is not zero");
 
@@ -58,6 +59,19 @@ impl ExpiryCursor {
     }
 }
 
+/// The next sweep delivers the event.
+fn record_expiry(shard: &Shard<'_>, kind: EventKind, key: &str, version: &Version) -> Result<()> {
+    shard
+        .record_event(&ObjectEvent {
+            kind,
+            key,
+            version: shard.shown_id(version),
+            created: None,
+            origin: None,
+        })
+        .map(drop)
+}
+
 impl Expire {
     /// The noncurrent versions of a key that are newer than one of them, as far as a rule needs their number.
     fn count_newer(&self, rows: &Transaction, key: &str, version: &Version) -> Result<u32> {
@@ -90,8 +104,11 @@ impl Expire {
             *kept = KeptVersions { key: key.to_owned(), count: self.count_newer(rows, key, version)? };
         }
         let mut rules = self.rules_for(key, version);
-        if rules.any(|rule| rule.expires_noncurrent(version.replaced_ms, kept.count, rows.wall_ms())) {
+        if rules.any(|rule| rule.expires_noncurrent(version.replaced_ms, kept.count, rows.wall_ms()))
+            && shard.check_unlocked(version).is_ok()
+        {
             shard.remove(key, version, VersionState::Noncurrent)?;
+            record_expiry(&shard, EventKind::Expiry, key, version)?;
         } else {
             kept.count += 1;
         }
@@ -103,14 +120,18 @@ impl Expire {
         let now_ms = rows.wall_ms();
         let mut rules = self.rules_for(key, version);
         if version.object.is_some() {
-            if rules.any(|rule| rule.expires_current(version.modified_ms, now_ms)) {
+            if rules.any(|rule| rule.expiry_ms(version.modified_ms).is_some_and(|at| at <= now_ms)) {
                 // A command has no random numbers, so the id of the marker is derived from that of the object.
-                shard.delete(key, version.id.map(|byte| !byte))?;
+                match shard.delete(key, version.id.map(|byte| !byte))? {
+                    Some(marker) => record_expiry(&shard, EventKind::ExpiryMarker, key, &marker)?,
+                    None => record_expiry(&shard, EventKind::Expiry, key, version)?,
+                }
             }
         } else if rules.any(|rule| rule.expires_marker(version.modified_ms, now_ms))
             && shard.previous(key, version)?.is_none()
         {
             shard.remove(key, version, VersionState::Current)?;
+            record_expiry(&shard, EventKind::Expiry, key, version)?;
         }
         Ok(())
     }

@@ -7,6 +7,8 @@
 //! The commit of an upload and the deletion of its chunks both change the record, so only one of them succeeds. A wrong
 //! clock can therefore fail an upload, but it cannot publish an object whose chunks are deleted.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use elastickv_store::Transaction;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -14,6 +16,7 @@ use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{Blob, CHUNK_BYTES, Id, ObjectKey, ShardId, Tag, get, put, scan};
+use super::outbox::{Backlog, BacklogId, Outbox};
 use super::shard::{BucketUsage, Shard};
 use super::uploads::Upload;
 use super::{BucketId, Condition, LeaderCommand};
@@ -69,11 +72,55 @@ pub struct Inspect {
     pub finds_garbage: bool,
 }
 
+/// The counts and the undelivered events of some shards.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct BucketMeasurement {
+    pub usage: BucketUsage,
+    pub(crate) backlogs: Vec<(BacklogId, Backlog)>,
+    /// The age of the oldest event, or zero.
+    pub event_delay_ms: u64,
+}
+
 /// Deletes some chunks of the records whose lease has ended.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DeleteGarbage {
     pub shard: ShardId,
     pub records: Vec<Id>,
+}
+
+impl BucketMeasurement {
+    fn of(rows: &Transaction, shard: ShardId) -> Result<Self> {
+        let backlogs = Outbox::of(rows, shard)?.backlogs;
+        let oldest = backlogs.values().map(Backlog::since_ms).min();
+        Ok(Self {
+            usage: BucketUsage::of(rows, shard)?,
+            backlogs: backlogs
+                .into_iter()
+                .map(|(queue, backlog)| (BacklogId { shard, queue }, backlog))
+                .collect(),
+            event_delay_ms: oldest.map_or(0, |oldest| rows.wall_ms().saturating_sub(oldest)),
+        })
+    }
+
+    pub(crate) fn plus(mut self, other: Self) -> Self {
+        self.usage = self.usage.plus(other.usage);
+        self.backlogs.extend(other.backlogs);
+        self.event_delay_ms = self.event_delay_ms.max(other.event_delay_ms);
+        self
+    }
+
+    /// The number of undelivered events, by the name of the queue.
+    pub fn events_by_queue(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        for (id, backlog) in &self.backlogs {
+            *counts.entry(id.queue.clone()).or_default() += backlog.events;
+        }
+        counts
+    }
+
+    pub fn pending_events(&self) -> u64 {
+        self.backlogs.iter().map(|(_, backlog)| backlog.events).sum()
+    }
 }
 
 impl Garbage {
@@ -145,17 +192,17 @@ impl LeaderCommand<Error> for RenewBlobs {
 
 impl LeaderCommand<Error> for Inspect {
     const NAME: &'static str = "inspect";
-    type Output = (BucketUsage, Vec<DeleteGarbage>);
+    type Output = (BucketMeasurement, Vec<DeleteGarbage>);
 
     fn home(&self) -> Bytes {
         self.bucket.shard(self.shards.first().copied().unwrap_or_default()).partition()
     }
 
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
-        let mut usage = BucketUsage::default();
+        let mut total = BucketMeasurement::default();
         let mut work = Vec::new();
         for shard in self.shards.iter().map(|number| self.bucket.shard(*number)) {
-            usage = usage.plus(BucketUsage::of(rows, shard)?);
+            total = total.plus(BucketMeasurement::of(rows, shard)?);
             let mut records = Vec::new();
             if self.finds_garbage {
                 scan(rows, &shard.key(Tag::Garbage, &[]), &[], |id, record: Garbage| {
@@ -169,7 +216,7 @@ impl LeaderCommand<Error> for Inspect {
                 work.push(DeleteGarbage { shard, records });
             }
         }
-        Ok((usage, work))
+        Ok((total, work))
     }
 }
 

@@ -30,10 +30,13 @@ pub enum Tag {
     Content = b'b',
     Usage = b'c',
     Settings = b'd',
+    Outbox = b'e',
     Garbage = b'g',
     Current = b'k',
+    ExpiryRules = b'l',
     NullVersion = b'n',
     Part = b'p',
+    Notifications = b't',
     Upload = b'u',
     Noncurrent = b'v',
 }
@@ -43,7 +46,7 @@ pub enum Tag {
 #[display("{}", hex::encode(_0))]
 pub struct BucketId(#[serde(with = "serde_bytes")] [u8; 8]);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct ShardId {
     pub bucket: BucketId,
     pub number: u8,
@@ -153,7 +156,9 @@ pub fn definitions() -> Bytes {
 
 /// Whether a request may write this row while the disk is nearly full. Clients must still be able to delete objects.
 pub fn is_bookkeeping(key: &[u8]) -> bool {
-    let adds_data = [Tag::Content, Tag::Part, Tag::Upload].iter().any(|tag| tag_of(key) == Some(*tag as u8));
+    let adds_data = [Tag::Content, Tag::Notifications, Tag::Part, Tag::Upload]
+        .iter()
+        .any(|tag| tag_of(key) == Some(*tag as u8));
     key.starts_with(S3_DIRECTORY) || (key.starts_with(S3_SHARDS) && !adds_data)
 }
 

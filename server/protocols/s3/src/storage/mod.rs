@@ -16,6 +16,7 @@ mod garbage;
 mod layout;
 mod listing;
 mod objects;
+mod outbox;
 pub mod restore;
 mod shard;
 mod uploads;
@@ -26,17 +27,18 @@ use elastickv_types::key_spaces::S3_DIRECTORY;
 use crate::error::Error;
 pub use buckets::{
     Bucket, BucketChange, BucketSummary, ChangeBucket, CreateBucket, ForgetBucket, GetAccessSettings,
-    GetBucket, ListBuckets, Versioning,
+    GetBucket, GetShardSettings, ListBuckets, Versioning,
 };
 pub use expiry::{Expire, ExpiryCursor};
-pub use garbage::{BeginBlob, BegunBlob, DeleteGarbage, Inspect, RenewBlobs};
+pub use garbage::{BeginBlob, BegunBlob, BucketMeasurement, DeleteGarbage, Inspect, RenewBlobs};
 pub use layout::{Blob, BucketId, CHUNK_BYTES, Id, ObjectKey, ShardId, is_bookkeeping};
 pub use listing::{List, ListEntry, ListKind, ListPage, ListShards, Marker};
 pub use objects::{
     ChangeObject, Condition, DeleteObjects, Deleted, Deletion, FoundObject, GetObject, NewContent,
     ObjectChange, PutObject, matches_etag,
 };
-pub use shard::{Attributes, BucketUsage, Content, Object, Part, VersionId};
+pub use outbox::{BacklogId, EventPage, Notifications, ReadEvents};
+pub use shard::{Attributes, Content, Object, Part, VersionId};
 pub use uploads::{AbortUpload, CreateUpload, FoundParts, ListParts, MAX_PARTS, PutPart, Upload};
 
 #[derive(Debug)]
@@ -61,12 +63,15 @@ impl CommandSet for BucketCommands {
         CommandEntry::of::<CreateBucket>(),
         CommandEntry::of::<GetBucket>(),
         CommandEntry::of::<GetAccessSettings>(),
+        CommandEntry::of::<GetShardSettings>(),
         CommandEntry::of::<ChangeBucket>(),
         CommandEntry::of::<ListBuckets>(),
         CommandEntry::of::<ForgetBucket>(),
         CommandEntry::of::<Inspect>(),
         CommandEntry::of::<DeleteGarbage>(),
         CommandEntry::of::<Expire>(),
+        CommandEntry::of::<ReadEvents>(),
+        CommandEntry::of::<outbox::RemoveEvents>(),
     ];
     type Error = Error;
 }

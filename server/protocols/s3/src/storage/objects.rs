@@ -8,11 +8,16 @@ use elastickv_store::Transaction;
 use elastickv_sys::safety_rules::SafetyRule;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{BucketId, Id, ObjectKey, ShardId};
-use super::shard::{BucketUsage, Content, Object, Part, Shard, Version, VersionId, VersionState};
+use super::layout::{BucketId, Id, ObjectKey, ShardId, Tag, get};
+use super::outbox::BacklogId;
+use super::shard::{
+    BucketUsage, Content, ExpiryRules, Object, Part, Shard, Version, VersionId, VersionState,
+};
 use super::uploads::Upload;
 use super::{LeaderCommand, Versioning, garbage};
 use crate::error::{Code, Error, Result};
+use crate::events::{EventOrigin, ObjectEvent};
+use crate::settings::{EventKind, Expiration, LifecycleRule, Retention};
 
 /// The conditions of a write or a deletion.
 #[derive(Clone, Default, derive_more::Debug, Serialize, Deserialize)]
@@ -40,9 +45,11 @@ pub struct FoundObject {
     pub modified_ms: u64,
     pub object: Object,
     pub content: Option<Content>,
+    /// `None` if the request has named a version.
+    pub expiration: Option<Expiration>,
 }
 
-/// Publishes an object. Returns it without its content and its headers.
+/// Publishes an object. Returns it without its content and its headers, and the backlog of its event.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PutObject {
     pub key: ObjectKey,
@@ -50,6 +57,8 @@ pub struct PutObject {
     pub content: NewContent,
     pub condition: Condition,
     pub grace_ms: u64,
+    pub event: EventKind,
+    pub origin: EventOrigin,
 }
 
 #[derive(derive_more::Debug, Serialize, Deserialize)]
@@ -72,6 +81,7 @@ pub struct DeleteObjects {
     pub grace_ms: u64,
     /// In a bucket that has reached its quota, a key gets a marker only if that hides an object.
     pub is_bucket_full: bool,
+    pub origin: EventOrigin,
 }
 
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
@@ -80,12 +90,15 @@ pub struct Deletion {
     pub key: String,
     pub version: Option<VersionId>,
     pub if_match: Option<String>,
+    pub bypasses_governance: bool,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Deleted {
     /// The delete marker that was added or removed.
     pub marker: Option<VersionId>,
+    /// Set if the deletion has an event.
+    pub backlog: Option<BacklogId>,
 }
 
 /// Returns the version that it has changed.
@@ -97,6 +110,11 @@ pub enum ObjectChange {
     #[debug("Tags")]
     Tags(Vec<(String, String)>),
     Public(bool),
+    Retention {
+        new: Option<Retention>,
+        bypasses_governance: bool,
+    },
+    LegalHold(bool),
 }
 
 /// Whether an ETag is in the list of a conditional header.
@@ -124,7 +142,7 @@ impl Condition {
 }
 
 impl Shard<'_> {
-    fn shown_id(&self, version: &Version) -> Option<VersionId> {
+    pub(super) fn shown_id(&self, version: &Version) -> Option<VersionId> {
         (self.settings.versioning != Versioning::Off).then(|| version.version_id())
     }
 
@@ -150,7 +168,17 @@ impl Shard<'_> {
         let Version { id, modified_ms, .. } = version;
         let shown_id = self.shown_id(&version);
         let object = version.object.ok_or(Code::InternalError)?;
-        Ok(FoundObject { id, version: shown_id, modified_ms, object, content })
+        Ok(FoundObject { id, version: shown_id, modified_ms, object, content, expiration: None })
+    }
+
+    fn describe_current(&self, key: &str, version: Version, content: Option<Content>) -> Result<FoundObject> {
+        let mut found = self.describe(version, content)?;
+        if self.settings.has_expiry_rules {
+            let ExpiryRules { rules } =
+                get(self.rows, &self.id.key(Tag::ExpiryRules, &[]))?.ok_or(Code::InternalError)?;
+            found.expiration = LifecycleRule::first_expiration(&rules, key, &found.object, found.modified_ms);
+        }
+        Ok(found)
     }
 }
 
@@ -166,19 +194,22 @@ impl LeaderCommand<Error> for GetObject {
         let shard = Shard::open(rows, self.object.shard())?;
         let (version, _) = shard.find_object(&self.object.key, self.version)?;
         let content = self.with_content.then(|| shard.content(&version)).transpose()?;
-        shard.describe(version, content)
+        match self.version {
+            None => shard.describe_current(&self.object.key, version, content),
+            Some(_) => shard.describe(version, content),
+        }
     }
 }
 
 impl LeaderCommand<Error> for PutObject {
     const NAME: &'static str = "put-object";
-    type Output = FoundObject;
+    type Output = (FoundObject, Option<BacklogId>);
 
     fn home(&self) -> Bytes {
         self.key.shard().partition()
     }
 
-    fn run(self, rows: &Transaction) -> Result<FoundObject> {
+    fn run(mut self, rows: &Transaction) -> Result<Self::Output> {
         let shard = Shard::open_with_grace(rows, self.key.shard(), self.grace_ms)?;
         let key = &self.key.key;
         let (id, content) = match self.content {
@@ -200,10 +231,24 @@ impl LeaderCommand<Error> for PutObject {
             let replaced = shard.find(key, Some(VersionId::Null))?;
             self.condition.check(replaced.as_ref().map(|(version, _)| version))?;
         }
+        let lock = &mut self.object.attributes.lock;
+        if lock.is_set() {
+            shard.settings.require_object_lock()?;
+        }
+        let default =
+            shard.settings.default_retention.map(|default| default.starting_at(rows.ttl_start_ms()));
+        lock.retention = lock.retention.or(default);
         let version = shard.push(key, id, Some((self.object, content)))?;
-        let mut found = shard.describe(version, None)?;
+        let mut found = shard.describe_current(key, version, None)?;
         found.object.attributes.headers.clear();
-        Ok(found)
+        let backlog = shard.record_event(&ObjectEvent {
+            kind: self.event,
+            key,
+            version: found.version,
+            created: Some(&found.object),
+            origin: Some(&self.origin),
+        })?;
+        Ok((found, backlog))
     }
 }
 
@@ -213,21 +258,33 @@ impl DeleteObjects {
     }
 
     fn delete(&self, shard: &Shard<'_>, deletion: &Deletion) -> Result<Deleted> {
-        let Deletion { key, version, if_match } = deletion;
+        let Deletion { key, version, if_match, .. } = deletion;
         let found = shard.find(key, *version)?;
         let condition = Condition { if_match: if_match.clone(), ..Condition::default() };
         condition.check(found.as_ref().map(|(version, _)| version))?;
         let has_object = found.as_ref().is_some_and(|(found, _)| found.object.is_some());
-        let marker = match (version, found) {
+        let change = match (version, found) {
             (None, _) if self.is_bucket_full && !has_object => None,
-            (None, _) => shard.delete(key, self.marker)?,
+            (None, found) => match shard.delete(key, self.marker)? {
+                Some(marker) => Some((EventKind::DeleteMarker, marker)),
+                None => found.map(|(found, _)| (EventKind::Delete, found)),
+            },
             (Some(_), None) => None,
             (Some(_), Some((found, state))) => {
                 shard.remove(key, &found, state)?;
-                found.object.is_none().then_some(found)
+                Some((EventKind::Delete, found))
             }
         };
-        Ok(Deleted { marker: marker.map(|marker| marker.version_id()) })
+        let Some((kind, changed)) = change else { return Ok(Deleted { marker: None, backlog: None }) };
+        let version = shard.shown_id(&changed);
+        let backlog = shard.record_event(&ObjectEvent {
+            kind,
+            key,
+            version,
+            created: None,
+            origin: Some(&self.origin),
+        })?;
+        Ok(Deleted { marker: version.filter(|_| changed.object.is_none()), backlog })
     }
 }
 
@@ -240,8 +297,9 @@ impl LeaderCommand<Error> for DeleteObjects {
     }
 
     fn run(self, rows: &Transaction) -> Result<Self::Output> {
-        let delete = |deletion| {
-            let shard = Shard::open_with_grace(rows, self.shard_of(deletion), self.grace_ms)?;
+        let delete = |deletion: &Deletion| {
+            let mut shard = Shard::open_with_grace(rows, self.shard_of(deletion), self.grace_ms)?;
+            shard.bypasses_governance = deletion.bypasses_governance;
             Ok(rows.savepoint(|| self.delete(&shard, deletion)))
         };
         self.deletions.iter().map(delete).collect()
@@ -267,6 +325,14 @@ impl LeaderCommand<Error> for ChangeObject {
                 let public_versions = i64::from(is_public) - i64::from(attributes.is_public);
                 BucketUsage { public_versions, ..BucketUsage::default() }.add_to(rows, shard.id)?;
                 attributes.is_public = is_public;
+            }
+            ObjectChange::Retention { new, bypasses_governance } => {
+                shard.settings.require_object_lock()?;
+                attributes.lock.set_retention(new, rows.wall_ms(), bypasses_governance)?;
+            }
+            ObjectChange::LegalHold(is_on) => {
+                shard.settings.require_object_lock()?;
+                attributes.lock.legal_hold = Some(is_on);
             }
         }
         shard.save(&object.key, &version, state)?;

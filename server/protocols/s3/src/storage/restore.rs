@@ -2,6 +2,8 @@
 //!
 //! An existing bucket keeps its current access settings. Any other bucket gets a public access block, so that one
 //! request can open it again with its earlier policy and ACLs.
+//!
+//! A restore never changes an existing bucket with object lock.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +23,20 @@ use crate::request::is_bucket_name;
 use crate::settings::Setting;
 
 const BUCKET: &str = "bucket";
+const USE_NEW_CLUSTER: &str = "restore this backup into a new cluster";
+
+/// Events reveal the names of objects, so notifications count as an access setting.
+fn kept_settings() -> impl Iterator<Item = Setting> {
+    Setting::ACCESS.into_iter().chain([Setting::Notifications])
+}
+
+fn is_locked(bucket: &Bucket) -> bool {
+    bucket.has_object_lock() && !SafetyRule::ObjectLock.is_disabled()
+}
+
+fn outboxes(id: BucketId) -> SpanSet {
+    id.shards().map(|shard| Span::with_prefix(&shard.key(Tag::Outbox, &[]))).collect()
+}
 
 fn spans(id: BucketId) -> SpanSet {
     id.prefixes().map(|prefix| Span::with_prefix(&prefix)).collect()
@@ -29,21 +45,28 @@ fn spans(id: BucketId) -> SpanSet {
 async fn find(source: &dyn RowSource, id: BucketId) -> SelectResult<Option<Bucket>> {
     let Some(value) = source.value(&id.definition_key()).await? else { return Ok(None) };
     let bucket: Bucket = decode(&value).map_err(|_| SelectError::Undecodable(BUCKET))?;
-    Ok((!bucket.is_deleted).then_some(bucket))
+    // A forged backup must not redirect the restore to another bucket.
+    Ok((!bucket.is_deleted).then_some(Bucket { id, ..bucket }))
 }
 
-/// A damaged definition must not prevent the restore of all data, so this skips it.
-async fn buckets(source: &dyn RowSource) -> SelectResult<BTreeMap<String, Bucket>> {
+/// A damaged definition must not prevent the restore of all data, so this skips it. After the restore of a forged backup,
+/// several definitions can have the same name.
+async fn buckets(source: &dyn RowSource) -> SelectResult<Vec<Bucket>> {
     let rows = source.read(Span::with_prefix(&definitions())).await?;
-    let buckets = rows.values().filter_map(|row| decode::<Bucket>(&row.value).ok());
-    let named = buckets.filter(|bucket| !bucket.is_deleted).map(|bucket| (bucket.name.clone(), bucket));
+    let buckets = rows.iter().filter_map(|(key, row)| {
+        decode::<Bucket>(&row.value)
+            .ok()
+            .filter(|bucket| !bucket.is_deleted && bucket.id.definition_key() == key)
+    });
     // A definition can have thousands of lifecycle rules.
-    Ok(elastickv_sys::task::in_place(|| named.collect()))
+    let mut buckets: Vec<_> = elastickv_sys::task::in_place(|| buckets.collect());
+    buckets.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(buckets)
 }
 
 /// The name and the keys of each bucket.
 pub async fn names(source: &dyn RowSource) -> SelectResult<Vec<(String, SpanSet)>> {
-    Ok(buckets(source).await?.into_iter().map(|(name, bucket)| (name, spans(bucket.id))).collect())
+    Ok(buckets(source).await?.into_iter().map(|bucket| (bucket.name, spans(bucket.id))).collect())
 }
 
 pub async fn select(
@@ -56,8 +79,15 @@ pub async fn select(
     let mut bucket = find(context.backup, source).await?.ok_or(SelectError::Missing(BUCKET))?;
     let current = find(context.cluster, target).await?;
     let Some(new_name) = new_name else {
+        if current.as_ref().is_some_and(is_locked) {
+            return Err(SelectError::Locked("restore it under another name with --as"));
+        }
         let mut selection = RestoreSelection::in_place(spans(source));
-        replace(&mut selection, current.as_ref(), bucket);
+        selection.leave_alone(&outboxes(source));
+        if current.is_none() {
+            stop_notifications(&mut selection, &mut bucket)?;
+        }
+        replace(&mut selection, current.as_ref(), bucket)?;
         return Ok(selection);
     };
     if current.is_some() {
@@ -68,23 +98,78 @@ pub async fn select(
     }
     let renames = source.prefixes().zip(target.prefixes()).map(|(from, to)| Rename { from, to });
     let mut selection = RestoreSelection::renaming(renames.collect());
+    selection.leave_alone(&outboxes(source).union(&outboxes(target)));
     // The policy names the original, and the lifecycle rules could delete the objects at once.
     bucket =
         Bucket { id: target, name: new_name.to_owned(), created_ms: context.now_ms, policy: None, ..bucket };
     bucket.documents.remove(&Setting::Lifecycle);
+    stop_notifications(&mut selection, &mut bucket)?;
     bucket.block_public_access();
     selection.put(target.definition_key(), record::encode(&bucket));
+    selection.rows.extend(bucket.shard_rows().map_err(|_| SelectError::Undecodable(BUCKET))?);
     selection
         .effects
         .push(format!("bucket {new_name} is created without public access, a policy or lifecycle rules"));
+
+    report_locks(&mut selection, &bucket);
     Ok(selection)
+}
+
+/// For a bucket that comes back without its queues. Their names may have other owners now.
+fn stop_notifications(selection: &mut RestoreSelection, bucket: &mut Bucket) -> SelectResult<()> {
+    if bucket.documents.remove(&Setting::Notifications).is_some() {
+        selection.rows.extend(bucket.shard_rows().map_err(|_| SelectError::Undecodable(BUCKET))?);
+        selection
+            .effects
+            .push(format!("bucket {} sends no notifications; configure them again", bucket.name));
+    }
+    Ok(())
+}
+
+fn report_locks(selection: &mut RestoreSelection, bucket: &Bucket) {
+    if bucket.has_object_lock() {
+        let effect = "gets object lock, so its locked versions cannot be deleted afterwards";
+        selection.effects.push(format!("bucket {} {effect}", bucket.name));
+    }
+}
+
+/// For a restore that replaces every row.
+pub async fn check_unlocked(cluster: &dyn RowSource) -> SelectResult<()> {
+    if buckets(cluster).await?.iter().any(is_locked) {
+        Err(SelectError::Locked(USE_NEW_CLUSTER))
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the keys of buckets that must stay usable, including their definitions.
+fn locked_keys(context: &RestoreContext<'_>, buckets: &[Bucket]) -> SelectResult<SpanSet> {
+    let mut prefixes = Vec::new();
+    for Bucket { id, name, .. } in buckets {
+        // With the secret of an unrelated cluster, no request could find the bucket.
+        if *id != BucketId::new(|name| context.hasher.hash(name), name) {
+            return Err(SelectError::Locked(USE_NEW_CLUSTER));
+        }
+        prefixes.extend(id.prefixes().chain([id.definition_key()]));
+    }
+    Ok(prefixes.iter().map(|prefix| Span::with_prefix(prefix)).collect())
 }
 
 /// Adjusts a restore of all data.
 pub async fn adjust_all(context: &RestoreContext<'_>, selection: &mut RestoreSelection) -> SelectResult<()> {
-    let mut current = buckets(context.cluster).await?;
-    for (name, bucket) in buckets(context.backup).await? {
-        replace(selection, current.remove(&name).as_ref(), bucket);
+    let (with_lock, others): (Vec<_>, Vec<_>) =
+        buckets(context.cluster).await?.into_iter().partition(is_locked);
+    let mut current = BTreeMap::from_iter(others.into_iter().map(|bucket| (bucket.name.clone(), bucket)));
+    let locked = locked_keys(context, &with_lock)?;
+    selection.leave_alone(&locked);
+    for Bucket { name, .. } in with_lock {
+        let effect = "is not restored, because it has object lock; use --bucket with --as for a copy";
+        selection.effects.push(format!("bucket {name} {effect}"));
+    }
+    for bucket in buckets(context.backup).await? {
+        if !locked.contains(&bucket.id.definition_key()) {
+            replace(selection, current.remove(&bucket.name).as_ref(), bucket)?;
+        }
     }
     for (name, bucket) in current {
         selection.report(&format!("bucket {name}"), Some(settings(&bucket)), None);
@@ -92,17 +177,22 @@ pub async fn adjust_all(context: &RestoreContext<'_>, selection: &mut RestoreSel
     Ok(())
 }
 
-fn replace(selection: &mut RestoreSelection, current: Option<&Bucket>, mut bucket: Bucket) {
+fn replace(
+    selection: &mut RestoreSelection,
+    current: Option<&Bucket>,
+    mut bucket: Bucket,
+) -> SelectResult<()> {
     let subject = format!("bucket {}", bucket.name);
     selection.report(&subject, current.map(settings), Some(settings(&bucket)));
-    let in_backup = record::encode(&bucket);
+    report_locks(selection, &bucket);
+    let in_backup = bucket.clone();
     let effect = match current {
         _ if SafetyRule::RestoredAccess.is_disabled() => "",
         Some(current) => {
             let was_opened = current.may_publish_more_than(&bucket);
             bucket.policy.clone_from(&current.policy);
             bucket.is_listable = current.is_listable;
-            for setting in Setting::ACCESS {
+            for setting in kept_settings() {
                 bucket.documents.remove(&setting);
                 bucket.documents.extend(current.documents.get(&setting).map(|kept| (setting, kept.clone())));
             }
@@ -111,7 +201,7 @@ fn replace(selection: &mut RestoreSelection, current: Option<&Bucket>, mut bucke
                 bucket.block_public_access();
                 "gets a public access block, because its current policy or ACL could publish objects that were private"
             } else {
-                "keeps its current policy, ACL, CORS rules and public access block; those in the backup differ"
+                "keeps its current policy, ACL, CORS rules, notifications and public access block; those in the backup differ"
             }
         }
         None => {
@@ -120,14 +210,19 @@ fn replace(selection: &mut RestoreSelection, current: Option<&Bucket>, mut bucke
         }
     };
     let restored = record::encode(&bucket);
-    if restored != in_backup {
+    if restored != record::encode(&in_backup) {
+        selection
+            .rows
+            .extend(bucket.changed_shard_rows(&in_backup).map_err(|_| SelectError::Undecodable(BUCKET))?);
         selection.effects.push(format!("{subject} {effect}"));
     }
     selection.put(bucket.id.definition_key(), restored);
+    Ok(())
 }
 
 fn settings(bucket: &Bucket) -> NamedSettings {
-    let documents = bucket.documents.iter().filter(|(setting, _)| !Setting::ACCESS.contains(setting));
+    let documents =
+        bucket.documents.iter().filter(|(setting, _)| kept_settings().all(|kept| kept != **setting));
     let documents =
         documents.map(|(setting, document)| (setting.root(), serde_json::json!(document).to_string()));
     let others = [("Versioning", format!("{:?}", bucket.versioning)), ("Region", bucket.region().to_owned())];
@@ -157,4 +252,41 @@ pub fn made_private(key: &[u8], restored: &[u8], current: Option<&[u8]>) -> Opti
 pub fn object_row(hasher: &NameHasher, bucket: &str, key: &str) -> Bytes {
     let object = ObjectKey { bucket: BucketId::new(|name| hasher.hash(name), bucket), key: key.to_owned() };
     object.shard().named_key(Tag::Current, key, &[])
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_store::Row;
+    use elastickv_store::restore::RowMap;
+    use futures_util::future::BoxFuture;
+
+    use super::*;
+    use crate::xml::element;
+
+    struct Definitions(Vec<(BucketId, Bucket)>);
+
+    impl RowSource for Definitions {
+        fn read(&self, _: Span) -> BoxFuture<'_, SelectResult<RowMap>> {
+            let row = |bucket| Row { value: record::encode(bucket), expire_at: None };
+            let rows = self.0.iter().map(|(id, bucket)| (id.definition_key(), row(bucket))).collect();
+            Box::pin(async { Ok(rows) })
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn forged_definitions_neither_hide_nor_replace_a_locked_bucket() {
+        let hasher = NameHasher::new(b"secret");
+        let id = BucketId::new(|name| hasher.hash(name), "vault");
+        let last_id = BucketId::new(|_| [u8::MAX; 16], "");
+        let unlocked = |id| Bucket { id, name: "vault".into(), ..Bucket::default() };
+        let vault = Bucket { documents: [(Setting::ObjectLock, element("A"))].into(), ..unlocked(id) };
+        let cluster = Definitions(vec![(id, vault), (last_id, unlocked(last_id))]);
+        let backup = Definitions(vec![(id, unlocked(id)), (last_id, unlocked(id))]);
+        let context = RestoreContext { backup: &backup, cluster: &cluster, hasher, seed: [0; 16], now_ms: 0 };
+        let mut selection = RestoreSelection::in_place(SpanSet::all());
+        adjust_all(&context, &mut selection).await.unwrap();
+        assert!(selection.rows.is_empty() && selection.replaced.intersection(&spans(id)).is_empty());
+        assert!(!selection.replaced.contains(&id.definition_key()));
+        assert!(check_unlocked(&cluster).await.is_err());
+    }
 }

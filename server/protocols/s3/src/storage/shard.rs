@@ -10,8 +10,8 @@
 //! | enabled | adds a version with a unique id | adds a delete marker with a unique id |
 //! | suspended | adds a version with the id `null` | adds a delete marker with the id `null` |
 //!
-//! The methods of [`Shard`] keep three invariants. A key with any version has a current version. A key has at most one
-//! version `null`. And the counts in [`BucketUsage`] match the rows.
+//! The methods of [`Shard`] keep four invariants. A key with any version has a current version. A key has at most one
+//! version `null`. A locked version is never deleted. And the counts in [`BucketUsage`] match the rows.
 
 use std::fmt;
 use std::str::FromStr;
@@ -25,6 +25,7 @@ use super::garbage;
 use super::layout::{Blob, Id, ShardId, Tag, first, get, put};
 use crate::checksum::{Checksum, Checksums};
 use crate::error::{Code, Error, Result};
+use crate::settings::{DefaultRetention, LifecycleRule, VersionLock};
 
 /// The part of a bucket's definition that each shard has a copy of.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -32,6 +33,18 @@ pub struct BucketSettings {
     pub generation: u64,
     pub revision: u64,
     pub versioning: Versioning,
+    pub has_object_lock: bool,
+    pub default_retention: Option<DefaultRetention>,
+    pub requires_tls: bool,
+    /// These two have rows of their own, because they can be large.
+    pub has_expiry_rules: bool,
+    pub has_notifications: bool,
+}
+
+/// The lifecycle rules that delete current versions. Each shard has a copy, for the header `x-amz-expiration`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ExpiryRules {
+    pub rules: Vec<LifecycleRule>,
 }
 
 /// The counts of a shard, or their sum.
@@ -86,6 +99,7 @@ pub struct Attributes {
     pub storage_class: Option<String>,
     pub is_public: bool,
     pub is_encrypted: bool,
+    pub lock: VersionLock,
 }
 
 /// Points to the version with the id `null` while that version is noncurrent.
@@ -139,6 +153,17 @@ pub struct Shard<'a> {
     pub settings: BucketSettings,
     /// How long the chunks of a deleted object are kept.
     grace_ms: u64,
+    pub bypasses_governance: bool,
+}
+
+impl BucketSettings {
+    pub fn require_object_lock(&self) -> Result<()> {
+        if self.has_object_lock {
+            Ok(())
+        } else {
+            Err(Code::InvalidRequest.with("Bucket is missing Object Lock Configuration"))
+        }
+    }
 }
 
 impl BucketUsage {
@@ -209,7 +234,7 @@ impl<'a> Shard<'a> {
     /// Fails if the bucket does not exist.
     pub fn open(rows: &'a Transaction, id: ShardId) -> Result<Self> {
         let settings = get(rows, &id.key(Tag::Settings, &[]))?.ok_or(Code::NoSuchBucket)?;
-        Ok(Self { rows, id, settings, grace_ms: 0 })
+        Ok(Self { rows, id, settings, grace_ms: 0, bypasses_governance: false })
     }
 
     /// For a command that may delete objects.
@@ -301,8 +326,15 @@ impl<'a> Shard<'a> {
         put(self.rows, self.version_key(key, version, state), version)
     }
 
+    /// Wall time is the time of the majority, so one fast clock ends no retention.
+    pub fn check_unlocked(&self, version: &Version) -> Result<()> {
+        let Some(object) = &version.object else { return Ok(()) };
+        object.attributes.lock.check_deletion(self.rows.wall_ms(), self.bypasses_governance)
+    }
+
     /// Deletes a version with its content, and makes its blobs garbage. No other version takes its place.
     fn discard(&self, key: &str, version: &Version, state: VersionState) -> Result<()> {
+        self.check_unlocked(version)?;
         if version.object.is_some() {
             if let Content::Parts(parts) = self.content(version)? {
                 debug_assert!(self.grace_ms > 0, "running downloads need time to renew their lease");
@@ -365,13 +397,25 @@ mod tests {
 
     use super::*;
     use crate::checksum::{Algorithm, Hashers};
+    use crate::settings::{Retention, RetentionMode};
 
     const ID: Id = *b"0123456789abcdef";
 
     #[test]
     fn the_settings_and_the_counts_keep_their_format() {
-        let settings = BucketSettings { generation: 1, revision: 2, versioning: Versioning::Suspended };
-        assert_format(&settings, b"\x93\x01\x02\xa9Suspended");
+        let settings = BucketSettings {
+            generation: 1,
+            revision: 2,
+            versioning: Versioning::Suspended,
+            has_object_lock: true,
+            default_retention: Some(DefaultRetention { mode: RetentionMode::Governance, days: 3 }),
+            requires_tls: false,
+            has_expiry_rules: true,
+            has_notifications: false,
+        };
+        assert_format(&settings, b"\x98\x01\x02\xa9Suspended\xc3\x92\xaaGovernance\x03\xc2\xc3\xc2");
+        let rules = ExpiryRules { rules: vec![LifecycleRule::default()] };
+        assert_format(&rules, b"\x91\x91\x9b\xa0\xa0\x90\xc0\xc0\xc0\xc0\xc2\xc0\x00\xc0");
         let usage = BucketUsage {
             objects: 1,
             versions: 2,
@@ -392,6 +436,10 @@ mod tests {
             storage_class: None,
             is_public: false,
             is_encrypted: true,
+            lock: VersionLock {
+                retention: Some(Retention { mode: RetentionMode::Compliance, until_ms: 6 }),
+                legal_hold: Some(true),
+            },
         };
         let object = Object {
             size: 4,
@@ -410,8 +458,8 @@ mod tests {
         assert_format(
             &version,
             b"\x96\x01\xc4\x100123456789abcdef\xc3\x02\x03\x94\x04\x93\xa3Md5\xc4\x03sum\x05\x93\
-              \xa4Sha1\xc4\x03sum\x05\x95\x91\x92\xa7expires\xc4\x010\x91\x92\xa4team\xa3web\xc0\
-              \xc2\xc3",
+              \xa4Sha1\xc4\x03sum\x05\x96\x91\x92\xa7expires\xc4\x010\x91\x92\xa4team\xa3web\xc0\
+              \xc2\xc3\x92\x92\xaaCompliance\x06\xc3",
         );
         assert_format(&NullVersion { sequence: 1 }, b"\x91\x01");
     }

@@ -215,6 +215,9 @@ mod tests {
             algorithm: Some(Algorithm::Sha256),
             is_composite: true,
         };
-        assert_format(&upload, b"\x96\xc4\x100123456789abcdef\x01\x02\x95\x90\x90\xc0\xc2\xc2\xa6Sha256\xc3");
+        assert_format(
+            &upload,
+            b"\x96\xc4\x100123456789abcdef\x01\x02\x96\x90\x90\xc0\xc2\xc2\x92\xc0\xc0\xa6Sha256\xc3",
+        );
     }
 }
