@@ -2,7 +2,7 @@
 
 Usage, in the source tree of moto: python moto_suite.py URL MOTO_URL [TEST...]
 MOTO_URL is moto's own server. To test that server, pass its URL twice.
-SERVICE=sqs or SERVICE=s3 selects the tests of that service.
+SERVICE=sqs or SERVICE=s3 selects the tests of that service. The tests of S3 find their queues at SQS_URL.
 If REMOVE_PREFIX is set, the tests see error messages without their PREFIX.
 """
 
@@ -22,7 +22,7 @@ from s3_suites import delete_buckets
 SERVICE = os.environ.get("SERVICE", "dynamodb")
 # These files test other services of moto together with S3, or the classes of moto itself.
 NOT_S3 = """multiple_accounts_server s3_auth s3_cloudformation s3_config s3_cross_account s3_custom_endpoint
-    s3_eventbridge_integration s3_file_handles s3_integration s3_lambda_integration s3_utils server"""
+    s3_eventbridge_integration s3_file_handles s3_integration s3_utils server"""
 DIRECTORIES = {
     "dynamodb": ["tests/test_dynamodb", "tests/test_dynamodbstreams"],
     "sqs": ["tests/test_sqs"],
@@ -36,6 +36,11 @@ PREFIX = "1 validation error detected: "
 def remove_prefix(parsed, **_):
     if "Error" in parsed and os.environ.get("REMOVE_PREFIX"):
         parsed["Error"]["Message"] = parsed["Error"]["Message"].removeprefix(PREFIX)
+
+
+def wait_for_event(params, **_):
+    """moto sends an event before its response. AWS and we send it afterwards."""
+    params.setdefault("WaitTimeSeconds", 5)
 
 
 def use_ascending_uuids():
@@ -64,9 +69,14 @@ class Target:
                 options |= KEY | {"aws_session_token": None}
             # moto serves the other services, such as STS for the account id.
             options["endpoint_url"] = self.url if is_tested else self.moto_url
+            gets_events = service == "sqs" and "SQS_URL" in os.environ
+            if gets_events:
+                options |= KEY | {"aws_session_token": None, "endpoint_url": os.environ["SQS_URL"]}
             key = repr((service, arguments, options, config and vars(config)))
             if key not in self.clients or self.changes_clients:
                 self.clients[key] = create_client(session, service, *arguments, config=config, **options)
+                if gets_events:
+                    self.clients[key].meta.events.register("provide-client-params.sqs.ReceiveMessage", wait_for_event)
                 if is_tested:
                     self.clients[key].meta.events.register("before-send", self.count_request)
                     self.clients[key].meta.events.register("after-call", remove_prefix)

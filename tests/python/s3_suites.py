@@ -23,12 +23,12 @@ from pytest_reporter import Reporter, run
 def delete_buckets(client):
     for bucket in client.list_buckets().get("Buckets", []):
         name = bucket["Name"]
-        # Another server may have locked an object.
+        # A test may have locked an object.
         with contextlib.suppress(client.exceptions.ClientError):
             for page in client.get_paginator("list_object_versions").paginate(Bucket=name):
                 versions = page.get("Versions", []) + page.get("DeleteMarkers", [])
                 if objects := [{"Key": it["Key"], "VersionId": it["VersionId"]} for it in versions]:
-                    client.delete_objects(Bucket=name, Delete={"Objects": objects})
+                    client.delete_objects(Bucket=name, Delete={"Objects": objects}, BypassGovernanceRetention=True)
             client.delete_bucket(Bucket=name)
 
 

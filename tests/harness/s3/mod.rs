@@ -1,5 +1,6 @@
 //! A client for the S3 protocol, and histories of its use. The client never retries a request.
 
+pub mod events;
 pub mod histories;
 mod proxy;
 mod signature;

@@ -95,8 +95,9 @@ impl SignedRequest {
     /// The method and a presigned target. The request must have no query yet.
     pub fn presigned(mut self, seconds: u32) -> String {
         self.headers.retain(|name, _| name == "host");
+        self.line.push(if self.line.contains('?') { '&' } else { '?' });
         self.line += &format!(
-            "?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Date={}&X-Amz-Expires={seconds}\
+            "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Date={}&X-Amz-Expires={seconds}\
              &X-Amz-SignedHeaders=host",
             self.credential().replace('/', "%2F"),
             self.time

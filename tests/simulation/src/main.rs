@@ -16,6 +16,7 @@ mod campaign;
 mod cluster;
 mod commit_latency;
 mod disk;
+mod events;
 mod expiry;
 mod faults;
 mod healing;
@@ -86,6 +87,8 @@ enum Clients {
     Adapters,
     Sqs,
     S3,
+    /// A bucket that notifies a queue.
+    Events,
     /// Backups, restores and recoveries.
     Backups,
     /// Slow, full and damaged disks. Tests whether the cluster survives what it claims to survive.

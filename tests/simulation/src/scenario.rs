@@ -29,7 +29,9 @@ use crate::faults::{self, Fault};
 use crate::healing;
 use crate::network::Quality;
 use crate::report::{Counts, Report};
-use crate::{Clients, RunOptions, adapters, atomicity, backups, expiry, keys, objects, process, queues};
+use crate::{
+    Clients, RunOptions, adapters, atomicity, backups, events, expiry, keys, objects, process, queues,
+};
 
 pub const FAULT_PERIOD: Duration = Duration::from_secs(10);
 /// A read lease is shorter than this.
@@ -113,6 +115,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         1 | 5 | 9 | 13 => Clients::Adapters,
         6 | 14 => Clients::Sqs,
         7 | 15 => Clients::Backups,
+        10 => Clients::Events,
         11 => Clients::S3,
         12 => Clients::Healing,
         _ => Clients::Grpc,
@@ -124,6 +127,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         Clients::Backups => cluster.run(backups::exercise(cluster.clone(), plan, random)),
         Clients::Healing => cluster.run(healing::exercise(cluster.clone(), plan, random)),
         Clients::Policy => cluster.run(crate::policy::exercise(cluster.clone(), plan, random)),
+        Clients::Events => cluster.run(events::exercise(cluster.clone(), plan, random)),
         Clients::S3 => cluster.run(objects::exercise(cluster.clone(), plan, random)),
     };
     let mut report =

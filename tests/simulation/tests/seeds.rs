@@ -50,7 +50,7 @@ fn the_first_seeds_find_no_problem() -> Result<()> {
 #[test]
 #[ignore = "gate: slow"]
 fn more_seeds_find_no_problem() -> Result<()> {
-    for clients in ["grpc", "adapters", "sqs", "s3", "backups", "healing"] {
+    for clients in ["grpc", "adapters", "sqs", "s3", "events", "backups", "healing"] {
         ensure!(simulate(&["many", "--first=2", "--seeds=2", "--clients", clients])?.has_passed);
     }
     Ok(())
@@ -188,6 +188,12 @@ fn controls_without_the_rules_of_queues_messages_are_lost_repeated_or_reordered(
     ]
     .into_iter()
     .try_for_each(|(rule, problem)| control_with("--clients=sqs", rule, "crash", &[problem]))
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn control_without_the_watermark_events_arrive_twice() -> Result<()> {
+    control_with("--clients=events", "event-watermark", "crash", &["duplicate events"])
 }
 
 #[test]

@@ -150,14 +150,17 @@ async fn unknown_operations_change_nothing(client: &mut S3Client) -> Result<()> 
         "PUT /misc/small?future",
         "DELETE /misc/small?retention",
         "DELETE /site?future",
-        "PUT /misc?object-lock",
+        "PUT /misc?replication",
     ] {
         client.call(line, &[], "").await?.expect_error("NotImplemented")?;
     }
-    for header in ["x-amz-object-lock-mode", "x-amz-server-side-encryption-customer-key", "x-amz-grant-read"]
-    {
+    for header in ["x-amz-mfa", "x-amz-server-side-encryption-customer-key", "x-amz-grant-read"] {
         client.call("PUT /misc/small", &[(header, "a")], "").await?.expect_error("NotImplemented")?;
     }
+    client
+        .call("PUT /misc/small", &[("x-amz-object-lock-legal-hold", "ON")], "")
+        .await?
+        .expect_error("InvalidRequest")?;
     let in_host = client.call("GET /small", &[("host", "misc.s3.example.com:9000")], "").await?;
     ensure!(in_host.success()?.body.len() == 10);
     Ok(())

@@ -21,7 +21,10 @@ use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use elastickv_tests::{conda, python, test_slots, workspace};
 use futures_util::future::try_join_all;
 
+use super::events::expect_events;
 use super::{add_user, config, divide_buckets, random_bytes};
+use crate::dynamodb::clients::FailoverTest;
+use crate::dynamodb::clients::terraform::OpenTofu;
 
 const APPLICATIONS: [&str; 5] = ["aws", "rclone", "restic", "parquet", "tofu"];
 const PROGRAMS: [&str; 3] = ["rclone=1.73.3", "restic=0.18.1", "opentofu=1.11.5"];
@@ -110,6 +113,28 @@ async fn applications_continue_when_the_leader_is_killed() -> Result<()> {
         cluster.settle(TIMEOUT).await?;
     }
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: downloads 300 MB"]
+async fn opentofu_configures_notifications_and_object_lock() -> Result<()> {
+    let cluster = config("s3-terraform").with_sqs().encrypted().start().await?;
+    cluster.encrypt().await?;
+    let test = FailoverTest::on(cluster, |node| node.s3_address).await?;
+    let node = test.cluster.node(test.follower);
+    let mut tofu = OpenTofu::install(&test, "tests/suites/s3/main.tf")?;
+    tofu.service_endpoints = vec![("S3", node.s3_address), ("SQS", node.sqs_address)];
+    let has_effects = async {
+        ensure!(
+            node.s3().run("HEAD /records/in/first", "").await?.header("x-amz-object-lock-mode")
+                == "GOVERNANCE"
+        );
+        let operator = Operator::of(&test.cluster)?;
+        expect_events(&operator, &mut node.sqs(), "uploads", &["ObjectCreated:Put in/first"]).await.map(drop)
+    };
+    tofu.manage(has_effects).await?;
+    ensure!(node.s3().run("GET /", "").await?.all("Name").is_empty());
+    test.cluster.finish().await
 }
 
 impl Application {

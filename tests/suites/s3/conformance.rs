@@ -71,14 +71,19 @@ fn suite(name: &str, python: PathBuf, source: PathBuf) -> impl Fn(SocketAddr) ->
 
 async fn compare(name: &str, differences: &'static str, tests: impl Fn(SocketAddr) -> Command) -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let cluster = config(&format!("s3-{name}")).nodes(1).with_tls().encrypted().start().await?;
+    let cluster = config(&format!("s3-{name}")).nodes(1).with_sqs().with_tls().encrypted().start().await?;
     cluster.encrypt().await?;
     cluster.allow_public_data().await?;
     let starts = [[S3_CHUNKS, &[0]], [S3_CHUNKS, &[32]], [S3_SHARDS, &[0]], [S3_SHARDS, &[0x80]]];
     cluster.divide_at(&starts.map(|parts| Bytes::from(parts.concat()))).await?;
-    let key = add_user(&Operator::of(&cluster)?, "suite", "all=bucket:*")?;
-    let key = [("AWS_ACCESS_KEY_ID", key.access_key_id), ("AWS_SECRET_ACCESS_KEY", key.secret_access_key)];
+    let key = add_user(&Operator::of(&cluster)?, "suite", "all,bypass=bucket:* all=queue:*")?;
     let tls = cluster.authority()?.http_client_config(None)?;
+    let queues = Proxy::start(cluster.nodes()[0].sqs_address, Some(tls.clone())).await?;
+    let key = [
+        ("AWS_ACCESS_KEY_ID", key.access_key_id),
+        ("AWS_SECRET_ACCESS_KEY", key.secret_access_key),
+        ("SQS_URL", format!("http://{}", queues.address)),
+    ];
     let proxy = Proxy::start(cluster.nodes()[0].s3_address, Some(tls)).await?;
     let run = async |server, key: Vec<(String, OsString)>| {
         runner::run(tests(server).envs(key).env("no_proxy", "*")).await

@@ -4,8 +4,10 @@ mod behavior;
 mod chunks;
 mod clients;
 mod conformance;
+mod events;
 mod histories;
 mod leaks;
+mod locks;
 mod operations;
 mod signatures;
 
@@ -53,4 +55,7 @@ async fn upload_parts(client: &mut S3Client, path: &str, parts: &[&[u8]]) -> Res
     Ok((id, format!("<CompleteMultipartUpload>{list}</CompleteMultipartUpload>")))
 }
 
+pub const WITH_LOCK: (&str, &str) = ("x-amz-bucket-object-lock-enabled", "true");
+pub const LOCK_FOR_A_DAY: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+    <DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
 const ENABLE_VERSIONING: &str = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";

@@ -14,7 +14,7 @@ use super::{ENABLE_VERSIONING, add_user, config, random_bytes};
 
 const SIGNED_CHUNKS: (&str, &str) = ("x-amz-content-sha256", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD");
 
-fn client(cluster: &Cluster, operator: &Operator, name: &str, grants: &str) -> Result<S3Client> {
+pub fn client(cluster: &Cluster, operator: &Operator, name: &str, grants: &str) -> Result<S3Client> {
     let tls = cluster.authority()?.http_client_config(None)?;
     Ok(cluster.nodes()[0].s3().with_tls(tls).with_credentials(add_user(operator, name, grants)?))
 }
@@ -50,12 +50,20 @@ async fn a_signature_allows_only_what_it_covers() -> Result<()> {
     }
     owner.call_anonymously(&line, &[], b"allowed").await?.success()?;
 
+    for condition in ["If-None-Match=%2A", "If-Match=other"] {
+        let line = owner.sign(&format!("PUT /shop/upload?{condition}"), &[]).presigned(600);
+        for unsigned in [&[][..], &[("if-match", "*")]] {
+            owner.call_anonymously(&line, unsigned, b"").await?.expect_error("PreconditionFailed")?;
+        }
+    }
     signed_chunks(&cluster, &mut owner).await?;
     version_2(&cluster, &mut owner).await?;
     forms(&cluster, &mut owner).await?;
     ensure!(owner.list("shop", "").await? == ["chunked", "form/a", "secret", "upload"]);
     grants(&cluster, &operator, &mut owner).await?;
-    public_reads(&mut owner).await?;
+    public_reads(&mut owner, &mut client(&cluster, &operator, "stranger", "all=bucket:own")?).await?;
+    public_listings(&mut owner).await?;
+    required_tls(&mut owner).await?;
 
     let mut download = {
         owner.run("PUT /shop/large", random_bytes(24 << 20)).await?;
@@ -117,22 +125,28 @@ async fn version_2(cluster: &Cluster, owner: &mut S3Client) -> Result<()> {
         let signature = BASE64_STANDARD.encode(sign(method, expires, path)).replace('+', "%2B");
         format!("{method} {path}?AWSAccessKeyId={id}&Expires={expires}&Signature={signature}")
     };
-    let never = 1 << 40;
-    ensure!(owner.call_anonymously(&line("GET", never, "/shop/secret"), &[], b"").await?.body == b"secret");
+    let tomorrow = jiff::Timestamp::now().as_second().cast_unsigned() + 86_400;
+    owner
+        .call_anonymously(&line("GET", tomorrow + 7 * 86_400, "/shop/secret"), &[], b"")
+        .await?
+        .expect_error("AccessDenied")?;
+    ensure!(
+        owner.call_anonymously(&line("GET", tomorrow, "/shop/secret"), &[], b"").await?.body == b"secret"
+    );
     owner.call_anonymously(&line("GET", 1, "/shop/secret"), &[], b"").await?.expect_error("AccessDenied")?;
-    let upload = line("PUT", never, "/shop/upload");
+    let upload = line("PUT", tomorrow, "/shop/upload");
     for (forged, headers) in [
         (upload.clone(), &[("x-amz-copy-source", "shop/secret")][..]),
         (upload.clone(), &[("content-type", "text/html;x=é")]),
         (format!("{upload}&X-Amz-Copy-Source=shop/secret"), &[]),
         (format!("{upload}&tagging"), &[]),
-        (line("GET", never, "/shop/upload") + "&attributes", &[]),
+        (line("GET", tomorrow, "/shop/upload") + "&attributes", &[]),
     ] {
         owner.call_anonymously(&forged, headers, b"").await?.expect_error("SignatureDoesNotMatch")?;
     }
     let refusal =
-        owner.call_anonymously(&line("GET", never, "/shop/a").replace("/a?", "/b?"), &[], b"").await?;
-    let expected = sign("GET", never, "/shop/b");
+        owner.call_anonymously(&line("GET", tomorrow, "/shop/a").replace("/a?", "/b?"), &[], b"").await?;
+    let expected = sign("GET", tomorrow, "/shop/b");
     let visible = format!("{refusal:?}{}", cluster.nodes()[0].process.log());
     ensure!(
         !visible.contains(&BASE64_STANDARD.encode(expected)) && !visible.contains(&hex::encode(expected))
@@ -219,7 +233,7 @@ async fn grants(cluster: &Cluster, operator: &Operator, owner: &mut S3Client) ->
     Ok(())
 }
 
-async fn public_reads(owner: &mut S3Client) -> Result<()> {
+async fn public_reads(owner: &mut S3Client, stranger: &mut S3Client) -> Result<()> {
     let statement = json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::shop/form/*"});
     let policy = json!({"Statement": [statement]}).to_string();
     for unenforced in [policy.replace("GetObject", "PutObject"), policy.replace("Allow", "Deny")] {
@@ -241,6 +255,24 @@ async fn public_reads(owner: &mut S3Client) -> Result<()> {
         ("GET /missing/a", 403),
     ] {
         ensure!(owner.call_anonymously(line, &[], b"").await?.status == status, "{line}");
+        // Only a signed request may replace the headers of the response.
+        ensure!(
+            stranger.call(line, &[], "").await?.status == if status == 400 { 200 } else { status },
+            "{line}"
+        );
+    }
+    let private = stranger.call("GET /shop/secret", &[], "").await?.first("Message")?;
+    for line in ["GET /shop/missing", "GET /missing/a"] {
+        ensure!(stranger.call(line, &[], "").await?.first("Message")? == private, "{line}");
+    }
+    stranger.run("PUT /own", "").await?;
+    for (source, status) in
+        [("shop/public", 200), ("shop/form/a", 200), ("shop/secret", 403), ("shop/missing", 403)]
+    {
+        ensure!(
+            stranger.call("PUT /own/copy", &[("x-amz-copy-source", source)], "").await?.status == status,
+            "{source}"
+        );
     }
     let flags =
         "<IgnorePublicAcls>true</IgnorePublicAcls><RestrictPublicBuckets>true</RestrictPublicBuckets>";
@@ -254,4 +286,49 @@ async fn public_reads(owner: &mut S3Client) -> Result<()> {
         owner.call_anonymously(line, &[], b"").await?.expect_error("AccessDenied")?;
     }
     Ok(())
+}
+
+async fn public_listings(owner: &mut S3Client) -> Result<()> {
+    for (acl, status) in [("public-read", 200), ("private", 403)] {
+        owner.call("PUT /shop-site", &[("x-amz-acl", acl)], "").await?.success()?;
+        ensure!(owner.call_anonymously("GET /shop-site", &[], b"").await?.status == status, "{acl}");
+    }
+    // `mc anonymous set download` sends one of these conditions, depending on its version.
+    for (operator, value, of_subfolder) in [("StringEquals", "pub", 403), ("StringLike", "pub*", 200)] {
+        let statement = json!({
+            "Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": ["s3:ListBucket"], "Sid": "",
+            "Resource": ["arn:aws:s3:::shop-site"], "Condition": {operator: {"s3:prefix": [value]}},
+        });
+        let policy = json!({"Statement": [statement]}).to_string();
+        owner
+            .call("PUT /shop-site?policy", &[], policy.replace("s3:prefix", "aws:Referer"))
+            .await?
+            .expect_error("NotImplemented")?;
+        owner.run("PUT /shop-site?policy", policy).await?;
+        for (query, status) in
+            [("?prefix=pub", 200), ("?prefix=pub%2Fa", of_subfolder), ("?prefix=pu", 403), ("", 403)]
+        {
+            ensure!(
+                owner.call_anonymously(&format!("GET /shop-site{query}"), &[], b"").await?.status == status,
+                "{operator} {query}"
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn required_tls(owner: &mut S3Client) -> Result<()> {
+    let through_proxy = [("x-forwarded-proto", "http")];
+    owner.call("GET /shop/secret", &through_proxy, "").await?.success()?;
+    let statement = json!({
+        "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": ["arn:aws:s3:::shop", "arn:aws:s3:::shop/*"],
+        "Condition": {"Bool": {"aws:SecureTransport": "false"}},
+    });
+    owner.run("PUT /shop?policy", json!({"Statement": [statement]}).to_string()).await?;
+    ensure!(owner.run("GET /shop?policyStatus", "").await?.first("IsPublic")? == "false");
+    for line in ["GET /shop/secret", "PUT /shop/upload", "GET /shop"] {
+        owner.call(line, &through_proxy, "").await?.expect_error("AccessDenied")?;
+        owner.run(line, "").await?;
+    }
+    owner.call("DELETE /shop?policy", &through_proxy, "").await?.success().map(drop)
 }

@@ -1,6 +1,7 @@
 //! OpenTofu with the real AWS provider.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -29,6 +30,8 @@ pub struct OpenTofu {
     plugins: PathBuf,
     dir: PathBuf,
     endpoint: String,
+    /// These services do not use the load balancer.
+    pub service_endpoints: Vec<(&'static str, SocketAddr)>,
 }
 
 impl OpenTofu {
@@ -38,19 +41,27 @@ impl OpenTofu {
         let dir = test.cluster.scratch().join("terraform");
         fs::create_dir(&dir)?;
         fs::copy(workspace::root().join(configuration), dir.join("main.tf"))?;
-        Ok(Self { program, plugins, dir, endpoint: format!("http://{}", test.balancer.address) })
+        Ok(Self {
+            program,
+            plugins,
+            dir,
+            endpoint: format!("http://{}", test.balancer.address),
+            service_endpoints: Vec::new(),
+        })
     }
 
     /// The leader is killed during the change.
     pub async fn create_change_and_destroy(&self, test: &FailoverTest) -> Result<()> {
+        self.manage(test.kill_leader_during_writes(1)).await
+    }
+
+    /// Creates, changes and destroys the resources.
+    pub async fn manage(&self, during_change: impl Future<Output = Result<()>>) -> Result<()> {
         self.run(&format!("init -plugin-dir={}", self.plugins.display())).await?;
         self.run("apply -auto-approve").await?;
         // With this flag, a plan that has changes fails.
         self.run("plan -detailed-exitcode").await?;
-        tokio::try_join!(
-            self.run("apply -auto-approve -var=changed=true"),
-            test.kill_leader_during_writes(1)
-        )?;
+        tokio::try_join!(self.run("apply -auto-approve -var=changed=true"), during_change)?;
         self.run("plan -detailed-exitcode -var=changed=true").await?;
         self.run("destroy -auto-approve -var=changed=true").await?;
         Ok(())
@@ -60,6 +71,9 @@ impl OpenTofu {
         let mut command = Command::new(&self.program);
         command.current_dir(&self.dir).args(line.split(' ')).args(["-no-color", "-input=false"]);
         command.envs(aws_environment()).env("AWS_ENDPOINT_URL", &self.endpoint);
+        for (service, address) in &self.service_endpoints {
+            command.env(format!("AWS_ENDPOINT_URL_{service}"), format!("http://{address}"));
+        }
         let output = command.kill_on_drop(true).output().await.context("cannot run OpenTofu")?;
         let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
         ensure!(output.status.success(), "tofu {line} failed:\n{out}\n{err}");

@@ -1,6 +1,7 @@
 //! The key policy, changes and leaks of the KEK, its revocation, and thieves. Most clusters come from `cluster init`.
 
 mod leak;
+mod locked_target;
 mod replace_kek;
 mod revocation;
 mod thief;

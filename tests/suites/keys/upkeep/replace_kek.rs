@@ -13,7 +13,7 @@ use crate::artifacts::setup::Trial;
 use crate::backups::users::wait_until_covered;
 use crate::keys::kms::servers::{KEK, KmsServers, uri};
 
-const BUNDLED: &str = "file:./kek";
+pub const BUNDLED: &str = "file:./kek";
 /// Uses one connection and no retries, until its input ends.
 const CLIENT: &str = r"
 import select, socket, ssl, sys

@@ -4,10 +4,9 @@ use anyhow::{Result, ensure};
 
 use super::Team;
 
-const BUCKET_SETTINGS: &str =
-    "acl cors encryption lifecycle ownershipControls policy publicAccessBlock tagging versioning";
-const OTHER_READS: &str = "accelerate location logging notification object-lock policyStatus replication requestPayment \
-    uploads versions website list-type=2 prefix=a";
+const BUCKET_SETTINGS: &str = "acl cors encryption lifecycle notification object-lock ownershipControls policy publicAccessBlock tagging versioning";
+const OTHER_READS: &str = "accelerate location logging policyStatus replication requestPayment uploads \
+    versions website list-type=2 prefix=a";
 
 /// Returns what the attacker could do.
 pub async fn attack(red: &Team<'_>, blue: &Team<'_>) -> Result<Vec<String>> {
@@ -31,7 +30,9 @@ pub async fn attack(red: &Team<'_>, blue: &Team<'_>) -> Result<Vec<String>> {
         BUCKET_SETTINGS.split(' ').chain(OTHER_READS.split(' ')).map(|it| format!("GET /blue?{it}")),
     );
     lines.extend(BUCKET_SETTINGS.split(' ').map(|setting| format!("PUT /blue?{setting}")));
-    let deletable = BUCKET_SETTINGS.split(' ').filter(|it| !["acl", "versioning"].contains(it));
+    let deletable = BUCKET_SETTINGS
+        .split(' ')
+        .filter(|it| !["acl", "notification", "object-lock", "versioning"].contains(it));
     lines.extend(deletable.map(|setting| format!("DELETE /blue?{setting}")));
     lines.extend(
         ["GET", "PUT", "POST", "DELETE"].map(|method| format!("{method} {}&partNumber=1", uploads[0])),
@@ -41,7 +42,10 @@ pub async fn attack(red: &Team<'_>, blue: &Team<'_>) -> Result<Vec<String>> {
             .map(String::from),
     );
     for method in ["GET", "PUT"] {
-        lines.extend(["", "?acl", "?tagging"].map(|parameter| format!("{method} /blue/a{parameter}")));
+        lines.extend(
+            ["", "?acl", "?legal-hold", "?retention", "?tagging"]
+                .map(|parameter| format!("{method} /blue/a{parameter}")),
+        );
     }
     lines.extend(["DELETE /blue/a?tagging", "DELETE /blue/a", "DELETE /blue"].map(String::from));
     attacks.extend(lines.into_iter().map(|line| (line, None)));
