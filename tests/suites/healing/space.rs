@@ -226,7 +226,7 @@ impl Protocol {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: needs root"]
+#[ignore = "release: needs root"]
 async fn deletes_of_grpc_clients_free_a_full_disk() -> Result<()> {
     Protocol::Grpc.check_space_returns().await
 }
