@@ -11,11 +11,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::ValueEnum;
+use elastickv_proto::v1;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::dynamodb::Credentials;
 use elastickv_tests::s3::S3Client;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{partitions, test_slots, workspace};
+use elastickv_types::key_spaces::S3_SHARDS;
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use rand::Rng;
@@ -239,8 +241,7 @@ pub async fn beside_a_lister() -> Result<Vec<report::Row>> {
     let mut rows = Vec::new();
     for groups in [1, 2] {
         if groups > 1 {
-            let buckets = partitions::buckets(&elastickv::leader(&cluster).await?.client()).await?;
-            cluster.divide_at(&partitions::bucket_parts(&buckets, 2)).await?;
+            divide_bucket(&cluster).await?;
         }
         rows.push(vec![
             ("groups", groups.to_string()),
@@ -251,6 +252,14 @@ pub async fn beside_a_lister() -> Result<Vec<report::Row>> {
     }
     report::print_table(rows.iter().cloned());
     cluster.finish().await.map(|()| rows)
+}
+
+/// A released server does not show the rows of a bucket, but it shows the id in their keys.
+async fn divide_bucket(cluster: &Cluster) -> Result<()> {
+    let mut service = v1::s3_client::S3Client::new(elastickv::leader(cluster).await?.client().channel());
+    let listed = service.list_buckets(v1::ListBucketsRequest::default()).await?.into_inner();
+    let prefix = [S3_SHARDS, &hex::decode(&listed.buckets.first().context("no bucket")?.id)?].concat();
+    cluster.divide_at(&partitions::bucket_parts(&[prefix.into()].into(), 2)).await
 }
 
 async fn large(pieces: usize, rate: Option<NonZeroU32>) -> Result<Json> {
