@@ -71,7 +71,10 @@ guides=$share/doc/elastickv
 put 644 "$guides" "$source/README.md" "$source/CHANGELOG.md" "$source/LICENSE"
 put 644 "$guides/docs" "$source"/docs/*.md
 put 644 "$guides/packaging" "$source/packaging/haproxy.cfg"
-for part in adr formats images kms operator-guide transcripts; do put 644 "$guides/docs/$part" "$source/docs/$part"/*; done
+put 644 "$guides/docs/internals" "$source"/docs/internals/*.md
+for part in images internals/adr internals/formats kms operator-guide; do
+    put 644 "$guides/docs/$part" "$source/docs/$part"/*
+done
 for part in monitoring runbooks; do
     [ -L "$guides/docs/$part" ] || ln -s "../../../elastickv/$part" "$guides/docs/$part"
 done

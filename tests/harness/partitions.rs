@@ -1,4 +1,4 @@
-//! The keys at which the rows of Redis, DynamoDB, SQS and S3 can be split (`docs/formats`).
+//! The keys at which the rows of Redis, DynamoDB, SQS and S3 can be split (`docs/internals/formats`).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-"""Read a backup with an independent implementation of docs/formats/backup.md.
+"""Read a backup with an independent implementation of docs/internals/formats/backup.md.
 
     backup.py DIR KEK-FILE    print {key: newest value} of the newest backup in DIR as JSON, both in hex
 """

@@ -1,4 +1,4 @@
-//! The transcripts in docs/transcripts. Each file has a section for every command, error or terminal screen.
+//! The transcripts in tests/transcripts. Each file has a section for every command, error or terminal screen.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -91,7 +91,7 @@ fn documented(table: &str) -> Result<Vec<String>> {
 }
 
 fn path(file: &str) -> PathBuf {
-    workspace::root().join("docs/transcripts").join(file)
+    workspace::root().join("tests/transcripts").join(file)
 }
 
 /// Read the sections of a file. Each begins with a line `=== NAME`.

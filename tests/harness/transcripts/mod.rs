@@ -1,4 +1,4 @@
-//! Golden tests for the output of `elastickv-admin`, stored in docs/transcripts.
+//! Golden tests for the output of `elastickv-admin`, stored in tests/transcripts.
 //!
 //! An [`Operator`] runs each command twice: with text output at 80 columns, and with JSON output. The text is compared
 //! with the stored transcript ([`golden`]). The comparison ignores values that change between runs ([`placeholders`],

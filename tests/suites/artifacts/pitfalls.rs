@@ -1,11 +1,11 @@
-//! Every test that is named in docs/pitfalls.md must exist.
+//! Every test that is named in docs/internals/pitfalls.md must exist.
 
 use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
 use elastickv_tests::workspace;
 
-const PAGE: &str = "docs/pitfalls.md";
+const PAGE: &str = "docs/internals/pitfalls.md";
 
 #[test]
 fn every_pitfall_names_an_existing_test() -> Result<()> {

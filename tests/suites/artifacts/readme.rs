@@ -110,7 +110,7 @@ fn links_between_pages_are_valid() -> Result<()> {
     Ok(())
 }
 
-/// docs/dependencies.md and Cargo.toml list the same crates with the same versions.
+/// docs/internals/dependencies.md and Cargo.toml list the same crates with the same versions.
 #[test]
 fn the_dependencies_page_lists_all_crates_with_their_versions() -> Result<()> {
     let manifest = fs::read_to_string(workspace::root().join("Cargo.toml"))?;
@@ -123,7 +123,7 @@ fn the_dependencies_page_lists_all_crates_with_their_versions() -> Result<()> {
     };
     let wanted: BTreeSet<(String, String)> =
         named.map(|(name, rest)| (name.to_owned(), version(rest))).collect();
-    let page = fs::read_to_string(workspace::root().join("docs/dependencies.md"))?;
+    let page = fs::read_to_string(workspace::root().join("docs/internals/dependencies.md"))?;
     let rows = page.lines().filter(|line| line.starts_with("| ")).skip(1);
     let listed: BTreeSet<(String, String)> = rows
         .map(|row| row.split('|').map(str::trim).collect::<Vec<_>>())
@@ -131,7 +131,7 @@ fn the_dependencies_page_lists_all_crates_with_their_versions() -> Result<()> {
         .collect();
     ensure!(wanted.len() > 50, "{wanted:?}");
     let differing: Vec<_> = wanted.symmetric_difference(&listed).collect();
-    ensure!(differing.is_empty(), "docs/dependencies.md and Cargo.toml differ in {differing:?}");
+    ensure!(differing.is_empty(), "docs/internals/dependencies.md and Cargo.toml differ in {differing:?}");
     Ok(())
 }
 
@@ -157,7 +157,7 @@ fn markdown(dir: &Path) -> Result<Vec<std::path::PathBuf>> {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "md") {
             pages.push(path);
-        } else if path.is_dir() && dir.ends_with("docs") {
+        } else if path.is_dir() && dir != workspace::root() {
             pages.extend(markdown(&path)?);
         }
     }

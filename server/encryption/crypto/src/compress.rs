@@ -2,7 +2,7 @@
 //!
 //! A compressed value is a Snappy block, which begins with the uncompressed length. Compression is used if it saves at
 //! least an eighth of the value. Values below 64 bytes are not compressed. Values that look random are not compressed
-//! either, because the attempt would be slow and save nothing. docs/adr/0010-compression.md has measurements.
+//! either, because the attempt would be slow and save nothing. docs/internals/adr/0010-compression.md has measurements.
 
 use std::cell::RefCell;
 

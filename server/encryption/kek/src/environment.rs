@@ -1,7 +1,7 @@
 //! A wrapping key in an environment variable, in hexadecimal digits or Base64.
 //!
 //! Do not use this in production. The server erases the variable, but until then other processes may be able to read
-//! the key (docs/adr/0014-kek-in-environment-variable.md).
+//! the key (docs/internals/adr/0014-kek-in-environment-variable.md).
 
 use base64::Engine;
 use base64::engine::general_purpose::{GeneralPurpose, STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};

@@ -1,4 +1,4 @@
-//! Backups in object storage or in a directory (ADR 84, `docs/formats/backup.md`).
+//! Backups in object storage or in a directory (ADR 84, `docs/internals/formats/backup.md`).
 //!
 //! A *backup* is a full copy of all values at one timestamp, followed by any number of *increments*. A *repository*
 //! holds the backups of one cluster.

@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn the_documented_examples_round_trip() {
-        let page = include_str!("../../../../docs/formats/identity.md");
+        let page = include_str!("../../../../docs/internals/formats/identity.md");
         let mut files = 0;
         for part in page.split("```json\n").skip(1) {
             let (file, _) = part.split_once("```").unwrap();

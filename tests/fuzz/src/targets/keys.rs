@@ -1,4 +1,4 @@
-//! Envelopes, wrapped keys, KEK URIs and the sidecar (docs/formats/envelopes.md, wrapped-dek.md, sidecar.md).
+//! Envelopes, wrapped keys, KEK URIs and the sidecar (docs/internals/formats/envelopes.md, wrapped-dek.md, sidecar.md).
 
 use elastickv_crypto::fuzz::{compressed_value, raft_envelope, storage_envelope, wrapped_key};
 use elastickv_kek::fuzz::{key_text, uri};
@@ -7,9 +7,9 @@ use elastickv_keyring::fuzz::{load_mark, sidecar};
 use super::{COSTLY_BYTES, golden, target};
 use crate::{FuzzTarget, MemoryLimit};
 
-const ENVELOPES: &str = include_str!("../../../../docs/formats/envelopes.md");
-const WRAPPED: &str = include_str!("../../../../docs/formats/wrapped-dek.md");
-const SIDECAR_PAGE: &str = include_str!("../../../../docs/formats/sidecar.md");
+const ENVELOPES: &str = include_str!("../../../../docs/internals/formats/envelopes.md");
+const WRAPPED: &str = include_str!("../../../../docs/internals/formats/wrapped-dek.md");
+const SIDECAR_PAGE: &str = include_str!("../../../../docs/internals/formats/sidecar.md");
 const ROW_HEADER: usize = 9;
 /// Decryption needs an expanded key and buffers for the ciphertext and the plaintext.
 const DECRYPTION_LIMIT: MemoryLimit = MemoryLimit { factor: 8, fixed: 8 << 10 };

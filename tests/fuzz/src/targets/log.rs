@@ -1,4 +1,4 @@
-//! Segments of the Raft log (docs/formats/raft-log.md).
+//! Segments of the Raft log (docs/internals/formats/raft-log.md).
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The fuzz targets. Each module covers related formats from `docs/formats`.
+//! The fuzz targets. Each module covers related formats from `docs/internals/formats`.
 
 mod dynamodb;
 mod keys;

@@ -1,14 +1,14 @@
-//! Fuzz targets for the payloads of log entries, and for the stored encryption state (docs/formats/log-entry.md,
+//! Fuzz targets for the payloads of log entries, and for the stored encryption state (docs/internals/formats/log-entry.md,
 //! encryption-commands.md, encryption-state.md).
 
 use super::{COSTLY_BYTES, bin, repeated, target};
 use crate::{FuzzTarget, MemoryLimit};
 
 const PAGES: [&str; 4] = [
-    include_str!("../../../../docs/formats/log-entry.md"),
-    include_str!("../../../../docs/formats/encryption-commands.md"),
-    include_str!("../../../../docs/formats/jobs.md"),
-    include_str!("../../../../docs/formats/ranges.md"),
+    include_str!("../../../../docs/internals/formats/log-entry.md"),
+    include_str!("../../../../docs/internals/formats/encryption-commands.md"),
+    include_str!("../../../../docs/internals/formats/jobs.md"),
+    include_str!("../../../../docs/internals/formats/ranges.md"),
 ];
 
 /// The size in memory of the largest item of any list, a rewrapped key. An invalid item can have a single byte.
@@ -86,7 +86,7 @@ fn payloads() -> Vec<Vec<u8>> {
 
 /// Returns each example record of the format page, and one state with all of these records.
 fn records() -> Vec<Vec<u8>> {
-    let page = include_str!("../../../../docs/formats/encryption-state.md");
+    let page = include_str!("../../../../docs/internals/formats/encryption-state.md");
     let parse = |row: &str| {
         let mut quoted = row.split('`').skip(1).step_by(2);
         Some(record(&hex::decode(quoted.next()?).ok()?, &hex::decode(quoted.next()?).ok()?))

@@ -1,4 +1,4 @@
-//! Rows (docs/formats/row.md), scan tokens and garbage collection cursors (docs/formats/scan-token.md).
+//! Rows (docs/internals/formats/row.md), scan tokens and garbage collection cursors (docs/internals/formats/scan-token.md).
 
 use bytes::Bytes;
 use elastickv_mvcc::gc::GcCursor;
@@ -8,8 +8,8 @@ use elastickv_types::Timestamp;
 use super::{COSTLY_BYTES, golden, target};
 use crate::{FuzzTarget, MemoryLimit};
 
-const PAGE: &str = include_str!("../../../../docs/formats/row.md");
-const TOKENS: &str = include_str!("../../../../docs/formats/scan-token.md");
+const PAGE: &str = include_str!("../../../../docs/internals/formats/row.md");
+const TOKENS: &str = include_str!("../../../../docs/internals/formats/scan-token.md");
 
 /// The limit covers the decoded value, and a copy of the input with a corrected checksum.
 const CHECKSUM_LIMIT: MemoryLimit = MemoryLimit { factor: 3, fixed: 1024 };

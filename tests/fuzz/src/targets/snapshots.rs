@@ -1,4 +1,4 @@
-//! Snapshot files (docs/formats/snapshot.md).
+//! Snapshot files (docs/internals/formats/snapshot.md).
 
 use std::path::Path;
 

@@ -2,7 +2,7 @@
 //!
 //! Each command runs twice, with text output at 80 columns and with JSON output. Most commands use one cluster with
 //! encryption and TLS. The tests create the real cause of each error. The text output is compared with
-//! docs/transcripts, and the JSON output is validated ([`elastickv_tests::transcripts`]).
+//! tests/transcripts, and the JSON output is validated ([`elastickv_tests::transcripts`]).
 
 mod backups;
 mod commands;

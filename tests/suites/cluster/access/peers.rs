@@ -190,7 +190,7 @@ async fn check_table(cluster: &Cluster, member: NodeIndex, removed: NodeIndex, g
     Ok(())
 }
 
-/// The body of a membership entry (docs/formats/log-entry.md).
+/// The body of a membership entry (docs/internals/formats/log-entry.md).
 #[derive(Message)]
 #[prost(skip_debug)]
 struct Membership {

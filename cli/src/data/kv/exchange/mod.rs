@@ -107,7 +107,7 @@ mod tests {
 
     /// The example lines of the format's documentation.
     fn golden() -> Vec<String> {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/formats/export.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/formats/export.md");
         let text = std::fs::read_to_string(page).unwrap();
         let shown = text.split("```json\n").nth(1).unwrap().split("```").next().unwrap();
         shown.lines().map(|line| line.to_owned() + "\n").collect()

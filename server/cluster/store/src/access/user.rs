@@ -1,4 +1,4 @@
-//! The stored record of a user. `docs/formats/users.md` describes its bytes.
+//! The stored record of a user. `docs/internals/formats/users.md` describes its bytes.
 
 use std::num::NonZeroU32;
 

@@ -2,7 +2,7 @@
 //!
 //! A key schedule is computed once per key. Calls work in place and do not allocate. There are two implementations.
 //! `aws-lc` is several times faster, so it encrypts rows and log entries. `aes-gcm` wraps keys. Both produce the same
-//! bytes. docs/adr/0011-aead.md has measurements.
+//! bytes. docs/internals/adr/0011-aead.md has measurements.
 
 mod aws_lc;
 mod rust_crypto;

@@ -1,9 +1,9 @@
-//! The bytes match the examples in `docs/formats/envelopes.md` and `docs/formats/wrapped-dek.md`.
+//! The bytes match the examples in `docs/internals/formats/envelopes.md` and `docs/internals/formats/wrapped-dek.md`.
 
 use super::*;
 
-const ENVELOPES: &str = include_str!("../../../../../docs/formats/envelopes.md");
-const WRAPPED: &str = include_str!("../../../../../docs/formats/wrapped-dek.md");
+const ENVELOPES: &str = include_str!("../../../../../docs/internals/formats/envelopes.md");
+const WRAPPED: &str = include_str!("../../../../../docs/internals/formats/wrapped-dek.md");
 
 /// The bytes in the table row with this name.
 fn documented_bytes(page: &str, name: &str) -> Vec<u8> {

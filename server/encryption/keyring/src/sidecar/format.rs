@@ -1,4 +1,4 @@
-//! The file format of the sidecar, see `docs/formats/sidecar.md`.
+//! The file format of the sidecar, see `docs/internals/formats/sidecar.md`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
-//! The format matches `docs/formats/sidecar.md`, and invalid files are refused.
+//! The format matches `docs/internals/formats/sidecar.md`, and invalid files are refused.
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../../../docs/formats/sidecar.md");
+const PAGE: &str = include_str!("../../../../../docs/internals/formats/sidecar.md");
 
 /// The sidecar in the documentation.
 fn documented() -> Sidecar {

@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn the_documented_example_is_parsed() {
-        let page = include_str!("../../../../../docs/formats/canaries.md");
+        let page = include_str!("../../../../../docs/internals/formats/canaries.md");
         let (_, rest) = page.split_once("```text\n").unwrap();
         let (file, _) = rest.split_once("```").unwrap();
         let canaries = Canaries::parse(file.as_bytes()).unwrap();

@@ -1,4 +1,4 @@
-//! The keys of all rows. `docs/formats/dynamodb.md` describes the format.
+//! The keys of all rows. `docs/internals/formats/dynamodb.md` describes the format.
 //!
 //! Row keys are never encrypted. So they contain only a keyed hash of a partition key. A sort key must keep its order,
 //! so it is stored in plaintext.

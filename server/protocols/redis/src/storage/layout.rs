@@ -1,4 +1,4 @@
-//! The rows that store Redis data. `docs/formats/redis.md` describes the format.
+//! The rows that store Redis data. `docs/internals/formats/redis.md` describes the format.
 //!
 //! The rows of one slot of one database form a partition. Each Redis key has one *root row* there. Row keys are never
 //! encrypted, so its key has only a keyed hash of the name, and its value has the name. For a collection, the root row

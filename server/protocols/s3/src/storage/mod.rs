@@ -1,4 +1,4 @@
-//! The rows of buckets (`docs/formats/s3.md`), and the commands that a leader runs on them.
+//! The rows of buckets (`docs/internals/formats/s3.md`), and the commands that a leader runs on them.
 //!
 //! The *directory* is one partition with the definitions of all buckets. The metadata of a bucket's objects is in
 //! *shards*, each of which is a partition. The bytes of one large upload are a *blob*, which consists of *chunks*.

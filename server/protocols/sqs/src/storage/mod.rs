@@ -1,4 +1,4 @@
-//! The rows of queues (`docs/formats/sqs.md`), and the commands that a leader runs on them.
+//! The rows of queues (`docs/internals/formats/sqs.md`), and the commands that a leader runs on them.
 //!
 //! The *directory* is one partition with the definitions of all queues. The messages of a queue are in *shards*. Each
 //! shard is a partition, so the shards of one queue can be in different groups.

@@ -1,7 +1,7 @@
 //! The encoding of all commands and stored records: [MessagePack](https://msgpack.org), derived with serde (ADR 75).
 //!
 //! A struct is an array of its fields, and a variant is identified by its name. So never reorder the fields or rename
-//! the variants of an encoded type. `docs/formats/encoding.md` explains how a type gains a field.
+//! the variants of an encoded type. `docs/internals/formats/encoding.md` explains how a type gains a field.
 //!
 //! Decoding is strict. If a replica skipped an unknown field, it would diverge from the replicas that know the field.
 

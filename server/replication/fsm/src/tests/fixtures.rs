@@ -1,4 +1,4 @@
-//! Sample values for the unit tests. The examples in `docs/formats` use the same values.
+//! Sample values for the unit tests. The examples in `docs/internals/formats` use the same values.
 
 use bytes::Bytes;
 use elastickv_sys::random::SharedRandom;
@@ -7,13 +7,13 @@ use elastickv_types::*;
 use crate::*;
 
 pub const PAGES: [&str; 7] = [
-    include_str!("../../../../../docs/formats/log-entry.md"),
-    include_str!("../../../../../docs/formats/encryption-commands.md"),
-    include_str!("../../../../../docs/formats/encryption-state.md"),
-    include_str!("../../../../../docs/formats/jobs.md"),
-    include_str!("../../../../../docs/formats/ranges.md"),
-    include_str!("../../../../../docs/formats/snapshot.md"),
-    include_str!("../../../../../docs/formats/state.md"),
+    include_str!("../../../../../docs/internals/formats/log-entry.md"),
+    include_str!("../../../../../docs/internals/formats/encryption-commands.md"),
+    include_str!("../../../../../docs/internals/formats/encryption-state.md"),
+    include_str!("../../../../../docs/internals/formats/jobs.md"),
+    include_str!("../../../../../docs/internals/formats/ranges.md"),
+    include_str!("../../../../../docs/internals/formats/snapshot.md"),
+    include_str!("../../../../../docs/internals/formats/state.md"),
 ];
 
 /// An encoded array with one more field, as a later build could write it. The array starts at the index `array`.

@@ -1,4 +1,4 @@
-//! The manifest lists the files of all keyspaces. See docs/formats/state-store.md.
+//! The manifest lists the files of all keyspaces. See docs/internals/formats/state-store.md.
 
 use std::io;
 use std::path::Path;

@@ -2,7 +2,7 @@
 //!
 //! A flush writes the file, and puts its number into the table. The same flush finds the files of the values that it
 //! replaces or deletes. These files are *dead*. They are removed when the manifest lists them as dead, and no view
-//! can read them any more. See docs/formats/state-store.md.
+//! can read them any more. See docs/internals/formats/state-store.md.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -36,7 +36,7 @@ type Maps = BTreeMap<KeyspaceName, BTreeMap<Bytes, Bytes>>;
 
 /// The example below a heading of the page about the format.
 pub fn documented_bytes(heading: &str) -> Vec<u8> {
-    const PAGE: &str = include_str!("../../../../../docs/formats/state-store.md");
+    const PAGE: &str = include_str!("../../../../../docs/internals/formats/state-store.md");
     let part = PAGE.split(&format!("## {heading}\n")).nth(1).unwrap();
     let block = part.split("```hex\n").nth(1).unwrap().split("```").next().unwrap();
     let digits: Vec<u32> = block.chars().filter_map(|digit| digit.to_digit(16)).collect();

@@ -1,4 +1,4 @@
-//! The on-disk format of a segment. Integers are big-endian. `docs/formats/raft-log.md` has the full
+//! The on-disk format of a segment. Integers are big-endian. `docs/internals/formats/raft-log.md` has the full
 //! description.
 //!
 //! A segment consists of a header and records. The rest of the file is filled with zeroes. Each record starts with a

@@ -1,4 +1,4 @@
-//! The encoded bytes match the examples in `docs/formats/scan-token.md` and `docs/formats/row.md`.
+//! The encoded bytes match the examples in `docs/internals/formats/scan-token.md` and `docs/internals/formats/row.md`.
 
 use elastickv_engine::Direction;
 
@@ -6,8 +6,8 @@ use super::support::{request, ts};
 use crate::gc::GcCursor;
 use crate::{RowHeader, RowKey, RowState, ScanToken, Watermark};
 
-const TOKENS: &str = include_str!("../../../../../docs/formats/scan-token.md");
-const ROWS: &str = include_str!("../../../../../docs/formats/row.md");
+const TOKENS: &str = include_str!("../../../../../docs/internals/formats/scan-token.md");
+const ROWS: &str = include_str!("../../../../../docs/internals/formats/row.md");
 
 fn documented_bytes(page: &str, name: &str) -> Vec<u8> {
     let row = page.lines().find_map(|line| line.strip_prefix(&format!("| {name} | `")));

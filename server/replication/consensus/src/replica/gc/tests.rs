@@ -11,7 +11,7 @@ use super::*;
 use crate::node_keys::NodeKeys;
 use crate::tests::{log_id, open_replica, put_version, rows};
 
-const PAGE: &str = include_str!("../../../../../../docs/formats/scan-token.md");
+const PAGE: &str = include_str!("../../../../../../docs/internals/formats/scan-token.md");
 
 fn ts(raw: u64) -> Timestamp {
     Timestamp::from_u64(raw)

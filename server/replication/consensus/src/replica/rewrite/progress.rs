@@ -1,4 +1,4 @@
-//! The progress of this node in a rewrite job. It is stored in two records, which `docs/formats/jobs.md` describes.
+//! The progress of this node in a rewrite job. It is stored in two records, which `docs/internals/formats/jobs.md` describes.
 //!
 //! Each record is written in the same batch as the rows that it describes. A record is ignored if it belongs to another
 //! generation of rows or to another job.
@@ -142,7 +142,7 @@ pub fn read_encrypted_only(
 mod tests {
     use super::*;
 
-    const PAGE: &str = include_str!("../../../../../../docs/formats/jobs.md");
+    const PAGE: &str = include_str!("../../../../../../docs/internals/formats/jobs.md");
 
     fn documented(name: &str) -> Bytes {
         let block = PAGE.split("```").find_map(|block| block.strip_prefix(&format!("hex {name}\n")));

@@ -10,7 +10,7 @@ use crate::state::CompletedSteps;
 use crate::tests::fixtures::*;
 use crate::*;
 
-const PAGE: &str = include_str!("../../../../../../docs/formats/encryption-state.md");
+const PAGE: &str = include_str!("../../../../../../docs/internals/formats/encryption-state.md");
 
 /// Reads the example records from the table in the format documentation.
 fn documented_records() -> BTreeMap<Bytes, Bytes> {
