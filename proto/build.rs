@@ -4,13 +4,14 @@
 
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 21] = [
+const FILES: [&str; 22] = [
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",
     "distribution.proto",
     "admin.proto",
     "encryption_admin.proto",
+    "elastickv/v1/activity.proto",
     "elastickv/v1/backup.proto",
     "elastickv/v1/cluster.proto",
     "elastickv/v1/data.proto",

@@ -124,7 +124,7 @@ pub(crate) async fn assemble(
     }
     checks::check_has_data(&files, &dir, &identity)?;
     config.encryption.check()?;
-    let metrics = Arc::new(MetricsRecorder::new(clock.clone()));
+    let metrics = Arc::new(MetricsRecorder::new(clock.clone(), config.slow_request));
     let keks = KekSettings::load(&config, &random, metrics.clone())?;
     if let Some(keks) = keks.clone().filter(|_| !elastickv_sys::task::is_simulated()) {
         startup.supervisor.start("KEK settings", keks.reload_regularly());

@@ -1,12 +1,12 @@
 //! The command line. Only this module and [`crate::config`] know the names of flags.
 
 use std::ffi::OsString;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::config::dev::DevDirectory;
+use crate::config::dev::{DevDirectory, reachable};
 use crate::config::settings::SettingFlags;
 use crate::config::{Config, ConfigError, PortConfig, ServerSettings, SettingName};
 use crate::exit::{ServerExitCode, StopReason};
@@ -29,7 +29,7 @@ Examples:
   The first of three nodes (use the same list on each):
     elastickv --node-name n1 --data-dir d1 --cluster-name demo --listen 127.0.0.1:50051 \\
       --bootstrap-members n1=127.0.0.1:50051,n2=127.0.0.1:50052,n3=127.0.0.1:50053
-  A node that joins later, invited by `elastickv-admin cluster add-learner n4 127.0.0.1:50054`:
+  A node that joins later, invited by `elastickv-admin cluster add n4=127.0.0.1:50054`:
     elastickv --node-name n4 --data-dir d4 --cluster-name demo --listen 127.0.0.1:50054 --join
 
 Flags override environment variables (such as ELASTICKV_NODE_NAME), and environment variables override the
@@ -57,7 +57,7 @@ struct Cli {
 enum ServerSubcommand {
     /// Run the node (default).
     Run(Box<Flags>),
-    /// Run a single node for development. It listens on loopback and has its own KEK.
+    /// Run a single node for development. It has its own KEK, and listens on loopback by default.
     Dev(DevFlags),
     /// Inspect the settings without starting the node.
     #[command(subcommand)]
@@ -75,6 +75,15 @@ struct DevFlags {
     /// Directory for the data and the KEK.
     #[arg(long, value_name = "DIR", default_value = "elastickv-dev")]
     dir: PathBuf,
+    /// Address to listen on, such as 0.0.0.0 inside a container. Everyone who reaches it has full access.
+    #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
+    host: IpAddr,
+    /// Create this S3 bucket if it is missing; can be repeated.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = resource_name)]
+    bucket: Vec<String>,
+    /// Create this SQS queue if it is missing; can be repeated. NAME.fifo is a FIFO queue.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = resource_name)]
+    queue: Vec<String>,
     /// Port for clients.
     #[arg(long, default_value_t = 50051)]
     port: u16,
@@ -98,17 +107,26 @@ struct DevFlags {
     encrypted: bool,
 }
 
+/// Such a name needs no escapes in a request. The protocol checks its other rules.
+fn resource_name(text: &str) -> Result<String, &'static str> {
+    let is_plain = !text.is_empty()
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter));
+    is_plain.then(|| text.to_owned()).ok_or("expected letters, digits, '-', '_' or '.'")
+}
+
 impl DevFlags {
     /// Ignores environment variables, because they may belong to a real node.
     fn config(&self) -> Result<Config, StopReason> {
         let files = DevDirectory::prepare(&self.dir)?;
-        let [listen, http_listen] = [self.port, self.http_port].map(|port| format!("127.0.0.1:{port}"));
+        let [listen, http_listen] = [self.port, self.http_port].map(|port| SocketAddr::new(self.host, port));
         let settings = ServerSettings::of(&[
             (SettingName::NodeName, "dev"),
             (SettingName::ClusterName, "dev"),
             (SettingName::DataDir, &files.data_dir),
-            (SettingName::Listen, &listen),
-            (SettingName::HttpListen, &http_listen),
+            (SettingName::Listen, &listen.to_string()),
+            (SettingName::Advertise, &reachable(listen).to_string()),
+            (SettingName::AllowInsecure, "true"),
+            (SettingName::HttpListen, &http_listen.to_string()),
             (SettingName::Bootstrap, "true"),
             (SettingName::EncryptionEnabled, "true"),
             (SettingName::RequireEncryption, if self.encrypted { "true" } else { "false" }),
@@ -121,7 +139,7 @@ impl DevFlags {
         let config = Config::new(&settings, TestingSettings::default());
         let config = config.map_err(|error| StopReason::usage(error.to_string()))?;
         let port = |given: Option<u16>, default| PortConfig {
-            listen: (Ipv4Addr::LOCALHOST, given.unwrap_or(default)).into(),
+            listen: (self.host, given.unwrap_or(default)).into(),
             may_change_port: given.is_none(),
         };
         Ok(Config {
@@ -130,6 +148,8 @@ impl DevFlags {
             sqs: Some(port(self.sqs_port, DEFAULT_SQS_PORT)),
             s3: Some(port(self.s3_port, DEFAULT_S3_PORT)),
             dev_dir: Some(self.dir.clone()),
+            dev_buckets: self.bucket.clone(),
+            dev_queues: self.queue.clone(),
             ..config
         })
     }

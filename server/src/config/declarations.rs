@@ -95,7 +95,7 @@ settings! {
     Bootstrap "bootstrap" Switch,
     /// Create a cluster of these nodes; use the same list on each of them.
     BootstrapMembers "bootstrap-members" Value("NAME=HOST:PORT,…"),
-    /// Wait until a running cluster adds this node with `elastickv-admin cluster add-learner`.
+    /// Wait until a running cluster adds this node with `elastickv-admin cluster add`.
     Join "join" Switch,
     /// Allow other machines to connect without TLS and authentication.
     AllowInsecure "allow-insecure" Switch,

@@ -1,6 +1,7 @@
 //! `elastickv dev`: a single node for development, which needs no settings.
 
 use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use elastickv_kek::KekUri;
@@ -50,17 +51,33 @@ impl DevDirectory {
     }
 }
 
+/// The address at which this machine reaches a listener.
+pub fn reachable(listen: SocketAddr) -> SocketAddr {
+    match listen.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, listen.port()).into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => (Ipv6Addr::LOCALHOST, listen.port()).into(),
+        _ => listen,
+    }
+}
+
 /// The text to print when the node is ready. The example commands include `--endpoint`, because the user's default
 /// endpoint may be a real cluster.
 pub fn banner(config: &Config) -> Option<String> {
     let (listen, http_listen, redis) = (config.listen, config.http_listen?, config.redis.as_ref()?.listen);
     let (dynamodb, sqs) = (config.dynamodb.as_ref()?.listen, config.sqs.as_ref()?.listen);
     let s3 = config.s3.as_ref()?.listen;
+    let exposure = if listen.ip().is_loopback() {
+        String::new()
+    } else {
+        format!("\nIt listens on {}. Everyone who reaches it has full access.", listen.ip())
+    };
+    let [listen, http_listen, redis, dynamodb, sqs, s3] =
+        [listen, http_listen, redis, dynamodb, sqs, s3].map(reachable);
     let (dir, admin) = (config.dev_dir.as_ref()?.display(), format!("elastickv-admin --endpoint {listen}"));
     Some(format!(
         "\
 elastickv is ready. This node is for development: it has no replicas and no
-authentication, and its KEK is stored beside its data.
+authentication, and its KEK is stored beside its data.{exposure}
 
   gRPC     {listen}
   Redis    {redis}

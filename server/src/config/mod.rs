@@ -139,6 +139,9 @@ pub struct Config {
     pub encryption: EncryptionConfig,
     /// The directory of a node that `elastickv dev` has started. Such a node prints a banner when it is ready.
     pub dev_dir: Option<PathBuf>,
+    /// Such a node creates these before it is ready.
+    pub dev_buckets: Vec<String>,
+    pub dev_queues: Vec<String>,
     pub settings: ServerSettings,
     pub testing: TestingSettings,
 }
@@ -224,6 +227,8 @@ impl Config {
             worker_threads: settings.optional(SettingName::WorkerThreads)?,
             encryption: EncryptionConfig::new(settings)?,
             dev_dir: None,
+            dev_buckets: Vec::new(),
+            dev_queues: Vec::new(),
             settings: settings.clone(),
             testing,
         };

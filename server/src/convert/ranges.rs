@@ -70,6 +70,7 @@ pub fn group(group: GroupPlacement) -> v1::GroupPlacement {
         health: health.into(),
         ranges: group.ranges,
         usage: Some(usage(group.usage)),
+        contents: String::new(),
     }
 }
 

@@ -69,6 +69,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
         AccessClass::Operate,
         "ConfigurePlacement SplitRanges MergeRanges MoveRange DrainReplicas",
     ),
+    ("elastickv.v1.Monitoring", AccessClass::State, "GetActivity"),
     ("elastickv.v1.Data", AccessClass::Read, "ListEntries GetEntry GetHotKeys"),
     ("elastickv.v1.Dynamodb", AccessClass::Read, "ListTables"),
     ("elastickv.v1.S3", AccessClass::Read, "ListBuckets"),

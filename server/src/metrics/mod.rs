@@ -7,6 +7,7 @@ mod process;
 mod quotas;
 mod redis;
 mod s3;
+pub mod sampler;
 mod sqs;
 
 use std::collections::BTreeMap;

@@ -73,7 +73,7 @@ impl Node {
             reasons.push(NotReadyReason::new("Waiting", "the node is confirming that encryption is enabled"));
         } else if state.awaits_encryption() {
             let text = "require-encryption is set, and the cluster is still enabling encryption; \
-                        `elastickv-admin encryption check storage-envelope` shows what prevents it";
+                        `elastickv-admin encryption enable-storage-envelope --dry-run` shows what prevents it";
             reasons.push(NotReadyReason::new("Waiting", text));
         } else if lag > MAX_LAG {
             let text = format!("the commits of the last {} s are not applied yet", lag.as_secs());

@@ -49,7 +49,7 @@ impl RedisServer {
             clock: node.clock.clone(),
             random: node.random.clone(),
             statistics: metrics.redis.clone(),
-            record_latency: Box::new(move |took| metrics.record_redis_request(took)),
+            record_latency: Box::new(move |command, took| metrics.record_redis_request(command, took)),
         };
         let service = RedisService::start(node.store.clone(), settings);
         let ports = sockets.into_iter().zip([(&config.redis, false), (&config.redis_cluster, true)]);

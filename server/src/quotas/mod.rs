@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 pub use self::ledger::QuotaUsage;
 use self::ledger::{Ledger, Urgency};
+pub(crate) use self::resources::containers;
 
 const TICK: Duration = Duration::from_millis(400);
 /// Without writes to an unknown resource, the definitions are read this often.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use elastickv_backup::ContainerKind;
 use elastickv_store::restore::{RowMap, RowSource, SelectError, SelectResult};
 use elastickv_store::{
     Consistency, Direction, REDIS_CODE_RESOURCE, RangeScan, ReadAt, Requester, Row, Store, StoreError,
@@ -61,6 +62,20 @@ fn store_error(error: SelectError) -> StoreError {
     ReadFailure::Damaged(error.to_string()).into()
 }
 
+/// The name and the keys of each table, queue or bucket. The newest ones may be missing.
+pub(crate) async fn containers(
+    store: &Store,
+    kind: ContainerKind,
+) -> Result<Vec<(String, SpanSet)>, StoreError> {
+    let rows = &RecentRows(store);
+    let listing: BoxFuture<'_, _> = match kind {
+        ContainerKind::Bucket => Box::pin(elastickv_s3::restore::names(rows)),
+        ContainerKind::Queue => Box::pin(elastickv_sqs::restore::names(rows)),
+        ContainerKind::Table => Box::pin(elastickv_dynamodb::restore::names_with_copies(rows)),
+    };
+    listing.await.map_err(store_error)
+}
+
 pub(super) async fn with_quota(store: &Store) -> Result<BTreeMap<String, LimitedResource>, StoreError> {
     let rules = store.users().rules();
     if rules.quotas.is_empty() {
@@ -74,16 +89,10 @@ pub(super) async fn with_quota(store: &Store) -> Result<BTreeMap<String, Limited
         let keys = SpanSet::from(Span::with_prefix(prefix.as_bytes()));
         all.push((resource.to_owned(), keys.without(&Span::with_prefix(RESERVED_PREFIX).into())));
     }
-    let rows = &RecentRows(store);
-    let listings: [(_, BoxFuture<'_, _>); 3] = [
-        ("bucket:", Box::pin(elastickv_s3::restore::names(rows))),
-        ("queue:", Box::pin(elastickv_sqs::restore::names(rows))),
-        ("table:", Box::pin(elastickv_dynamodb::restore::names_with_copies(rows))),
-    ];
-    for (kind, listing) in listings {
-        if rules.quotas.keys().any(|text| text.starts_with(kind)) {
-            let found = listing.await.map_err(store_error)?;
-            all.extend(found.into_iter().map(|(name, spans)| (format!("{kind}{name}"), spans)));
+    for kind in [ContainerKind::Bucket, ContainerKind::Queue, ContainerKind::Table] {
+        if rules.quotas.keys().any(|text| text.starts_with(&format!("{kind}:"))) {
+            let found = containers(store, kind).await?;
+            all.extend(found.into_iter().map(|(name, spans)| (format!("{kind}:{name}"), spans)));
         }
     }
     let hasher = store.names().hasher().await?;

@@ -3,26 +3,42 @@
 use std::sync::Arc;
 
 use elastickv_aws::{FinishedRequest, PortStatistics};
+use elastickv_proto::v1::Protocol;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use super::{ClientLatency, Label, MetricsRecorder};
+use super::{ActivityLog, ClientLatency, Label, MetricsRecorder};
 
-#[derive(Debug)]
+#[derive(derive_more::Debug)]
 pub struct AwsMetrics {
     clients: Gauge,
     requests: Family<[(&'static str, String); 2], Counter>,
     seconds: Family<Label<&'static str>, Histogram>,
     latency: Arc<ClientLatency>,
+    #[debug(skip)]
+    protocol: Protocol,
+    activity: Arc<ActivityLog>,
 }
 
 impl AwsMetrics {
-    pub fn new(histogram: fn() -> Histogram, latency: Arc<ClientLatency>) -> Arc<Self> {
+    pub fn new(
+        protocol: Protocol,
+        histogram: fn() -> Histogram,
+        latency: Arc<ClientLatency>,
+        activity: Arc<ActivityLog>,
+    ) -> Arc<Self> {
         let seconds = Family::new_with_constructor(histogram);
-        Arc::new(Self { clients: Gauge::default(), requests: Family::default(), seconds, latency })
+        Arc::new(Self {
+            clients: Gauge::default(),
+            requests: Family::default(),
+            seconds,
+            latency,
+            protocol,
+            activity,
+        })
     }
 
     fn register(&self, registry: &mut Registry, protocol: &str, [clients, requests, seconds]: [&str; 3]) {
@@ -49,6 +65,11 @@ impl PortStatistics for AwsMetrics {
     }
 
     fn request_finished(&self, FinishedRequest { operation, result, took, reflects_load }: FinishedRequest) {
+        self.activity.count(self.protocol, 1, (result != "Ok").into());
+        // A long poll waits on purpose.
+        if operation != "ReceiveMessage" {
+            self.activity.add_duration(self.protocol, operation, took);
+        }
         let labels = [("operation", operation.to_owned()), ("result", result)];
         self.requests.get_or_create(&labels).inc();
         self.seconds.get_or_create(&[("operation", operation)]).observe(took.as_secs_f64());

@@ -1,13 +1,16 @@
 //! Records events in counters and histograms. Metrics that only show the current state are in [`crate::metrics`].
 
+mod activity;
 mod aws;
 mod latency;
+mod percentile;
 mod stages;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_lifecycle::{EncryptionMetrics, GateCheck, JobPart, KekCall, KekOperation, KekOutcome};
+use elastickv_proto::v1::Protocol;
 use elastickv_sys::clock::SharedClock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -15,6 +18,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+use activity::ActivityLog;
 use aws::AwsMetrics;
 use latency::ClientLatency;
 use stages::StageTimings;
@@ -25,6 +29,7 @@ type Label<V = String> = [(&'static str, V); 1];
 #[derive(Debug)]
 pub struct MetricsRecorder {
     pub registry: Registry,
+    pub activity: Arc<ActivityLog>,
     calls: Family<Label, Histogram>,
     refused: Family<Label, Counter>,
     slow: Family<Label, Counter>,
@@ -72,24 +77,27 @@ impl EncryptionMetrics for MetricsRecorder {
 }
 
 impl MetricsRecorder {
-    pub fn new(clock: SharedClock) -> Self {
+    pub fn new(clock: SharedClock, slow_request: Option<Duration>) -> Self {
         let kek_histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
         let call_histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_05, 2.0, 18));
         let stage_histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_01, 2.0, 20));
         let (stages, cutover_pause) = (Family::new_with_constructor(stage_histogram), stage_histogram());
         let clients = Arc::new(ClientLatency::default());
+        let timings = Arc::new(StageTimings::new(&stages, cutover_pause.clone()));
+        let activity = Arc::new(ActivityLog::new(clock.clone(), slow_request, timings.clone()));
+        let aws = |protocol| AwsMetrics::new(protocol, call_histogram, clients.clone(), activity.clone());
         let mut recorder = Self {
             registry: Registry::with_prefix("elastickv"),
             calls: Family::new_with_constructor(call_histogram),
             refused: Family::default(),
             slow: Family::default(),
-            stages: Arc::new(StageTimings::new(&stages, cutover_pause.clone())),
+            stages: timings,
             redis: Arc::default(),
             redis_requests: call_histogram(),
-            dynamodb: AwsMetrics::new(call_histogram, clients.clone()),
-            sqs: AwsMetrics::new(call_histogram, clients.clone()),
+            dynamodb: aws(Protocol::Dynamodb),
+            sqs: aws(Protocol::Sqs),
             queues: Arc::default(),
-            s3: AwsMetrics::new(call_histogram, clients.clone()),
+            s3: aws(Protocol::S3),
             buckets: Arc::default(),
             clock,
             kek_unwraps: kek_histogram(),
@@ -100,6 +108,7 @@ impl MetricsRecorder {
             rewrite_bytes: Counter::default(),
             rewritten: Mutex::default(),
             clients,
+            activity,
         };
         // If a counter appears with its first event, `increase` misses that event.
         for check in GateCheck::ALL.into_iter().chain(GateCheck::KEY_CHECKS) {
@@ -142,7 +151,8 @@ impl MetricsRecorder {
         self.calls.get_or_create(&[("path", path.to_owned())]).observe(took.as_secs_f64());
     }
 
-    pub fn record_redis_request(&self, took: Duration) {
+    pub fn record_redis_request(&self, command: &str, took: Duration) {
+        self.activity.add_duration(Protocol::Redis, command, took);
         self.clients.add(took);
         self.redis_requests.observe(took.as_secs_f64());
     }

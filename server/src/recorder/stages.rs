@@ -8,6 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 
 use super::Label;
+use super::percentile::RecentDurations;
 
 /// The stages that every write goes through, with their metric labels.
 const STAGES: [(WriteStage, &str); 4] = [
@@ -22,6 +23,7 @@ const STAGES: [(WriteStage, &str); 4] = [
 pub struct StageTimings {
     stages: [StageTiming; STAGES.len()],
     cutover_pause: Histogram,
+    pub recent_syncs: RecentDurations,
 }
 
 #[derive(Debug)]
@@ -38,7 +40,7 @@ impl StageTimings {
             let histogram = family.get_or_create_owned(&[("stage", label)]);
             StageTiming { stage, label, histogram, last_us: AtomicU64::new(0) }
         });
-        Self { stages, cutover_pause }
+        Self { stages, cutover_pause, recent_syncs: RecentDurations::default() }
     }
 
     /// The latest duration of each stage in milliseconds, as text.
@@ -53,6 +55,9 @@ impl StageTimings {
 
 impl LatencySink for StageTimings {
     fn record(&self, stage: WriteStage, time: Duration) {
+        if stage == WriteStage::LogSync {
+            self.recent_syncs.add(time);
+        }
         if stage == WriteStage::Marker {
             self.cutover_pause.observe(time.as_secs_f64());
         } else if let Some(timing) = self.stages.iter().find(|timing| timing.stage == stage) {

@@ -22,6 +22,7 @@ use futures_util::{StreamExt, future, stream};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
+use super::range_names::RangeNames;
 use super::ranges::check_may_see;
 use super::{RpcResult, wire};
 use crate::error_response::ErrorResponse;
@@ -162,10 +163,16 @@ impl Data for DataService {
         let lacks_keys = Instant::now() >= deadline;
         let may_see = check_may_see(&caller, catalog).is_ok();
         let busy: HashMap<_, _> = cluster.ranges.into_iter().filter(|_| may_see).collect();
+        let names = if busy.is_empty() {
+            None
+        } else {
+            Some(RangeNames::load(&self.node.store, &caller.actor).await)
+        };
         let ranges = catalog.ranges().filter_map(|range| {
             let rates = *busy.get(&range.id)?;
             Some(v1::RangeLoad {
                 range_id: range.id.get(),
+                contents: names.as_ref()?.describe(range.span.clone()),
                 start: shortened(&range.span.start, MAX_START_BYTES),
                 load: load(rates),
             })

@@ -13,9 +13,11 @@ mod health;
 mod jobs;
 mod key_upkeep;
 mod middleware;
+mod monitoring;
 mod operations;
 mod peer;
 mod raft_admin;
+mod range_names;
 mod ranges;
 mod raw_kv;
 mod recovery;
@@ -48,6 +50,7 @@ use elastickv_proto::v1::cluster_server::ClusterServer;
 use elastickv_proto::v1::encryption_server::EncryptionServer;
 use elastickv_proto::v1::jobs_server::JobsServer;
 use elastickv_proto::v1::key_upkeep_server::KeyUpkeepServer;
+use elastickv_proto::v1::monitoring_server::MonitoringServer;
 use elastickv_proto::v1::peer_server::PeerServer;
 use elastickv_proto::v1::ranges_server::RangesServer;
 use elastickv_proto::v1::recovery_server::RecoveryServer;
@@ -102,6 +105,7 @@ pub fn start_services(
         }))
         .with(large!(UsersServer::from_arc(node.clone())))
         .with(AdminServer::from_arc(node.clone()))
+        .with(MonitoringServer::from_arc(node.clone()))
         .with(DistributionServer::from_arc(node.clone()))
         .with(large!(RangesServer::from_arc(node.clone())))
         .with(large!(TxnServer::new(txn::TxnService { node: node.clone() })))

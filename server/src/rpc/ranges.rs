@@ -12,9 +12,10 @@ use elastickv_ranges::{
     Survey, UsageTotals,
 };
 use elastickv_store::{ResourceKind, Role, StoreError};
-use elastickv_types::{ErrorReason, GroupId, KeySpan, RangeId};
+use elastickv_types::{ErrorReason, GroupId, KeySpan, RangeId, Span, SpanSet};
 use tonic::{Code, Request, Response, Status};
 
+use super::range_names::RangeNames;
 use super::{RpcResult, wire};
 use crate::convert::ranges as convert;
 use crate::error_response::ErrorResponse;
@@ -177,14 +178,42 @@ impl Ranges for Node {
         self.as_control_leader(|leader| async move {
             let survey = leader.survey().await?;
             check_may_see(&caller, &survey.catalog)?;
-            Ok(list(&leader, &survey, &request))
+            let mut response = list(&leader, &survey, &request);
+            if request.with_names {
+                let names = RangeNames::load(&self.store, &caller.actor).await;
+                for range in &mut response.ranges {
+                    range.contents =
+                        names.describe(Span { start: range.start.clone(), end: range.end.clone() });
+                }
+            }
+            Ok(response)
         })
         .await
     }
 
-    async fn get_placement(&self, _: Request<v1::GetPlacementRequest>) -> RpcResult<v1::PlacementStatus> {
+    async fn get_placement(
+        &self,
+        request: Request<v1::GetPlacementRequest>,
+    ) -> RpcResult<v1::PlacementStatus> {
+        let (caller, request) = Caller::with_message(request);
         self.as_control_leader(|leader| async move {
-            Ok(convert::status(leader.status(&*leader.survey().await?)))
+            let survey = leader.survey().await?;
+            let mut status = convert::status(leader.status(&survey));
+            let unavailable = Vec::from_iter(
+                status.groups.iter_mut().filter(|group| group.health() == v1::GroupHealth::Unavailable),
+            );
+            if request.with_names
+                && !unavailable.is_empty()
+                && check_may_see(&caller, &survey.catalog).is_ok()
+            {
+                let names = RangeNames::load(&self.store, &caller.actor).await;
+                for group in unavailable {
+                    let ranges = survey.catalog.ranges().filter(|range| range.group.get() == group.group_id);
+                    group.contents =
+                        names.describe(SpanSet::from_iter(ranges.map(|range| range.span.clone())));
+                }
+            }
+            Ok(status)
         })
         .await
     }

@@ -22,7 +22,7 @@ fn bad_resource(text: impl ToString) -> Status {
 }
 
 /// A stored size lets its reader test guesses of compressed values, so it is as secret as the data.
-fn may_see(actor: &Identity, resource: &str) -> bool {
+pub(super) fn may_see(actor: &Identity, resource: &str) -> bool {
     let as_grant = match resource.strip_prefix("redis/") {
         Some("*") => "redis:*".to_owned(),
         Some(_) => format!("{resource}:*"),

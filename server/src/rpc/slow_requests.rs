@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_proto::v1::Protocol;
 use elastickv_sys::clock::MonotonicTime;
 use tonic::Code;
 
@@ -37,7 +38,17 @@ impl RequestTimer {
         self.is_running = false;
         let took = self.node.clock.now().since(self.start);
         self.node.metrics.record_call(&self.caller.path, took);
+        self.record_activity(took, code);
         self.log_if_slow(took, format_args!("{code:?}"));
+    }
+
+    fn record_activity(&self, took: Duration, code: Code) {
+        if let Some(("/RawKV" | "/TransactionalKV" | "/elastickv.v1.Txn", operation)) =
+            self.caller.path.rsplit_once('/')
+        {
+            self.node.metrics.activity.count(Protocol::Kv, 1, (code != Code::Ok).into());
+            self.node.metrics.activity.add_duration(Protocol::Kv, operation, took);
+        }
     }
 
     fn log_if_slow(&self, took: Duration, result: fmt::Arguments<'_>) {
@@ -73,10 +84,9 @@ impl RequestTimer {
 impl Drop for RequestTimer {
     fn drop(&mut self) {
         if self.is_running {
-            self.log_if_slow(
-                self.node.clock.now().since(self.start),
-                format_args!("cancelled by the client"),
-            );
+            let took = self.node.clock.now().since(self.start);
+            self.record_activity(took, Code::Cancelled);
+            self.log_if_slow(took, format_args!("cancelled by the client"));
         }
     }
 }

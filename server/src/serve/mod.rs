@@ -1,5 +1,6 @@
 //! Runs the node: opens the listeners, starts the node, and serves until a signal or a fault.
 
+mod dev_resources;
 mod systemd;
 
 use std::pin::pin;
@@ -119,6 +120,7 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         }
     };
     node.quotas.clone().start();
+    startup.supervisor.start("activity", crate::metrics::sampler::run(node.clone()));
     let redis = RedisServer::start(&node, redis_sockets, max_clients);
     let aws = AwsServer::start(&node).listen(&node, aws_sockets, max_clients);
     let data = DataService {
@@ -175,6 +177,7 @@ async fn become_ready(node: &Arc<Node>) -> Result<(), StopReason> {
     }
     node.hosting.wait_until_caught_up().await;
     node.store.users().wait_until_loaded().await;
+    dev_resources::create(&node.config).await?;
     node.serving_state.set_serving();
     let cluster = node.identity.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
     let cipher = elastickv_crypto::cipher_name();

@@ -24,7 +24,7 @@ pub enum RangesError {
     #[error(
         "without {node}, data group {group} has no quorum. Start the other nodes of the group, or move the replicas \
          away first: `elastickv-admin cluster drain {node}`. If the nodes are lost for good, use \
-         `elastickv-admin recover`"
+         `elastickv-admin cluster recover`"
     )]
     QuorumLoss { node: NodeName, group: GroupId },
     #[error("{0}")]

@@ -124,7 +124,7 @@ fn check_event_delays(buckets: &[(String, BucketMeasurement)]) -> Result<(), Wor
     else {
         return Ok(());
     };
-    let problem = "a queue is missing, unavailable or over its quota; `s3 buckets` names it";
+    let problem = "a queue is missing, unavailable or over its quota; `s3 list` names it";
     Err(WorkerError::permanent(format!("bucket {id} has {} late events: {problem}", late.pending_events())))
 }
 

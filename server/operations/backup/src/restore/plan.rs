@@ -71,7 +71,7 @@ impl Backups {
         check_idle(&self.state()?)?;
         let is_recovery = matches!(request.scope, RestoreScope::LostRanges(_));
         if self.is_recovering() && !is_recovery {
-            return refused("a recovery has not ended; run `elastickv-admin recover` first");
+            return refused("a recovery has not ended; run `elastickv-admin cluster recover` first");
         }
         let leader = self.parts.balancer.leader().await.map_err(unavailable)?;
         let plan = request.plan.unwrap_or(job);

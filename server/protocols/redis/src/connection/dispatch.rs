@@ -44,6 +44,10 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
+    pub(super) fn first_name(&self) -> &str {
+        self.commands.front().map_or("", |(command, _)| command.name)
+    }
+
     pub fn memory(&self) -> usize {
         self.bytes
     }
@@ -313,7 +317,7 @@ impl<S: Transport> Connection<S> {
         };
         let took = began.elapsed();
         if is_typical {
-            (self.session.service.settings.record_latency)(took);
+            (self.session.service.settings.record_latency)(self.pipeline.first_name(), took);
         }
         self.answer_first_commands(&replies, took, is_resumed);
         Ok(replies.len())

@@ -68,7 +68,7 @@ impl<S: Transport> Connection<S> {
             part_limit = 2 * self.run_round(&parts, part_limit, &mut replies).await?;
             let ready =
                 Vec::from_iter(std::iter::from_fn(|| replies.pop_front_if(|reply| reply.is_some())?));
-            (self.session.service.settings.record_latency)(began.elapsed());
+            (self.session.service.settings.record_latency)(self.pipeline.first_name(), began.elapsed());
             self.answer_first_commands(&ready, began.elapsed(), false);
             self.session.access.expire_identity();
             self.check_memory()?;

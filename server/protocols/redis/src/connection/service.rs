@@ -17,6 +17,8 @@ use super::slow_log::SlowLog;
 use super::statistics::Statistics;
 use crate::executor::RunRequest;
 
+type LatencyRecorder = Box<dyn Fn(&str, Duration) + Send + Sync>;
+
 #[derive(derive_more::Debug)]
 pub struct RedisSettings {
     /// The address at which clients reach this node. `None` if the node has no Redis listener.
@@ -29,9 +31,10 @@ pub struct RedisSettings {
     pub clock: SharedClock,
     pub random: SharedRandom,
     pub statistics: Arc<Statistics>,
-    /// Receives the duration of each request to the leader, except for commands that can wait or that are always slow.
+    /// Receives the first command and the duration of each request to the leader, except for commands that can wait or
+    /// that are always slow.
     #[debug(skip)]
-    pub record_latency: Box<dyn Fn(Duration) + Send + Sync>,
+    pub record_latency: LatencyRecorder,
 }
 
 /// The state that the Redis connections of a node share.

@@ -163,7 +163,7 @@ async fn execute_on_leader(
         }
     }
     let response = response?;
-    (session.service.settings.record_latency)(began.elapsed());
+    (session.service.settings.record_latency)("exec", began.elapsed());
     session.access.audit_scripts(&response.audited);
     Ok(response)
 }
