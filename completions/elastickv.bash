@@ -538,13 +538,25 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__dev)
-            opts="-h --dir --port --http-port --redis-port --dynamodb-port --sqs-port --s3-port --encrypted --help"
+            opts="-h --dir --host --bucket --queue --port --http-port --redis-port --dynamodb-port --sqs-port --s3-port --encrypted --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --host)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --bucket)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --queue)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

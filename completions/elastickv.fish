@@ -74,7 +74,7 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -l kek -d 'Key encrypt
 complete -c elastickv -n "__fish_elastickv_needs_command" -l kek-previous -d 'Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l kms-env-file -d 'File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l bootstrap -d 'Create a cluster that contains only this node'
-complete -c elastickv -n "__fish_elastickv_needs_command" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add-learner`'
+complete -c elastickv -n "__fish_elastickv_needs_command" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add`'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l allow-insecure -d 'Allow other machines to connect without TLS and authentication'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l encryption-enabled -d 'Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l require-encryption -d 'Accept no write until the cluster encrypts it, and enable encryption when this node leads. This cannot be undone'
@@ -84,7 +84,7 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -l rotate-on-startup -
 complete -c elastickv -n "__fish_elastickv_needs_command" -l accept-exhausted-epoch -d 'Start even if this node has reached the maximum number of restarts for a DEK. You must then rotate the DEK'
 complete -c elastickv -n "__fish_elastickv_needs_command" -s h -l help -d 'Print help'
 complete -c elastickv -n "__fish_elastickv_needs_command" -f -a "run" -d 'Run the node (default)'
-complete -c elastickv -n "__fish_elastickv_needs_command" -f -a "dev" -d 'Run a single node for development. It listens on loopback and has its own KEK'
+complete -c elastickv -n "__fish_elastickv_needs_command" -f -a "dev" -d 'Run a single node for development. It has its own KEK, and listens on loopback by default'
 complete -c elastickv -n "__fish_elastickv_needs_command" -f -a "config" -d 'Inspect the settings without starting the node'
 complete -c elastickv -n "__fish_elastickv_needs_command" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l node-name -d 'Name of this node; it cannot be changed later' -r
@@ -137,7 +137,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kek -d 'Key 
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kek-previous -d 'Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kms-env-file -d 'File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l bootstrap -d 'Create a cluster that contains only this node'
-complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add-learner`'
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add`'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l allow-insecure -d 'Allow other machines to connect without TLS and authentication'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l encryption-enabled -d 'Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l require-encryption -d 'Accept no write until the cluster encrypts it, and enable encryption when this node leads. This cannot be undone'
@@ -147,6 +147,9 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l rotate-on-st
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l accept-exhausted-epoch -d 'Start even if this node has reached the maximum number of restarts for a DEK. You must then rotate the DEK'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -s h -l help -d 'Print help'
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l dir -d 'Directory for the data and the KEK' -r -F
+complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l host -d 'Address to listen on, such as 0.0.0.0 inside a container. Everyone who reaches it has full access' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l bucket -d 'Create this S3 bucket if it is missing; can be repeated' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l queue -d 'Create this SQS queue if it is missing; can be repeated. NAME.fifo is a FIFO queue' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l port -d 'Port for clients' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l http-port -d 'Port for /metrics, /healthz and /readyz' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l redis-port -d 'Port for Redis clients [default: 6379, or any free port if 6379 is in use]' -r
@@ -208,7 +211,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_s
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l kek-previous -d 'Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l kms-env-file -d 'File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l bootstrap -d 'Create a cluster that contains only this node'
-complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add-learner`'
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add`'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l allow-insecure -d 'Allow other machines to connect without TLS and authentication'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l encryption-enabled -d 'Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l require-encryption -d 'Accept no write until the cluster encrypts it, and enable encryption when this node leads. This cannot be undone'
@@ -220,7 +223,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_s
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "check" -d 'Show all settings and the source of each value, and open each file that they name'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c elastickv -n "__fish_elastickv_using_subcommand help; and not __fish_seen_subcommand_from run dev config help" -f -a "run" -d 'Run the node (default)'
-complete -c elastickv -n "__fish_elastickv_using_subcommand help; and not __fish_seen_subcommand_from run dev config help" -f -a "dev" -d 'Run a single node for development. It listens on loopback and has its own KEK'
+complete -c elastickv -n "__fish_elastickv_using_subcommand help; and not __fish_seen_subcommand_from run dev config help" -f -a "dev" -d 'Run a single node for development. It has its own KEK, and listens on loopback by default'
 complete -c elastickv -n "__fish_elastickv_using_subcommand help; and not __fish_seen_subcommand_from run dev config help" -f -a "config" -d 'Inspect the settings without starting the node'
 complete -c elastickv -n "__fish_elastickv_using_subcommand help; and not __fish_seen_subcommand_from run dev config help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c elastickv -n "__fish_elastickv_using_subcommand help; and __fish_seen_subcommand_from config" -f -a "check" -d 'Show all settings and the source of each value, and open each file that they name'

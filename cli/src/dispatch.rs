@@ -3,14 +3,11 @@
 use crate::args::{AdminCommand, Cli};
 use crate::client::Session;
 use crate::client::contexts::ContextSettings;
-use crate::cluster::{self, range, recover};
-use crate::data::{dynamodb, hot_keys, kv, redis, s3, sqs};
-use crate::encryption::scan::args::ScanCommand;
-use crate::encryption::{self, kms, scan};
+use crate::cluster::{self, range};
+use crate::data::{dynamodb, kv, redis, s3, sqs};
+use crate::encryption::{self, kms};
 use crate::error::ExitStatus;
 use crate::runner::CommandRunner;
-use crate::runner::watch::watch;
-use crate::sharing::args::AuditCommand;
 use crate::ui::Ui;
 use crate::{backup, certs, console, context, demo, doctor, sharing, support_bundle, tools, users};
 
@@ -20,11 +17,8 @@ pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session
         AdminCommand::Cluster(command) => cluster::run(runner, command).await,
         AdminCommand::User(command) => users::run(runner, command).await,
         AdminCommand::Quota(command) => sharing::run_quota(runner, command).await,
-        AdminCommand::Audit(AuditCommand::Resolve { resource }) => {
-            runner.show(sharing::resolve(session, resource)).await
-        }
+
         AdminCommand::Range(command) => range::run(runner, command).await,
-        AdminCommand::HotKeys(args) => watch(runner, &args.watching, || hot_keys::run(session, args)).await,
         AdminCommand::Kv(command) => kv::run(runner, command).await,
         AdminCommand::Redis(command) => redis::run(runner, command).await,
         AdminCommand::Dynamodb(command) => dynamodb::run(runner, command).await,
@@ -34,13 +28,11 @@ pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session
         AdminCommand::Kms(command) => kms::run(runner, command).await,
         AdminCommand::Certs(command) => certs::run(runner, command).await,
         AdminCommand::Backup(command) => backup::run(runner, command).await,
-        AdminCommand::Recover(args) => runner.show(recover::run(session, ui, args)).await,
-        AdminCommand::Scan(ScanCommand::Leak(args)) => runner.show(scan::run(session, args)).await,
         AdminCommand::Context(command) => context::run(runner, &cli.global, command).await,
         AdminCommand::Doctor(args) => doctor::run(runner, args).await,
         AdminCommand::Ui(args) => console::run(runner, &cli.global, args).await,
         AdminCommand::SupportBundle(args) => runner.show(support_bundle::run(session, args, ui.cli())).await,
-        AdminCommand::Demo(command) => demo::run(runner, command).await,
+        AdminCommand::Demo(args) => demo::run(runner, args).await,
         AdminCommand::Version => runner.show(async { Ok(tools::version()) }).await,
         AdminCommand::Explain(args) => runner.show(async { tools::explain(args, ui.cli()) }).await,
         AdminCommand::Schema(args) => match args.kind.as_deref().filter(|_| !args.list) {

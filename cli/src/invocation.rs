@@ -33,20 +33,20 @@ pub fn prepare(cli: &Cli, environment: &Environment) -> Result<(ContextSettings,
     Ok((settings, session(cli, access)))
 }
 
-pub fn session(Cli { global, command, .. }: &Cli, access: ClusterAccess) -> Session {
+pub fn session(Cli { global, command, consent, .. }: &Cli, access: ClusterAccess) -> Session {
     let deadlines = Deadlines {
         call: global.timeout,
         command: global.deadline.unwrap_or_else(|| default_deadline(command)),
         all_data: global.deadline.unwrap_or(SNAPSHOT_DEADLINE),
     };
     let op_id = command.safety().and_then(|safety| safety.op_id);
-    Session::new(access, deadlines, op_id).with_reason(command.reason().to_owned())
+    Session::new(access, deadlines, op_id).with_consent(*consent).with_reason(command.reason().to_owned())
 }
 
 /// Resolves the settings. Commands that need no cluster do not read the context file, so an invalid file cannot break
 /// them. Among the `context` commands, only `context test` uses the settings of a context.
 fn settings(cli: &Cli, environment: &Environment) -> Result<ContextSettings, CliError> {
-    let Cli { global, command, path } = cli;
+    let Cli { global, command, path, .. } = cli;
     if let AdminCommand::Context(command) = command
         && let Some(contradiction) = command.contradiction(global.context.as_ref())
     {
@@ -80,22 +80,22 @@ pub fn cluster_access(settings: &ContextSettings) -> Result<ClusterAccess, CliEr
 fn default_deadline(command: &AdminCommand) -> Duration {
     match command {
         AdminCommand::Cluster(ClusterCommand::Status(args)) if args.watching.watch => NO_DEADLINE,
-        AdminCommand::HotKeys(args) if args.watching.watch => NO_DEADLINE,
+        AdminCommand::Cluster(ClusterCommand::Activity(args)) if args.watching.watch => NO_DEADLINE,
+        AdminCommand::Cluster(ClusterCommand::HotKeys(args)) if args.watching.watch => NO_DEADLINE,
         AdminCommand::Cluster(
             ClusterCommand::Wait(_)
             | ClusterCommand::Snapshot(_)
             | ClusterCommand::Digest(_)
             | ClusterCommand::Add(_)
-            | ClusterCommand::AddLearner(_),
+            | ClusterCommand::Recover(_),
         ) => LONG_DEADLINE,
         AdminCommand::Kv(
-            KvCommand::Scan(_) | KvCommand::History(_) | KvCommand::Watch(_) | KvCommand::Lock(_),
+            KvCommand::List(_) | KvCommand::Show(_) | KvCommand::Watch(_) | KvCommand::Lock(_),
         ) => LONG_DEADLINE,
         AdminCommand::Encryption(command) if command.is_unbounded() => NO_DEADLINE,
         AdminCommand::Encryption(command) if command.takes_long() => LONG_DEADLINE,
         AdminCommand::Backup(_)
         | AdminCommand::Doctor(_)
-        | AdminCommand::Recover(_)
         | AdminCommand::Redis(RedisCommand::Import(_))
         | AdminCommand::SupportBundle(_) => LONG_DEADLINE,
         _ => DEFAULT_DEADLINE,

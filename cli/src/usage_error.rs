@@ -67,7 +67,8 @@ fn to_cli_error(line: &[OsString], error: &clap::Error) -> CliError {
 /// Suggests the full path of an unknown subcommand. For example, `status` gives `cluster status`.
 fn command_elsewhere(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else { return None };
-    let paths = paths_to(&Cli::command(), name, "");
+    let mut paths = paths_to(&Cli::command(), name, "");
+    paths.sort_by_key(String::len);
     let (first, others) = paths.split_first()?;
     let others = if others.is_empty() { String::new() } else { format!("   # or {}", others.join(", ")) };
     Some(format!("{PROGRAM} {first}{others}"))

@@ -18,15 +18,15 @@ fn unconnected(line: &str) -> assert_cmd::Command {
 
 #[test]
 fn invalid_command_lines_are_usage_errors() {
-    let mut bad_name = admin("cluster add-learner");
-    bad_name.args(["bad name", "a:1"]);
+    let mut bad_name = admin("cluster add");
+    bad_name.arg("bad name=a:1");
     let lines = [
         "cluster stats",
         "cluster status --frobnicate",
         "kv get",
-        "kv scan --prefix a --start b",
+        "kv list --prefix a --start b",
         "cluster wait --for miracle",
-        "cluster add-learner n4 no-port",
+        "cluster add n4=host:bad --no-wait",
         "kv put a b --op-id 7",
         "kv put a b --op-id 01937a5e-0000-4000-8000-000000000001",
         "kv put a b --if-version present",
@@ -80,7 +80,7 @@ fn usage_errors_have_an_envelope() {
 #[test]
 fn shows_the_help_and_fails_if_there_are_no_arguments() {
     admin("").assert().code(2).stdout("").stderr(contains("Usage:"));
-    admin("kv").assert().code(2).stdout("").stderr(contains("scan"));
+    admin("kv").assert().code(2).stdout("").stderr(contains("list"));
 }
 
 #[test]
@@ -101,22 +101,22 @@ fn only_the_top_level_help_lists_global_options() {
 fn reports_that_nothing_was_sent_if_the_connection_fails() {
     for command in [
         "cluster status",
-        "cluster members",
+        "cluster activity",
         "cluster digest",
         "cluster snapshot --all",
         "cluster drain n1",
         "cluster rebalance",
-        "dynamodb tables",
-        "sqs queues",
-        "s3 buckets",
+        "dynamodb list",
+        "sqs list",
+        "s3 list",
         "range list",
         "range move 1 --to n1",
         "cluster remove n1 --yes --expect-cluster demo",
         "kv get a",
         "kv put a b",
         "kv delete a",
-        "kv scan",
-        "kv history a",
+        "kv list",
+        "kv show a",
         "kv export",
         "kv delete-range --all --yes --expect-cluster demo",
     ] {
@@ -201,7 +201,7 @@ fn rejects_invalid_input_before_connecting() {
         "kv get --keys hex abc",
         "kv put --values base64 k %%%",
         "kv put k --value-file /does/not/exist",
-        "kv scan --keys escaped --prefix \\q",
+        "kv list --keys escaped --prefix \\q",
     ] {
         admin(line).assert().code(2).stderr(contains("EK-0004"));
     }
@@ -404,8 +404,9 @@ fn finds_canaries_in_the_files_of_a_stopped_node() {
     std::fs::create_dir_all(node.join("groups/1")).unwrap();
     std::fs::write(&canaries, "# planted\ntext:a canary in a mine\n").unwrap();
     std::fs::write(node.join("groups/1/table"), b"0123456789a canary in a mine").unwrap();
-    let scan =
-        || admin(&format!("scan leak --data-dir {} --canary-file {}", node.display(), canaries.display()));
+    let scan = || {
+        admin(&format!("encryption scan --data-dir {} --canary-file {}", node.display(), canaries.display()))
+    };
     let held = elastickv_datadir::lock(&elastickv_sys::files::SystemFiles, &node).unwrap();
     scan().fails_with(11, "EK-1701");
     drop(held);

@@ -159,10 +159,10 @@ fn sends_requests_only_to_the_pinned_cluster() {
     home.succeeds(&format!("context add theirs --endpoint {endpoint} --cluster-id {THEIRS}"));
     for line in [
         "cluster status",
-        "cluster members",
+        "cluster activity",
         "kv get a",
         "kv put a b",
-        "kv scan",
+        "kv list",
         "encryption status",
         "encryption keys list",
         "encryption rotate-dek --purpose raft",

@@ -61,7 +61,6 @@ fn starts_each_operation_and_waits_for_its_end() {
 fn replaces_all_keys_with_one_confirmation() {
     for (line, wanted) in [
         ("replace-deks", &["rotate storage", "rotate raft", "retire", "retire"][..]),
-        ("replace-deks --resume", &["retire", "retire"]),
         ("retire-dek --all --prepare", &["retire", "retire"]),
     ] {
         let node = FakeNode::start(node_state(Kind::Retire));
@@ -87,7 +86,7 @@ fn a_replacement_repeats_an_operation_that_a_leader_change_has_ended() {
 fn a_dry_run_only_runs_the_preflight_checks() {
     for (judgement, status) in [(v1::Judgement { passed: true, ..Default::default() }, 0), (blocks(), 3)] {
         let node = FakeNode::start(FakeState { judgement, ..node_state(Kind::EnableStorage) });
-        for line in ["enable-storage-envelope --dry-run", "check storage-envelope"] {
+        for line in ["enable-storage-envelope --dry-run", "enable-storage-envelope --dry-run --yes"] {
             assert_eq!(encryption(&node, line).ends_with(status)["kind"], "EncryptionCheck", "{line}");
         }
         assert_eq!((sent(&node).len(), node.inspect(|state| state.checks)), (0, 2));

@@ -4,10 +4,9 @@ use elastickv_admin::client::{LogView, Survey};
 use elastickv_admin::cluster::reports::{LogLevelReport, LogLevelRow};
 use elastickv_admin::doctor::reports::{DoctorReport, Examination, of_encryption, of_gate, of_survey};
 use elastickv_admin::encryption::reports::{
-    CheckReport, DisableReport, EncryptionStatusReport, EvidenceReport, ForecastReport, Gathered, GivenRates,
-    JudgementView, KeyReport, KeyView, KeysReport, LeakEvidence, MemberKek, MemberReply,
-    OperationHistoryReport, OperationReport, OperationView, RegisteredReport, RegisteredRow,
-    SimulationReport,
+    CheckReport, DisableReport, EncryptionStatusReport, EvidenceReport, Gathered, JudgementView, KeyBudget,
+    KeyReport, KeyView, KeysReport, LeakEvidence, MemberKek, MemberReply, OperationHistoryReport,
+    OperationReport, OperationView, RegisteredReport, RegisteredRow, SimulationReport,
 };
 use elastickv_admin::error::Code;
 use elastickv_admin::output::amounts::Decimal;
@@ -79,7 +78,7 @@ fn preflight_checks() {
     let finished = checked(true);
     check("encryption-check-passed", 0, &finished);
     let strict = Strictness { fail_on_warnings: true, ..Strictness::default() };
-    let again = FinishedCommand::new("encryption check", finished.result, finished.facts, strict);
+    let again = FinishedCommand::new("encryption bootstrap", finished.result, finished.facts, strict);
     assert_eq!(again.exit.code(), 4);
 }
 
@@ -139,6 +138,10 @@ fn data_keys() {
     };
     let keys = [retired, responses::key(STORAGE_KEY, Purpose::Storage, KeyState::Active, 3), raft];
     let list = KeysReport {
+        budgets: KeyBudget::all(
+            &samples::healthy(),
+            &encryption(&samples::healthy(), &responses::encrypted()),
+        ),
         cluster_name: "prod-tokyo".to_owned(),
         applied_index: Decimal(184_302),
         keys: keys.iter().map(KeyView::from).collect(),
@@ -207,15 +210,6 @@ fn doctor_findings() {
     check("doctor-troubled", 9, &finished(report.problem(), Vec::new(), report));
     let report = doctor(&samples::healthy(), &responses::encrypted(), &v1::Judgement::default());
     check("doctor-well", 0, &finished(report.problem(), Vec::new(), report));
-}
-
-#[test]
-fn forecasts() {
-    let survey = samples::healthy();
-    let status = encryption(&survey, &responses::encrypted());
-    check_report("encryption-forecast", ForecastReport::of(&survey, &status, GivenRates::default()));
-    let given = GivenRates { encryptions_per_second: Some(20_000.0), starts_per_day: Some(0.5) };
-    check_report("encryption-forecast-given", ForecastReport::of(&survey, &status, given));
 }
 
 #[test]

@@ -66,8 +66,8 @@ fn bash_completes_commands_options_and_values() {
         assert!(offered.iter().any(|word| word == wanted), "{words:?} offers {offered:?}");
     };
     offers(&["elastickv-admin", "cl"], "cluster");
-    offers(&["elastickv-admin", "cluster", "add"], "add-learner");
-    offers(&["elastickv-admin", "cluster", "add-learner", "--prev"], "--previous-index");
+    offers(&["elastickv-admin", "cluster", "pro"], "promote");
+    offers(&["elastickv-admin", "cluster", "promote", "--prev"], "--previous-index");
     offers(&["elastickv-admin", "cluster", "wait", "--output", ""], "ndjson");
     offers(&["elastickv-admin", "kv", "get", "--keys", "b"], "base64");
     offers(&["elastickv-admin", "explain", "EK-1003"], "EK-1003");

@@ -6,8 +6,8 @@ use elastickv_admin::args::OutputFormat;
 use elastickv_admin::certs::reports::{Credential, CredentialReport};
 use elastickv_admin::client::{CommandFacts, MemberRow};
 use elastickv_admin::cluster::reports::{
-    DigestReport, DigestRow, DrainReport, LeaderTransferReport, MembersReport, MembershipChangeReport,
-    MembershipStep, SnapshotReport, SnapshotRow, StatusReport, WaitReport, status_warnings,
+    DigestReport, DigestRow, DrainReport, LeaderTransferReport, MembershipChangeReport, MembershipStep,
+    SnapshotReport, SnapshotRow, StatusReport, WaitReport, status_warnings,
 };
 use elastickv_admin::data::dynamodb::reports::DynamodbTablesReport;
 use elastickv_admin::data::kv::reports::{
@@ -245,16 +245,15 @@ fn fields_of_all_documents() {
 
 #[test]
 fn members_and_their_changes() {
-    check_report("members", MembersReport::of(&samples::troubled()));
     let report = MembershipChangeReport {
         cluster_name: "prod-tokyo".to_owned(),
-        step: MembershipStep::AddLearner,
+        step: MembershipStep::Promote,
         member: "n4".to_owned(),
         address: "10.0.0.14:50051".to_owned(),
         membership_index: Decimal(184_303),
         unchanged: false,
     };
-    check_report("add-learner", report);
+    check_report("promote", report);
     let report = LeaderTransferReport {
         cluster_name: "prod-tokyo".to_owned(),
         from: "n2".to_owned(),

@@ -16,3 +16,4 @@ mod program;
 mod range_layouts;
 mod samples;
 mod source_tree;
+mod vocabulary;

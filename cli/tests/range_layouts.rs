@@ -1,5 +1,6 @@
 //! Compares the reports about ranges and their placement with the files in tests/golden.
 
+use elastickv_admin::cluster::activity::reports::ActivityReport;
 use elastickv_admin::cluster::placement::reports::{RebalanceReport, placement_warnings};
 use elastickv_admin::cluster::range::reports::{RangeChangeReport, RangeListReport, RangeReport, RangeView};
 use elastickv_admin::cluster::reports::StatusReport;
@@ -32,6 +33,7 @@ fn group(group_id: u64, health: GroupHealth, replicas: [(&str, &str); 3]) -> v1:
         health: health.into(),
         ranges: 12,
         usage: usage(700),
+        contents: if health == GroupHealth::Unavailable { "table orders" } else { "" }.to_owned(),
     }
 }
 
@@ -117,7 +119,11 @@ fn ranges() -> Vec<RangeView> {
         range(1, b"", b"order/5000", 3),
         v1::RangeStatus { moving_to_group_id: 3, move_stuck: true, ..range(7, b"order/5000", b"user/", 2) },
         range(2, b"user/", long, 2),
-        v1::RangeStatus { usage: None, ..range(19, long, b"", 4) },
+        v1::RangeStatus { usage: None, ..range(19, long, b"\xff\xffc", 4) },
+        v1::RangeStatus {
+            contents: "bucket photos, chunks".to_owned(),
+            ..range(20, b"\xff\xffc", b"\xff\xffd", 3)
+        },
     ];
     ranges.iter().map(|range| RangeView::of(range, Notation::Text)).collect()
 }
@@ -160,4 +166,39 @@ fn ranges_and_their_changes() {
     check_report("range-show", RangeReport { range: ranges().remove(1), group: (&groups[0]).into() });
     let (summary, ranges) = ("created 2 ranges".to_owned(), ranges().split_off(2));
     check_report("range-split", RangeChangeReport { summary, catalog_version, ranges, unchanged: false });
+}
+
+#[test]
+fn the_activity_of_the_last_hour() {
+    let protocol = v1::Protocol::Redis.into();
+    let sample = |(number, ms): (u64, f64)| v1::ActivitySample {
+        number,
+        protocols: vec![v1::ProtocolSample {
+            protocol,
+            requests_per_second: 9e3 / ms,
+            errors_per_second: 0.1,
+            p99_ms: Some(2.0 * ms),
+        }],
+        cpu_percent: Some(37.0),
+        memory_bytes: Some(900 << 20),
+        disk_free_bytes: 40 << 30,
+        sync_ms: Some(ms),
+        lag_ms: [("n1".to_owned(), 0), ("n2".to_owned(), 10_000 * number)].into(),
+    };
+    let unix_ms = 1_800_000_000_000;
+    let first = v1::NodeActivity {
+        samples: [(1, 2100.0), (2, 1.5)].map(sample).into(),
+        slow_requests: vec![v1::SlowRequest {
+            unix_ms,
+            protocol,
+            operation: "set".into(),
+            duration_ms: 4200,
+            stages_ms: "queue 2100.0 commit 2101.2 log_sync 2100.0 apply 0.1".into(),
+        }],
+        events: vec![v1::NodeEvent { unix_ms, text: "no longer has a slow disk".into() }],
+    };
+    check_report(
+        "activity",
+        ActivityReport::of(&[("n1".into(), first), ("n2".into(), Default::default())], None),
+    );
 }

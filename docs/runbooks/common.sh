@@ -98,7 +98,7 @@ gate() {
     tries=0
     while [ "$tries" -lt 5 ]; do
         ended=0
-        "$EK_ADMIN" --progress off --query /ok encryption check "$@" >/dev/null 2>&1 || ended=$?
+        "$EK_ADMIN" --progress off --query /ok encryption "$@" --dry-run >/dev/null 2>&1 || ended=$?
         [ "$ended" -eq 3 ] || return 0
         tries=$((tries + 1))
         sleep 1

@@ -16,9 +16,9 @@ cluster=$1
 right_cluster
 no_pause
 
-gate storage-envelope
+gate enable-storage-envelope
 again step encryption enable-storage-envelope --deadline "$EK_PATIENCE"
-gate raft-envelope
+gate enable-raft-envelope
 again step encryption enable-raft-envelope --deadline "$EK_PATIENCE"
 
 # A rewrite encrypts the old data. Exit status 11 means that an earlier rewrite is still running. That rewrite may miss

@@ -28,7 +28,7 @@ if [ -z "$is" ]; then
     is=learner
 fi
 # Retry, because the new node may still be starting. If an earlier run added it, this only verifies its address.
-again change cluster add-learner "$new" "$address" --deadline "$EK_PATIENCE"
+again change cluster add "$new"="$address" --no-wait --deadline "$EK_PATIENCE"
 # Promote the new node if the old node is a voter. If the old node is already removed, the script cannot know whether it
 # was a voter. The script then only tells the operator how to promote the new node.
 case "$is $was" in

@@ -1,12 +1,12 @@
 //! Options of commands that change something.
 
-use clap::Args;
+use clap::{ArgMatches, Args};
 use elastickv_types::RequestId;
 
 /// The operation id, and options that prevent unintended changes.
 #[derive(Args, Debug, Clone, Default)]
 pub struct ChangeArgs {
-    /// Operation id. To retry a command safely after an unknown outcome, pass the id that the command printed
+    /// Id from the error of an earlier attempt; the change then takes effect at most once
     #[arg(long, value_name = "UUID", value_parser = op_id, help_heading = "Safety")]
     pub op_id: Option<RequestId>,
 
@@ -14,9 +14,32 @@ pub struct ChangeArgs {
     pub expect: ExpectArgs,
 }
 
+/// The options of every command that changes a cluster or its files.
+#[derive(Args, Debug, Clone, Copy, Default)]
+pub struct ConsentArgs {
+    /// Show what the command would do, and change nothing
+    #[arg(long, help_heading = "Safety")]
+    pub dry_run: bool,
+
+    /// Do not ask for confirmation. If the command would ask, it then needs --expect-cluster
+    #[arg(long, help_heading = "Safety")]
+    pub yes: bool,
+}
+
+impl ConsentArgs {
+    /// Also works for a command without these options.
+    pub fn of(matches: &ArgMatches) -> Self {
+        let is_set = |id| matches!(matches.try_get_one(id), Ok(Some(true)));
+        Self { dry_run: is_set("dry_run"), yes: is_set("yes") }
+    }
+}
+
 /// Options that prevent unintended changes.
 #[derive(Args, Debug, Clone, Default)]
 pub struct ExpectArgs {
+    #[command(flatten)]
+    pub consent: ConsentArgs,
+
     /// Continue only if the cluster has this name
     #[arg(long, value_name = "NAME", help_heading = "Safety")]
     pub expect_cluster: Option<String>,

@@ -22,27 +22,24 @@ use crate::backup::args::BackupCommand;
 use crate::certs::args::CertsCommand;
 use crate::cluster::args::ClusterCommand;
 use crate::cluster::range::args::RangeCommand;
-use crate::cluster::recover::args::RecoverArgs;
 use crate::console::args::ConsoleArgs;
 use crate::context::args::ContextCommand;
 use crate::data::dynamodb::args::DynamodbCommand;
-use crate::data::hot_keys::args::HotKeysArgs;
 use crate::data::kv::args::KvCommand;
 use crate::data::redis::args::RedisCommand;
 use crate::data::s3::args::S3Command;
 use crate::data::sqs::args::SqsCommand;
-use crate::demo::args::DemoCommand;
+use crate::demo::args::DemoArgs;
 use crate::doctor::args::DoctorArgs;
 use crate::encryption::args::EncryptionCommand;
 use crate::encryption::kms::args::KmsCommand;
-use crate::encryption::scan::args::ScanCommand;
 use crate::output::Query;
-use crate::sharing::args::{AuditCommand, QuotaCommand};
+use crate::sharing::args::QuotaCommand;
 use crate::support_bundle::args::SupportArgs;
 use crate::tools::args::{CompletionsArgs, ExplainArgs, ManArgs, SchemaArgs};
 use crate::users::args::UserCommand;
 
-pub use change::{ChangeArgs, ExpectArgs, SafetyOptions};
+pub use change::{ChangeArgs, ConsentArgs, ExpectArgs, SafetyOptions};
 pub use context_name::{ContextChoice, ContextName, NO_CONTEXT};
 pub use credentials::CredentialArgs;
 pub use kek::KekArgs;
@@ -56,8 +53,23 @@ pub const CONTEXT_VARIABLE: &str = "ELASTICKV_CONTEXT";
 
 const ABOUT: &str = "Manage an elastickv cluster";
 
+/// The sections of the help.
+const TASKS: [(&str, &str); 6] = [
+    ("Encrypt", "encryption kms"),
+    ("Operate", "cluster backup range"),
+    ("Control access", "user quota certs"),
+    ("Work with data", "kv redis dynamodb sqs s3"),
+    ("Diagnose", "doctor ui explain support-bundle"),
+    ("Get started", "demo context completions"),
+];
+
 const EXAMPLES: &str = "\
+Changes:
+  --dry-run previews a change, and --yes confirms it in a script.
+  To continue an interrupted command, run it again.
+
 Examples:
+  elastickv-admin encryption enable --dry-run
   elastickv-admin cluster status
   elastickv-admin --endpoint 10.0.0.11:50051,10.0.0.12:50051 cluster status -o wide
   elastickv-admin cluster wait --for ready --deadline 60s && echo up
@@ -93,6 +105,10 @@ pub struct Cli {
     /// The command as it was typed, such as `cluster status`.
     #[arg(skip)]
     pub path: String,
+
+    /// A copy of these options of the command.
+    #[arg(skip)]
+    pub consent: ConsentArgs,
 }
 
 impl Cli {
@@ -101,16 +117,34 @@ impl Cli {
         // clap returns the help text as an error. Parse again in that case, so that the help omits the global options.
         let matches = matches.or_else(|_| documented(Self::command()).try_get_matches_from(line))?;
         let subcommands = successors(matches.subcommand(), |(_, matches)| matches.subcommand());
+        let consent = subcommands.clone().last().map(|(_, last)| ConsentArgs::of(last)).unwrap_or_default();
         let path = subcommands.map(|(name, _)| name).collect::<Vec<_>>().join(" ");
         let cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;
-        Ok(Self { path, ..cli })
+        Ok(Self { path, consent, ..cli })
     }
 }
 
 /// Hides the global options from the help, the manual page and the completion of each command.
 pub fn documented(mut command: Command) -> Command {
     command.build();
-    command.mut_subcommands(without_global_options)
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n{}\nOptions:\n{{options}}{{after-help}}",
+        by_task(&command)
+    );
+    command.help_template(template).mut_subcommands(without_global_options)
+}
+
+/// Clap has only one heading for all commands.
+fn by_task(program: &Command) -> String {
+    let line = |command: &Command| {
+        format!("  {:<16}{}\n", command.get_name(), command.get_about().unwrap_or_default())
+    };
+    let section = |(task, names): (&str, &str)| {
+        let lines: String =
+            names.split(' ').filter_map(|name| program.find_subcommand(name)).map(line).collect();
+        format!("\n{task}:\n{lines}")
+    };
+    TASKS.map(section).concat()
 }
 
 fn without_global_options(command: Command) -> Command {
@@ -123,83 +157,78 @@ fn without_global_options(command: Command) -> Command {
 
 #[derive(Subcommand, Debug, Clone)]
 pub enum AdminCommand {
-    /// Create a cluster, and manage members, leadership, snapshots and placement
-    #[command(subcommand)]
-    Cluster(ClusterCommand),
-    /// Manage users and what they may do
-    #[command(subcommand)]
-    User(UserCommand),
-    /// Limit the storage of buckets, tables, queues, databases and key prefixes
-    #[command(subcommand)]
-    Quota(QuotaCommand),
-    /// Look up the resources in the audit log
-    #[command(subcommand)]
-    Audit(AuditCommand),
-    /// List, split, merge and move ranges of keys
-    #[command(subcommand)]
-    Range(RangeCommand),
-    /// List the keys that get the most reads and writes
-    HotKeys(HotKeysArgs),
-    /// Read and write keys
-    #[command(subcommand)]
-    Kv(KvCommand),
-    /// Inspect the keys of Redis clients, and migrate from Redis
-    #[command(subcommand)]
-    Redis(RedisCommand),
-    /// Inspect the tables and items of DynamoDB clients
-    #[command(subcommand)]
-    Dynamodb(DynamodbCommand),
-    /// Inspect, purge and redrive the queues of SQS clients
-    #[command(subcommand)]
-    Sqs(SqsCommand),
-    /// Inspect the buckets and objects of S3 clients
-    #[command(subcommand)]
-    S3(S3Command),
-    /// Encrypt a cluster, and manage its data encryption keys
+    /// Encrypt a running cluster, replace its keys, and verify the result
     #[command(subcommand)]
     Encryption(EncryptionCommand),
     /// Create and test key encryption keys (KEKs)
     #[command(subcommand)]
     Kms(KmsCommand),
-    /// Create and renew certificates, and create entries for the access file
+    /// Create, watch, resize, upgrade and recover a cluster
     #[command(subcommand)]
-    Certs(CertsCommand),
+    Cluster(ClusterCommand),
     /// Schedule, create, test and restore backups
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Continue with the remaining members after a majority of voters or replicas is lost for good
-    Recover(RecoverArgs),
-    /// Search files for plaintext
+    /// List, split, merge and move ranges of keys
     #[command(subcommand)]
-    Scan(ScanCommand),
-    /// Manage contexts (saved connection settings of clusters)
+    Range(RangeCommand),
+    /// Manage users and what they may do
     #[command(subcommand)]
-    Context(ContextCommand),
-    /// Diagnose a cluster or a stopped node, and suggest fixes; exits with 9 if there is a serious problem
+    User(UserCommand),
+    /// Limit the storage of buckets, tables, queues and keys
+    #[command(subcommand)]
+    Quota(QuotaCommand),
+    /// Create and renew certificates and tokens
+    #[command(subcommand)]
+    Certs(CertsCommand),
+    /// Read and write the keys of gRPC clients
+    #[command(subcommand)]
+    Kv(KvCommand),
+    /// Inspect Redis keys, and migrate from Redis
+    #[command(subcommand)]
+    Redis(RedisCommand),
+    /// Inspect tables and items
+    #[command(subcommand)]
+    Dynamodb(DynamodbCommand),
+    /// Inspect, purge and redrive queues
+    #[command(subcommand)]
+    Sqs(SqsCommand),
+    /// Inspect buckets and objects
+    #[command(subcommand)]
+    S3(S3Command),
+    /// Diagnose a cluster or a stopped node; exits with 9 on a fault
     Doctor(DoctorArgs),
-    /// Serve a web console for the cluster on this machine
+    /// Serve a web console on this machine
     Ui(ConsoleArgs),
-    /// Collect diagnostics for support into one file, without secrets
+    /// Explain an error code
+    Explain(ExplainArgs),
+    /// Collect diagnostics into one file, without secrets
     SupportBundle(SupportArgs),
     /// Run a demo with real nodes on this machine
+    Demo(DemoArgs),
+    /// Save the connection settings of clusters
     #[command(subcommand)]
-    Demo(DemoCommand),
-    /// Print the version and build of this program, and the formats that it supports
-    #[command(after_help = "Examples:\n  elastickv-admin version\n  elastickv-admin version -o json")]
-    Version,
-    /// Explain an error code; works without a cluster
-    Explain(ExplainArgs),
-    /// Print the JSON Schema for the output of -o json; works without a cluster
-    Schema(SchemaArgs),
+    Context(ContextCommand),
     /// Print a completion script for a shell
     Completions(CompletionsArgs),
+    /// Print the version and build of this program, and the formats that it supports
+    #[command(hide = true)]
+    Version,
+    /// Print the JSON Schema for the output of -o json
+    #[command(hide = true)]
+    Schema(SchemaArgs),
     /// Write the man pages to a directory
+    #[command(hide = true)]
     Man(ManArgs),
 }
 
 impl AdminCommand {
     /// The safety options, if the command changes something in a cluster.
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
+        self.options_of_change().filter(|safety| !safety.expect.consent.dry_run)
+    }
+
+    fn options_of_change(&self) -> Option<SafetyOptions<'_>> {
         match self {
             AdminCommand::Cluster(command) => command.safety(),
             AdminCommand::User(command) => command.safety(),
@@ -211,9 +240,6 @@ impl AdminCommand {
             AdminCommand::Sqs(command) => command.safety(),
             AdminCommand::Encryption(command) => command.safety(),
             AdminCommand::Backup(command) => command.safety(),
-            AdminCommand::Recover(args) => {
-                (!args.dry_run).then(|| SafetyOptions::of_many(&args.expect).asking())
-            }
             _ => None,
         }
     }
@@ -235,7 +261,7 @@ impl AdminCommand {
     pub fn expected_cluster(&self) -> Option<&str> {
         match self {
             AdminCommand::Backup(BackupCommand::Create(args)) => args.expect_cluster.as_deref(),
-            command => command.safety()?.expect.expect_cluster.as_deref(),
+            command => command.options_of_change()?.expect.expect_cluster.as_deref(),
         }
     }
 
@@ -244,18 +270,17 @@ impl AdminCommand {
             AdminCommand::Cluster(command) => !matches!(command, ClusterCommand::Init(_)),
             AdminCommand::User(_)
             | AdminCommand::Quota(_)
-            | AdminCommand::Audit(_)
             | AdminCommand::Range(_)
-            | AdminCommand::HotKeys(_)
             | AdminCommand::Ui(_)
             | AdminCommand::Kv(_)
             | AdminCommand::Redis(_)
             | AdminCommand::Dynamodb(_)
             | AdminCommand::Sqs(_)
             | AdminCommand::S3(_)
-            | AdminCommand::Recover(_)
             | AdminCommand::SupportBundle(_) => true,
-            AdminCommand::Encryption(command) => !matches!(command, EncryptionCommand::Disable),
+            AdminCommand::Encryption(command) => {
+                !matches!(command, EncryptionCommand::Disable | EncryptionCommand::Scan(_))
+            }
             AdminCommand::Backup(command) => command.reaches_a_cluster(),
             AdminCommand::Context(command) => command.reaches_a_cluster(),
             AdminCommand::Doctor(args) => args.data_dir.is_none(),

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand, ValueHint};
 
 use crate::args::change::reason;
 use crate::args::sizes::rate;
-use crate::args::{ChangeArgs, ExpectArgs, KekArgs, PointInTime, SafetyOptions, duration};
+use crate::args::{ChangeArgs, ConsentArgs, ExpectArgs, KekArgs, PointInTime, SafetyOptions, duration};
 use crate::data::kv::args::RedactedBytes;
 use crate::output::notation::Notation;
 
@@ -77,7 +77,8 @@ Examples:
 The command shows what it would add, change and delete, and asks. It then
 replaces the selected data with its earlier state, or with --as writes a copy
 beside it. Clients cannot use the replaced data while it is written. All other
-data stays in use. If the restore fails, it is undone.
+data stays in use. If the restore fails, it is undone. If the command is
+interrupted, run it again.
 
 A restore makes no bucket public, and changes no existing user. A table gets a
 new stream.
@@ -134,7 +135,7 @@ impl BackupCommand {
             Self::Schedule(args) => Some(SafetyOptions::of_many(&args.expect)),
             Self::Delete(args) => Some(SafetyOptions::of_many(&args.expect).asking()),
             Self::Restore(args) if args.cancel => Some(SafetyOptions::of_change(&args.change)),
-            Self::Restore(args) => (!args.dry_run).then(|| SafetyOptions::of_change(&args.change).asking()),
+            Self::Restore(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::Create(_) | Self::List(_) | Self::Verify(_) | Self::Drill(_) => None,
         }
     }
@@ -169,9 +170,6 @@ pub struct ScheduleArgs {
     /// Stop creating and deleting backups; the cluster remembers the settings
     #[arg(long, conflicts_with_all = ["target", "every", "full_every", "keep", "max_gc_hold", "verify_rate"])]
     pub off: bool,
-    /// Do not ask for confirmation; requires --expect-cluster
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }
@@ -186,9 +184,6 @@ pub struct DeleteArgs {
     /// Only remove the backup from the list of the cluster
     #[arg(long, conflicts_with = "from")]
     pub forget: bool,
-    /// Do not ask for confirmation; requires --expect-cluster
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }
@@ -208,6 +203,8 @@ pub struct CreateArgs {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, value_parser = reason)]
     #[arg(help_heading = "Safety")]
     pub reason: String,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -272,17 +269,11 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "RATE", value_parser = rate)]
     pub rate: Option<NonZeroU64>,
     /// Undo the restore that is running
-    #[arg(long, conflicts_with_all = ["target", "at", "id", "scope", "rate", "dry_run", "op_id"])]
+    #[arg(long, conflicts_with_all = ["target", "at", "id", "scope", "rate", "op_id"])]
     pub cancel: bool,
     /// Let an encrypted cluster restore a backup that is not encrypted, although it may be forged
     #[arg(long, help_heading = "Safety")]
     pub allow_unencrypted: bool,
-    /// Show what would be restored, and change nothing
-    #[arg(long, help_heading = "Safety")]
-    pub dry_run: bool,
-    /// Do not ask for confirmation; requires --expect-cluster
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub change: ChangeArgs,
 }

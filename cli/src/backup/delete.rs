@@ -33,12 +33,7 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &DeleteArgs) -> Comman
         consequences.push("the cluster knows no other verified backup".to_owned());
     }
     let cluster_name = &survey.cluster_name;
-    confirm(
-        session,
-        ui,
-        &IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None },
-    )
-    .await?;
+    confirm(session, ui, &IrreversibleStep { consequences, cluster_name, expected, command: None }).await?;
 
     session.progress().say("deleting");
     session.begin_step_on_all_data();

@@ -43,6 +43,7 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &BackupCommand) -> E
 async fn create(session: &Session, args: &CreateArgs) -> CommandResult<BackupReport> {
     let target = BackupTarget::parse(&args.target)?;
     let survey = find_leader(session, args.expect_cluster.as_deref()).await?;
+    session.preview([format!("a full backup of {} is written to {target}", survey.cluster_name)])?;
     session.set_resume_hint("run the same command again to continue the backup");
     let job = LeaderJob::writing(session, &survey, &target)?;
     let request = v1::CreateBackupRequest {

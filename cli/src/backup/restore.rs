@@ -5,6 +5,7 @@ use std::num::NonZeroU64;
 use elastickv_proto::v1;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::restore_request::{Moment, RedisDatabases, Scope};
+use elastickv_types::RequestId;
 
 use super::args::{RestoreArgs, SourceArgs};
 use super::job::other_outcome;
@@ -14,13 +15,14 @@ use crate::args::PointInTime;
 use crate::client::{CallPlan, Session, Survey, backup_rpc};
 use crate::cluster::placement::POLL_INTERVAL;
 use crate::data::kv::typed_bytes;
-use crate::error::{CliError, Code, ExitStatus};
+use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::output::amounts::counted;
 use crate::output::notation::Notation;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::{begin_change, find_leader, leader_target};
+use crate::runner::resume::ResumeNote;
 use crate::ui::Ui;
 
 pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
@@ -52,11 +54,12 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
         ..RestoreReport::of(&target.to_string(), &what, restored)
     };
     let job = LeaderJob::reading(session, &survey, Some(&target))?;
-    if let Some(id) = args.change.op_id.filter(|_| !args.dry_run) {
-        let earlier = LeaderJob::reading(session, &survey, Some(&target))?.with_id(id);
-        if let Some(outcome) = while_restoring(session, &target, earlier.follow("restoring")).await? {
-            return Ok(CommandOutput::changed(report(&restored(outcome)?), true));
-        }
+    let options = (&args.redis_db, &new_name, args.source.at, &args.source.id);
+    let note = ResumeNote::of(session, &format!("restore {what} from {target} {options:?}"));
+    if !session.is_dry_run()
+        && let Some(earlier) = follow_earlier(session, &survey, &target, args.change.op_id, &note).await?
+    {
+        return Ok(CommandOutput::changed(report(&restored(earlier)?), true));
     }
     let request = v1::RestoreRequest {
         rate: args.rate.map_or(0, NonZeroU64::get),
@@ -66,17 +69,12 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
         ..request(session, &target, &args.source)
     };
     let planned = perform(&job, v1::RestoreRequest { dry_run: true, ..request.clone() }).await?;
-    if args.dry_run {
+    if session.is_dry_run() {
         return Ok(CommandOutput::read(report(&planned)));
     }
     let consequences = report(&planned).consequences();
     let cluster_name = &survey.cluster_name;
-    confirm(
-        session,
-        ui,
-        &IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None },
-    )
-    .await?;
+    confirm(session, ui, &IrreversibleStep { consequences, cluster_name, expected, command: None }).await?;
     // The operator has confirmed this time, even if a newer increment exists by now.
     let request = v1::RestoreRequest {
         plan_id: job.id(),
@@ -85,7 +83,8 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
         ..request
     };
     let job = job.with_id(session.change_id());
-    let mut restored = while_restoring(session, &target, perform(&job, request)).await?;
+    note.record(session.change_id());
+    let mut restored = while_restoring(session, &target, &note, perform(&job, request)).await?;
     // A new leader does not know the effects.
     if restored.effects.is_empty() {
         restored.effects = planned.effects;
@@ -93,6 +92,33 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
     let report = report(&restored);
     let has_changed = !report.changes_nothing();
     Ok(CommandOutput::changed(report, has_changed))
+}
+
+/// Waits for the restore of an earlier run. Returns `None` if this run must start a restore.
+async fn follow_earlier(
+    session: &Session,
+    survey: &Survey,
+    target: &BackupTarget,
+    given: Option<RequestId>,
+    note: &ResumeNote,
+) -> Result<Option<Outcome>, CliError> {
+    let Some(id) = given.or(note.earlier) else { return Ok(None) };
+    let has_ended = given.is_none() && !known(session, survey).await?.restoring;
+    session.continue_change(id);
+    let earlier = LeaderJob::reading(session, survey, Some(target))?.with_id(id);
+    match while_restoring(session, target, note, earlier.follow("restoring")).await {
+        // The cluster has undone it.
+        Err(error) if has_ended && error.code() != Code::RestoreGoesOn => {
+            session.continue_change(session.new_request_id());
+            Ok(None)
+        }
+        Ok(Some(outcome)) if given.is_none() => {
+            let text = "this is the result of the interrupted restore; for a new one, run the command again";
+            session.warn(Warning::new(Code::RestoreGoesOn, text));
+            Ok(Some(outcome))
+        }
+        result => result,
+    }
 }
 
 pub(crate) async fn scheduled_target(session: &Session, survey: &Survey) -> Result<BackupTarget, CliError> {
@@ -144,12 +170,13 @@ fn restored(outcome: Outcome) -> Result<v1::Restored, CliError> {
 async fn while_restoring<T>(
     session: &Session,
     target: &BackupTarget,
+    note: &ResumeNote,
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
     let id = session.change_id();
     let unfinished = |cause: &str| {
         let error = CliError::new(Code::RestoreGoesOn, cause)
-            .hint(format!("run the same command again with --op-id {id}"));
+            .hint(format!("run the same command again; on another machine, add --op-id {id}"));
         if target.is_local() {
             return error.state("the cluster undoes the restore, unless you continue it within 30 seconds");
         }
@@ -158,14 +185,18 @@ async fn while_restoring<T>(
     session.set_interruption_error(unfinished("interrupted during the restore"));
     let result = work.await;
     session.clear_interruption_error();
-    result.map_err(|error| {
-        let is_from_job = matches!(error.code(), Code::TargetUnavailable | Code::RangesUnavailable);
-        if error.exit() == ExitStatus::NotConnected && !is_from_job {
-            unfinished(error.message())
-        } else {
-            error
+    match result {
+        Err(error)
+            if error.exit() == ExitStatus::NotConnected
+                && !matches!(error.code(), Code::TargetUnavailable | Code::RangesUnavailable) =>
+        {
+            Err(unfinished(error.message()))
         }
-    })
+        ended => {
+            note.clear();
+            ended
+        }
+    }
 }
 
 fn scope(args: &RestoreArgs) -> Result<Option<Scope>, CliError> {
@@ -200,6 +231,11 @@ pub(crate) async fn cancel(session: &Session, args: &RestoreArgs) -> CommandResu
     let survey = begin_change(session, &args.change).await?;
     session.set_unknown_outcome_hint("run the same command again");
     let was_restoring = known(session, &survey).await?.restoring;
+    session.preview([if was_restoring {
+        "the running restore is undone"
+    } else {
+        "nothing changes, because no restore is running"
+    }])?;
     let plan = CallPlan::idempotent_write(leader_target(&survey));
     let response =
         session.call(plan, &v1::CancelRestoreRequest {}, backup_rpc::cancel_restore).await?.message;

@@ -34,14 +34,21 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &ScheduleArgs) -> Comm
     let survey = find_leader(session, expected).await?;
     let mut request = v1::ScheduleBackupsRequest { schedule: None };
     // `--off` must also work if the cluster cannot decode its schedule.
-    if !args.off {
+    if args.off {
+        session.preview(["the cluster stops creating and deleting backups"])?;
+    } else {
         let known = known(session, &survey).await?;
         let schedule = request.schedule.insert(changed(&known, url, args)?);
         let consequences = losses(&known, schedule, session.cluster_unix_ms());
+        let [every, full, keep] = [schedule.every_ms, schedule.full_every_ms, schedule.keep_ms].map(Millis);
+        let plan = format!(
+            "{} gets an increment every {every} and a full copy every {full}, kept for {keep}",
+            schedule.url
+        );
+        session.preview([&plan].into_iter().chain(&consequences))?;
         if !consequences.is_empty() {
             let cluster_name = &survey.cluster_name;
-            let step =
-                IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None };
+            let step = IrreversibleStep { consequences, cluster_name, expected, command: None };
             confirm(session, ui, &step).await?;
         }
     }

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueHint};
 use elastickv_types::{ClusterName, NodeName};
 
+use crate::args::ConsentArgs;
+
 const LEGEND: &str = "\
 These commands create a certificate authority (CA) and certificates for tests
 and small clusters. If you use your own CA instead, each node certificate must
@@ -87,6 +89,8 @@ pub struct RenewArgs {
     /// Days until the new certificates expire
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub days: u32,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -102,6 +106,8 @@ pub struct CaArgs {
     /// Days until the certificate expires
     #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub days: u32,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -125,6 +131,8 @@ pub struct NodeCertificateArgs {
     /// Days until the certificate expires
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub days: u32,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -139,6 +147,8 @@ pub struct ClientCertificateArgs {
     /// Days until the certificate expires
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub days: u32,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -149,4 +159,6 @@ pub struct TokenArgs {
     /// Directory for the file
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, default_value = ".")]
     pub dir: PathBuf,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }

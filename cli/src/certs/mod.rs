@@ -23,18 +23,25 @@ use crate::runner::{CommandRunner, file_error};
 
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &CertsCommand) -> ExitStatus {
     let now_ms = SystemClock::shared().unix_ms();
-    let created = async |create: &dyn Fn() -> Result<CredentialReport, CliError>| {
-        runner.show(async { Ok(CommandOutput::changed(create()?, true)) }).await
+    let created = async |what: &str, dir: &Path, create: &dyn Fn() -> Result<CredentialReport, CliError>| {
+        let work = async {
+            runner.session.preview([format!("a new {what} is written to {}", dir.display())])?;
+            Ok(CommandOutput::changed(create()?, true))
+        };
+        runner.show(work).await
     };
     match command {
         CertsCommand::Renew(args) => runner.show(async { renew::run(runner.session, args) }).await,
-        CertsCommand::Ca(args) => created(&|| issue::authority(args, now_ms)).await,
+        CertsCommand::Ca(args) => created("CA", &args.dir, &|| issue::authority(args, now_ms)).await,
         CertsCommand::Node(args) => {
-            created(&|| issue::node(args, (&args.dir, args.name.as_str()), now_ms)).await
+            created("certificate", &args.dir, &|| issue::node(args, (&args.dir, args.name.as_str()), now_ms))
+                .await
         }
-        CertsCommand::Client(args) => created(&|| issue::client(args, now_ms)).await,
-        CertsCommand::Token(args) => created(&|| token(args)).await,
-        CertsCommand::AccessKey(args) => created(&|| access_key(args)).await,
+        CertsCommand::Client(args) => {
+            created("certificate", &args.dir, &|| issue::client(args, now_ms)).await
+        }
+        CertsCommand::Token(args) => created("token", &args.dir, &|| token(args)).await,
+        CertsCommand::AccessKey(args) => created("access key", &args.dir, &|| access_key(args)).await,
     }
 }
 

@@ -48,6 +48,7 @@ pub fn run(session: &Session, args: &RenewArgs) -> CommandResult<RenewReport> {
         let text = format!("{} contains no certificate of its CA with a key", args.dir.display());
         return Err(CliError::new(Code::BadCredentials, text).hint("pass the directory of the CA with --dir"));
     }
+    session.preview(renewed.iter().map(|(_, file)| format!("{} is replaced", file.display())))?;
     for (pem, file) in &renewed {
         local_files::replace_public(file, pem.as_bytes()).map_err(file_error(file.display()))?;
     }

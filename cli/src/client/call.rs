@@ -82,6 +82,11 @@ impl Session {
         message: &M,
         rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<NodeResponse<T>, CliError> {
+        if self.is_dry_run() && plan.kind != CallKind::Read {
+            return Err(
+                CliError::new(Code::Unexpected, "this change has no preview").state("nothing was changed")
+            );
+        }
         let mut route = self.route_to(&plan.target).boxed_local().await;
         // The failure of the first attempt that may have taken effect.
         let mut in_doubt: Option<RpcFailure> = None;

@@ -181,7 +181,7 @@ impl Session {
             let name = stranger.answer.as_ref().map(|facts| facts.name.clone()).unwrap_or_default();
             let address = &stranger.address;
             let text = format!("{name} at {address} does not belong to a cluster yet");
-            let command = format!("elastickv-admin --endpoint MEMBER cluster add-learner {name} {address}");
+            let command = format!("elastickv-admin --endpoint MEMBER cluster add {name}={address} --learner");
             let hint = format!("{command}   # if it was started with --join");
             return CliError::new(Code::NotReady, text).hint(hint);
         }

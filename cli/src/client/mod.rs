@@ -35,7 +35,7 @@ pub use rpc::{backup_rpc, encryption_rpc, jobs_rpc, ranges_rpc};
 pub use survey::{GroupDescription, MembershipEntry, NodeDescription, NodeReply, Survey, SurveyedMember};
 
 use self::contexts::{KnownCluster, MembersFile};
-use crate::args::PointInTime;
+use crate::args::{ConsentArgs, PointInTime};
 use crate::error::{CliError, Code, Warning};
 use crate::progress::CommandProgress;
 
@@ -88,8 +88,13 @@ pub struct Session {
     clock_offset: Cell<i64>,
     /// True if the command writes key-value pairs.
     writes_keys: Cell<bool>,
+    /// The output is for other people, so it must not name tables, queues or buckets.
+    pub hides_names: Cell<bool>,
     /// The value of `--reason`.
     reason: String,
+    consent: ConsentArgs,
+    /// What the command would have done after the end of its dry run.
+    preview: RefCell<Option<Vec<String>>>,
     /// A write was sent and has not been answered.
     in_flight: Cell<bool>,
     /// A custom hint for the error `OutcomeUnknown`. The default hint suggests a retry with `--op-id`.
@@ -122,7 +127,10 @@ impl Session {
             pin_mismatch: RefCell::new(None),
             clock_offset: Cell::new(0),
             writes_keys: Cell::new(false),
+            hides_names: Cell::new(false),
             reason: String::new(),
+            consent: ConsentArgs::default(),
+            preview: RefCell::default(),
             in_flight: Cell::new(false),
             unknown_outcome_hint: RefCell::new(None),
             facts: RefCell::new(CommandFacts::default()),
@@ -138,13 +146,40 @@ impl Session {
         Self { reason, ..self }
     }
 
+    pub fn with_consent(self, consent: ConsentArgs) -> Self {
+        Self { consent, ..self }
+    }
+
+    pub fn is_dry_run(&self) -> bool {
+        self.consent.dry_run
+    }
+
+    /// The value of `--yes`.
+    pub fn is_confirmed(&self) -> bool {
+        self.consent.yes
+    }
+
+    /// Ends a dry run. A command calls this after its checks, and before its first change. The runner then prints the
+    /// `effects` instead of the error.
+    pub fn preview(&self, effects: impl IntoIterator<Item: Into<String>>) -> Result<(), CliError> {
+        if !self.is_dry_run() {
+            return Ok(());
+        }
+        self.preview.replace(Some(effects.into_iter().map(Into::into).collect()));
+        Err(CliError::new(Code::Declined, "this is a dry run"))
+    }
+
+    pub fn take_preview(&self) -> Option<Vec<String>> {
+        self.preview.take()
+    }
+
     pub fn reason(&self) -> &str {
         &self.reason
     }
 
     /// Adds the operation id to the result. Commands that change something call this method.
     pub fn begin_change(&self) {
-        self.facts.borrow_mut().op_id = Some(self.op_id.get());
+        self.facts.borrow_mut().op_id = (!self.is_dry_run()).then(|| self.op_id.get());
     }
 
     /// Returns the operation id, which contains its creation time. Call this method only after the leader is found.
@@ -153,6 +188,12 @@ impl Session {
         self.op_id_is_fixed.set(true);
         self.begin_change();
         self.op_id.get()
+    }
+
+    /// Uses the operation id of an earlier command.
+    pub fn continue_change(&self, id: RequestId) {
+        self.op_id.set(id);
+        self.op_id_is_fixed.set(true);
     }
 
     /// Records that the command writes key-value pairs. Call this method before the leader is found.

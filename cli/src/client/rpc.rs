@@ -10,6 +10,7 @@ use elastickv_proto::v1::dynamodb_client::DynamodbClient;
 use elastickv_proto::v1::encryption_client::EncryptionClient;
 use elastickv_proto::v1::jobs_client::JobsClient;
 use elastickv_proto::v1::key_upkeep_client::KeyUpkeepClient;
+use elastickv_proto::v1::monitoring_client::MonitoringClient;
 use elastickv_proto::v1::ranges_client::RangesClient;
 use elastickv_proto::v1::recovery_client::RecoveryClient;
 use elastickv_proto::v1::s3_client::S3Client;
@@ -54,6 +55,7 @@ calls! {
     set_log_level: ClusterClient(v1::SetLogLevelRequest) -> v1::SetLogLevelResponse;
     raise_version: ClusterClient(v1::RaiseVersionRequest) -> v1::RaiseVersionResponse;
     inspect: ClusterClient(v1::InspectRequest) -> v1::InspectResponse;
+    get_activity: MonitoringClient(v1::GetActivityRequest) -> v1::NodeActivity;
     recover: RecoveryClient(v1::RecoverRequest) -> v1::RecoverResponse;
     list_tables: DynamodbClient(v1::ListTablesRequest) -> v1::ListTablesResponse;
     list_buckets: S3Client(v1::ListBucketsRequest) -> v1::ListBucketsResponse;

@@ -26,6 +26,10 @@ const MIN_VOTERS: usize = 3;
 const RESUME: &str = "run the same command again; it continues";
 
 pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<AddNodeReport> {
+    if args.voter && args.no_wait && args.dir.is_none() {
+        return Err(CliError::new(Code::Usage, "a node gets a vote only after it has caught up")
+            .hint("leave out --no-wait"));
+    }
     let survey = begin_change(session, &args.change).await?;
     let (node, member) = (&args.new_node, survey.member(args.new_node.name.as_str()));
     if let Some(member) = member.filter(|member| !is_at(node, &member.entry.address)) {
@@ -33,6 +37,15 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
         return Err(CliError::new(Code::AlreadyAMember, text));
     }
     let dir = args.dir.as_deref().filter(|_| member.is_none());
+    let is_needed = survey.voters() < MIN_VOTERS || survey.voters().is_multiple_of(2);
+    let was_voter = member.is_some_and(|member| member.entry.voter);
+    let promotes = !was_voter && !args.no_wait && (args.voter || (is_needed && !args.learner));
+    let part = if promotes || was_voter { "voter" } else { "learner" };
+    let only_files = args.no_wait && dir.is_some();
+    let writes = dir.map(|dir| format!("the files of {} are written to {}", node.name, dir.display()));
+    let joins = (!only_files)
+        .then(|| format!("{} at {} is a {part} of {}", node.name, node.host, survey.cluster_name));
+    session.preview(writes.into_iter().chain(joins))?;
     let (files, has_written) = OptionFuture::from(dir.map(|dir| prepare_files(session, &survey, args, dir)))
         .await
         .transpose()?
@@ -43,23 +56,17 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
         files,
         part: None,
     };
-    if args.no_wait && member.is_none() {
+    if only_files {
         return Ok(CommandOutput::changed(report, has_written));
     }
     session.set_resume_hint(RESUME);
     session.set_unknown_outcome_hint(RESUME);
     if member.is_none() {
-        add_when_started(session, &survey, node, report.files.as_ref()).await?;
+        add_when_started(session, &survey, args, report.files.as_ref()).await?;
     }
-    session.begin_step_on_all_data();
-    let caught_up =
-        WaitArgs { conditions: vec![WaitCondition::CaughtUp(report.node.clone())], max_lag: MAX_LAG };
-    if let Some(problem) = wait::run(session, &caught_up).await?.problem {
-        return Err(problem.hint(RESUME));
+    if !args.no_wait {
+        wait_until_caught_up(session, node).await?;
     }
-    let is_needed = survey.voters() < MIN_VOTERS || survey.voters().is_multiple_of(2);
-    let was_voter = member.is_some_and(|member| member.entry.voter);
-    let promotes = !was_voter && (args.voter || (is_needed && !args.learner));
     if promotes {
         session.begin_step();
         let promotion = PromoteArgs {
@@ -73,8 +80,15 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
             .await
             .map_err(|error| error.state("the node is a learner"))?;
     }
-    report.part = Some(if promotes || was_voter { "voter" } else { "learner" });
+    report.part = Some(part);
     Ok(CommandOutput::changed(report, promotes || member.is_none()))
+}
+
+async fn wait_until_caught_up(session: &Session, node: &NewNode) -> Result<(), CliError> {
+    session.begin_step_on_all_data();
+    let caught_up =
+        WaitArgs { conditions: vec![WaitCondition::CaughtUp(node.name.to_string())], max_lag: MAX_LAG };
+    wait::run(session, &caught_up).await?.problem.map_or(Ok(()), |problem| Err(problem.hint(RESUME)))
 }
 
 fn is_at(node: &NewNode, address: &str) -> bool {
@@ -146,7 +160,7 @@ async fn check_kek(
 async fn add_when_started(
     session: &Session,
     survey: &Survey,
-    node: &NewNode,
+    AddNodeArgs { new_node: node, no_wait, .. }: &AddNodeArgs,
     files: Option<&BundleView>,
 ) -> Result<(), CliError> {
     let given = || format!("{}:{}", node.host, node.port.unwrap_or(DEFAULT_PORT));
@@ -160,7 +174,7 @@ async fn add_when_started(
     loop {
         session.progress().say(format!("waiting for {}: {instruction}", node.name));
         let Err(error) = session.call(plan.clone(), &request, rpc::add_learner).await else { return Ok(()) };
-        if !matches!(error.code(), Code::MemberUnreachable | Code::NotReady) {
+        if *no_wait || !matches!(error.code(), Code::MemberUnreachable | Code::NotReady) {
             return Err(error);
         } else if !session.sleep(RETRY_INTERVAL).await {
             return Err(error.hint(format!("{instruction}; then {RESUME}")));

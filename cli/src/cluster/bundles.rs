@@ -216,6 +216,7 @@ impl ClusterPlan {
         }
         let write = || {
             let certificate = NodeCertificateArgs {
+                consent: Default::default(),
                 name: node.name.clone(),
                 cluster_name: self.name.clone(),
                 dir: dir.to_owned(),

@@ -23,6 +23,12 @@ pub(crate) async fn drain(session: &Session, args: &DrainArgs) -> CommandResult<
     if !args.force {
         wait_until_dispensable(session, survey.clone(), &member).await?;
     }
+    let moves = moves_replicas.then(|| "its replicas move to other members".to_owned());
+    session.preview(
+        [format!("{member} hands over its leadership, and reports that it is not ready")]
+            .into_iter()
+            .chain(moves),
+    )?;
     session.progress().say(format!("{member} is handing over its leadership"));
     let plan = CallPlan::write(CallTarget::Only(address.clone()));
     let response = session.call(plan, &DrainRequest {}, rpc::drain).await?.message;
@@ -85,6 +91,7 @@ pub(super) async fn move_replicas_away(
 
 pub(crate) async fn undrain(session: &Session, args: &ClusterNodeArgs) -> CommandResult<UndrainReport> {
     let (survey, member, address) = find(session, args).await?;
+    session.preview([format!("{member} is in service")])?;
     let plan = CallPlan::write(CallTarget::Only(address.clone()));
     let mut unchanged = session.call(plan, &UndrainRequest {}, rpc::undrain).await?.message.unchanged;
     if survey.uses_catalog() {

@@ -33,7 +33,6 @@ pub(crate) async fn run(
             format!("builds that do not support version {version} can never run this cluster again"),
         ],
         cluster_name,
-        yes: args.yes,
         expected: args.change.expect.expect_cluster.as_deref(),
         command: Some("cluster finalize-upgrade".to_owned()),
     };

@@ -40,6 +40,10 @@ pub(crate) async fn run(session: &Session, args: &InitArgs) -> CommandResult<Ini
     check_new_context(&contexts.load()?, &context)?;
     check_kek(session, args).await?;
 
+    session.preview([
+        format!("the certificates and the settings of the nodes are written to {}", dir.display()),
+        format!("the context {context} is added"),
+    ])?;
     let write = || {
         write_files(&plan, &dir, session.unix_ms())?;
         let entry = context_entry(&plan, &dir)?;
@@ -130,11 +134,19 @@ async fn check_kek(session: &Session, args: &InitArgs) -> Result<(), CliError> {
 
 pub fn write_files(plan: &ClusterPlan, dir: &Path, now_ms: u64) -> Result<(), CliError> {
     local_files::create_private_directory(dir).map_err(file_error(dir.display()))?;
-    let authority =
-        CaArgs { dir: dir.to_owned(), name: format!("elastickv {}", plan.name), days: AUTHORITY_DAYS };
+    let authority = CaArgs {
+        consent: Default::default(),
+        dir: dir.to_owned(),
+        name: format!("elastickv {}", plan.name),
+        days: AUTHORITY_DAYS,
+    };
     certs::issue::authority(&authority, now_ms)?;
-    let operator =
-        ClientCertificateArgs { name: OPERATOR.to_owned(), dir: dir.to_owned(), days: CERTIFICATE_DAYS };
+    let operator = ClientCertificateArgs {
+        consent: Default::default(),
+        name: OPERATOR.to_owned(),
+        dir: dir.to_owned(),
+        days: CERTIFICATE_DAYS,
+    };
     certs::issue::client(&operator, now_ms)?;
     private_files::create(&dir.join(ACCESS_FILE), ACCESS.as_bytes()).map_err(file_error(dir.display()))?;
     if plan.generated_kek {

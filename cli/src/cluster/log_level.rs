@@ -26,6 +26,9 @@ pub(crate) async fn run(session: &Session, args: &LogLevelArgs) -> CommandResult
     let members = match request(args) {
         None => selected.into_iter().map(current_row).collect(),
         Some(request) => {
+            let level = args.level.as_deref().unwrap_or("its configured level");
+            session
+                .preview(selected.iter().map(|member| format!("{} logs at {level}", member.entry.name)))?;
             session.begin_concurrent_changes("{cli} cluster log-level   # shows the current levels");
             let results = join_all(selected.iter().map(|member| set(session, member, &request))).await;
             session.end_concurrent_changes();

@@ -1,15 +1,14 @@
-//! Membership changes: `cluster add-learner`, `promote` and `remove`.
+//! Membership changes: `cluster promote` and `remove`.
 
 use elastickv_proto::{
-    RaftAdminAddLearnerRequest, RaftAdminConfigurationChangeResponse, RaftAdminPromoteLearnerRequest,
-    RaftAdminRemoveServerRequest,
+    RaftAdminConfigurationChangeResponse, RaftAdminPromoteLearnerRequest, RaftAdminRemoveServerRequest,
 };
 use elastickv_types::NodeName;
 
-use super::args::{AddLearnerArgs, PreviousIndexArgs, PromoteArgs, RemoveArgs};
+use super::args::{PreviousIndexArgs, PromoteArgs, RemoveArgs};
 use super::reports::{MembershipChangeReport, MembershipStep};
 use crate::client::survey::member_names;
-use crate::client::{CallPlan, Session, Survey, SurveyedMember, TimeLimit, rpc};
+use crate::client::{CallPlan, Session, Survey, SurveyedMember, rpc};
 use crate::error::{CliError, Code};
 use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
@@ -18,30 +17,6 @@ use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::{begin_change, leader_target, query_members};
 use crate::ui::Ui;
 
-pub(crate) async fn add_learner(
-    session: &Session,
-    args: &AddLearnerArgs,
-) -> CommandResult<MembershipChangeReport> {
-    let survey = begin_change(session, &args.change).await?;
-    let (name, address) = (args.name.as_str(), args.address.to_string());
-    if let Some(member) = survey.member(name) {
-        if member.entry.address == address {
-            return Ok(unchanged(MembershipStep::AddLearner, &survey, member));
-        }
-        let text = format!("{name} is already a member, at {}", member.entry.address);
-        return Err(CliError::new(Code::AlreadyAMember, text));
-    }
-    session.progress().say(format!("adding {name}"));
-    let request = RaftAdminAddLearnerRequest {
-        id: name.to_owned(),
-        address: address.clone(),
-        previous_index: previous_index(&args.previous, &survey),
-    };
-    let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::write(leader_target(&survey)) };
-    let response = session.call(plan, &request, rpc::add_learner).await?;
-    Ok(changed(MembershipStep::AddLearner, &survey, (name, &address), &response.message))
-}
-
 pub(crate) async fn promote(session: &Session, args: &PromoteArgs) -> CommandResult<MembershipChangeReport> {
     let survey = begin_change(session, &args.change).await?;
     let member = survey.resolve(&args.member)?;
@@ -49,6 +24,12 @@ pub(crate) async fn promote(session: &Session, args: &PromoteArgs) -> CommandRes
     if entry.voter {
         return Ok(unchanged(MembershipStep::Promote, &survey, member));
     }
+    session.preview([format!(
+        "{} becomes a voter: voters {} → {}",
+        entry.name,
+        survey.voters(),
+        survey.voters() + 1
+    )])?;
     session.progress().say(format!("promoting {}", entry.name));
     let request = RaftAdminPromoteLearnerRequest {
         id: entry.name.clone(),
@@ -83,6 +64,9 @@ pub(crate) async fn remove(
         // An earlier run of this command may have removed the member. Only the leader knows, so ask the leader. No
         // confirmation is needed, because the name is not in the current membership.
         Err(unknown) if unknown.code() == Code::UnknownMember && args.member.parse::<NodeName>().is_ok() => {
+            if session.is_dry_run() {
+                return Err(unknown);
+            }
             let response = send_removal(&args.member).await;
             let response =
                 response.map_err(|error| if error.code() == unknown.code() { unknown } else { error })?;
@@ -97,7 +81,6 @@ pub(crate) async fn remove(
     let step = IrreversibleStep {
         consequences: consequences(&survey, member),
         cluster_name: &survey.cluster_name,
-        yes: args.yes,
         expected: args.change.expect.expect_cluster.as_deref(),
         command: Some(format!("cluster remove {}", entry.name)),
     };

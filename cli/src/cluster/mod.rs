@@ -1,5 +1,6 @@
 //! `cluster …`
 
+pub mod activity;
 mod add;
 pub mod args;
 pub(crate) mod bundles;
@@ -20,9 +21,11 @@ mod transfer_leader;
 mod wait;
 
 use self::args::ClusterCommand;
+use crate::data::hot_keys;
 use crate::error::ExitStatus;
 use crate::runner::CommandRunner;
 use crate::runner::watch::watch;
+use crate::sharing;
 
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> ExitStatus {
     let CommandRunner { session, ui, .. } = runner;
@@ -30,8 +33,12 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> 
         ClusterCommand::Status(args) => watch(runner, &args.watching, || status::run(session)).await,
         ClusterCommand::Init(args) => runner.show(init::run(session, args)).await,
         ClusterCommand::Add(args) => runner.show(add::run(session, args)).await,
-        ClusterCommand::Members => runner.show(status::members(session)).await,
-        ClusterCommand::AddLearner(args) => runner.show(membership::add_learner(session, args)).await,
+        ClusterCommand::Activity(args) => {
+            watch(runner, &args.watching, || activity::run(session, args)).await
+        }
+        ClusterCommand::HotKeys(args) => watch(runner, &args.watching, || hot_keys::run(session, args)).await,
+        ClusterCommand::Resolve { resource } => runner.show(sharing::resolve(session, resource)).await,
+        ClusterCommand::Recover(args) => runner.show(recover::run(session, ui, args)).await,
         ClusterCommand::Promote(args) => runner.show(membership::promote(session, args)).await,
         ClusterCommand::Remove(args) => runner.show(membership::remove(session, ui, args)).await,
         ClusterCommand::TransferLeader(args) => runner.show(transfer_leader::run(session, args)).await,

@@ -19,18 +19,18 @@ use crate::ui::Ui;
 const WAIT_AGAIN: &str = "{cli} cluster rebalance   # waits again";
 
 pub(crate) async fn run(session: &Session, ui: &Ui, args: &RebalanceArgs) -> CommandResult<RebalanceReport> {
-    let survey = find_leader(session, args.change.expect.expect_cluster.as_deref()).await?;
+    let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
     let report = |status: &v1::PlacementStatus| RebalanceReport {
         cluster_name: survey.cluster_name.clone(),
-        dry_run: args.dry_run,
+        dry_run: session.is_dry_run(),
         placement: status.into(),
     };
     let preview = preview(session, &survey, args).await?;
     let expected = preview.status.unwrap_or_default();
-    if args.dry_run {
+    if session.is_dry_run() {
         return Ok(CommandOutput::read(report(&expected)));
     }
-    confirm_change(session, ui, &survey, &args.change, consequences(&survey, preview.before, &expected))
+    confirm_change(session, ui, &survey, &args.expect, consequences(&survey, preview.before, &expected))
         .await?;
     session.begin_change();
     let plan = CallPlan::idempotent_write(leader_target(&survey));
@@ -59,7 +59,7 @@ async fn preview(
             session.call(plan, &request(args, true), ranges_rpc::configure_placement).await?.message;
         let is_incomplete = preview.status.as_ref().is_some_and(|status| status.unmeasured_ranges > 0);
         // Leave enough time for the next call.
-        if !args.dry_run || !is_incomplete || session.remaining() < session.allowed() / 4 {
+        if !session.is_dry_run() || !is_incomplete || session.remaining() < session.allowed() / 4 {
             return Ok(preview);
         }
         session.progress().say("measuring ranges");

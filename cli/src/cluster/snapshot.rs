@@ -21,7 +21,10 @@ pub(crate) async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult
     let survey = if only_leader { session.survey_with_leader().await? } else { session.survey().await? };
     session.expect_cluster(&survey, args.expect.expect_cluster.as_deref())?;
     let members = targets(&survey, args)?;
-    session.progress().say(format!("{}: writing a snapshot", member_names(members.iter().copied())));
+    let names = member_names(members.iter().copied());
+    let purge = if args.purge { ", and the log entries that it covers are deleted" } else { "" };
+    session.preview([format!("a snapshot is written on {names}{purge}")])?;
+    session.progress().say(format!("{names}: writing a snapshot"));
     let addresses = members.iter().map(|member| session.address_of(member)).collect::<Result<Vec<_>, _>>()?;
     session.begin_concurrent_changes("run it again; another snapshot does no harm");
     // A member writes one snapshot at a time, because its disk may be almost full.

@@ -1,9 +1,8 @@
-//! `cluster status` and `cluster members`
+//! `cluster status`
 
 use super::placement;
-use super::reports::{MembersReport, StatusReport, status_warnings};
+use super::reports::{StatusReport, status_warnings};
 use crate::client::Session;
-use crate::error::{Code, Warning};
 use crate::report::CommandOutput;
 use crate::runner::leader::query_members;
 use crate::runner::{CommandResult, warn_all};
@@ -17,13 +16,4 @@ pub(crate) async fn run(session: &Session) -> CommandResult<StatusReport> {
     let report = StatusReport { placement, ..StatusReport::of(&survey, session.unix_ms()) };
     let problem = report.problem();
     Ok(CommandOutput::read(report).with_problem(problem))
-}
-
-pub(crate) async fn members(session: &Session) -> CommandResult<MembersReport> {
-    let survey = query_members(session).await?;
-    if survey.working_leader().is_none() {
-        let text = "there is no leader to confirm this list; it is the newest that any member knows";
-        session.warn(Warning::new(Code::NoLeader, text));
-    }
-    Ok(CommandOutput::read(MembersReport::of(&survey)))
 }

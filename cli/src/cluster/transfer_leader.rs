@@ -29,6 +29,8 @@ pub(crate) async fn run(session: &Session, args: &TransferLeaderArgs) -> Command
     if survey.voters() < 2 {
         return Err(CliError::new(Code::NoSuccessor, "there is only one voter"));
     }
+    let successor = target.map_or("an up-to-date voter", |target| &target.entry.name);
+    session.preview([format!("{from} hands over its leadership to {successor}")])?;
     session.progress().say(format!("{from} is handing over its leadership"));
     let request = RaftAdminTransferLeadershipRequest {
         target_id: target.map(|target| target.entry.name.clone()).unwrap_or_default(),

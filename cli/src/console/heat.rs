@@ -1,4 +1,4 @@
-//! The heat map: the results of `hot-keys` over time. They exist only while the console runs.
+//! The heat map: the results of `cluster hot-keys` over time. They exist only while the console runs.
 //!
 //! A row is a hot key, or a span of keys. Spans are named by their first key, so the history survives splits and merges.
 
@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use elastickv_types::key_spaces as spaces;
+use elastickv_types::key_spaces::RESERVED_PREFIX;
 use maud::{Markup, html};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::Console;
 use super::html::empty;
 use super::run::{CommandLine, CommandRun};
-use crate::data::hot_keys::reports::{HotKeysReport, LoadView};
+use crate::data::hot_keys::reports::{HotKeysReport, LoadView, RangeLoadView};
 use crate::output::amounts::duration_text;
 use crate::output::notation::Notation;
 
@@ -43,7 +43,7 @@ impl Console<'_> {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while self.load.last().is_none_or(|last| !last.is_denied()) {
             ticks.tick().await;
-            let run = self.query(CommandLine::new("hot-keys")).await;
+            let run = self.query(CommandLine::new("cluster hot-keys")).await;
             let mut history = self.load.0.borrow_mut();
             if history.len() == MAX_COLUMNS {
                 history.pop_front();
@@ -143,25 +143,22 @@ fn key_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> Ve
 
 /// If there are many busy ranges, neighbors share a row. It shows the busiest of them.
 fn span_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> Vec<HeatRow> {
-    let mut by_start = BTreeMap::<&[u8], (u64, Vec<u64>)>::new();
+    let mut by_start = BTreeMap::<&[u8], (&RangeLoadView, Vec<u64>)>::new();
     for (column, report) in reports.iter().enumerate() {
         for range in report.iter().flat_map(|report| &report.ranges).filter(|range| rate(range.load) > 0) {
-            let (id, rates) = by_start.entry(&range.start.bytes).or_default();
-            *id = range.range_id.0;
+            let (newest, rates) = by_start.entry(&range.start.bytes).or_insert((range, Vec::new()));
+            *newest = range;
             add(rates, reports.len(), column, rate(range.load));
         }
     }
-    let spans = Vec::from_iter(by_start);
+    let spans = Vec::from_iter(by_start.into_values());
     let per_row = spans.len().div_ceil(SPAN_ROWS).max(1);
-    let protocols = spans.chunk_by(|(left, _), (right, _)| protocol_of(left) == protocol_of(right));
-    let rows = protocols.flat_map(|spans| spans.chunks(per_row)).filter_map(|neighbors| {
-        let (start, (id, _)) = neighbors.first()?;
-        let busiest =
-            |column| neighbors.iter().filter_map(|(_, (_, rates))| rates.get(column)).max().copied();
-        let key = || if start.is_empty() { "(min)".to_owned() } else { Notation::Text.show(start) };
-        let title = protocol_of(start).map_or_else(key, str::to_owned);
+    let rows = spans.chunks(per_row).filter_map(|neighbors| {
+        let (range, _) = neighbors.iter().max_by_key(|(_, rates)| rates.iter().max().copied())?;
+        let busiest = |column| neighbors.iter().filter_map(|(_, rates)| rates.get(column)).max().copied();
+        let title = name(range);
         let detail = match neighbors.len() {
-            1 => format!("range {id}"),
+            1 => format!("range {}", range.range_id),
             count => format!("busiest of {count} ranges"),
         };
         Some(HeatRow { title, detail, rates: (0..reports.len()).filter_map(busiest).collect() })
@@ -169,15 +166,14 @@ fn span_rows(reports: &[Option<&HotKeysReport>], rate: fn(LoadView) -> u64) -> V
     rows.collect()
 }
 
-/// The keys of the adapters consist of hashes, so only their protocol is worth showing.
-fn protocol_of(start: &[u8]) -> Option<&'static str> {
-    Some(match start.get(..spaces::REDIS_KEYS.len())? {
-        spaces::REDIS_KEYS | spaces::REDIS_CODE => "(Redis)",
-        spaces::DYNAMODB_DATASETS | spaces::DYNAMODB_DEFINITIONS | spaces::DYNAMODB_TOKENS => "(DynamoDB)",
-        spaces::SQS_SHARDS | spaces::SQS_DIRECTORY => "(SQS)",
-        spaces::S3_SHARDS | spaces::S3_CHUNKS | spaces::S3_DIRECTORY => "(S3)",
-        _ => return None,
-    })
+fn name(RangeLoadView { start, contents, .. }: &RangeLoadView) -> String {
+    let keys = match start.bytes.as_slice() {
+        [] if contents.as_deref() == Some("all data") => None,
+        [] if contents.is_some() => Some("all gRPC keys".to_owned()),
+        [] => Some("the first gRPC keys".to_owned()),
+        key => (key < RESERVED_PREFIX).then(|| format!("keys from {}", Notation::Text.show(key))),
+    };
+    Vec::from_iter(keys.into_iter().chain(contents.clone())).join("; ")
 }
 
 #[cfg(test)]
@@ -189,6 +185,7 @@ mod tests {
     fn report(ranges: impl IntoIterator<Item = (String, f64)>) -> HotKeysReport {
         let range = |(start, reads): (String, f64)| v1::RangeLoad {
             range_id: 1,
+            contents: String::new(),
             start: start.into(),
             load: Some(v1::Load { reads, writes: 0.0 }),
         };

@@ -8,6 +8,7 @@
 
 mod access;
 pub mod args;
+mod chart;
 mod heat;
 mod html;
 mod http;
@@ -15,6 +16,8 @@ mod pages;
 mod run;
 mod steps;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use elastickv_sys::random::SystemRandom;
@@ -41,6 +44,8 @@ struct Console<'a> {
     port: u16,
     access: ConsoleAccess,
     load: LoadHistory,
+    /// The commands that the cluster has refused for lack of a role.
+    denied: RefCell<BTreeSet<&'static str>>,
     steps: StepRuns,
 }
 
@@ -70,6 +75,7 @@ async fn serve(runner: CommandRunner<'_>, global: &GlobalArgs, args: &ConsoleArg
         port: listener.local_addr().map_err(cannot_listen)?.port(),
         access: ConsoleAccess::new(SystemRandom::shared()),
         load: LoadHistory::default(),
+        denied: RefCell::default(),
         steps: StepRuns::default(),
     };
     runner.session.progress().say("");

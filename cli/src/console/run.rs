@@ -115,6 +115,18 @@ impl Console<'_> {
         run
     }
 
+    /// For a panel that is also useful without this command. `None` if the operator may not run it.
+    pub(super) async fn query_if_permitted(&self, command: &'static str) -> Option<CommandRun> {
+        if self.denied.borrow().contains(command) {
+            return None;
+        }
+        let run = self.query(CommandLine::new(command)).await;
+        self.denied
+            .borrow_mut()
+            .extend(run.error().is_some_and(|error| error.code() == Code::NotPermitted).then_some(command));
+        Some(run).filter(|run| !run.is_denied())
+    }
+
     pub(super) fn prepare(
         &self,
         line: CommandLine,
@@ -152,9 +164,9 @@ mod tests {
 
     #[test]
     fn text_from_a_request_never_becomes_an_option() {
-        let line = CommandLine::new("kv history").option("--limit", "--help").option("--from", "");
+        let line = CommandLine::new("kv show").option("--limit", "--help").option("--from", "");
         let line = line.argument("--key-file=/etc/passwd").argument("it's\n\\x00").with_escaped_keys();
-        let shown = r"kv history '--limit=--help' --keys escaped -- '--key-file=/etc/passwd' 'it'\''s\n\x00'";
+        let shown = r"kv show '--limit=--help' --keys escaped -- '--key-file=/etc/passwd' 'it'\''s\n\x00'";
         assert_eq!(line.to_string(), shown);
     }
 }

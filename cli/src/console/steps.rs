@@ -41,8 +41,8 @@ impl GuidedStep {
     }
 }
 
-const CHECK_STORAGE: &str = "encryption check storage-envelope";
-const CHECK_ROTATION: &str = "encryption check rotate-dek --purpose storage";
+const CHECK_STORAGE: &str = "encryption enable-storage-envelope --dry-run";
+const CHECK_ROTATION: &str = "encryption rotate-dek --purpose storage --dry-run";
 
 /// This step changes nothing, so a read-only console can run it.
 pub const COUNT: GuidedStep = step(
@@ -61,15 +61,15 @@ pub const STEPS: &[GuidedStep] = &[
     step("retire", "Retire replaced DEKs", "encryption retire-dek --all --prepare",
         "Rewrites the data that needs a replaced DEK, and removes that DEK."),
     step("rewrap", "Rewrap the DEKs", "encryption rewrap-deks",
-        "Wraps all DEKs with the KEK that the nodes now use. For the backups too, run `encryption replace-kek`.").checked("encryption check rewrap-deks"),
+        "Wraps all DEKs with the KEK that the nodes now use. For the backups too, run `encryption replace-kek`.").checked("encryption rewrap-deks --dry-run"),
     step("storage", "Encrypt new values", "encryption enable-storage-envelope",
         "Creates the DEKs. Older values stay in plaintext.").checked(CHECK_STORAGE),
     step("raft", "Encrypt new log entries", "encryption enable-raft-envelope",
-        "Older entries stay in plaintext.").checked("encryption check raft-envelope"),
+        "Older entries stay in plaintext.").checked("encryption enable-raft-envelope --dry-run"),
     step("rotate-storage", "Rotate the storage DEK", "encryption rotate-dek --purpose storage",
         "Only new values use the new DEK.").checked(CHECK_ROTATION),
     step("rotate-raft", "Rotate the raft DEK", "encryption rotate-dek --purpose raft",
-        "Only new log entries use the new DEK.").checked("encryption check rotate-dek --purpose raft"),
+        "Only new log entries use the new DEK.").checked("encryption rotate-dek --purpose raft --dry-run"),
     step("rewrite", "Rewrite older data", "encryption rewrite", "Encrypts all data with the active DEK."),
     step("pause", "Pause the rewrite", "encryption rewrite pause", "The members keep their progress."),
     step("resume", "Resume the rewrite", "encryption rewrite resume", "Continues a paused rewrite."),

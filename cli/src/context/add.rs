@@ -36,6 +36,7 @@ pub(crate) async fn run(
             }
             None => (ContextStep::Added, given),
         };
+        session.preview([format!("the context {} is saved in {}", args.name, store.path.display())])?;
         let chosen = args.chosen && document.current.as_ref() != Some(&args.name);
         let changed = saved != Some(&entry) || chosen;
         if args.chosen {

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use elastickv_types::ClusterId;
 
 use crate::args::sizes::RateLimit;
-use crate::args::{ContextChoice, ContextName};
+use crate::args::{ConsentArgs, ContextChoice, ContextName};
 
 const LEGEND: &str = "\
 A context stores how to connect to a cluster: the endpoints, and the paths of
@@ -92,6 +92,8 @@ pub struct ContextArgs {
     /// Name of the context
     #[arg(value_name = "NAME")]
     pub name: ContextName,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -136,4 +138,6 @@ pub struct AddArgs {
     /// Remove the protection of the context
     #[arg(long, requires = "replace", conflicts_with = "protected")]
     pub unprotected: bool,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }

@@ -27,9 +27,9 @@ pub(crate) async fn run(
     let CommandRunner { session, settings, .. } = runner;
     match command {
         ContextCommand::List => runner.show(async { list(&environment) }).await,
-        ContextCommand::Use(args) => runner.show(async { set_default(&environment, args) }).await,
+        ContextCommand::Use(args) => runner.show(async { set_default(session, &environment, args) }).await,
         ContextCommand::Add(args) => runner.show(add::run(session, settings, &environment, args)).await,
-        ContextCommand::Remove(args) => runner.show(async { remove(&environment, args) }).await,
+        ContextCommand::Remove(args) => runner.show(async { remove(session, &environment, args) }).await,
         ContextCommand::Show(args) => runner.show(async { show(global, &environment, args) }).await,
         ContextCommand::Test(_) => runner.show(test(session, settings)).await,
     }
@@ -45,12 +45,17 @@ fn list(environment: &Environment) -> CommandResult<ContextsReport> {
     }))
 }
 
-fn set_default(environment: &Environment, args: &ContextArgs) -> CommandResult<ContextChangeReport> {
+fn set_default(
+    session: &Session,
+    environment: &Environment,
+    args: &ContextArgs,
+) -> CommandResult<ContextChangeReport> {
     let store = environment.store()?;
     let changed = store.change(|document| {
         if !document.contexts.contains_key(&args.name) {
             return Err(unknown_context(&args.name, document));
         }
+        session.preview([format!("{} is the default context", args.name)])?;
         let before = document.current.replace(args.name.clone());
         Ok(before.as_ref() != Some(&args.name))
     })?;
@@ -58,12 +63,17 @@ fn set_default(environment: &Environment, args: &ContextArgs) -> CommandResult<C
     Ok(CommandOutput::changed(report, changed))
 }
 
-fn remove(environment: &Environment, args: &ContextArgs) -> CommandResult<ContextChangeReport> {
+fn remove(
+    session: &Session,
+    environment: &Environment,
+    args: &ContextArgs,
+) -> CommandResult<ContextChangeReport> {
     let store = environment.store()?;
     store.change(|document| {
         if document.contexts.remove(&args.name).is_none() {
             return Err(unknown_context(&args.name, document));
         }
+        session.preview([format!("the context {} is deleted", args.name)])?;
         document.current.take_if(|current| *current == args.name);
         Ok(())
     })?;

@@ -5,26 +5,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueHint};
 
-#[derive(Subcommand, Debug, Clone)]
+#[derive(Args, Debug, Clone)]
 #[command(after_help = "\
-The nodes run on this machine, in a temporary directory and on free loopback
-ports. At the end, everything is deleted. The demo runs the same commands that
-you would type. Each node also has a Redis port. To try it with redis-cli,
-use --pause.
+The nodes run in a temporary directory and on free loopback ports. The demo runs
+the same commands that you would type, and deletes everything at the end.
 
-Examples:
-  elastickv-admin demo walk
-  elastickv-admin demo quick")]
-pub enum DemoCommand {
-    /// Encrypt a three-node cluster while a client writes to it, then search the files for plaintext
-    #[command(after_help = "\
-Examples:
-  elastickv-admin demo quick
-  elastickv-admin demo quick --server target/debug/elastickv --keep")]
-    Quick(DemoArgs),
-
-    /// Demonstrate encryption, key rotation, recovery from failures, and backups
-    #[command(after_help = "\
 The demo starts three voters and a learner without encryption. A client writes
 all the time. The demo enables encryption of new values. Then it enables
 encryption of the log, and kills the leader during this step. Next, the demo
@@ -37,18 +22,13 @@ the search itself, the demo also searches once before it enables encryption.
 That first search must find the values.
 
 Examples:
-  elastickv-admin demo walk
-  elastickv-admin demo walk --pause                  waits before each stage
-  elastickv-admin demo walk --assert -o json         for automated tests")]
-    Walk(DemoArgs),
-
-    /// Run another program, and stop it when the demo ends
-    #[command(hide = true)]
-    Attached(AttachedArgs),
-}
-
-#[derive(Args, Debug, Clone)]
+  elastickv-admin demo
+  elastickv-admin demo --pause                  waits before each stage
+  elastickv-admin demo --assert -o json         for automated tests")]
 pub struct DemoArgs {
+    #[command(subcommand)]
+    pub command: Option<DemoCommand>,
+
     /// Path of the server program (default: `elastickv` in the directory of this program)
     #[arg(long, value_name = "FILE", value_hint = ValueHint::ExecutablePath)]
     pub server: Option<PathBuf>,
@@ -68,6 +48,13 @@ pub struct DemoArgs {
     /// Keep the directory of the nodes, and print its path
     #[arg(long)]
     pub keep: bool,
+}
+
+#[derive(Subcommand, Debug, Clone)]
+pub enum DemoCommand {
+    /// Run another program, and stop it when the demo ends
+    #[command(hide = true)]
+    Attached(AttachedArgs),
 }
 
 #[derive(Args, Debug, Clone)]

@@ -71,7 +71,7 @@ impl DemoRun<'_> {
     }
 
     async fn pairs(&self, endpoints: &[SocketAddr]) -> Result<BTreeMap<String, String>, CliError> {
-        let line = ["kv", "scan", "--prefix", PREFIX, "--limit", "0"];
+        let line = ["kv", "list", "--prefix", PREFIX, "--limit", "0"];
         let output = self.sandbox.admin(endpoints, &line).await?.data()?;
         let pair = |one: &Value| (text(one, "/key/text"), text(one, "/value/text"));
         Ok(list(&output, "/pairs").iter().map(pair).collect())

@@ -38,11 +38,16 @@ impl DemoRun<'_> {
     pub(crate) async fn join(&mut self) -> Result<String, CliError> {
         let mut learner = DemoNode::new(&self.sandbox, LEARNER)?;
         learner.start(&self.sandbox, CLUSTER, &["--join".into()])?;
-        let address = learner.address.to_string();
-        let invite = ["cluster", "add-learner", LEARNER, &address];
-        self.retry(&invite, &[ExitStatus::NotConnected], 300, Duration::from_millis(100)).await?.data()?;
+        self.done(&[
+            "cluster",
+            "add",
+            &format!("{LEARNER}={}", learner.address),
+            "--learner",
+            "--deadline",
+            "60s",
+        ])
+        .await?;
         self.nodes.push(learner);
-        self.wait(&format!("learner-caught-up={LEARNER}")).await?;
         self.wait("ready").await?;
         Ok(format!("{LEARNER} is a learner and has caught up"))
     }
@@ -64,7 +69,7 @@ impl DemoRun<'_> {
     pub(crate) async fn search(&self, dir: &Path) -> Result<AdminOutput, CliError> {
         let (dir, file) = (dir.to_string_lossy(), self.sandbox.path("canaries"));
         let file = file.to_string_lossy();
-        let line = ["scan", "leak", "--data-dir", &dir, "--canary-file", &file];
+        let line = ["encryption", "scan", "--data-dir", &dir, "--canary-file", &file];
         self.sandbox.admin(&[], &line).await
     }
 
@@ -77,10 +82,6 @@ impl DemoRun<'_> {
         let done = self.step("enable-storage-envelope").await?;
         let members = self.nodes.len();
         Ok(format!("{members} members encrypt values from index {} on", text(&done, "/first_index")))
-    }
-
-    pub(crate) async fn encrypt_log(&self) -> Result<String, CliError> {
-        self.step("enable-raft-envelope").await.map(|done| format!("the log is encrypted {}", since(&done)))
     }
 
     async fn step(&self, step: &str) -> Result<Value, CliError> {

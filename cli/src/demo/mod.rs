@@ -38,11 +38,10 @@ use crate::runner::{CommandResult, CommandRunner, file_error};
 const MIN_WRITES: u64 = 100;
 const MAX_WRITE_GAP: Duration = Duration::from_secs(30);
 
-pub(crate) async fn run(runner: CommandRunner<'_>, command: &DemoCommand) -> ExitStatus {
-    match command {
-        DemoCommand::Quick(args) => runner.show(demonstrate(runner, args, &stages::QUICK)).await,
-        DemoCommand::Walk(args) => runner.show(demonstrate(runner, args, &stages::walk())).await,
-        DemoCommand::Attached(args) => {
+pub(crate) async fn run(runner: CommandRunner<'_>, args: &DemoArgs) -> ExitStatus {
+    match &args.command {
+        None => runner.show(demonstrate(runner, args)).await,
+        Some(DemoCommand::Attached(args)) => {
             let error = child::run(args);
             runner.ui.error(&error);
             error.exit()
@@ -50,11 +49,7 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &DemoCommand) -> Exi
     }
 }
 
-async fn demonstrate(
-    runner: CommandRunner<'_>,
-    args: &DemoArgs,
-    stages: &[DemoStage],
-) -> CommandResult<DemoReport> {
+async fn demonstrate(runner: CommandRunner<'_>, args: &DemoArgs) -> CommandResult<DemoReport> {
     if args.pause && !runner.ui.can_ask() {
         let text = "--pause waits for the Enter key, but there is no terminal";
         return Err(CliError::new(Code::Usage, text).hint("leave out --pause"));
@@ -74,7 +69,7 @@ async fn demonstrate(
         sandbox,
     };
     tokio::select! {
-        output = run_stages(runner, args, stages, demo) => Ok(output),
+        output = run_stages(runner, args, demo) => Ok(output),
         () = traffic.run() => Err(CliError::new(Code::Unexpected, "the client has ended")),
     }
 }
@@ -82,16 +77,15 @@ async fn demonstrate(
 async fn run_stages(
     runner: CommandRunner<'_>,
     args: &DemoArgs,
-    stages: &[DemoStage],
     mut demo: DemoRun<'_>,
 ) -> CommandOutput<DemoReport> {
     let started = Instant::now();
     let (mut views, mut problem) = (Vec::new(), None);
-    for (number, stage) in (1..).zip(stages) {
+    for (number, stage) in (1..).zip(stages::ALL) {
         if args.pause {
             pause(runner, views.last(), *stage).await;
         }
-        runner.session.progress().say(format!("{number} of {}: {}", stages.len(), stage.announcement()));
+        runner.session.progress().say(format!("{number} of {}: {}", stages::ALL.len(), stage.announcement()));
         let (title, stage_begun) = (stage.title(), Instant::now());
         let result = run_stage(*stage, &mut demo).await;
         let took_ms = stage_begun.elapsed().into();

@@ -197,7 +197,7 @@ mod tests {
     fn output(status: i32, code: Option<&str>) -> AdminOutput {
         let error = code.map(|code| serde_json::json!({ "code": code, "message": "why" }));
         let document = serde_json::json!({ "data": { "found": "x" }, "error": error });
-        AdminOutput { command: "scan leak".to_owned(), status, document }
+        AdminOutput { command: "encryption scan".to_owned(), status, document }
     }
 
     #[test]
@@ -207,7 +207,7 @@ mod tests {
         for (status, code) in [(9, "EK-2001"), (3, "EK-2002"), (0, "EK-2002")] {
             let failure = output(status, Some(code)).refused(9, "EK-2002").unwrap_err();
             assert_eq!(failure.code(), Code::StageFailed);
-            assert_eq!(failure.message(), format!("`scan leak` ended with {status}: why"));
+            assert_eq!(failure.message(), format!("`encryption scan` ended with {status}: why"));
         }
         assert!(output(9, None).refused(9, "EK-2002").is_err());
         assert!(output(0, None).data().is_ok() && output(7, Some("EK-1203")).data().is_err());

@@ -1,10 +1,5 @@
 //! The stages and their order.
 
-use DemoStage::{
-    Bootstrap, Count, CreateCluster, EncryptLog, EncryptValues, FirstLeakScan, LastLeakScan, ReadBack, Redis,
-    Rewrite,
-};
-
 use super::demonstration::DemoRun;
 use crate::error::CliError;
 
@@ -15,7 +10,7 @@ macro_rules! stages {
             $($stage,)+
         }
 
-        const ALL: &[DemoStage] = &[$(DemoStage::$stage,)+];
+        pub const ALL: &[DemoStage] = &[$(DemoStage::$stage,)+];
 
         impl DemoStage {
             pub fn title(self) -> &'static str {
@@ -51,7 +46,6 @@ stages! {
         "a node is stopped, and the written values are found in its files";
     Bootstrap bootstrap "bootstrap": "the cluster creates its DEKs";
     EncryptValues encrypt_values "storage cutover": "all members encrypt new values from now on";
-    EncryptLog encrypt_log "raft cutover": "all members encrypt new log entries from now on";
     EncryptLogWithFailover encrypt_log_with_failover "raft cutover":
         "new log entries are encrypted as well, and the leader is killed meanwhile";
     Rotate rotate "rotate": "a new DEK replaces the active one";
@@ -69,21 +63,3 @@ stages! {
     LastLeakScan last_leak_scan "last leak scan":
         "all nodes are stopped, and their files are searched for the written values";
 }
-
-/// All stages. The leader is killed during the stage that enables log encryption.
-pub fn walk() -> Vec<DemoStage> {
-    ALL.iter().copied().filter(|stage| *stage != DemoStage::EncryptLog).collect()
-}
-
-pub const QUICK: [DemoStage; 10] = [
-    CreateCluster,
-    Redis,
-    FirstLeakScan,
-    Bootstrap,
-    EncryptValues,
-    EncryptLog,
-    Rewrite,
-    Count,
-    ReadBack,
-    LastLeakScan,
-];

@@ -1,4 +1,4 @@
-//! `encryption check`, and `--dry-run` of other commands.
+//! `--dry-run` of the commands that run one operation.
 
 use futures_util::future::join_all;
 

@@ -38,7 +38,7 @@ pub(crate) async fn run(
 ) -> CommandResult<EnableReport> {
     let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
     let change = ChangeArgs { op_id: None, expect: args.expect.clone() };
-    let options = OperationArgs { yes: args.yes, change, ..OperationArgs::default() };
+    let options = OperationArgs { change, ..OperationArgs::default() };
     let stage = query_stage(session, &survey).await?;
     let steps = [EncryptionStep::EnableStorage, EncryptionStep::EnableRaft];
     if let Some(first) = steps.into_iter().find(|step| !step.is_reached(&stage)) {
@@ -53,6 +53,12 @@ pub(crate) async fn run(
         )
         .await?;
     }
+    let is_done = stage.rewritten_index.is_some();
+    session.preview([if is_done {
+        "nothing changes, because all data is encrypted"
+    } else {
+        "older data is encrypted"
+    }])?;
     let (cluster_name, operations) = (survey.cluster_name.clone(), Vec::new());
     let mut report = EnableReport { cluster_name, operations, rewrite: None, fully_encrypted: false };
     let mut work = async || {

@@ -5,14 +5,14 @@ use std::time::Duration;
 use elastickv_proto::v1;
 
 use super::args::keys::{KeysListArgs, KeysShowArgs};
-use super::reports::{KeyReport, KeyView, KeysReport, key_hex};
-use super::{epochs, query_members};
+use super::reports::{KeyBudget, KeyReport, KeyView, KeysReport, key_hex};
+use super::{epochs, query_members, status};
 use crate::client::{CallPlan, Session, Survey, encryption_rpc};
 use crate::error::{CliError, Code};
 use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
-use crate::runner::CommandResult;
 use crate::runner::leader::leader_target;
+use crate::runner::{CommandResult, warn_all};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -21,7 +21,9 @@ pub(crate) async fn list(session: &Session, args: &KeysListArgs) -> CommandResul
     let response = table(session, &survey, args.all).await?;
     let keys = response.keys.iter().map(KeyView::from).collect();
     let applied_index = Decimal(response.applied_index);
-    Ok(CommandOutput::read(KeysReport { cluster_name: survey.cluster_name, applied_index, keys }))
+    let budgets = KeyBudget::all(&survey, &status::of(session, &survey).await);
+    warn_all(session, budgets.iter().filter_map(KeyBudget::warning));
+    Ok(CommandOutput::read(KeysReport { cluster_name: survey.cluster_name, applied_index, keys, budgets }))
 }
 
 pub(crate) async fn show(session: &Session, args: &KeysShowArgs) -> CommandResult<KeyReport> {

@@ -27,14 +27,12 @@ use elastickv_proto::v1::{CancelJob, PauseJob, ResumeJob, SetJobRate};
 
 use self::args::keys::KeysCommand;
 use self::args::rewrite::{RewriteArgs, RewriteCommand};
-use self::args::{
-    CheckedOperation, EncryptionCommand, KeyPurpose, OperationArgs, PreflightCheckArgs, RetireArgs,
-};
+use self::args::{EncryptionCommand, OperationArgs, RetireArgs};
 use self::operation::EncryptionStep;
 use self::reports::DisableReport;
 use crate::client::{Session, Survey};
 use crate::cluster::reports::silent_members;
-use crate::error::{CliError, Code, ExitStatus};
+use crate::error::{CliError, ExitStatus};
 use crate::report::CommandOutput;
 use crate::runner::watch::watch;
 use crate::runner::{CommandRunner, leader, warn_all};
@@ -65,16 +63,13 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &EncryptionCommand) 
         EncryptionCommand::Rewrite(args) => run_rewrite(runner, args).await,
         EncryptionCommand::RetireDek(args) => run_retire(runner, args).await,
         EncryptionCommand::RegisterWriter(args) => runner.show(writers::register(session, args)).await,
-        EncryptionCommand::Check(args) => {
-            runner.show(async { check::run(session, checked_step(session, args).await?, None).await }).await
-        }
+        EncryptionCommand::Scan(args) => runner.show(scan::run(session, args)).await,
         EncryptionCommand::Keys(KeysCommand::List(args)) => runner.show(keys::list(session, args)).await,
         EncryptionCommand::Keys(KeysCommand::Show(args)) => runner.show(keys::show(session, args)).await,
         EncryptionCommand::History(args) => match &args.id {
             Some(id) => runner.show(history::show(session, *id)).await,
             None => runner.show(history::run(session, args.limit)).await,
         },
-        EncryptionCommand::Forecast(args) => runner.show(status::forecast(session, args)).await,
         EncryptionCommand::Report(args) => runner.show(evidence::run(session, args)).await,
         EncryptionCommand::ResyncSidecar(args) => {
             runner.show(resync_sidecar::run(session, args, runner.settings.is_named())).await
@@ -105,10 +100,8 @@ async fn run_rewrite(runner: CommandRunner<'_>, args: &RewriteArgs) -> ExitStatu
 
 async fn run_retire(runner: CommandRunner<'_>, args: &RetireArgs) -> ExitStatus {
     let CommandRunner { session, ui, .. } = runner;
-    if args.simulate {
+    if session.is_dry_run() && !args.all {
         runner.show(retire::simulate(session, args)).await
-    } else if args.step.dry_run {
-        runner.show(retire::dry_run(session, args)).await
     } else if args.all {
         runner.show(replace::retire_all(session, ui, args, runner.default_rate())).await
     } else {
@@ -119,33 +112,11 @@ async fn run_retire(runner: CommandRunner<'_>, args: &RetireArgs) -> ExitStatus 
 /// Starts an operation. With `--dry-run`, only the preflight checks run.
 async fn step(runner: CommandRunner<'_>, step: EncryptionStep, args: &OperationArgs) -> ExitStatus {
     let CommandRunner { session, ui, .. } = runner;
-    if args.dry_run {
+    if session.is_dry_run() {
         let expected = args.change.expect.expect_cluster.as_deref();
         return runner.show(check::run(session, step, expected)).await;
     }
     runner.show(operation::run(session, ui, step, args)).await
-}
-
-/// Returns the operation that the arguments of `encryption check` select.
-async fn checked_step(session: &Session, args: &PreflightCheckArgs) -> Result<EncryptionStep, CliError> {
-    let purpose = (CheckedOperation::RotateDek, "--purpose", args.purpose.is_some());
-    let key = (CheckedOperation::RetireDek, "--key-id", args.key_id.is_some());
-    for (gate, option, is_given) in [purpose, key] {
-        if is_given && gate != args.gate {
-            return Err(CliError::new(Code::Usage, format!("{option} does not apply to this operation")));
-        }
-    }
-    Ok(match args.gate {
-        CheckedOperation::Bootstrap => EncryptionStep::Bootstrap,
-        CheckedOperation::StorageEnvelope => EncryptionStep::EnableStorage,
-        CheckedOperation::RaftEnvelope => EncryptionStep::EnableRaft,
-        CheckedOperation::RotateDek => EncryptionStep::Rotate(args.purpose.unwrap_or(KeyPurpose::Storage)),
-        CheckedOperation::RewrapDeks => EncryptionStep::Rewrap,
-        CheckedOperation::RetireDek => {
-            let typed = args.key_id.as_deref().unwrap_or_default();
-            EncryptionStep::Retire(retire::find_key(session, typed, None).await?.1)
-        }
-    })
 }
 
 /// Queries all members, and warns about each member that does not answer.

@@ -22,6 +22,7 @@ use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::report::CommandOutput;
 use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::{expected_cluster_id, leader_target};
+use crate::runner::resume::ResumeNote;
 use crate::runner::{CommandResult, warn_all};
 use crate::ui::Ui;
 
@@ -153,18 +154,26 @@ pub(crate) async fn run(
     for finding in doctor::reports::clocks(&survey) {
         session.warn(Warning::new(Code::ClocksApart, finding.message).about(finding.subject));
     }
+    let note = ResumeNote::of(session, &step.command());
+    let continues = args.change.op_id.is_none() && continue_running(session, &survey, &note).await?;
     let run = OperationRun::new(session, step, args, session.change_id());
     session.expect_cluster(&survey, args.change.expect.expect_cluster.as_deref())?;
-    let is_new = !run.is_known(&survey).await?;
+    let is_new = !continues && !run.is_known(&survey).await?;
     if is_new && let Some(refused) = run.check_and_confirm(ui, &survey).await? {
         return Ok(run.report(&survey, refused));
     }
     let is_rewrap = step == EncryptionStep::Rewrap;
     let keys_before =
         if is_rewrap && is_new { Some(keys::table(session, &survey, false).await?.keys) } else { None };
+    if args.change.op_id.is_none() {
+        note.record(session.change_id());
+    }
     // If the leader already knows the id, it returns the earlier result and does not run the operation again. If the id
     // belongs to a different operation, the leader returns an error.
     let last = run.perform(&survey).await?;
+    if last.state() != v1::OperationState::Running {
+        note.clear();
+    }
     let mut view = OperationView::from(&last);
     if is_rewrap && view.is_fulfilled() {
         // The operation has succeeded even if this call fails. The result then names no KEK.
@@ -174,6 +183,21 @@ pub(crate) async fn run(
         view = with_backups(session, &survey, view).await;
     }
     Ok(run.report(&survey, view))
+}
+
+/// If the same command has started the running operation, this gives its id to the session.
+async fn continue_running(session: &Session, survey: &Survey, note: &ResumeNote) -> Result<bool, CliError> {
+    if note.earlier.is_none() {
+        return Ok(false);
+    }
+    let plan = CallPlan::read(leader_target(survey));
+    let running =
+        session.call(plan, &v1::EncryptionStatusRequest {}, encryption_rpc::status).await?.message.running;
+    let Some(id) = running.and_then(|running| note.recognize(&running.operation_id)) else {
+        return Ok(false);
+    };
+    session.continue_change(id);
+    Ok(true)
 }
 
 /// Adds the KEKs that backups need to an operation that has succeeded.
@@ -335,7 +359,7 @@ impl<'a> IrreversibleStep<'a> {
         command: String,
     ) -> Self {
         let (cluster_name, expected) = (&survey.cluster_name, args.change.expect.expect_cluster.as_deref());
-        Self { consequences, cluster_name, yes: args.yes, expected, command: Some(command) }
+        Self { consequences, cluster_name, expected, command: Some(command) }
     }
 }
 

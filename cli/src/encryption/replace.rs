@@ -7,7 +7,7 @@ use elastickv_types::ErrorReason;
 
 use super::args::{KeyPurpose, OperationArgs, ReplaceArgs, RetireArgs};
 use super::keys;
-use super::operation::{EncryptionStep, OperationRun, with_backups};
+use super::operation::{EncryptionStep, OperationRun, run_preflight_checks, with_backups};
 use super::reports::{OperationReport, OperationView, OperationsReport};
 use super::retire::{is_resolved_by_prepare, prepare};
 use crate::args::ChangeArgs;
@@ -18,11 +18,11 @@ use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::find_leader;
+use crate::runner::resume::ResumeNote;
 use crate::ui::Ui;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const REPLACE: &str = "encryption replace-deks";
-const RESUME: &str = "encryption replace-deks --resume";
 
 /// The operations of one command.
 pub(super) struct KeyOperations<'a> {
@@ -40,11 +40,47 @@ pub(crate) async fn run(
     rate: RateLimit,
 ) -> CommandResult<OperationsReport> {
     let change = ChangeArgs { op_id: None, expect: args.expect.clone() };
-    let options = OperationArgs { yes: args.yes, change, ..OperationArgs::default() };
-    let command = if args.resume { RESUME } else { REPLACE };
-    let mut operations = KeyOperations::begin(session, ui, &options, command).await?;
-    let result = operations.replace(args.resume, rate).await;
-    Ok(operations.report(result.err()).await)
+    let options = OperationArgs { change, ..OperationArgs::default() };
+    let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
+    let note = ResumeNote::of(session, REPLACE);
+    let kept = match note.earlier {
+        Some(_) => already_rotated(&keys::table(session, &survey, false).await?.keys),
+        None => Vec::new(),
+    };
+    if session.is_dry_run() && kept.is_empty() {
+        let judgement =
+            run_preflight_checks(session, &survey, EncryptionStep::Rotate(KeyPurpose::Storage)).await?;
+        judgement.refusal().map_or(Ok(()), Err)?;
+    }
+    let purposes = [KeyPurpose::Storage, KeyPurpose::Raft].split_at(kept.len()).1;
+    let keeps = kept.iter().map(|key| format!("the new DEK {key} of an unfinished replacement stays active"));
+    let rotates =
+        purposes.iter().map(|purpose| format!("a new {} DEK replaces the active one", purpose.word()));
+    let mut operations = KeyOperations::new(session, survey, &options, REPLACE);
+    operations.confirm(ui, keeps.chain(rotates).collect()).await?;
+    let result = operations.replace(purposes, rate, &note).await;
+    let mut output = operations.report(result.err()).await;
+    if output.problem.is_none() {
+        note.clear();
+    }
+    output.report.kept_key_ids = kept;
+    Ok(output)
+}
+
+/// The DEKs that an unfinished replacement has created: none, the storage DEK, or also the raft DEK.
+fn already_rotated(keys: &[v1::EncryptionKey]) -> Vec<u32> {
+    let mut previous = keys.iter().filter(|key| is_replaced(key)).map(|key| key.created_index).max();
+    let rotated = [v1::Purpose::Storage, v1::Purpose::Raft].into_iter().map_while(|purpose| {
+        let active =
+            keys.iter().find(|key| key.purpose() == purpose && key.state() == v1::KeyState::Active)?;
+        let is_next = previous.replace(active.created_index)? < active.created_index;
+        is_next.then_some(active.key_id)
+    });
+    rotated.collect()
+}
+
+fn is_replaced(key: &v1::EncryptionKey) -> bool {
+    matches!(key.state(), v1::KeyState::Retiring | v1::KeyState::Closed)
 }
 
 pub(crate) async fn retire_all(
@@ -57,13 +93,14 @@ pub(crate) async fn retire_all(
         true => "encryption retire-dek --all --prepare",
         false => "encryption retire-dek --all",
     };
-    let mut operations = KeyOperations::begin(session, ui, &args.step, command).await?;
+    let survey = find_leader(session, args.step.change.expect.expect_cluster.as_deref()).await?;
+    let mut operations = KeyOperations::new(session, survey, &args.step, command);
+    operations.confirm(ui, Vec::new()).await?;
     let result = operations.retire(args.prepare.then_some(rate)).await;
     Ok(operations.report(result.err()).await)
 }
 
 impl<'a> KeyOperations<'a> {
-    /// The operator has confirmed the operations.
     pub(super) fn new(
         session: &'a Session,
         survey: Survey,
@@ -79,32 +116,36 @@ impl<'a> KeyOperations<'a> {
     }
 
     /// Asks for one confirmation that covers all operations.
-    async fn begin(
-        session: &'a Session,
-        ui: &Ui,
-        args: &'a OperationArgs,
-        command: &'static str,
-    ) -> Result<Self, CliError> {
-        let survey = find_leader(session, args.change.expect.expect_cluster.as_deref()).await?;
-        let consequences = [
+    async fn confirm(&self, ui: &Ui, mut consequences: Vec<String>) -> Result<(), CliError> {
+        let retirement = [
             "all replaced DEKs are closed, and removed from all members when nothing needs them any more",
             "backups have their own keys, and do not need these DEKs",
             "this cannot be undone",
         ];
-        let consequences = consequences.map(str::to_owned).to_vec();
-        let step = IrreversibleStep::of_operation(&survey, args, consequences, command.to_owned());
-        confirm(session, ui, &step).await?;
-        Ok(Self::new(session, survey, args, command))
+        consequences.extend(retirement.map(str::to_owned));
+        let step = IrreversibleStep::of_operation(
+            &self.survey,
+            self.args,
+            consequences,
+            self.resume_command.to_owned(),
+        );
+        confirm(self.session, ui, &step).await
     }
 
-    async fn replace(&mut self, resume: bool, rate: RateLimit) -> Result<(), CliError> {
-        for purpose in [KeyPurpose::Storage, KeyPurpose::Raft].into_iter().filter(|_| !resume) {
+    async fn replace(
+        &mut self,
+        purposes: &[KeyPurpose],
+        rate: RateLimit,
+        note: &ResumeNote,
+    ) -> Result<(), CliError> {
+        for &purpose in purposes {
             self.perform(EncryptionStep::Rotate(purpose), false).await?;
             if self.done.iter().any(|output| output.problem.is_some()) {
                 return Ok(());
             }
+            note.record(self.session.new_request_id());
         }
-        self.resume_command = RESUME;
+
         self.retire(Some(rate)).await
     }
 
@@ -116,8 +157,7 @@ impl<'a> KeyOperations<'a> {
         let mut needed = Vec::new();
         for key in keys {
             let step = EncryptionStep::Retire(key.key_id);
-            let is_replaced = matches!(key.state(), v1::KeyState::Retiring | v1::KeyState::Closed);
-            if is_replaced && !self.perform(step, rate.is_some()).await? {
+            if is_replaced(&key) && !self.perform(step, rate.is_some()).await? {
                 needed.push(step);
             }
         }
@@ -165,7 +205,8 @@ impl<'a> KeyOperations<'a> {
         if let Some(last) = operations.pop() {
             operations.push(with_backups(self.session, &self.survey, last).await);
         }
-        let report = OperationsReport { cluster_name: self.survey.cluster_name, operations };
+        let report =
+            OperationsReport { cluster_name: self.survey.cluster_name, operations, kept_key_ids: Vec::new() };
         CommandOutput::changed(report, changed).with_problem(problem)
     }
 }
@@ -177,5 +218,32 @@ fn is_lost_with_its_leader(ended: &v1::Operation) -> bool {
         Some(ErrorReason::LeaderLost) => true,
         Some(ErrorReason::GateRefused) => ended.judgement.is_none(),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use v1::KeyState::{Active, Closed, Retiring};
+    use v1::Purpose::{Raft, Storage};
+
+    use super::*;
+
+    #[test]
+    fn a_repeated_replacement_keeps_only_the_keys_that_it_has_created() {
+        let kept = |oldest_first: &[(v1::Purpose, v1::KeyState)]| {
+            let keys = (1..).zip(oldest_first).map(|(key_id, &(purpose, state))| v1::EncryptionKey {
+                key_id,
+                created_index: key_id.into(),
+                purpose: purpose.into(),
+                state: state.into(),
+                ..Default::default()
+            });
+            already_rotated(&Vec::from_iter(keys))
+        };
+        assert!(kept(&[(Storage, Active), (Raft, Active)]).is_empty());
+        assert!(kept(&[(Storage, Active), (Raft, Retiring), (Raft, Active)]).is_empty());
+        assert_eq!(kept(&[(Storage, Retiring), (Raft, Active), (Storage, Active)]), [3]);
+        let almost_done = [(Raft, Closed), (Storage, Active), (Raft, Active)];
+        assert_eq!(kept(&almost_done), [2, 3]);
     }
 }

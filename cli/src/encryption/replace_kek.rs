@@ -52,7 +52,6 @@ pub(crate) async fn run(
 
     let command = if args.leaked { "encryption replace-kek --leaked" } else { "encryption replace-kek" };
     let options = OperationArgs {
-        yes: args.yes,
         change: ChangeArgs { op_id: None, expect: args.expect.clone() },
         ..OperationArgs::default()
     };

@@ -36,6 +36,10 @@ pub(crate) async fn run(session: &Session, args: &ResyncArgs, named: bool) -> Co
         with_progress(session, reading, move |_| dir.local_key_state().map(|local_state| (local_state, dir)))
             .await??;
     let leader = if named { Some(query_leader(session, &dir).await?) } else { None };
+    session.preview([
+        format!("the sidecar of {} is recreated, unless it is intact and current", dir.identity().node),
+        "a copy of the old file is kept".to_owned(),
+    ])?;
     session.progress().say("writing the sidecar");
     let outcome = dir.resync(&local_state, leader, SystemRandom::shared())?;
     let source = local_state.key_table().map_or(KeyTableSource::Leader, |(_, source)| *source);

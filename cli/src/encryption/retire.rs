@@ -9,8 +9,8 @@ use elastickv_proto::v1;
 use super::args::RetireArgs;
 use super::follow::follow_rewrite;
 use super::operation::{EncryptionStep, OperationRun, run_preflight_checks, with_backups};
-use super::reports::{CheckReport, JobView, JudgementView, OperationReport, OperationView, SimulationReport};
-use super::{check, keys, rewrite, verify};
+use super::reports::{JobView, JudgementView, OperationReport, OperationView, SimulationReport};
+use super::{keys, rewrite, verify};
 use crate::args::ExpectArgs;
 use crate::args::sizes::RateLimit;
 use crate::backup::kek_needs;
@@ -33,12 +33,6 @@ pub(crate) async fn find_key(
     let keys = keys::table(session, &survey, true).await?.keys;
     let key = keys::resolve(typed, &keys)?.key_id;
     Ok((survey, key))
-}
-
-pub(crate) async fn dry_run(session: &Session, args: &RetireArgs) -> CommandResult<CheckReport> {
-    let expected = args.step.change.expect.expect_cluster.as_deref();
-    let (_, key) = find_key(session, args.key(), expected).await?;
-    check::run(session, EncryptionStep::Retire(key), expected).await
 }
 
 pub(crate) async fn run(

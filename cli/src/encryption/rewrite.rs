@@ -10,13 +10,16 @@ use elastickv_types::RequestId;
 
 use super::args::rewrite::{JobStatusArgs, StartArgs};
 use super::follow::follow_rewrite;
+use super::operation::query_stage;
 use super::reports::{JobReport, JobView};
 use crate::args::ExpectArgs;
 use crate::args::sizes::RateLimit;
 use crate::client::{CallPlan, Session, Survey, TimeLimit, jobs_rpc};
 use crate::error::{CliError, Code};
+use crate::output::amounts::bytes_text;
 use crate::report::CommandOutput;
 use crate::runner::leader::{begin_change, expected_cluster_id, find_leader, leader_target};
+use crate::runner::resume::ResumeNote;
 use crate::runner::{CommandResult, warn_all};
 
 const WATCH_COMMAND: &str = "{cli} encryption rewrite status --watch";
@@ -28,11 +31,39 @@ pub(crate) async fn start(
 ) -> CommandResult<JobReport> {
     let survey = begin_change(session, &args.change).await?;
     let (reason, rate) = (args.change.expect.reason.clone(), args.rate.unwrap_or(default_rate));
-    let (job, changed) = begin(session, &survey, session.change_id(), reason, rate).await?;
+    session.preview([format!(
+        "all members encrypt their older data with the active DEK; rate: {}",
+        rate_text(rate.to_wire())
+    )])?;
+    // A rewrite from before the encryption of the log does not do the work of a later one.
+    let note = ResumeNote::of(
+        session,
+        &format!("rewrite {} {:?}", rate.to_wire(), query_stage(session, &survey).await?.raft_index),
+    );
+    let (job, changed) = match begin(session, &survey, session.change_id(), reason, rate).await {
+        // A repeated command follows its rewrite again.
+        Err(error) if error.code() == Code::JobRunning && args.change.op_id.is_none() => {
+            let is_same =
+                |job: &v1::Job| job.state() == v1::JobState::Running && note.recognize(&job.job_id).is_some();
+            (get(session, &survey).await?.filter(is_same).ok_or(error)?, false)
+        }
+        begun => begun.inspect(|_| note.record(session.change_id()))?,
+    };
     let resume_command = format!("{WATCH_COMMAND}   # follows the rewrite again");
     session.continue_in_background(Code::JobGoesOn, &resume_command);
     let last = if args.no_wait { job } else { follow_rewrite(session, job).await };
+    if has_ended(&last) {
+        note.clear();
+    }
     Ok(report(session, &survey, Some(&last), changed, Some(&resume_command)))
+}
+
+fn has_ended(job: &v1::Job) -> bool {
+    matches!(job.state(), v1::JobState::Finished | v1::JobState::Cancelled)
+}
+
+pub(super) fn rate_text(rate: u64) -> String {
+    if rate == 0 { "unlimited".to_owned() } else { format!("{}/s", bytes_text(rate)) }
 }
 
 /// Starts a rewrite. The returned flag is false if an earlier request with this id has already started the rewrite.
@@ -77,6 +108,13 @@ pub(crate) async fn change(
         let none = CliError::new(Code::NoSuchJob, "no rewrite was ever started");
         none.hint("{cli} encryption rewrite   # starts one")
     })?;
+    session.preview([match &change {
+        _ if has_ended(&job) => "nothing changes, because the rewrite has ended".to_owned(),
+        Change::Pause(_) => "the rewrite pauses".to_owned(),
+        Change::Resume(_) => "the rewrite continues".to_owned(),
+        Change::Cancel(_) => "the rewrite ends; the next one starts from the beginning".to_owned(),
+        Change::SetRate(new) => format!("the rate of the rewrite becomes {}", rate_text(new.rate)),
+    }])?;
     let reason = session.reason().to_owned();
     let request = v1::ChangeJobRequest { job_id: job.job_id, reason, change: Some(change) };
     let plan = CallPlan::idempotent_write(leader_target(&survey));

@@ -1,11 +1,11 @@
-//! `encryption status` and `encryption forecast`
+//! `encryption status`
 
 use elastickv_proto::v1;
 use elastickv_types::PeerAddress;
 use futures_util::future::join_all;
 
-use super::args::{EncryptionStatusArgs, ForecastArgs};
-use super::reports::{EncryptionStatusReport, ForecastReport, GivenRates, Verification};
+use super::args::EncryptionStatusArgs;
+use super::reports::{EncryptionStatusReport, Verification};
 use super::{epochs, rewrite, verify};
 use crate::client::{RpcFailure, Session, Survey, TimeLimit, encryption_rpc};
 use crate::error::{Code, Warning};
@@ -74,17 +74,4 @@ pub(crate) async fn query(
         RpcFailure::Unnamed { address, status: tonic::Code::OutOfRange, message }
     })?;
     Ok(response)
-}
-
-pub(crate) async fn forecast(session: &Session, args: &ForecastArgs) -> CommandResult<ForecastReport> {
-    let survey = super::query_members(session).await?;
-    let status = of(session, &survey).await;
-    let given = GivenRates {
-        encryptions_per_second: args.encryptions_per_second,
-        starts_per_day: args.starts_per_day,
-    };
-    let report = ForecastReport::of(&survey, &status, given);
-    warn_all(session, report.warnings(args.within));
-    // If a member did not answer, the forecast is incomplete: that member may reach a limit first.
-    Ok(CommandOutput::read(report).with_problem(status.silence()))
 }

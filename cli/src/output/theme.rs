@@ -37,7 +37,7 @@ impl Theme {
         if !self.ascii {
             return text.to_owned();
         }
-        let text = text.replace('→', "->").replace('…', "...").replace('·', "-");
+        let text = text.replace('→', "->").replace('…', "...").replace(['·', '–'], "-");
         text.replace(|character: char| !character.is_ascii(), "?")
     }
 }

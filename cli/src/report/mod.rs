@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::args::OutputFormat;
 use crate::client::CommandFacts;
 use crate::error::{CliError, Code, ExitStatus, Warning};
-use crate::output::{Table, human};
+use crate::output::{Cell, Table, Tone, human};
 
 /// The result of a command. It can be serialized for programs, and shown as a table to people.
 pub trait Report: Serialize + JsonSchema + 'static {
@@ -31,6 +31,31 @@ pub trait Report: Serialize + JsonSchema + 'static {
     /// The result as raw bytes, if it is printed without a table.
     fn verbatim(&self, _format: OutputFormat) -> Option<Vec<u8>> {
         None
+    }
+}
+
+/// The result of `--dry-run`, unless the command has a more detailed report for it.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct PreviewReport {
+    /// What the command would do.
+    pub effects: Vec<String>,
+}
+
+impl Report for PreviewReport {
+    const KIND: &'static str = "Preview";
+
+    fn table(&self) -> Table {
+        Table::new()
+            .line("Dry run: nothing was changed. Without --dry-run:")
+            .lines(self.effects.iter().map(|effect| format!("- {effect}")))
+            .line(Cell::new(
+                Tone::Dim,
+                "The change can still be refused, for example for a missing permission.",
+            ))
+    }
+
+    fn short(&self) -> String {
+        self.effects.join("\n") + "\n"
     }
 }
 

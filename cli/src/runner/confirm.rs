@@ -4,12 +4,12 @@ use crate::client::Session;
 use crate::error::{CliError, Code};
 use crate::ui::Ui;
 
-/// A step that cannot be undone, with the values of `--yes` and `--expect-cluster`.
+/// A step that cannot be undone, with the value of `--expect-cluster`.
 #[derive(Debug)]
 pub struct IrreversibleStep<'a> {
     pub consequences: Vec<String>,
     pub cluster_name: &'a str,
-    pub yes: bool,
+
     pub expected: Option<&'a str>,
     /// The command line to show in the hint, without the program name. `None` if the arguments must not be shown.
     pub command: Option<String>,
@@ -32,7 +32,8 @@ fn consent(yes: bool, expected: bool, can_ask: bool) -> Consent {
 
 /// Waits for the operator's confirmation. The caller must first compare `step.expected` with the cluster's name.
 pub(crate) async fn confirm(session: &Session, ui: &Ui, step: &IrreversibleStep<'_>) -> Result<(), CliError> {
-    match consent(step.yes, step.expected.is_some(), ui.can_ask()) {
+    session.preview(&step.consequences)?;
+    match consent(session.is_confirmed(), step.expected.is_some(), ui.can_ask()) {
         Consent::Given => Ok(()),
         Consent::Missing => Err(not_confirmed(step)),
         Consent::Ask => {

@@ -5,6 +5,7 @@ pub mod leader;
 pub mod offline;
 mod offline_errors;
 mod protection;
+pub mod resume;
 pub mod signals;
 pub mod watch;
 
@@ -23,7 +24,7 @@ use crate::args::sizes::RateLimit;
 use crate::client::Session;
 use crate::client::contexts::ContextSettings;
 use crate::error::{CliError, Code, ExitStatus, Warning};
-use crate::report::{CommandOutput, FinishedCommand, Report, Strictness};
+use crate::report::{CommandOutput, FinishedCommand, PreviewReport, Report, Strictness};
 use crate::schema::DocumentKind;
 use crate::ui::Ui;
 
@@ -59,7 +60,17 @@ impl<'a> CommandRunner<'a> {
         work: impl Future<Output = CommandResult<R>> + 'a,
     ) -> LocalBoxFuture<'a, ExitStatus> {
         let work = work.boxed_local();
-        Box::pin(async move { self.ui.finish(self.finished(self.perform(R::KIND, work).await)) })
+        Box::pin(async move { self.print(self.finished(self.perform(R::KIND, work).await)) })
+    }
+
+    /// Prints the result, or the preview if a dry run has ended the command.
+    pub fn print<R: Report>(self, finished: FinishedCommand<R>) -> ExitStatus {
+        match self.session.take_preview() {
+            Some(effects) => {
+                self.ui.finish(self.finished(Ok(CommandOutput::read(PreviewReport { effects }))))
+            }
+            None => self.ui.finish(finished),
+        }
     }
 
     /// Runs `work` until it ends or a signal interrupts it. `kind` is the `Report::KIND` of the command.
@@ -69,7 +80,9 @@ impl<'a> CommandRunner<'a> {
         work: impl Future<Output = Result<T, CliError>>,
     ) -> Result<T, CliError> {
         let guarded = async {
-            self.check_query(kind)?;
+            if !self.session.is_dry_run() || self.check_query(PreviewReport::KIND).is_err() {
+                self.check_query(kind)?;
+            }
             if let Some(guard) = &self.guard {
                 guard.enforce(self.session, self.ui).boxed_local().await?;
             }

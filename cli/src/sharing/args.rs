@@ -1,4 +1,4 @@
-//! `elastickv-admin quota …` and `elastickv-admin audit …`
+//! `elastickv-admin quota …`
 
 use std::num::NonZeroU64;
 
@@ -60,26 +60,6 @@ pub struct QuotaArgs {
     pub resource: String,
     #[command(flatten)]
     pub expect: ExpectArgs,
-}
-
-#[derive(Subcommand, Debug, Clone)]
-#[command(after_help = "\
-Each node writes the audit lines of its own clients to its log, with the target `audit`.
-
-Examples:
-  elastickv-admin audit resolve table:orders")]
-pub enum AuditCommand {
-    /// Translate between the name of a resource and its id in logs and metrics
-    #[command(after_help = "\
-This also works for a resource that was deleted. With -o short, the command prints only the translation.
-
-Examples:
-  elastickv-admin audit resolve table:orders -o short
-  elastickv-admin audit resolve object:photos/2026/cat.jpg")]
-    Resolve {
-        /// A name such as table:orders, queue:jobs or bucket:photos, or an id from the log
-        resource: String,
-    },
 }
 
 fn quota_size(text: &str) -> Result<NonZeroU64, String> {

@@ -1,4 +1,4 @@
-//! `quota …`, `audit …` and `s3 public-data`
+//! `quota …`, `cluster resolve` and `s3 public-data`
 
 pub mod args;
 pub mod reports;
@@ -11,7 +11,7 @@ use self::reports::{PublicDataReport, QuotaChangeReport, QuotasReport, ResourceI
 use crate::args::ExpectArgs;
 use crate::client::{CallPlan, Session, rpc};
 use crate::error::{CliError, ExitStatus};
-use crate::output::amounts::Decimal;
+use crate::output::amounts::{Decimal, bytes_text};
 use crate::report::CommandOutput;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::{CommandResult, CommandRunner};
@@ -62,7 +62,7 @@ pub(crate) async fn set_public_data(
     expect: &ExpectArgs,
     allowed: bool,
 ) -> CommandResult<PublicDataReport> {
-    session.set_unknown_outcome_hint("{cli} s3 buckets".to_owned());
+    session.set_unknown_outcome_hint("{cli} s3 list".to_owned());
     let (cluster_name, has_changed) = change(session, expect, Change::AllowPublicData(allowed)).await?;
     Ok(CommandOutput::changed(PublicDataReport { cluster_name, allowed }, has_changed))
 }
@@ -70,6 +70,16 @@ pub(crate) async fn set_public_data(
 /// Returns the name of the cluster, and whether the rules have changed.
 async fn change(session: &Session, expect: &ExpectArgs, change: Change) -> Result<(String, bool), CliError> {
     let survey = find_leader(session, expect.expect_cluster.as_deref()).await?;
+    session.preview([match &change {
+        Change::SetQuota(quota) => {
+            format!("{} has a quota of {}", quota.resource, bytes_text(quota.limit_bytes))
+        }
+        Change::RemoveQuota(resource) => format!("{resource} has no quota of its own"),
+        Change::AllowPublicData(true) => {
+            "anyone can read what `s3 list` shows as public or blocked".to_owned()
+        }
+        Change::AllowPublicData(false) => "all reads without a signature are refused".to_owned(),
+    }])?;
     let request = v1::ChangeSharingRequest { change: Some(change) };
     let done =
         session.call(CallPlan::write(leader_target(&survey)), &request, rpc::change_sharing).await?.message;

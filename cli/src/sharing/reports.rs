@@ -1,4 +1,4 @@
-//! Reports of quotas, of the switch for public data, and of `audit resolve`.
+//! Reports of quotas, of the switch for public data, and of `cluster resolve`.
 
 use std::cmp::Reverse;
 

@@ -73,9 +73,9 @@ fn missing_members(session: &Session) -> (Vec<String>, Option<CliError>) {
 
 /// Adds the reports of several commands. Adds the error instead if a command fails.
 async fn collect_reports(session: &Session, survey: &Survey, cli: &str, bundle: &mut Bundle) {
+    session.hides_names.set(true);
     let mut reports = BundledReports { session, cli, bundle };
     reports.add("status.json", "cluster status", cluster::status::run(session).await);
-    reports.add("members.json", "cluster members", cluster::status::members(session).await);
     let args = EncryptionStatusArgs::default();
     let status = encryption::status::run(session, &args).await;
     reports.add("encryption-status.json", "encryption status", status);
@@ -89,7 +89,7 @@ async fn collect_reports(session: &Session, survey: &Survey, cli: &str, bundle: 
             let rewrite = session.with_call_time_limit(rewrite).await;
             reports.add("rewrite.json", "encryption rewrite status", rewrite);
             let check = encryption::check::run(session, EncryptionStep::Rotate(KeyPurpose::Storage), None);
-            reports.add("check.json", "encryption check", session.with_call_time_limit(check).await);
+            reports.add("check.json", "encryption rotate-dek", session.with_call_time_limit(check).await);
         }
         // Without a leader, these commands would wait until the deadline.
         None => ["rewrite.json", "check.json"]

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Command, CommandFactory};
+use clap::{Arg, Command, CommandFactory};
 use clap_mangen::Man;
 use roff::{Roff, roman};
 
@@ -47,12 +47,25 @@ fn add_command_pages(command: Command, pages: &mut Vec<GeneratedFile>) {
     for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
         add_command_pages(sub.clone(), pages);
     }
-    let man = Man::new(command).source(SOURCE).manual("elastickv");
+    let man = Man::new(command.clone()).source(SOURCE).manual("elastickv");
     let mut bytes = Vec::new();
     man.render(&mut bytes).expect("writing to a vector does not fail");
     // Legends and examples are preformatted: keep their line breaks.
-    let page = String::from_utf8_lossy(&bytes)
+    let page = command
+        .get_arguments()
+        .fold(String::from_utf8_lossy(&bytes).into_owned(), with_value)
         .replacen(".SH EXTRA\n", ".SH NOTES AND EXAMPLES\n.nf\n", 1)
         .replacen(".SH VERSION\n", ".fi\n.SH VERSION\n", 1);
     pages.push(GeneratedFile { name: man.get_filename(), bytes: page.into_bytes() });
+}
+
+/// The synopsis of `clap_mangen` shows an option without its value.
+fn with_value(page: String, option: &Arg) -> String {
+    let shows_value = !option.is_hide_set() && option.get_action().takes_values();
+    let (true, Some(long), Some([value, ..])) = (shows_value, option.get_long(), option.get_value_names())
+    else {
+        return page;
+    };
+    let flag = format!(r"\fB--{long}\fR").replace('-', r"\-");
+    page.replacen(&flag, &format!(r"{flag} \fI{value}\fR"), 1)
 }

@@ -11,7 +11,7 @@ use self::args::{CanArgs, ChangedUserArgs, PrivilegeArgs, UserCommand};
 use self::reports::{AccessReport, UserChangeReport, UserReport, UserStep, UsersReport};
 use crate::client::{CallPlan, Session, rpc};
 use crate::error::{CliError, Code, ExitStatus, Warning};
-use crate::output::amounts::non_empty;
+use crate::output::amounts::{Millis, non_empty};
 use crate::report::CommandOutput;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::{CommandResult, CommandRunner};
@@ -90,6 +90,9 @@ async fn change(
 ) -> CommandResult<UserChangeReport> {
     let name = args.name.user.clone();
     let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
+    if session.is_dry_run() {
+        session.preview(effects(session, &name, &change).await?)?;
+    }
     session.set_unknown_outcome_hint(format!(
         "{{cli}} user show {name}   # if new secrets were lost, use `user rotate`"
     ));
@@ -115,6 +118,45 @@ async fn change(
         secret_access_key: non_empty(&done.secret_access_key),
     };
     Ok(CommandOutput::changed(report, done.changed))
+}
+
+async fn effects(session: &Session, name: &str, change: &Change) -> Result<Vec<String>, CliError> {
+    let is_new = matches!(change, Change::Add(_));
+    match show(session, name).await {
+        Ok(_) if is_new => {
+            return Err(CliError::new(Code::UserExists, format!("the user {name} already exists")));
+        }
+        Err(error) if !is_new || error.code() != Code::UnknownUser => return Err(error),
+        _ => {}
+    }
+    let each = |verb, privileges: &[String]| {
+        Vec::from_iter(privileges.iter().map(|it| format!("{name} {verb} {it}")))
+    };
+    let limit = |what, limit: Option<u32>| {
+        Some(match limit? {
+            0 => format!("{name} has no limit of {what}"),
+            limit => format!("{name} has a limit of {limit} {what} on each node"),
+        })
+    };
+    Ok(match change {
+        Change::Add(add) => {
+            [vec![format!("the user {name} is added")], each("gets", &add.privileges)].concat()
+        }
+        Change::Remove(_) => vec![format!("the user {name} is removed, and its connections stop working")],
+        Change::Grant(grant) => each("gets", &grant.privileges),
+        Change::Revoke(revoke) => each("loses", &revoke.privileges),
+        Change::Rotate(Rotate { keep_old_ms: 0, .. }) => {
+            vec![format!("{name} gets new secrets, and the old ones stop working")]
+        }
+        Change::Rotate(rotate) => {
+            vec![format!("{name} gets new secrets, and the old ones work for {}", Millis(rotate.keep_old_ms))]
+        }
+        Change::Limit(new) => Vec::from_iter(
+            limit("connections", new.max_connections)
+                .into_iter()
+                .chain(limit("requests per second", new.max_requests_per_second)),
+        ),
+    })
 }
 
 pub(crate) fn warn_of_unconfirmed(session: &Session, members: &[String]) {

@@ -116,7 +116,7 @@ impl UserView {
         self.roles.iter().chain(&self.grants)
     }
 
-    fn credentials(&self) -> String {
+    pub fn credentials(&self) -> String {
         let kinds = [
             (true, "token"),
             (self.access_key_id.is_some(), "access key"),

@@ -114,7 +114,7 @@ impl BackupView {
         }
     }
 
-    fn size(&self) -> String {
+    pub fn size(&self) -> String {
         let sizes = self.full_bytes.zip(self.increment_bytes);
         sizes.map_or("-".to_owned(), |(full, increments)| bytes_text(full.0 + increments.0))
     }
@@ -416,7 +416,7 @@ impl BackupsReport {
 }
 
 impl ClusterBackups {
-    fn lines(&self) -> Vec<Cell> {
+    pub fn lines(&self) -> Vec<Cell> {
         let mut lines = match &self.schedule {
             Some(ScheduleView { target, every_ms, full_every_ms, keep_ms, .. }) => vec![
                 format!("Schedule: {target}").into(),
@@ -430,7 +430,8 @@ impl ClusterBackups {
         lines.extend(self.copying.then(|| "A full copy is being written.".into()));
         lines.extend(self.restoring.then(|| Cell::new(Tone::Warn, "A restore is running.")));
         lines.extend(
-            self.recovering.then(|| Cell::new(Tone::Bad, "The backups wait until `recover` has finished.")),
+            self.recovering
+                .then(|| Cell::new(Tone::Bad, "The backups wait until `cluster recover` has finished.")),
         );
         lines
     }

@@ -7,12 +7,15 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::builder::PossibleValue;
-use clap::{Args, Subcommand, ValueEnum, ValueHint};
-use elastickv_types::{LogIndex, NodeName, PeerAddress};
+use clap::{Args, Subcommand, ValueEnum};
+use elastickv_types::LogIndex;
 
 use self::rebalance::RebalanceArgs;
 use self::setup::{AddNodeArgs, InitArgs};
+use super::activity::args::ActivityArgs;
+use super::recover::args::RecoverArgs;
 use crate::args::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs, duration};
+use crate::data::hot_keys::args::HotKeysArgs;
 
 const LEGEND: &str = "\
 Terms:
@@ -50,27 +53,15 @@ Examples:
   elastickv-admin cluster status -o json | jq '.data.members[] | {name, ready}'")]
     Status(ClusterStatusArgs),
 
-    /// Ask the leader for the list of members
-    #[command(after_help = "\
-Examples:
-  elastickv-admin cluster members
-  elastickv-admin cluster members -o short | while read name address part; do ...; done")]
-    Members,
+    /// Show requests, latency, resource use, slow requests and events of the last hour
+    Activity(ActivityArgs),
+
+    /// List the keys that get the most reads and writes
+    HotKeys(HotKeysArgs),
 
     /// Add a node in one step: write its files, wait for it, and give it a vote if one is needed
     #[command(after_help = setup::ADD_HELP)]
     Add(AddNodeArgs),
-
-    /// Add a node as a learner (a member without a vote); the node must be running with --join
-    #[command(after_help = "\
-The node receives the data, but does not vote. When the node has caught up, make
-it a voter with `cluster promote`.
-
-Examples:
-  elastickv-admin cluster add-learner n4 10.0.0.14:50051
-  elastickv-admin cluster wait --for learner-caught-up=n4
-  elastickv-admin cluster promote n4")]
-    AddLearner(AddLearnerArgs),
 
     /// Turn a learner into a voter
     #[command(after_help = "\
@@ -183,18 +174,34 @@ Examples:
   elastickv-admin cluster log-level elastickv_log=trace --node n2
   elastickv-admin cluster log-level --reset")]
     LogLevel(LogLevelArgs),
+
+    /// Translate between the name of a resource and its id in the audit log and the metrics
+    #[command(after_help = "\
+This also works for a resource that was deleted. With -o short, the command
+prints only the translation.
+
+Examples:
+  elastickv-admin cluster resolve table:orders -o short
+  elastickv-admin cluster resolve object:photos/2026/cat.jpg")]
+    Resolve {
+        /// A name such as table:orders, queue:jobs or bucket:photos, or an id from the log
+        resource: String,
+    },
+
+    /// Continue with the remaining members after a majority of voters or replicas is lost for good
+    Recover(RecoverArgs),
 }
 
 impl ClusterCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             Self::Add(args) => Some(SafetyOptions::of_change(&args.change)),
-            Self::AddLearner(args) => Some(SafetyOptions::of_change(&args.change)),
+            Self::Recover(args) => Some(SafetyOptions::of_many(&args.expect).asking()),
             Self::Promote(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Remove(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::FinalizeUpgrade(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::TransferLeader(args) => Some(SafetyOptions::of_change(&args.change)),
-            Self::Rebalance(args) => (!args.dry_run).then(|| SafetyOptions::of_many(&args.change.expect)),
+            Self::Rebalance(args) => Some(SafetyOptions::of_many(&args.expect)),
             Self::Drain(DrainArgs { node: args, .. }) | Self::Undrain(args) => {
                 Some(SafetyOptions::of_change(&args.change))
             }
@@ -211,23 +218,10 @@ pub struct ClusterStatusArgs {
     pub watching: WatchArgs,
 }
 
-#[derive(Args, Debug, Clone)]
-pub struct AddLearnerArgs {
-    /// Name of the new node (its --node-name)
-    pub name: NodeName,
-    /// Address at which the members can reach the node (its --advertise)
-    #[arg(value_name = "HOST:PORT", value_hint = ValueHint::Hostname)]
-    pub address: PeerAddress,
-    #[command(flatten)]
-    pub previous: PreviousIndexArgs,
-    #[command(flatten)]
-    pub change: ChangeArgs,
-}
-
 /// An option that detects concurrent membership changes.
 #[derive(Args, Debug, Clone, Default)]
 pub struct PreviousIndexArgs {
-    /// Fail unless the current membership has this log index; see `cluster members` (default: the current index)
+    /// Fail unless the current membership has this log index; see `cluster status -o json` (default: the current index)
     #[arg(long, value_name = "INDEX", help_heading = "Safety", value_parser = log_index)]
     pub previous_index: Option<LogIndex>,
 }
@@ -254,9 +248,6 @@ pub struct RemoveArgs {
     /// Name or address of the member
     #[arg(value_name = "MEMBER")]
     pub member: String,
-    /// Do not ask for confirmation; requires --expect-cluster
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub previous: PreviousIndexArgs,
     #[command(flatten)]
@@ -265,9 +256,6 @@ pub struct RemoveArgs {
 
 #[derive(Args, Debug, Clone)]
 pub struct FinalizeUpgradeArgs {
-    /// Do not ask for confirmation; requires --expect-cluster
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub change: ChangeArgs,
 }

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::args::{duration, sizes};
-use crate::cluster::range::args::CatalogChangeArgs;
+use crate::args::{ExpectArgs, duration, sizes};
 
 pub(super) const HELP: &str = "\
 The first use enables placement, and asks for confirmation. From then on, the
@@ -40,11 +39,8 @@ pub struct RebalanceArgs {
     /// Do not wait; exits with 8 if the cluster is not balanced yet
     #[arg(long)]
     pub no_wait: bool,
-    /// Show the settings and the planned moves, and change nothing
-    #[arg(long, help_heading = "Safety")]
-    pub dry_run: bool,
     #[command(flatten)]
-    pub change: CatalogChangeArgs,
+    pub expect: ExpectArgs,
 }
 
 fn size(text: &str) -> Result<NonZeroU64, String> {

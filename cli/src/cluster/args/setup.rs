@@ -6,7 +6,7 @@ use std::str::FromStr;
 use clap::{Args, ValueHint};
 use elastickv_types::{ClusterName, NodeName, PeerAddress};
 
-use crate::args::ChangeArgs;
+use crate::args::{ChangeArgs, ConsentArgs};
 use crate::cluster::bundles::{BUNDLED_KEK, KEK_FILE, SEALED_KEK};
 
 pub const DEFAULT_PORT: u16 = 50051;
@@ -137,6 +137,8 @@ pub struct InitArgs {
     /// Port for /metrics, /healthz and /readyz; 0 turns it off
     #[arg(long, value_name = "PORT", default_value_t = 50080)]
     pub http_port: u16,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -159,8 +161,8 @@ pub struct AddNodeArgs {
     /// Give the node no vote, until it must replace a voter
     #[arg(long, conflicts_with = "voter")]
     pub learner: bool,
-    /// Only write the files of the node
-    #[arg(long, requires = "dir")]
+    /// Do not wait for the node. With --dir, only write its files; otherwise, add it without a vote
+    #[arg(long)]
     pub no_wait: bool,
     #[command(flatten)]
     pub change: ChangeArgs,

@@ -8,7 +8,7 @@ use elastickv_health::{GroupHealth, Health};
 use elastickv_proto::v1;
 
 use self::reports::{ActivityView, placement_warnings};
-use super::range::args::CatalogChangeArgs;
+use crate::args::ExpectArgs;
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, ranges_rpc};
 use crate::error::{CliError, Code, Warning};
 use crate::output::amounts::{Millis, bytes_text};
@@ -27,9 +27,14 @@ pub(crate) async fn query(session: &Session, survey: &Survey) -> Option<Result<v
     let Some(leader) = survey.working_leader() else {
         return Some(Err(survey.missing_leader_text().to_owned()));
     };
-    let status =
-        ask_member(session, leader, TimeLimit::Read, &v1::GetPlacementRequest {}, ranges_rpc::get_placement)
-            .await;
+    let status = ask_member(
+        session,
+        leader,
+        TimeLimit::Read,
+        &v1::GetPlacementRequest { with_names: !session.hides_names.get() },
+        ranges_rpc::get_placement,
+    )
+    .await;
     Some(status.map(|status| corrected(status, &survey.health())))
 }
 
@@ -70,15 +75,15 @@ pub(crate) async fn confirm_change(
     session: &Session,
     ui: &Ui,
     survey: &Survey,
-    args: &CatalogChangeArgs,
+    expect: &ExpectArgs,
     consequences: Vec<String>,
 ) -> Result<(), CliError> {
     let cluster_name = &survey.cluster_name;
     if consequences.is_empty() {
         return Ok(());
     }
-    let expected = args.expect.expect_cluster.as_deref();
-    let step = IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None };
+    let expected = expect.expect_cluster.as_deref();
+    let step = IrreversibleStep { consequences, cluster_name, expected, command: None };
     confirm(session, ui, &step).await
 }
 
@@ -93,7 +98,7 @@ pub(crate) async fn follow(
     let mut estimate = RemainingTime::default();
     let mut last = None;
     loop {
-        let (plan, request) = (CallPlan::read(target), v1::GetPlacementRequest {});
+        let (plan, request) = (CallPlan::read(target), v1::GetPlacementRequest::default());
         let response = match session.call_through_outages(plan, &request, ranges_rpc::get_placement).await {
             Ok(response) => response,
             Err(error) => return last.ok_or(error),

@@ -79,7 +79,7 @@ impl RangeCommand {
             Self::List(_) | Self::Show(_) => None,
             Self::Split(args) => Some(SafetyOptions::of_many(&args.expect)),
             Self::Merge(args) => Some(SafetyOptions::of_many(&args.expect)),
-            Self::Move(args) => Some(SafetyOptions::of_many(&args.change.expect)),
+            Self::Move(args) => Some(SafetyOptions::of_many(&args.expect)),
         }
     }
 }
@@ -155,16 +155,6 @@ pub struct MoveArgs {
     #[arg(long, value_name = "NUMBER", conflicts_with = "to")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub to_group: Option<u64>,
-    #[command(flatten)]
-    pub change: CatalogChangeArgs,
-}
-
-/// Options of a change that may enable placement or reduce the number of copies.
-#[derive(Args, Debug, Clone)]
-pub struct CatalogChangeArgs {
-    /// Do not ask for confirmation; requires --expect-cluster
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }

@@ -3,12 +3,13 @@
 use std::future::pending;
 
 use elastickv_proto::v1;
+use elastickv_types::key_spaces::RESERVED_PREFIX;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::args::{MergeArgs, MoveArgs, SplitArgs};
 use super::reports::{RangeChangeReport, RangeView};
-use super::{all_pages, select};
+use super::{all_pages, page, select};
 use crate::args::ExpectArgs;
 use crate::client::{CallPlan, Session, Survey, TimeLimit, ranges_rpc};
 use crate::cluster::placement::{confirm_change, follow, query};
@@ -25,6 +26,7 @@ pub(crate) async fn split(session: &Session, args: &SplitArgs) -> CommandResult<
     let keys = args.split_keys.iter().map(|typed| typed_bytes(typed, args.keys, "key").map(Into::into));
     let request = v1::SplitRangesRequest { keys: keys.collect::<Result<_, _>>()? };
     let survey = begin(session, &args.expect).await?;
+    session.preview(request.keys.iter().map(|key| format!("a range starts at {}", args.keys.show(key))))?;
     session.set_unknown_outcome_hint("run it again; a repeated split changes nothing");
     let plan = CallPlan::idempotent_write(leader_target(&survey));
     let response = session.call(plan, &request, ranges_rpc::split_ranges).await?.message;
@@ -32,7 +34,16 @@ pub(crate) async fn split(session: &Session, args: &SplitArgs) -> CommandResult<
         0 => "each key already starts a range".to_owned(),
         created => format!("created {}", counted(created, "range")),
     };
-    Ok(output(summary, response.catalog_version, &response.ranges, args.keys, response.created == 0))
+    Ok(output(
+        session,
+        &survey,
+        summary,
+        response.catalog_version,
+        &response.ranges,
+        args.keys,
+        response.created == 0,
+    )
+    .await)
 }
 
 pub(crate) async fn merge(session: &Session, args: &MergeArgs) -> CommandResult<RangeChangeReport> {
@@ -47,17 +58,36 @@ pub(crate) async fn merge(session: &Session, args: &MergeArgs) -> CommandResult<
             _ => {
                 let summary = "no two ranges meet at this key".to_owned();
                 let containing = up_to_key.last().cloned();
-                return Ok(output(summary, listed.catalog_version, containing.as_slice(), args.keys, true));
+                return Ok(output(
+                    session,
+                    &survey,
+                    summary,
+                    listed.catalog_version,
+                    containing.as_slice(),
+                    args.keys,
+                    true,
+                )
+                .await);
             }
         }
     }
+    session.preview([format!("the ranges {left} and {right} become one")])?;
     // A merge is not idempotent: afterwards, one of the two ids no longer exists.
     let plan = CallPlan::write(leader_target(&survey));
     let request = v1::MergeRangesRequest { left_range_id: left, right_range_id: right };
     let response =
         call_with_progress(session, &survey, "merging", plan, &request, ranges_rpc::merge_ranges).await?;
     let summary = format!("merged the ranges {left} and {right}");
-    Ok(output(summary, response.catalog_version, response.range.as_slice(), args.keys, false))
+    Ok(output(
+        session,
+        &survey,
+        summary,
+        response.catalog_version,
+        response.range.as_slice(),
+        args.keys,
+        false,
+    )
+    .await)
 }
 
 pub(crate) async fn move_range(
@@ -65,10 +95,12 @@ pub(crate) async fn move_range(
     ui: &Ui,
     args: &MoveArgs,
 ) -> CommandResult<RangeChangeReport> {
-    let survey = begin(session, &args.change.expect).await?;
+    let survey = begin(session, &args.expect).await?;
     let nodes = args.to.iter().map(|typed| survey.resolve(typed).map(|member| member.entry.name.clone()));
     let nodes: Vec<String> = nodes.collect::<Result<_, _>>()?;
-    let (v1::RangeStatus { range_id, .. }, group) = select(session, &survey, &args.range).await?;
+    let (range, group) = select(session, &survey, &args.range).await?;
+    let range_id = range.range_id;
+    let name = RangeView::of(&range, args.range.keys).name;
     let (before, after) = (group.replicas.iter().filter(|replica| replica.voter).count(), nodes.len());
     let reduces =
         (1..before).contains(&after).then(|| format!("copies of range {range_id}: {before} → {after}"));
@@ -78,7 +110,14 @@ pub(crate) async fn move_range(
     let replicas = counted(after as u64, "replica");
     let enables =
         (is_off && after > 0).then(|| format!("placement will be enabled with {replicas}, but paused"));
-    confirm_change(session, ui, &survey, &args.change, reduces.into_iter().chain(enables).collect()).await?;
+    let destination = args.to_group.map_or_else(|| nodes.join(", "), |group| format!("group {group}"));
+    session.preview(
+        [&format!("range {range_id} ({name}) moves to {destination}")]
+            .into_iter()
+            .chain(&reduces)
+            .chain(&enables),
+    )?;
+    confirm_change(session, ui, &survey, &args.expect, reduces.into_iter().chain(enables).collect()).await?;
     let plan = CallPlan::idempotent_write(leader_target(&survey));
     let request = v1::MoveRangeRequest { range_id, nodes, group_id: args.to_group.unwrap_or_default() };
     let title = format!("moving range {range_id}");
@@ -87,12 +126,15 @@ pub(crate) async fn move_range(
     let when = if response.unchanged { "already" } else { "now" };
     let summary = format!("range {range_id} is {when} on {}", response.nodes.join(", "));
     Ok(output(
+        session,
+        &survey,
         summary,
         response.catalog_version,
         response.range.as_slice(),
         args.range.keys,
         response.unchanged,
-    ))
+    )
+    .await)
 }
 
 async fn begin(session: &Session, expect: &ExpectArgs) -> Result<Survey, CliError> {
@@ -124,14 +166,32 @@ async fn call_with_progress<M: Clone, T>(
     }
 }
 
-fn output(
+async fn output(
+    session: &Session,
+    survey: &Survey,
     summary: String,
     catalog_version: u64,
     ranges: &[v1::RangeStatus],
     notation: Notation,
     unchanged: bool,
 ) -> CommandOutput<RangeChangeReport> {
-    let ranges = ranges.iter().map(|range| RangeView::of(range, notation)).collect();
+    // The change has succeeded even if the names are not available.
+    let request = v1::ListRangesRequest {
+        from_key: RESERVED_PREFIX.into(),
+        limit: u32::MAX,
+        with_names: true,
+        ..Default::default()
+    };
+    let named =
+        session.with_call_time_limit(page(session, survey, &request)).await.unwrap_or_default().ranges;
+    let ranges = Vec::from_iter(ranges.iter().map(|range| {
+        let contents = named
+            .iter()
+            .find(|it| it.range_id == range.range_id)
+            .map(|it| it.contents.clone())
+            .unwrap_or_default();
+        RangeView::of(&v1::RangeStatus { contents, ..range.clone() }, notation)
+    }));
     let report = RangeChangeReport { summary, catalog_version: Decimal(catalog_version), ranges, unchanged };
     CommandOutput::changed(report, !unchanged)
 }

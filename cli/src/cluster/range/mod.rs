@@ -34,6 +34,7 @@ async fn list(session: &Session, args: &RangeListArgs) -> CommandResult<RangeLis
         group_id: args.group.unwrap_or_default(),
         node: node.map(|member| member.entry.name.clone()).unwrap_or_default(),
         unhealthy_only: args.unhealthy,
+        with_names: true,
         ..Default::default()
     };
     let listed = all_pages(session, &survey, request).await?;
@@ -63,6 +64,7 @@ async fn select(
         from_key: key.unwrap_or_default().into(),
         limit: 1,
         range_id,
+        with_names: true,
         ..Default::default()
     };
     let v1::ListRangesResponse { ranges, groups, .. } = page(session, survey, &request).await?;

@@ -1,6 +1,7 @@
 //! Reports of the `range` commands.
 
 use elastickv_proto::v1;
+use elastickv_types::key_spaces::RESERVED_PREFIX;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -8,7 +9,7 @@ use crate::client::role_name;
 use crate::cluster::placement::reports::{GroupPlacementView, ReplicaView};
 use crate::data::kv::reports::DisplayBytes;
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
-use crate::output::amounts::{Decimal, bytes_text, counted};
+use crate::output::amounts::{Decimal, bytes_text, counted, non_empty};
 use crate::output::notation::Notation;
 use crate::output::{Cell, Grid, Table, Tone};
 use crate::report::Report;
@@ -16,6 +17,8 @@ use crate::report::Report;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct RangeView {
     pub range_id: Decimal,
+    /// What the range contains, as a text for people.
+    pub name: String,
     /// The first key; null for the first range.
     pub start: Option<DisplayBytes>,
     /// The first key after the range; null for the last range.
@@ -37,6 +40,7 @@ impl RangeView {
         let bound = |key: &[u8]| (!key.is_empty()).then(|| DisplayBytes::new(key, notation));
         Self {
             range_id: Decimal(range.range_id),
+            name: name(range, notation),
             start: bound(&range.start),
             end: bound(&range.end),
             group_id: Decimal(range.group_id),
@@ -61,6 +65,22 @@ impl RangeView {
     }
 }
 
+/// The server describes only the data of the other protocols, because the notation of gRPC keys is an option.
+fn name(range: &v1::RangeStatus, notation: Notation) -> String {
+    let bound = |key: &[u8]| (!key.is_empty() && key < RESERVED_PREFIX).then(|| notation.show(key));
+    let keys = match (bound(&range.start), bound(&range.end)) {
+        _ if range.start.is_empty() && range.end.is_empty() => return "all data".to_owned(),
+        _ if range.start.starts_with(RESERVED_PREFIX) => {
+            return non_empty(&range.contents).unwrap_or("unknown".to_owned());
+        }
+        (None, None) => "all gRPC keys".to_owned(),
+        (None, Some(end)) => format!("keys before {end}"),
+        (Some(start), None) => format!("keys from {start}"),
+        (Some(start), Some(end)) => format!("keys {start} to {end}"),
+    };
+    if range.contents.is_empty() { keys } else { format!("{keys}; {}", range.contents) }
+}
+
 pub fn bound_cell(key: &Option<DisplayBytes>, unbounded: &str) -> Cell {
     key.as_ref().map_or_else(|| Cell::new(Tone::Dim, unbounded), |key| key.shown().into())
 }
@@ -69,10 +89,10 @@ pub fn bound_cell(key: &Option<DisplayBytes>, unbounded: &str) -> Cell {
 fn range_grid(ranges: &[RangeView]) -> Grid<&RangeView> {
     Grid::of(ranges)
         .right("RANGE", Always, |range| range.range_id)
-        .left("START", Always, |range| bound_cell(&range.start, "(min)"))
-        .may_be_cut(12)
-        .left("END", IfRoom(3), |range| bound_cell(&range.end, "(max)"))
-        .may_be_cut(12)
+        .left("CONTENTS", Always, |range| &range.name)
+        .may_be_cut(30)
+        .left("START", Wide, |range| bound_cell(&range.start, "(min)"))
+        .left("END", Wide, |range| bound_cell(&range.end, "(max)"))
         .right("GROUP", IfRoom(4), |range| range.group_id)
 }
 
@@ -147,6 +167,7 @@ impl Report for RangeReport {
             .may_be_cut(12);
         Table::new()
             .line(Cell::new(state.tone, heading))
+            .line(format!("contents: {}", range.name))
             .line(format!("start: {}", bound_cell(&range.start, "(min)").text))
             .line(format!("end: {}", bound_cell(&range.end, "(max)").text))
             .line(format!("data: {usage}"))

@@ -1,4 +1,4 @@
-//! `elastickv-admin recover`
+//! `elastickv-admin cluster recover`
 
 use clap::{Args, ValueHint};
 use elastickv_types::NodeName;
@@ -20,10 +20,10 @@ The damaged ranges are unavailable until the command has finished. If it is
 interrupted, run it again.
 
 Examples:
-  elastickv-admin recover --lost n2,n3 --dry-run
-  elastickv-admin recover --lost n2,n3
-  elastickv-admin recover --lost n4,n5,n6 --backup s3://backups/prod
-  elastickv-admin recover --lost n2,n3 --yes --expect-cluster prod-tokyo")]
+  elastickv-admin cluster recover --lost n2,n3 --dry-run
+  elastickv-admin cluster recover --lost n2,n3
+  elastickv-admin cluster recover --lost n4,n5,n6 --backup s3://backups/prod
+  elastickv-admin cluster recover --lost n2,n3 --yes --expect-cluster prod-tokyo")]
 pub struct RecoverArgs {
     /// The members that are lost, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
@@ -43,12 +43,6 @@ pub struct RecoverArgs {
     /// Serve the ranges without a replica again, without their data
     #[arg(long)]
     pub empty: bool,
-    /// Show what would be lost, and change nothing
-    #[arg(long, help_heading = "Safety")]
-    pub dry_run: bool,
-    /// Do not ask for confirmation; requires --expect-cluster
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }

@@ -1,4 +1,4 @@
-//! `recover`: continues with the remaining members after Raft groups have lost their majority.
+//! `cluster recover`: continues with the remaining members after Raft groups have lost their majority.
 
 pub mod args;
 pub mod reports;
@@ -56,7 +56,7 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> Comma
         .hint("correct the cause, or choose an intact state with --at, --backup-id or --backup; else use --no-backup");
         return Ok(CommandOutput::read(report).with_problem(Some(error)));
     }
-    if args.dry_run {
+    if session.is_dry_run() {
         return Ok(CommandOutput::read(report));
     }
     if report.ranges_from(RangeSource::Nothing) > 0 && !args.empty && !args.no_backup {
@@ -66,12 +66,7 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> Comma
     ui.preview(&report);
     let consequences = report.consequences(args.empty);
     let cluster_name = &survey.cluster_name;
-    confirm(
-        session,
-        ui,
-        &IrreversibleStep { consequences, cluster_name, yes: args.yes, expected, command: None },
-    )
-    .await?;
+    confirm(session, ui, &IrreversibleStep { consequences, cluster_name, expected, command: None }).await?;
     let interrupted = CliError::new(Code::OutcomeUnknown, "interrupted during the recovery");
     session.set_interruption_error(interrupted.state(UNFINISHED).hint("run the same command again"));
     // Afterwards, the cluster no longer knows the losses. The report must therefore be printed even after an error.

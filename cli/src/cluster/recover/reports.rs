@@ -1,4 +1,4 @@
-//! The report of `recover`.
+//! The report of `cluster recover`.
 
 use std::collections::BTreeMap;
 

@@ -1,78 +1,17 @@
-//! Reports of the commands that list, add, remove and drain members, or transfer the leadership.
+//! Reports of the commands that promote, remove and drain members, or transfer the leadership.
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::client::{Survey, role_name};
-use crate::output::ColumnVisibility::{Always, IfRoom};
-use crate::output::amounts::{Decimal, Millis};
-use crate::output::{Cell, Grid, Table, Tone};
+use crate::output::Table;
+use crate::output::amounts::Decimal;
 use crate::report::Report;
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-pub struct MembersReport {
-    pub cluster_name: String,
-    pub membership_index: Decimal,
-    pub membership_pending: bool,
-    pub members: Vec<MemberEntry>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-pub struct MemberEntry {
-    pub name: String,
-    pub address: String,
-    /// "leader", "voter" or "learner".
-    pub role: &'static str,
-    pub store_id: String,
-    pub matched_index: Option<Decimal>,
-    pub last_contact_ms: Option<Millis>,
-}
-
-impl MembersReport {
-    pub fn of(survey: &Survey) -> Self {
-        let leader = survey.leader().map(|member| &member.entry.name);
-        let members = survey.members.iter().map(|member| MemberEntry {
-            name: member.entry.name.clone(),
-            address: member.entry.address.clone(),
-            role: role_name(leader == Some(&member.entry.name), member.entry.voter),
-            store_id: member.entry.store_id.clone(),
-            matched_index: member.entry.matched.map(Decimal),
-            last_contact_ms: member.entry.last_contact_ms.map(Millis),
-        });
-        Self {
-            cluster_name: survey.cluster_name.clone(),
-            membership_index: Decimal(survey.membership_index),
-            membership_pending: survey.membership_pending,
-            members: members.collect(),
-        }
-    }
-}
-
-impl Report for MembersReport {
-    const KIND: &'static str = "ClusterMembers";
-
-    fn table(&self) -> Table {
-        let pending = if self.membership_pending { "   CHANGE NOT COMMITTED YET" } else { "" };
-        let heading =
-            format!("Cluster {}   membership at index {}{pending}", self.cluster_name, self.membership_index);
-        let tone = |member: &MemberEntry| if member.role == "leader" { Tone::Good } else { Tone::Plain };
-        let grid = Grid::of(&self.members)
-            .left("NODE", Always, |member| &member.name)
-            .left("ADDRESS", Always, |member| &member.address)
-            .left("ROLE", Always, |member| Cell::new(tone(member), member.role))
-            .right("MATCHED", IfRoom(1), |member| Cell::maybe(member.matched_index))
-            .left("CONTACT", IfRoom(2), |member| Cell::maybe(member.last_contact_ms))
-            .left("STORE", IfRoom(3), |member| &member.store_id);
-        Table::new().line(heading).grid(grid)
-    }
-}
 
 /// The kind of membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Step")]
 pub enum MembershipStep {
-    AddLearner,
     Promote,
     Remove,
 }
@@ -94,12 +33,8 @@ impl Report for MembershipChangeReport {
     const KIND: &'static str = "MembershipChange";
 
     fn table(&self) -> Table {
-        let Self { member, address, cluster_name: cluster, membership_index, .. } = self;
+        let Self { member, cluster_name: cluster, membership_index, .. } = self;
         let text = match (self.step, self.unchanged) {
-            (MembershipStep::AddLearner, false) => {
-                format!("{member} at {address} is now a learner of {cluster}")
-            }
-            (MembershipStep::AddLearner, true) => format!("{member} is already a member of {cluster}"),
             (MembershipStep::Promote, false) => format!("{member} is now a voter of {cluster}"),
             (MembershipStep::Promote, true) => format!("{member} is already a voter of {cluster}"),
             (MembershipStep::Remove, false) => format!("{member} no longer belongs to {cluster}"),

@@ -12,11 +12,10 @@ mod warnings;
 pub use digest::{DigestReport, DigestRow};
 pub use log_level::{LogLevelReport, LogLevelRow};
 pub use members::{
-    DrainReport, LeaderTransferReport, MembersReport, MembershipChangeReport, MembershipStep, UndrainReport,
-    UpgradeReport,
+    DrainReport, LeaderTransferReport, MembershipChangeReport, MembershipStep, UndrainReport, UpgradeReport,
 };
 pub use setup::{AddNodeReport, BundleView, InitReport};
 pub use snapshot::{SnapshotReport, SnapshotRow};
-pub use status::{StatusReport, build_text, heading, seen_cell};
+pub use status::{MemberView, StatusReport, build_text, heading, seen_cell};
 pub use wait::WaitReport;
 pub use warnings::{different_values, health_warnings, last_contact_text, silent_members, status_warnings};

@@ -76,7 +76,7 @@ impl View<'_> {
 
 async fn keys(view: &View<'_>) -> Markup {
     let (prefix, from) = (view.parameters.get("filter"), view.parameters.get("after"));
-    let line = CommandLine::new("kv scan --keys-only").option("--limit", PAGE_KEYS + 1);
+    let line = CommandLine::new("kv list --keys-only").option("--limit", PAGE_KEYS + 1);
     let line = match Notation::Escaped.read(prefix.as_ref()) {
         Ok(prefix) if !from.is_empty() => line
             .option("--start", from)
@@ -98,9 +98,9 @@ async fn keys(view: &View<'_>) -> Markup {
 
 async fn containers(view: &View<'_>) -> Markup {
     let (command, title) = match view.parameters.get("protocol") {
-        "dynamodb" => ("dynamodb tables", "List items"),
-        "sqs" => ("sqs queues", "Show messages"),
-        _ => ("s3 buckets", "List objects"),
+        "dynamodb" => ("dynamodb list", "List items"),
+        "sqs" => ("sqs list", "Show messages"),
+        _ => ("s3 list", "List objects"),
     };
     let run = view.run(command, Problems::Shown).await;
     let name = |row: usize| {
@@ -116,9 +116,9 @@ async fn entries(view: &View<'_>) -> Markup {
     let [protocol, container, filter, after] =
         ["protocol", "in", "filter", "after"].map(|it| view.parameters.get(it));
     let line = match protocol {
-        "redis" => CommandLine::new("redis keys").option("--db", container).option("--match", filter),
-        "dynamodb" => CommandLine::new("dynamodb items").argument(container),
-        _ => CommandLine::new("s3 objects").option("--prefix", filter).argument(container),
+        "redis" => CommandLine::new("redis list").option("--db", container).option("--match", filter),
+        "dynamodb" => CommandLine::new("dynamodb list").argument(container),
+        _ => CommandLine::new("s3 list").option("--prefix", filter).argument(container),
     };
     let run = view.run(line.option("--limit", PAGE_KEYS).option("--after", after), Problems::Shown).await;
     let Some(report) = run.report::<EntriesReport>() else { return html! {} };
@@ -131,11 +131,11 @@ async fn entries(view: &View<'_>) -> Markup {
 async fn value(view: &View<'_>) -> Markup {
     let [protocol, container, key] = ["protocol", "in", "key"].map(|name| view.parameters.get(name));
     let line = match protocol {
-        "" => CommandLine::new("kv history").option("--limit", VERSIONS).argument(key),
+        "" => CommandLine::new("kv show").option("--limit", VERSIONS).argument(key),
         "redis" => CommandLine::new("redis show").option("--db", container).argument(key),
         "dynamodb" => CommandLine::new("dynamodb show").argument(container).argument(key),
         "s3" => CommandLine::new("s3 show").argument(container).argument(key),
-        _ => CommandLine::new("sqs peek").argument(container),
+        _ => CommandLine::new("sqs show").argument(container),
     };
     view.table(line.with_escaped_keys(), Problems::Shown).await
 }

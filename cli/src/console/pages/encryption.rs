@@ -25,6 +25,7 @@ const STATUS: &str = "encryption status";
 pub fn page() -> ConsolePage {
     let panels = [
         panel!("stage", "", OFTEN, stage),
+        panel!("steps", "Steps", OFTEN, steps),
         panel!("rewrite", "Rewrite", LIVE, rewrite),
         panel!("kek", "Can the previous KEK be destroyed?", OFTEN, previous_kek),
         panel!("values", "Values per DEK and member", LIVE, values),
@@ -32,7 +33,6 @@ pub fn page() -> ConsolePage {
         panel!("retirement", "What blocks a retirement", RARELY, retirement),
         panel!("preflight", "Preflight checks", RARELY, preflight),
         panel!("members", "Members and nonce budgets", OFTEN, members),
-        panel!("steps", "Steps", OFTEN, steps),
     ];
     ConsolePage::new("encryption", "Encryption", panels)
 }
@@ -236,7 +236,7 @@ async fn retirement(view: &View<'_>) -> Markup {
     let replaced = Vec::from_iter(keys.iter().filter(|key| is_replaced(key)));
     let simulate = |key: &&KeyView| {
         view.run(
-            CommandLine::new("encryption retire-dek --simulate").option("--key-id", key.key_id),
+            CommandLine::new("encryption retire-dek --dry-run").option("--key-id", key.key_id),
             Problems::InReport,
         )
     };
@@ -312,7 +312,7 @@ async fn preflight(view: &View<'_>) -> Markup {
         .filter(|step| step.check.is_some())
         .or(GuidedStep::find("replace"));
     let Some((step, check)) = step.and_then(|step| Some((step, step.check?))) else { return html! {} };
-    html! { p.line.dim { "For the step: " (step.title) } (view.table(check, Problems::InReport).await) }
+    html! { p.line.dim { "For the step: " (step.title) } (super::steps::checks(view, check).await) }
 }
 
 async fn members(view: &View<'_>) -> Markup {
@@ -322,10 +322,32 @@ async fn members(view: &View<'_>) -> Markup {
     html::table(&Table { blocks: grids.cloned().collect() })
 }
 
+/// The panel of the rewrite offers the steps of a running one.
+fn applies(step: &GuidedStep, status: &EncryptionStatusReport) -> bool {
+    let is_complete = status.stage.as_deref() == Some(FULLY_ENCRYPTED);
+    let encrypts_values = status.storage_index.is_some();
+    let encrypts_log = status.raft_index.is_some();
+    let has_replaced = status.keys.iter().any(|standing| is_replaced(&standing.key));
+    match step.id {
+        _ if status.stage.is_none() => false,
+        "enable" => !is_complete,
+        "storage" => !encrypts_values,
+        "raft" => encrypts_values && !encrypts_log,
+        "rewrite" => encrypts_values && (!is_complete || has_replaced),
+        "replace" | "rotate-raft" => encrypts_log,
+        "rotate-storage" => encrypts_values,
+        "retire" => has_replaced,
+        "rewrap" => status.members.iter().any(|member| member.previous_kek.is_some()),
+        _ => false,
+    }
+}
+
 async fn steps(view: &View<'_>) -> Markup {
+    let status = view.console.query(STATUS.into()).await;
+    let offered = STEPS.iter().filter(|step| status.report().is_some_and(|status| applies(step, status)));
     let runs = view.console.steps.newest_first();
     html! {
-        ul.choices { @for step in STEPS { li { a href=(step_url(step)) { (step.title) "…" } span.dim { (step.summary) } } } }
+        ul.choices { @for step in offered { li { a href=(step_url(step)) { (step.title) "…" } span.dim { (step.summary) } } } }
         @if !runs.is_empty() { h3 { "Started from this console" } }
         @for started in runs {
             p.line {

@@ -1,11 +1,14 @@
 //! Pages and panels. A panel runs commands, and shows their reports, their problems and their command lines.
 
+mod activity;
 mod backups;
 mod data;
 mod encryption;
+mod findings;
 mod overview;
 mod ranges;
 mod steps;
+mod users;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -28,8 +31,9 @@ const OFTEN: Duration = Duration::from_secs(10);
 /// For commands that make each member call its key management service. They also run after each change of the state.
 const RARELY: Duration = Duration::from_secs(60);
 
-const SECTIONS: [(&str, &str); 6] = [
+const SECTIONS: [(&str, &str); 7] = [
     ("", "Overview"),
+    ("activity", "Activity"),
     ("encryption", "Encryption"),
     ("ranges", "Ranges"),
     ("data", "Data"),
@@ -142,14 +146,6 @@ fn command(cli: &str, line: &CommandLine) -> Markup {
     html! { code.command { (cli) " " (line) } }
 }
 
-async fn users(view: &View<'_>) -> Markup {
-    view.table("user list", Problems::Shown).await
-}
-
-async fn quotas(view: &View<'_>) -> Markup {
-    view.table("quota list", Problems::Shown).await
-}
-
 impl Console<'_> {
     /// The whole page, or only one panel if the parameter `panel` names it.
     pub(super) async fn render(&self, name: &str, parameters: &FormParameters) -> Option<Markup> {
@@ -160,14 +156,9 @@ impl Console<'_> {
             "run" => steps::run_page(self, parameters)?,
             "ranges" => ranges::page(parameters),
             "data" => data::page(parameters)?,
-            "users" => ConsolePage::new(
-                "users",
-                "Users",
-                [
-                    panel!("users", "Users and their grants", None, users),
-                    panel!("quotas", "Storage quotas", OFTEN, quotas),
-                ],
-            ),
+            "activity" => activity::page(),
+            "node" => activity::node_page(parameters),
+            "users" => users::page(),
             "backups" => backups::page(),
             _ => return None,
         };

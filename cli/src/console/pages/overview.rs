@@ -1,22 +1,27 @@
 //! The members, and what needs attention.
 
+use futures_util::future::{join_all, join3};
 use maud::{Markup, html};
 
-use super::{ConsolePage, LIVE, OFTEN, Panel, Problems, RARELY, View, backups, encryption, panel};
+use super::{
+    ConsolePage, LIVE, OFTEN, Panel, Problems, RARELY, View, activity, backups, encryption, findings, panel,
+};
 use crate::backup::reports::BackupsReport;
 use crate::cluster::reports::StatusReport;
 use crate::console::html::{self, badge, tile};
-use crate::console::run::CommandLine;
-use crate::doctor::reports::{DoctorReport, Severity};
-use crate::encryption::reports::EncryptionStatusReport;
+use crate::console::run::{CommandLine, CommandRun};
+use crate::encryption::reports::{EncryptionStatusReport, JobReport};
 use crate::output::amounts::counted;
 use crate::output::{Cell, Table, Tone};
+use crate::progress::MemberProgressBar;
 
 pub fn page() -> ConsolePage {
     let panels = [
+        panel!("findings", "Findings", RARELY, findings::panel),
         panel!("cluster", "", LIVE, cluster),
         panel!("protection", "", OFTEN, protection),
-        panel!("findings", "Findings", RARELY, findings),
+        panel!("activity", "Activity", OFTEN, activity::summary),
+        panel!("jobs", "Running jobs", OFTEN, jobs),
     ];
     ConsolePage::new("", "Overview", panels)
 }
@@ -45,11 +50,17 @@ fn verdict(status: &StatusReport) -> Cell {
     }
 }
 
+/// The findings are expensive, so they are loaded again when a cheap command has other warnings.
+fn warning_codes(run: &CommandRun) -> String {
+    let warnings = run.outcome().into_iter().flat_map(|outcome| &outcome.warnings);
+    Vec::from_iter(warnings.map(|warning| format!("{} {:?}", warning.code, warning.subject))).concat()
+}
+
 /// The badge on every page.
 pub(crate) async fn health(view: &View<'_>) -> Markup {
     let run = view.console.query(CommandLine::new("cluster status")).await;
     let Cell { text, tone } = run.report().map_or(Cell::new(Tone::Bad, "No member answers"), verdict);
-    view.state.replace(text.clone());
+    view.state.replace(format!("{text} {}", warning_codes(&run)));
     badge(tone, &text)
 }
 
@@ -73,8 +84,14 @@ async fn cluster(view: &View<'_>) -> Markup {
         }
     };
     let term = status.term.map_or("Writes fail until there is one".to_owned(), |term| format!("Term {term}"));
+    let link = |row: usize| {
+        status
+            .members
+            .get(row)
+            .map(|member| html! { a href=(activity::node_url(&member.name)) { "Details" } })
+    };
     let members = Table {
-        blocks: run.outcome().iter().flat_map(|it| it.table.blocks.iter().skip(1)).cloned().collect(),
+        blocks: run.outcome().iter().flat_map(|it| it.table.blocks.iter().skip(1).take(1)).cloned().collect(),
     };
     html! {
         div.tiles {
@@ -82,16 +99,23 @@ async fn cluster(view: &View<'_>) -> Markup {
             (tile("Leader", leader.map_or(Cell::new(Tone::Bad, "None"), Cell::from), &term))
             (survives)
         }
-        div.card { h2 { "Members" } (html::table(&members)) }
+        div.card { h2 { "Members" } (html::table_with_links(&members, link)) }
     }
 }
 
 async fn protection(view: &View<'_>) -> Markup {
-    let (status, backups) = futures_util::future::join(
+    let (status, backups, (load, unknown)) = join3(
         view.run("encryption status", Problems::InReport),
         view.run("backup list", Problems::InReport),
+        findings::of_load(view.console),
     )
     .await;
+    view.state.replace(
+        load.into_iter()
+            .map(|finding| finding.message)
+            .chain([warning_codes(&backups), unknown.concat()])
+            .collect(),
+    );
     html! {
         div.tiles {
             @if let Some(status) = status.report::<EncryptionStatusReport>() {
@@ -103,30 +127,42 @@ async fn protection(view: &View<'_>) -> Markup {
     }
 }
 
-async fn findings(view: &View<'_>) -> Markup {
-    let run = view.run("doctor", Problems::InReport).await;
-    let Some(doctor) = run.report::<DoctorReport>() else { return html! {} };
-    let tone = |severity| match severity {
-        Severity::Fault => Tone::Bad,
-        Severity::Warning => Tone::Warn,
-        Severity::Note => Tone::Dim,
-    };
-    html! {
-        @if doctor.findings.is_empty() { (html::empty("Nothing needs attention.")) }
-        @for finding in &doctor.findings { div.finding {
-            (badge(tone(finding.severity), finding.severity.word()))
-            div {
-                p { span.strong { (finding.message) } " " span.dim { (finding.code) } }
-                p.dim { (finding.means) }
-                p { code { (finding.r#try) } }
-            }
-        } }
-        details #examined {
-            summary { "What was examined" }
-            ul {
-                @for what in &doctor.examined { li { (what) } }
-                @for skipped in &doctor.not_examined { li { "not examined: " (skipped.what) " (" (skipped.because) ")" } }
-            }
+async fn jobs(view: &View<'_>) -> Markup {
+    let commands = ["encryption status", "encryption rewrite status", "backup list", "cluster status"];
+    let runs = join_all(commands.map(|command| view.console.query_if_permitted(command))).await;
+    let mut bars = Vec::new();
+    let bar = |name: &str, text: String| MemberProgressBar { name: name.to_owned(), per_cent: None, text };
+    for run in runs.iter().flatten() {
+        if let Some(EncryptionStatusReport { running: Some(operation), .. }) = run.report() {
+            bars.push(bar("keys", operation.progress()));
+        } else if let Some(JobReport { job: Some(job), .. }) = run.report()
+            && ["running", "paused"].contains(&job.state)
+        {
+            bars.extend(
+                job.bars()
+                    .into_iter()
+                    .map(|it| MemberProgressBar { name: format!("rewrite on {}", it.name), ..it }),
+            );
+        } else if let Some(BackupsReport { cluster: Some(backups), .. }) = run.report() {
+            let all = [
+                ("full backup", backups.copying),
+                ("restore", backups.restoring),
+                ("recovery", backups.recovering),
+            ];
+            bars.extend(
+                all.into_iter()
+                    .filter(|(_, is_running)| *is_running)
+                    .map(|(name, _)| bar(name, "running".to_owned())),
+            );
+        } else if let Some(StatusReport { placement: Some(placement), .. }) = run.report() {
+            bars.extend(placement.running.iter().map(|work| work.bar()));
         }
+    }
+    let is_complete = runs.iter().all(|run| run.as_ref().is_some_and(|run| run.error().is_none()));
+    html! {
+        @if !is_complete { (html::empty("Some jobs may be missing, because not all queries were answered.")) }
+        @else if bars.is_empty() { (html::empty("No key change, rewrite, scheduled full backup, restore or move is running.")) }
+        (html::progress_bars(bars))
+        footer { div { @for line in commands { (super::command(view.cli(), &line.into())) } } }
     }
 }

@@ -9,6 +9,7 @@ use crate::console::Console;
 use crate::console::html::{self, badge};
 use crate::console::run::{CommandLine, CommandRun};
 use crate::console::steps::{COUNT, GuidedStep};
+use crate::encryption::reports::CheckReport;
 use crate::output::Tone;
 
 /// A panel in this state is not loaded again. So it can have an input field.
@@ -43,8 +44,24 @@ pub fn start_page(console: &Console<'_>, parameters: &FormParameters) -> Option<
 
 async fn preflight(view: &View<'_>) -> Markup {
     match GuidedStep::find(view.parameters.get("step")).and_then(|step| step.check) {
-        Some(check) => view.table(check, Problems::InReport).await,
+        Some(check) => checks(view, check).await,
         None => html! {},
+    }
+}
+
+/// Shows the problems of a dry run, and folds its table.
+pub(super) async fn checks(view: &View<'_>, command: &'static str) -> Markup {
+    let run = view.run(command, Problems::InReport).await;
+    let Some((CheckReport { judgement, .. }, outcome)) = run.report().zip(run.outcome()) else {
+        return html! {};
+    };
+    html! {
+        p { @if judgement.has_passed() { (badge(Tone::Good, "passed")) } @else { (badge(Tone::Bad, "refused")) } }
+        @for problem in judgement.problems() { div.finding {
+            (badge(if problem.blocks() { Tone::Bad } else { Tone::Warn }, problem.member.as_deref().unwrap_or("cluster")))
+            p { (problem.reason_text()) }
+        } }
+        details #checks { summary { "All checks" } (html::table(&outcome.table)) }
     }
 }
 

@@ -9,31 +9,27 @@ use crate::data::entries::args::{EntryArgs, PageArgs};
 To create and change tables, use any DynamoDB client, such as `aws dynamodb`.
 
 Examples:
-  elastickv-admin dynamodb tables")]
+  elastickv-admin dynamodb list")]
 pub enum DynamodbCommand {
-    /// List the DynamoDB tables with their keys, size and indexes
+    /// List the tables, or a page of the keys in one table
     #[command(after_help = "\
 This command needs the role read. It does not use the DynamoDB port.
 
 Examples:
-  elastickv-admin dynamodb tables
-  elastickv-admin dynamodb tables --query '/data/tables/*/{name,items}'")]
-    Tables,
-
-    /// List a page of the keys in a table
-    #[command(after_help = "\
-Examples:
-  elastickv-admin dynamodb items orders")]
-    Items {
-        /// Name of the table
-        table: String,
+  elastickv-admin dynamodb list
+  elastickv-admin dynamodb list --query '/data/tables/*/{name,items}'
+  elastickv-admin dynamodb list orders")]
+    #[command(mut_arg("limit", |arg| arg.requires("table")), mut_arg("after", |arg| arg.requires("table")))]
+    List {
+        /// Name of a table
+        table: Option<String>,
         #[command(flatten)]
         page: PageArgs,
     },
 
     /// Show the attributes of an item
     #[command(after_help = "\
-Write the key as `dynamodb items` shows it. The command shows at most 100
+Write the key as `dynamodb list` shows it. The command shows at most 100
 attributes and 128 KiB.
 
 Examples:

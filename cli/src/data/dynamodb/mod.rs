@@ -17,8 +17,8 @@ use crate::runner::{CommandResult, CommandRunner};
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &DynamodbCommand) -> ExitStatus {
     let session = runner.session;
     match command {
-        DynamodbCommand::Tables => runner.show(tables(session)).await,
-        DynamodbCommand::Items { table, page } => {
+        DynamodbCommand::List { table: None, .. } => runner.show(tables(session)).await,
+        DynamodbCommand::List { table: Some(table), page } => {
             runner.show(entries::list(session, Protocol::Dynamodb, table, &None, page)).await
         }
         DynamodbCommand::Show { table, entry } => {

@@ -1,4 +1,4 @@
-//! The report of `dynamodb tables`.
+//! The report of `dynamodb list`.
 
 use elastickv_proto::v1;
 use schemars::JsonSchema;

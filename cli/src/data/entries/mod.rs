@@ -54,9 +54,9 @@ pub(crate) async fn show(
 /// The default hints of these errors are meant for `kv`.
 fn with_hint(protocol: Protocol) -> impl Fn(CliError) -> CliError {
     let hint = match protocol {
-        Protocol::Redis => "{cli} redis keys --db NUMBER",
-        Protocol::Dynamodb => "{cli} dynamodb tables   # then: dynamodb items TABLE",
-        _ => "{cli} s3 buckets   # then: s3 objects BUCKET",
+        Protocol::Redis => "{cli} redis list --db NUMBER",
+        Protocol::Dynamodb => "{cli} dynamodb list   # then: dynamodb list TABLE",
+        _ => "{cli} s3 list   # then: s3 list BUCKET",
     };
     move |error| match error.code() {
         Code::KeyNotFound | Code::BadInput => error.state("nothing was changed").hint(hint),

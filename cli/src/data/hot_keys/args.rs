@@ -1,4 +1,4 @@
-//! `elastickv-admin hot-keys`
+//! `elastickv-admin cluster hot-keys`
 
 use clap::{Args, value_parser};
 
@@ -12,9 +12,9 @@ rates are estimates, and keys below about 20 per second are not listed. A queue
 counts as one key. You see only the keys that you may read.
 
 Examples:
-  elastickv-admin hot-keys
-  elastickv-admin hot-keys --watch
-  elastickv-admin hot-keys --query '/data/ranges/*/{range_id,writes_per_second}'")]
+  elastickv-admin cluster hot-keys
+  elastickv-admin cluster hot-keys --watch
+  elastickv-admin cluster hot-keys --query '/data/ranges/*/{range_id,writes_per_second}'")]
 pub struct HotKeysArgs {
     /// Number of keys, up to 100
     #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = value_parser!(u32).range(1..=100))]

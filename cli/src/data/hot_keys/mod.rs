@@ -1,4 +1,4 @@
-//! `hot-keys`
+//! `cluster hot-keys`
 
 pub mod args;
 pub mod reports;

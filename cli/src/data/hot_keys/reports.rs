@@ -1,4 +1,4 @@
-//! The report of `hot-keys`.
+//! The report of `cluster hot-keys`.
 
 use elastickv_proto::v1::{self, Protocol};
 use schemars::JsonSchema;
@@ -40,6 +40,8 @@ pub struct RangeLoadView {
     pub range_id: Decimal,
     /// The first 256 bytes of the first key.
     pub start: DisplayBytes,
+    /// The databases, tables, queues and buckets in the range, as a text for people.
+    pub contents: Option<String>,
     #[serde(flatten)]
     pub load: LoadView,
 }
@@ -81,16 +83,20 @@ impl HotKeyView {
     }
 }
 
+pub fn protocol_name(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Kv | Protocol::Unspecified => "kv",
+        Protocol::Redis => "redis",
+        Protocol::Dynamodb => "dynamodb",
+        Protocol::Sqs => "sqs",
+        Protocol::S3 => "s3",
+    }
+}
+
 impl HotKeysReport {
     pub fn of(response: v1::GetHotKeysResponse, notation: Notation) -> Self {
         let key = |key: v1::HotKey| HotKeyView {
-            protocol: match key.protocol() {
-                Protocol::Kv | Protocol::Unspecified => "kv",
-                Protocol::Redis => "redis",
-                Protocol::Dynamodb => "dynamodb",
-                Protocol::Sqs => "sqs",
-                Protocol::S3 => "s3",
-            },
+            protocol: protocol_name(key.protocol()),
             container: non_empty(&key.container),
             key: key.name.map(|name| DisplayBytes::new(name, notation)),
             range_id: Decimal(key.range_id),
@@ -99,6 +105,7 @@ impl HotKeysReport {
         let range = |range: v1::RangeLoad| RangeLoadView {
             range_id: Decimal(range.range_id),
             start: DisplayBytes::new(range.start, notation),
+            contents: non_empty(&range.contents),
             load: range.load.into(),
         };
         Self {

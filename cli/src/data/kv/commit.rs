@@ -9,6 +9,8 @@ use super::args::{ExpectedVersion, WriteConditionArgs};
 use crate::args::ChangeArgs;
 use crate::client::{CallPlan, Session, rpc};
 use crate::error::{CliError, Code, ExitStatus};
+use crate::output::amounts::counted;
+use crate::output::notation::Notation;
 use crate::runner::leader::{find_leader, leader_target};
 
 /// Finds the leader first, so that the write goes to a live node.
@@ -36,7 +38,29 @@ pub(crate) async fn write_key(
         request_id: session.change_id().as_bytes().to_vec().into(),
         ..v1::CommitRequest::default()
     };
+    session.preview(effects(&request))?;
     Ok(session.call(plan, &request, rpc::commit).await?.message)
+}
+
+/// The preview of a commit. It has no values.
+pub fn effects(request: &v1::CommitRequest) -> impl Iterator<Item = String> {
+    let writes = request.mutations.iter().map(|mutation| {
+        let key = Notation::Text.show(&mutation.key);
+        match &mutation.change {
+            Some(v1::mutation::Change::Put(value)) => {
+                format!("{key} gets a value of {}", counted(value.len() as u64, "byte"))
+            }
+            _ => format!("{key} is deleted"),
+        }
+    });
+    writes.chain(request.conditions.iter().map(|condition| {
+        let state = match condition.expected {
+            Some(Expected::Absent(_)) => "has no value",
+            Some(Expected::Exists(_)) => "has a value",
+            _ => "has the expected version",
+        };
+        format!("this requires that {} {state}", Notation::Text.show(&condition.key))
+    }))
 }
 
 pub fn expected(condition: &WriteConditionArgs) -> Option<Expected> {

@@ -60,7 +60,6 @@ async fn agree(runner: CommandRunner<'_>, args: &DeleteRangeArgs, range: &KeyBou
     let step = IrreversibleStep {
         consequences: vec![format!("{what} are deleted in {}", survey.cluster_name)],
         cluster_name: &survey.cluster_name,
-        yes: args.yes,
         expected: args.expect.expect_cluster.as_deref(),
         command: None,
     };

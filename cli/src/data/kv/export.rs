@@ -11,6 +11,7 @@ use super::exchange::{
 };
 use super::range::KeyBounds;
 use super::reports::ExportReport;
+use crate::args::PointInTime;
 use crate::client::{CallPlan, CallTarget, Session, rpc};
 use crate::error::{CliError, Code};
 use crate::local_files;
@@ -25,8 +26,7 @@ const PAGE_PAIRS: u32 = 1000;
 
 pub(crate) async fn run(runner: CommandRunner<'_>, args: &ExportArgs) -> CommandResult<ExportReport> {
     match &args.file {
-        Some(path) if args.resume => resume(runner.session, path).await,
-        Some(path) if local_files::exists(path) => Err(already_exists_error(path)),
+        Some(path) if local_files::exists(path) => resume(runner.session, path, args).await,
         Some(path) => begin(runner, args, || ExportOutput::create(path)).await,
         None => {
             runner.refuse_for_machines("an export to standard output")?;
@@ -64,12 +64,17 @@ async fn begin<'a>(
 }
 
 /// Continues after the last complete line of a file, at the same timestamp.
-async fn resume(session: &Session, path: &Path) -> CommandResult<ExportReport> {
-    let partial = PartialExport::read(path)?;
+async fn resume(session: &Session, path: &Path, args: &ExportArgs) -> CommandResult<ExportReport> {
+    let mut range = KeyBounds::of(&args.range, args.keys)?;
+    let is_same = |begin: &ExportHeader| {
+        let is_same_time = matches!(args.at, None | Some(PointInTime::Ago(_)))
+            || session.timestamp_of(args.at) == begin.read_ts.0;
+        is_same_time && begin.start.0 == range.start && begin.end.0 == range.end
+    };
+    let partial =
+        PartialExport::read(path).ok().filter(|partial| !partial.is_complete && is_same(&partial.begin));
+    let partial = partial.ok_or_else(|| already_exists_error(path))?;
     let report = report(Some(path), partial.begin.read_ts.0, partial.pairs);
-    if partial.is_complete {
-        return Ok(CommandOutput::read(report));
-    }
     let found = find_leader(session, None).await?.cluster_id;
     if found != partial.begin.cluster_id {
         let text = format!(
@@ -78,7 +83,7 @@ async fn resume(session: &Session, path: &Path) -> CommandResult<ExportReport> {
         );
         return Err(CliError::new(Code::ClusterMismatch, text));
     }
-    let mut range = KeyBounds { start: partial.begin.start.0.clone(), end: partial.begin.end.0.clone() };
+
     if let Some(last) = &partial.last {
         range = range.rest(last.clone(), false);
     }

@@ -40,7 +40,7 @@ pub(crate) async fn run(runner: CommandRunner<'_>, args: &GetArgs) -> CommandRes
     let shown = report.key.shown();
     let absent = CliError::new(Code::KeyNotFound, format!("{shown} has no value"));
     let absent = match args.notation.keys {
-        Notation::Text => absent.hint(format!("{{cli}} kv scan --prefix {}", quoted(&shown))),
+        Notation::Text => absent.hint(format!("{{cli}} kv list --prefix {}", quoted(&shown))),
         _ => absent,
     };
     let problem = (!report.exists).then_some(absent);

@@ -1,4 +1,4 @@
-//! `kv history`
+//! `kv show`
 
 use elastickv_proto::v1;
 use elastickv_types::Timestamp;

@@ -8,7 +8,7 @@ use super::commit;
 use super::exchange::{BatchEnd, ExportReader, ExportedPair, ImportBatch, ImportProgress, SentBatch};
 use super::reports::ImportReport;
 use crate::client::{CallPlan, CallTarget, Session, rpc};
-use crate::error::{CliError, Code};
+use crate::error::{CliError, Code, Warning};
 use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
@@ -20,27 +20,52 @@ pub(crate) async fn run(session: &Session, args: &ImportArgs) -> CommandResult<I
         None => ExportReader::standard(),
     };
     let begin = source.begin()?;
+    commit::begin(session, args.expect.expect_cluster.as_deref()).await?;
     let mut sent = None;
     let progress = match path {
-        Some(path) if args.resume => {
-            let (progress, earlier) = ImportProgress::resume(path, &begin)?;
+        Some(path) => {
+            let (progress, earlier) =
+                ImportProgress::resume(path, &begin, session.facts().cluster_id.unwrap_or_default())?;
             if let Some(earlier) = &earlier {
                 source = ExportReader::again(path, earlier)?.ok_or_else(|| progress.foreign())?;
+                let text = format!(
+                    "an earlier run has imported the first {} pairs, so they are skipped",
+                    earlier.pairs
+                );
+                session.warn(Warning::new(Code::WrittenInPart, text));
             }
             sent = earlier;
             Some(progress)
         }
-        Some(path) => Some(ImportProgress::start(path, &begin)?),
+
         None => None,
     };
-    commit::begin(session, args.expect.expect_cluster.as_deref()).await?;
+    if session.is_dry_run() {
+        session.preview([preview(&mut source)?])?;
+    }
     let again = match path {
-        Some(_) => "run it again with --resume",
+        Some(_) => "run the same command again; it continues",
         None => "import it again from the beginning, if no other client writes these keys",
     };
     session.set_unknown_outcome_hint(again);
     let report = report(path, sent.as_ref());
     Import { session, source, progress, report, again }.run(sent).await
+}
+
+/// Reads the rest of the input, so that a dry run finds invalid lines.
+fn preview(source: &mut ExportReader) -> Result<String, CliError> {
+    let mut pairs = 0;
+    loop {
+        let batch = source.batch(None)?;
+        pairs += batch.pairs.len();
+        match batch.ending {
+            BatchEnd::Open => {}
+            BatchEnd::CutShort => return Ok(format!("pairs to write: {pairs}; the export is incomplete")),
+            BatchEnd::Told(_) => {
+                return Ok(format!("pairs to write: {pairs}; they replace existing values"));
+            }
+        }
+    }
 }
 
 fn report(path: Option<&std::path::Path>, sent: Option<&SentBatch>) -> ImportReport {

@@ -25,7 +25,7 @@ pub(crate) async fn run(runner: CommandRunner<'_>, args: &LockArgs) -> ExitStatu
     {
         finished.exit = ExitStatus::Command(report.command_exit_code);
     }
-    runner.ui.finish(finished)
+    runner.print(finished)
 }
 
 async fn run_with_lock(runner: CommandRunner<'_>, args: &LockArgs) -> CommandResult<LockReport> {
@@ -34,6 +34,7 @@ async fn run_with_lock(runner: CommandRunner<'_>, args: &LockArgs) -> CommandRes
     session.set_unknown_outcome_hint("run it again; a lock that was acquired expires after its --ttl");
     let acquire = async {
         commit::begin(session, args.expect.expect_cluster.as_deref()).await?;
+        session.preview([format!("the command runs while it holds the lock {}", args.name)])?;
         lock.acquire(args.max_wait).await
     };
     let lease = runner.perform(LockReport::KIND, acquire).await?;

@@ -1,4 +1,4 @@
-//! `kv scan`: reads a range page by page. All pages are read at the same timestamp.
+//! `kv list`: reads a range page by page. All pages are read at the same timestamp.
 
 use elastickv_proto::{RawKvPair, RawScanAtRequest};
 

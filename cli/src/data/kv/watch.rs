@@ -96,7 +96,7 @@ fn with_watch_hint(error: CliError) -> CliError {
     match error.code() {
         Code::ReadTimestampCompacted => error
             .state("the changes before the oldest readable timestamp are no longer known")
-            .hint("read the keys with `kv scan -o json`, then watch with --after and its read_ts"),
+            .hint("read the keys with `kv list -o json`, then watch with --after and its read_ts"),
         Code::ReadInFuture => error.hint("leave out --after"),
         _ => error,
     }

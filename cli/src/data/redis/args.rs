@@ -13,7 +13,7 @@ const DEFAULT_PORT: u16 = 6379;
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = "\
 Examples:
-  elastickv-admin redis keys --match 'job:*'
+  elastickv-admin redis list --match 'job:*'
   elastickv-admin redis show job:17
   elastickv-admin redis import --from redis://10.0.0.5:6379 --to 10.0.0.11:6379")]
 pub enum RedisCommand {
@@ -22,9 +22,9 @@ pub enum RedisCommand {
 This command does not use the Redis port. As with SCAN, the pages have no order.
 
 Examples:
-  elastickv-admin redis keys
-  elastickv-admin redis keys --db 2 --match 'job:*'")]
-    Keys {
+  elastickv-admin redis list
+  elastickv-admin redis list --db 2 --match 'job:*'")]
+    List {
         /// Number of the database
         #[arg(long, value_name = "NUMBER", default_value_t = 0)]
         db: u8,

@@ -42,7 +42,13 @@ impl<'a> Import<'a> {
 
     pub(crate) async fn run(mut self) -> Result<(), CliError> {
         self.check_cluster_name().await?;
-        for (database, size) in self.find_databases().await? {
+        let databases = self.find_databases().await?;
+        self.runner.session.preview(
+            databases
+                .iter()
+                .map(|(number, size)| format!("up to {size} keys are copied to database {number}")),
+        )?;
+        for (database, size) in databases {
             self.copy_database(database, size).await?;
         }
         if self.args.follow { self.follow().await } else { Ok(()) }

@@ -31,7 +31,7 @@ const MAX_PASSWORD_BYTES: u64 = 4096;
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &RedisCommand) -> ExitStatus {
     let session = runner.session;
     match command {
-        RedisCommand::Keys { db, pattern, page } => {
+        RedisCommand::List { db, pattern, page } => {
             runner.show(entries::list(session, Protocol::Redis, db, pattern, page)).await
         }
         RedisCommand::Show { db, entry } => {
@@ -44,7 +44,7 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &RedisCommand) -> Ex
 async fn import(runner: CommandRunner<'_>, args: &RedisImportArgs) -> ExitStatus {
     let state = RefCell::default();
     let result = run_until_stopped(runner, args, &state).await;
-    runner.ui.finish(runner.finished(output(args, state.into_inner(), result)))
+    runner.print(runner.finished(output(args, state.into_inner(), result)))
 }
 
 /// While the import follows changes, the first Ctrl-C lets it copy the last changes. A second Ctrl-C ends it at once.

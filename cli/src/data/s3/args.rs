@@ -1,6 +1,6 @@
 //! `elastickv-admin s3 …`
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use crate::args::ExpectArgs;
 use crate::data::entries::args::{EntryArgs, PageArgs};
@@ -11,26 +11,22 @@ To create buckets and to transfer objects, use any S3 client, such as `aws s3`.
 These commands do not use the S3 port.
 
 Examples:
-  elastickv-admin s3 buckets")]
+  elastickv-admin s3 list")]
 pub enum S3Command {
-    /// List the buckets with their size, and show which ones are public
+    /// List the buckets and whether they are public, or a page of the objects in one bucket
     #[command(after_help = "\
 DATA includes old versions. UPLOADS are multipart uploads that are not completed.
 The metrics name a bucket by its ID.
 
 Examples:
-  elastickv-admin s3 buckets
-  elastickv-admin s3 buckets --prefix shop- -o wide")]
-    Buckets(BucketsArgs),
-
-    /// List a page of the objects in a bucket
-    #[command(after_help = "\
-Examples:
-  elastickv-admin s3 objects photos --prefix 2026/")]
-    Objects {
-        /// Name of the bucket
-        bucket: String,
-        /// List only the objects whose keys begin with this text
+  elastickv-admin s3 list
+  elastickv-admin s3 list --prefix shop- -o wide
+  elastickv-admin s3 list photos --prefix 2026/")]
+    #[command(mut_arg("limit", |arg| arg.requires("bucket")), mut_arg("after", |arg| arg.requires("bucket")))]
+    List {
+        /// Name of a bucket
+        bucket: Option<String>,
+        /// List only the names that begin with this text
         #[arg(long, value_name = "TEXT")]
         prefix: Option<String>,
         #[command(flatten)]
@@ -49,7 +45,7 @@ Examples:
     },
     /// Allow or deny reads without a signature, for the whole cluster
     #[command(after_help = "\
-A new cluster denies them. It then refuses new public policies and ACLs, and ignores the existing ones. `s3 buckets` shows \
+A new cluster denies them. It then refuses new public policies and ACLs, and ignores the existing ones. `s3 list` shows \
 as blocked what would become public. Presigned URLs always work.
 
 Examples:
@@ -61,11 +57,4 @@ Examples:
         #[command(flatten)]
         expect: ExpectArgs,
     },
-}
-
-#[derive(Args, Debug, Clone)]
-pub struct BucketsArgs {
-    /// List only the buckets whose names begin with this text
-    #[arg(long, value_name = "TEXT")]
-    pub prefix: Option<String>,
 }

@@ -5,7 +5,7 @@ pub mod reports;
 
 use elastickv_proto::v1::{self, Protocol};
 
-use self::args::{BucketsArgs, S3Command};
+use self::args::S3Command;
 use self::reports::BucketsReport;
 use super::entries;
 use crate::client::{CallPlan, Session, rpc};
@@ -19,8 +19,8 @@ use crate::sharing;
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &S3Command) -> ExitStatus {
     let session = runner.session;
     match command {
-        S3Command::Buckets(args) => runner.show(buckets(session, args)).await,
-        S3Command::Objects { bucket, prefix, page } => {
+        S3Command::List { bucket: None, prefix, .. } => runner.show(buckets(session, prefix)).await,
+        S3Command::List { bucket: Some(bucket), prefix, page } => {
             runner.show(entries::list(session, Protocol::S3, bucket, prefix, page)).await
         }
         S3Command::PublicData { decision, expect } => {
@@ -32,10 +32,10 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &S3Command) -> ExitS
     }
 }
 
-async fn buckets(session: &Session, args: &BucketsArgs) -> CommandResult<BucketsReport> {
+async fn buckets(session: &Session, prefix: &Option<String>) -> CommandResult<BucketsReport> {
     let survey = find_leader(session, None).await?;
     let mut request =
-        v1::ListBucketsRequest { prefix: args.prefix.clone().unwrap_or_default(), after: String::new() };
+        v1::ListBucketsRequest { prefix: prefix.clone().unwrap_or_default(), after: String::new() };
     let mut buckets = Vec::new();
     loop {
         session.begin_step();

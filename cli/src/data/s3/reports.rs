@@ -1,4 +1,4 @@
-//! The report of `s3 buckets`.
+//! The report of `s3 list`.
 
 use elastickv_proto::v1;
 use schemars::JsonSchema;

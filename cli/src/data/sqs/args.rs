@@ -10,8 +10,8 @@ To create and change queues, use any SQS client, such as `aws sqs`.
 These commands do not use the SQS port.
 
 Examples:
-  elastickv-admin sqs queues
-  elastickv-admin sqs peek jobs-failed
+  elastickv-admin sqs list
+  elastickv-admin sqs show jobs-failed
   elastickv-admin sqs redrive jobs-failed")]
 pub enum SqsCommand {
     /// List the queues with their depth and the age of their oldest message
@@ -19,18 +19,18 @@ pub enum SqsCommand {
 The metrics name a queue by its ID.
 
 Examples:
-  elastickv-admin sqs queues
-  elastickv-admin sqs queues --prefix shop- -o wide")]
-    Queues(QueuesArgs),
+  elastickv-admin sqs list
+  elastickv-admin sqs list --prefix shop- -o wide")]
+    List(QueuesArgs),
 
     /// Show the oldest messages of a queue without receiving them
     #[command(after_help = "\
 The messages stay visible, and their receive counts do not change.
 
 Examples:
-  elastickv-admin sqs peek jobs-failed
-  elastickv-admin sqs peek jobs --limit 1 -o json")]
-    Peek(PeekArgs),
+  elastickv-admin sqs show jobs-failed
+  elastickv-admin sqs show jobs --limit 1 -o json")]
+    Show(PeekArgs),
 
     /// Delete all messages of a queue
     #[command(after_help = "\
@@ -56,7 +56,7 @@ Examples:
 impl SqsCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
-            Self::Queues(_) | Self::Peek(_) => None,
+            Self::List(_) | Self::Show(_) => None,
             Self::Purge(args) => Some(SafetyOptions::of_many(&args.expect).asking()),
             Self::Redrive(args) => Some(SafetyOptions::of_many(&args.expect)),
         }
@@ -83,9 +83,6 @@ pub struct PeekArgs {
 pub struct PurgeArgs {
     /// Name of the queue
     pub queue: String,
-    /// Do not ask for confirmation; requires --expect-cluster
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }

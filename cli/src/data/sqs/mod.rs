@@ -24,8 +24,8 @@ const RUNNING: &str = "RUNNING";
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &SqsCommand) -> ExitStatus {
     let (session, ui) = (runner.session, runner.ui);
     match command {
-        SqsCommand::Queues(args) => runner.show(queues(session, args)).await,
-        SqsCommand::Peek(args) => runner.show(peek(session, args)).await,
+        SqsCommand::List(args) => runner.show(queues(session, args)).await,
+        SqsCommand::Show(args) => runner.show(peek(session, args)).await,
         SqsCommand::Purge(args) => runner.show(purge(session, ui, args)).await,
         SqsCommand::Redrive(args) => runner.show(redrive(session, args)).await,
     }
@@ -74,12 +74,11 @@ async fn purge(session: &Session, ui: &Ui, args: &PurgeArgs) -> CommandResult<Pu
     let step = IrreversibleStep {
         consequences: vec![format!("all messages of {queue} will be deleted{count}")],
         cluster_name: &survey.cluster_name,
-        yes: args.yes,
         expected,
         command: Some(format!("sqs purge {queue}")),
     };
     confirm(session, ui, &step).await?;
-    session.set_unknown_outcome_hint(format!("{{cli}} sqs queues --prefix {queue}"));
+    session.set_unknown_outcome_hint(format!("{{cli}} sqs list --prefix {queue}"));
     let request = v1::QueueRequest { queue };
     session.call(CallPlan::write(leader_target(&survey)), &request, rpc::purge_queue).await?;
     Ok(CommandOutput::changed(PurgeReport { queue: request.queue }, true))
@@ -100,12 +99,15 @@ async fn redrive(session: &Session, args: &RedriveArgs) -> CommandResult<Redrive
         let Some(v1::Redrive { id, .. }) = running else {
             return Ok(CommandOutput::changed(RedriveReport::of(&args.queue, None), false));
         };
+        session.preview([format!("the redrive of {} stops", args.queue)])?;
         let request = v1::CancelRedriveRequest { queue: args.queue.clone(), id };
         session.call(CallPlan::idempotent_write(target()), &request, rpc::cancel_redrive).await?;
         let task = find(&request.id).await?;
         let is_cancelled = task.as_ref().is_some_and(|task| task.status == "CANCELLED");
         return Ok(CommandOutput::changed(RedriveReport::of(&args.queue, task), is_cancelled));
     }
+    let to = args.to.as_deref().unwrap_or("the queues that they came from");
+    session.preview([format!("the messages of {} move to {to}", args.queue)])?;
     let destination = args.to.clone().unwrap_or_default();
     let mut task = match running {
         Some(task) if task.destination == destination && task.messages_per_second == args.rate => task,

@@ -76,7 +76,7 @@ pub fn of_backups(report: &BackupsReport) -> Vec<Finding> {
         Finding::new(Code::RangesUnavailable, "backups", "a recovery has not ended")
             .with_severity(Severity::Fault)
             .with_means("ranges that may lack writes are unavailable, and the scheduled backups wait")
-            .with_try("{cli} recover --dry-run   # then run it without --dry-run")
+            .with_try("{cli} cluster recover --dry-run   # then run it without --dry-run")
     });
     found.chain(restoring).chain(recovering).collect()
 }

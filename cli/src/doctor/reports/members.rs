@@ -94,10 +94,10 @@ pub(super) fn restart_or_recover(survey: &Survey) -> String {
     let silent = survey.members.iter().filter(|member| member.facts().is_none());
     match Vec::from_iter(silent.map(|member| member.entry.name.as_str())).join(",") {
         names if names.is_empty() => {
-            "if this lasts for more than a minute: {cli} recover --dry-run".to_owned()
+            "if this lasts for more than a minute: {cli} cluster recover --dry-run".to_owned()
         }
         names => format!(
-            "start {names}, or repair the network; if the disks are lost: {{cli}} recover --lost {names} --dry-run"
+            "start {names}, or repair the network; if the disks are lost: {{cli}} cluster recover --lost {names} --dry-run"
         ),
     }
 }

@@ -93,7 +93,9 @@ impl Examination {
     /// `cluster remove` is refused while a group lacks its majority.
     fn prefer_recovery(&mut self) {
         let mut advice = self.findings.iter().map(|finding| &finding.r#try);
-        let Some(recovery) = advice.find(|advice| advice.contains("recover --lost")).cloned() else { return };
+        let Some(recovery) = advice.find(|advice| advice.contains("cluster recover --lost")).cloned() else {
+            return;
+        };
         for finding in self.findings.iter_mut().filter(|finding| finding.r#try.contains("cluster remove")) {
             finding.r#try.clone_from(&recovery);
         }

@@ -29,7 +29,7 @@ fn repair_advice(status: &v1::PlacementStatus) -> String {
     match silent {
         Some(name) => format!("start {name} again; if its disk is lost: {{cli}} cluster remove {name}"),
         None if live < status.settings.unwrap_or_default().replicas as usize => {
-            "start the members that are down, or add one: {cli} cluster add-learner NAME ADDRESS".to_owned()
+            "start the members that are down, or add one: {cli} cluster add NAME=HOST".to_owned()
         }
         None => "{cli} cluster status --watch   # the cluster rebuilds the replicas by itself".to_owned(),
     }

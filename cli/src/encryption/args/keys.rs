@@ -4,8 +4,11 @@ use clap::{Args, Subcommand};
 
 #[derive(Subcommand, Debug, Clone)]
 pub enum KeysCommand {
-    /// List the DEKs
+    /// List the DEKs, and estimate when the active ones reach a limit
     #[command(after_help = "\
+A DEK has limits for its age, its nonces and the restarts of a node. The estimates
+use the measured rates. The cluster replaces a DEK before it reaches a limit.
+
 Examples:
   elastickv-admin encryption keys list
   elastickv-admin encryption keys list --all     includes retired DEKs

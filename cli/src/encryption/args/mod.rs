@@ -5,7 +5,6 @@ pub mod rewrite;
 pub mod upkeep;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum, ValueHint};
 use elastickv_types::NodeName;
@@ -13,8 +12,9 @@ use elastickv_types::NodeName;
 use self::keys::KeysCommand;
 use self::rewrite::{RewriteArgs, RewriteCommand};
 use self::upkeep::{POLICY_HELP, PolicyArgs, REPLACE_KEK_HELP, ReplaceKekArgs};
+use super::scan::args::LeakArgs;
 use crate::args::sizes::RateLimit;
-use crate::args::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs, duration};
+use crate::args::{ChangeArgs, ConsentArgs, ExpectArgs, SafetyOptions, WatchArgs};
 
 const LEGEND: &str = "\
 Terms:
@@ -35,8 +35,8 @@ Terms:
 To encrypt a cluster:
   encryption enable                     run all of the next four steps
 
-  encryption check storage-envelope     check whether all members are prepared
-  encryption enable-storage-envelope    encrypt new values; also creates the DEKs
+  encryption bootstrap                  create the DEKs
+  encryption enable-storage-envelope    encrypt new values
   encryption enable-raft-envelope       encrypt new log entries
   encryption rewrite                    encrypt older data
   encryption status                     show what is encrypted, and the next step
@@ -49,8 +49,7 @@ To replace keys later:
 Examples:
   elastickv-admin encryption status
   elastickv-admin encryption enable
-  elastickv-admin encryption rotate-dek --purpose storage
-  elastickv-admin encryption probe-node-id n1 n2 n3";
+  elastickv-admin encryption rotate-dek --purpose storage";
 
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = LEGEND)]
@@ -128,11 +127,11 @@ Examples:
     /// Replace the storage DEK and the raft DEK, rewrite all data, and retire the old DEKs
     #[command(after_help = "\
 This runs `rotate-dek` for the storage DEK and the raft DEK, and then
-`retire-dek --all --prepare`. To continue after an interruption, add --resume.
+`retire-dek --all --prepare`. If the command is interrupted, run it again. Within
+a day and on this machine, it then keeps the new DEKs, and only retires the old ones.
 
 Examples:
   elastickv-admin encryption replace-deks
-  elastickv-admin encryption replace-deks --resume     does not rotate again
   elastickv-admin encryption replace-deks --yes --expect-cluster prod-tokyo --reason 'every quarter'")]
     ReplaceDeks(ReplaceArgs),
 
@@ -188,7 +187,7 @@ With --prepare, the command first rewrites all data that uses the DEK. It also
 purges old logs and snapshots. Then it checks that no value still uses the DEK.
 
 Examples:
-  elastickv-admin encryption retire-dek --key-id 286331153 --simulate      shows what needs the DEK
+  elastickv-admin encryption retire-dek --key-id 286331153 --dry-run      shows what needs the DEK
   elastickv-admin encryption retire-dek --key-id 0x11111111 --prepare
   elastickv-admin encryption retire-dek --all --prepare
   elastickv-admin encryption retire-dek --key-id 2863 --yes --expect-cluster prod-tokyo --prepare")]
@@ -203,20 +202,11 @@ command, because the leader must ask each node for its current epoch.
 Examples:
   elastickv-admin encryption register-writer n3
   elastickv-admin encryption register-writer n3 n4 --key-id 0x12345678")]
+    #[command(hide = true)]
     RegisterWriter(RegisterArgs),
 
-    /// Check whether an encryption operation could run now; exits with 3 if a check fails
-    #[command(after_help = "\
-The table has a row for each check and a column for each member. In the
-headings, * marks the leader and (L) marks a learner. All problems are reported
-at once.
-
-Examples:
-  elastickv-admin encryption check storage-envelope
-  elastickv-admin encryption check rotate-dek --purpose raft
-  elastickv-admin encryption check retire-dek --key-id 286331153
-  elastickv-admin encryption check raft-envelope --fail-on warn -o json | jq '.data.findings'")]
-    Check(PreflightCheckArgs),
+    /// Search the files of a stopped node for test values (canaries); exits with 9 if one is found
+    Scan(LeakArgs),
 
     /// List the DEKs, or show one of them
     #[command(subcommand)]
@@ -234,24 +224,7 @@ Examples:
   elastickv-admin encryption history --id 01937a5e-0000-7000-8000-000000000001")]
     History(OperationHistoryArgs),
 
-    /// Estimate when the active DEKs must be rotated
-    #[command(after_help = "\
-The forecast measures how fast each node encrypts, and how often each node
-restarts. If there is too little data, the forecast shows no date. You can then
-set these two rates with --encryptions-per-second and --starts-per-day.
-
-The leader rotates a DEK automatically when 90% of its nonces are used. In
-addition, each node can start at most 65,535 times with one DEK. The leader
-rotates the DEK before a node reaches this limit. The forecast also warns about
-old DEKs, but the leader does not rotate a DEK because of its age.
-
-Examples:
-  elastickv-admin encryption forecast
-  elastickv-admin encryption forecast --within 90d --fail-on warn
-  elastickv-admin encryption forecast --encryptions-per-second 20000")]
-    Forecast(ForecastArgs),
-
-    /// Create a report for auditors: members, DEKs, past operations and results of `scan leak`
+    /// Create a report for auditors: members, DEKs, past operations and results of `encryption scan`
     #[command(after_help = "\
 The report is in Markdown, or in JSON with -o json. It shows the build, the KEK
 and the encryption stage of each member. It also shows a fingerprint, which is a
@@ -259,11 +232,11 @@ hash of the member's DEKs and stage. Members at the same log index must have the
 same fingerprint.
 
 The exit status is 7 if a member did not answer. It is 9 if the fingerprints of
-two members differ, or if `scan leak` has found plaintext.
+two members differ, or if `encryption scan` has found plaintext.
 
 Examples:
   elastickv-admin encryption report > evidence.md
-  elastickv-admin scan leak --data-dir D --canary-file F -o json > n1.json
+  elastickv-admin encryption scan --data-dir D --canary-file F -o json > n1.json
   elastickv-admin encryption report --leak-scan n1.json -o json > evidence.json")]
     Report(ReportArgs),
 
@@ -287,6 +260,7 @@ Examples:
 
     /// Explain how to copy the data to a new, unencrypted cluster (encryption cannot be turned off)
     #[command(after_help = "Examples:\n  elastickv-admin encryption disable")]
+    #[command(hide = true)]
     Disable,
 
     /// Compute the short id (a 16-bit hash) of each node name, and report collisions
@@ -300,6 +274,7 @@ Examples:
   elastickv-admin encryption probe-node-id n1 n2 n3
   elastickv-admin encryption probe-node-id --members n4        compares n4 with the members
   elastickv-admin encryption probe-node-id --members           compares the members")]
+    #[command(hide = true)]
     ProbeNodeId(ProbeNodeIdArgs),
 }
 
@@ -307,16 +282,16 @@ impl EncryptionCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             Self::Bootstrap(step) | Self::EnableStorageEnvelope(step) | Self::EnableRaftEnvelope(step) => {
-                step.safety().map(SafetyOptions::asking)
+                Some(SafetyOptions::of_change(&step.change).asking())
             }
-            Self::RewrapDeks(step) => step.safety(),
-            Self::RotateDek(rotate) => rotate.step.safety(),
+            Self::RewrapDeks(step) => Some(SafetyOptions::of_change(&step.change)),
+            Self::RotateDek(rotate) => Some(SafetyOptions::of_change(&rotate.step.change)),
             Self::Enable(enable) => Some(SafetyOptions::of_many(&enable.expect).asking()),
             Self::ReplaceDeks(replace) => Some(SafetyOptions::of_many(&replace.expect).asking()),
             Self::ReplaceKek(replace) => Some(SafetyOptions::of_many(&replace.expect).asking()),
             Self::Policy(policy) => policy.change().map(|_| SafetyOptions::of_many(&policy.expect)),
-            Self::RetireDek(retire) if retire.simulate => None,
-            Self::RetireDek(retire) => retire.step.safety().map(SafetyOptions::asking),
+
+            Self::RetireDek(retire) => Some(SafetyOptions::of_change(&retire.step.change).asking()),
             Self::Rewrite(rewrite) => rewrite.safety(),
             Self::RegisterWriter(register) => Some(SafetyOptions::of_change(&register.change)),
             _ => None,
@@ -357,6 +332,8 @@ pub struct ResyncArgs {
     /// Data directory of the stopped node
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub data_dir: PathBuf,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }
 
 #[derive(Args, Debug, Clone, Default)]
@@ -374,12 +351,6 @@ pub struct EncryptionStatusArgs {
 /// The options of all operations that change the DEKs or the encryption stage.
 #[derive(Args, Debug, Clone, Default)]
 pub struct OperationArgs {
-    /// Only run the preflight checks, like `encryption check`
-    #[arg(long, help_heading = "Safety")]
-    pub dry_run: bool,
-    /// Do not ask for confirmation; requires --expect-cluster. The preflight checks still run
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     /// Return as soon as the operation has started, with exit status 8
     #[arg(long, conflicts_with = "wait")]
     pub no_wait: bool,
@@ -388,12 +359,6 @@ pub struct OperationArgs {
     pub wait: bool,
     #[command(flatten)]
     pub change: ChangeArgs,
-}
-
-impl OperationArgs {
-    fn safety(&self) -> Option<SafetyOptions<'_>> {
-        (!self.dry_run).then(|| SafetyOptions::of_change(&self.change))
-    }
 }
 
 #[derive(Args, Debug, Clone)]
@@ -410,21 +375,12 @@ pub struct EnableArgs {
     /// Limit for the rewrite on each member, such as 20MiB/s (default: the setting of the context, or no limit)
     #[arg(long, value_name = "RATE")]
     pub rate: Option<RateLimit>,
-    /// Do not ask for confirmation; requires --expect-cluster. The preflight checks still run
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }
 
 #[derive(Args, Debug, Clone)]
 pub struct ReplaceArgs {
-    /// Continue an interrupted replacement: do not rotate again
-    #[arg(long)]
-    pub resume: bool,
-    /// Do not ask for confirmation; requires --expect-cluster. The preflight checks still run
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }
@@ -435,14 +391,12 @@ pub struct RetireArgs {
     #[arg(long, value_name = "ID", required_unless_present = "all")]
     pub key_id: Option<String>,
     /// Retire all replaced DEKs
-    #[arg(long, conflicts_with_all = ["key_id", "simulate", "dry_run", "no_wait", "op_id"])]
+    #[arg(long, conflicts_with_all = ["key_id",  "no_wait", "op_id"])]
     pub all: bool,
     /// Before retiring the DEK, rewrite its data, purge old logs and snapshots, and check all values
-    #[arg(long, conflicts_with_all = ["simulate", "no_wait"])]
+    #[arg(long, conflicts_with = "no_wait")]
     pub prepare: bool,
-    /// Show what still needs the DEK, without changing anything
-    #[arg(long)]
-    pub simulate: bool,
+
     #[command(flatten)]
     pub step: OperationArgs,
 }
@@ -483,30 +437,6 @@ pub struct RegisterArgs {
 }
 
 #[derive(Args, Debug, Clone)]
-pub struct PreflightCheckArgs {
-    /// Operation to check
-    #[arg(value_name = "OPERATION")]
-    pub gate: CheckedOperation,
-    /// Which DEK to rotate, for rotate-dek
-    #[arg(long, required_if_eq("gate", "rotate-dek"))]
-    pub purpose: Option<KeyPurpose>,
-    /// Id of the DEK to retire, for retire-dek: decimal, hexadecimal with 0x, or a unique prefix
-    #[arg(long, value_name = "ID", required_if_eq("gate", "retire-dek"))]
-    pub key_id: Option<String>,
-}
-
-/// An operation that has preflight checks.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CheckedOperation {
-    Bootstrap,
-    StorageEnvelope,
-    RaftEnvelope,
-    RotateDek,
-    RewrapDeks,
-    RetireDek,
-}
-
-#[derive(Args, Debug, Clone)]
 pub struct OperationHistoryArgs {
     /// Maximum number of operations
     #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
@@ -517,30 +447,10 @@ pub struct OperationHistoryArgs {
 }
 
 #[derive(Args, Debug, Clone)]
-pub struct ForecastArgs {
-    /// Encryptions per second on the busiest node (default: the measured rate)
-    #[arg(long, value_name = "NUMBER", value_parser = rate)]
-    pub encryptions_per_second: Option<f64>,
-    /// Restarts of a node per day (default: the measured rate)
-    #[arg(long, value_name = "NUMBER", value_parser = rate)]
-    pub starts_per_day: Option<f64>,
-    /// Warn if a limit will be reached within this time
-    #[arg(long, value_name = "TIME", default_value = "30d", value_parser = duration)]
-    pub within: Duration,
-}
-
-#[derive(Args, Debug, Clone)]
 pub struct ReportArgs {
-    /// File with the output of `scan leak -o json`, to include in the report; can be repeated
+    /// File with the output of `encryption scan -o json`, to include in the report; can be repeated
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub leak_scan: Vec<PathBuf>,
-}
-
-fn rate(text: &str) -> Result<f64, String> {
-    match text.parse::<f64>() {
-        Ok(rate) if rate.is_finite() && rate >= 0.0 => Ok(rate),
-        _ => Err(format!("{text:?} is not a rate")),
-    }
 }
 
 #[derive(Args, Debug, Clone)]
@@ -570,13 +480,11 @@ mod tests {
 
     #[test]
     fn rejects_missing_and_conflicting_options() {
-        for line in
-            ["rotate-dek", "check rotate-dek", "rotate-dek --purpose wal", "bootstrap --wait --no-wait"]
-        {
+        for line in ["rotate-dek", "rotate-dek --purpose wal", "bootstrap --wait --no-wait"] {
             assert!(parsed(line).is_err(), "{line}");
         }
-        assert!(parsed("check rotate-dek --purpose raft").is_ok());
-        assert!(parsed("check storage-envelope").is_ok());
+        assert!(parsed("rotate-dek --purpose raft --dry-run").is_ok());
+        assert!(parsed("enable-storage-envelope --dry-run").is_ok());
     }
 
     #[test]
@@ -588,7 +496,7 @@ mod tests {
             assert_eq!(safety.expect.reason, "why");
             assert!(command.takes_long());
         }
-        for line in ["status", "bootstrap --dry-run", "retire-dek --key-id 7 --simulate", "rewrite status"] {
+        for line in ["status", "rewrite status"] {
             assert!(parsed(line).unwrap().safety().is_none(), "{line}");
         }
     }

@@ -36,9 +36,6 @@ pub struct ReplaceKekArgs {
     /// The old KEK has leaked: also replace the DEKs, wait for a new backup, and list the credentials to rotate
     #[arg(long)]
     pub leaked: bool,
-    /// Do not ask for confirmation; requires --expect-cluster. The preflight checks still run
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }

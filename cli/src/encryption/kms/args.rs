@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueHint};
 use elastickv_kek::kms::KmsService;
 
+use crate::args::ConsentArgs;
+
 fn legend() -> String {
     let kms_uris = KmsService::ALL.map(KmsService::uri_template).join("\n  ");
     format!(
@@ -84,6 +86,8 @@ pub struct GenerateArgs {
     /// File to create; it must not exist
     #[arg(value_hint = ValueHint::FilePath)]
     pub file: PathBuf,
+    #[command(flatten)]
+    pub consent: ConsentArgs,
 }
 
 #[derive(Args, Debug, Clone)]

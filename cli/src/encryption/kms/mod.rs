@@ -11,13 +11,14 @@ use elastickv_sys::random::SystemRandom;
 
 use self::args::{GenerateArgs, KekPolicyArgs, KmsCommand};
 use self::reports::{KekMadeReport, KekPolicyReport, KekSchemesReport};
+use crate::client::Session;
 use crate::error::{CliError, Code, ExitStatus};
 use crate::report::CommandOutput;
 use crate::runner::{CommandResult, CommandRunner};
 
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &KmsCommand) -> ExitStatus {
     match command {
-        KmsCommand::Generate(args) => runner.show(async { generate(args) }).await,
+        KmsCommand::Generate(args) => runner.show(async { generate(runner.session, args) }).await,
         KmsCommand::Check(args) => runner.show(check::run(runner.session, args)).await,
         KmsCommand::Policy(args) => runner.show(async { policy(args) }).await,
         KmsCommand::ListSchemes => {
@@ -34,9 +35,10 @@ fn policy(args: &KekPolicyArgs) -> CommandResult<KekPolicyReport> {
     Ok(CommandOutput::read(KekPolicyReport { uri: uri.to_string(), policy: uri.policy() }))
 }
 
-fn generate(args: &GenerateArgs) -> CommandResult<KekMadeReport> {
+fn generate(session: &Session, args: &GenerateArgs) -> CommandResult<KekMadeReport> {
     let path =
         std::path::absolute(&args.file).map_err(|error| CliError::new(Code::LocalFile, error.to_string()))?;
+    session.preview([format!("a new KEK is written to {}, unless that file exists", path.display())])?;
     let random = SystemRandom::shared();
     file::generate(&path, &*random).map_err(|error| match error {
         KekError::Io { kind: ErrorKind::AlreadyExists, .. } => {

@@ -88,7 +88,7 @@ pub struct Attestation {
     pub encrypts_under: Vec<u32>,
 }
 
-/// The output of `scan leak -o json`.
+/// The output of `encryption scan -o json`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct LeakEvidence {
     pub file: String,
@@ -117,7 +117,7 @@ impl LeakEvidence {
     pub fn parse(file: &str, text: &[u8]) -> Result<Self, CliError> {
         let bad = |why: &str| CliError::new(Code::BadInput, format!("{file}: {why}"));
         let document: LeakDocument = serde_json::from_slice(text)
-            .map_err(|error| bad(&format!("it is not the output of `scan leak -o json`: {error}")))?;
+            .map_err(|error| bad(&format!("it is not the output of `encryption scan -o json`: {error}")))?;
         if document.kind != "LeakScan" {
             return Err(bad(&format!("it is a document of kind {}, not LeakScan", document.kind)));
         }

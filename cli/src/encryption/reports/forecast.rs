@@ -1,9 +1,9 @@
-//! `encryption forecast`: when the budgets of the active keys will be used up.
+//! When the budgets of the active keys will be used up.
 //!
 //! Each key has three budgets (limits): the number of nonces per node, the number of restarts per node (epochs), and
 //! the key's age. The nonce count starts again at each restart.
 //!
-//! A forecast needs a usage rate. The program measures the rate, or the operator gives it. For nonces and restarts, the
+//! A forecast extrapolates the measured rate. For nonces and restarts, the
 //! report shows the member that will reach the limit first.
 
 use std::cmp::Reverse;
@@ -18,8 +18,7 @@ use crate::client::{Survey, SurveyedMember};
 use crate::error::{Code, Warning};
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, Millis, duration_text, percent_text, utc};
-use crate::output::{Cell, Grid, Table, Tone};
-use crate::report::Report;
+use crate::output::{Cell, Grid, Tone};
 
 const MIN_MEASUREMENT: Duration = Duration::from_secs(60);
 /// Node restarts are rare, so their rate is measured over at least a day.
@@ -27,20 +26,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// A date beyond this period is reported as "never".
 const MAX_FORECAST: Duration = Duration::from_secs(1000 * 365 * 86_400);
 
-/// Rates that the operator gave.
-#[derive(Clone, Copy, PartialEq, Debug, Default)]
-pub struct GivenRates {
-    pub encryptions_per_second: Option<f64>,
-    pub starts_per_day: Option<f64>,
-}
-
-#[derive(Clone, PartialEq, Debug, Serialize, JsonSchema)]
-pub struct ForecastReport {
-    pub cluster_name: String,
-    pub taken_at: String,
-    /// The budgets of all active keys.
-    pub budgets: Vec<KeyBudget>,
-}
+/// A limit that is reached within this time causes a warning.
+const WARNING_PERIOD: Duration = Duration::from_secs(30 * 86_400);
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, JsonSchema)]
 #[schemars(rename = "Budget")]
@@ -56,8 +43,7 @@ pub struct KeyBudget {
     pub limit: Decimal,
     /// Usage per second for nonces, per day for epochs and age.
     pub rate: Option<f64>,
-    /// The source of the rate: "measured", "given" or "calendar".
-    pub rate_is: Option<&'static str>,
+
     /// When the limit will be reached; null if this is unknown or too far in the future.
     pub full_at: Option<String>,
     /// Why there is no forecast.
@@ -76,31 +62,21 @@ impl KeyBudget {
         };
         (class, self.left.unwrap_or_default(), Reverse(self.used.0))
     }
-}
 
-impl ForecastReport {
-    pub fn of(survey: &Survey, status: &EncryptionStatusReport, given: GivenRates) -> Self {
+    /// The budgets of all active keys.
+    pub fn all(survey: &Survey, status: &EncryptionStatusReport) -> Vec<Self> {
         let active = status.keys.iter().filter(|standing| standing.key.state == "active");
-        let budgets = active.flat_map(|standing| {
-            let usage = KeyUsage { survey, status, standing };
-            [usage.nonces(given.encryptions_per_second), usage.epochs(given.starts_per_day), usage.age()]
-        });
-        Self {
-            cluster_name: status.cluster_name.clone(),
-            taken_at: status.taken_at.clone(),
-            budgets: budgets.collect(),
-        }
+        let usages = active.map(|standing| KeyUsage { survey, status, standing });
+        usages.flat_map(|usage| [usage.nonces(), usage.epochs(), usage.age()]).collect()
     }
 
-    pub fn warnings(&self, within: Duration) -> Vec<Warning> {
-        let ending = self.budgets.iter().filter(|budget| budget.left.is_some_and(|left| left <= within));
-        let warning = |budget: &KeyBudget| {
-            let at = budget.full_at.as_deref().unwrap_or("now");
-            let KeyBudget { budget: limit, purpose, key_id, .. } = budget;
-            let text = format!("{limit} of {purpose} DEK {key_id}: the limit is reached at {at}");
-            Warning::new(Code::BudgetEnds, text).about(format!("key {}", budget.key_id))
-        };
-        ending.map(warning).collect()
+    pub fn warning(&self) -> Option<Warning> {
+        let Self { budget, purpose, key_id, .. } = self;
+        // The policy replaces each DEK only shortly before its maximum age.
+        let period = if *budget == "age" { Duration::ZERO } else { WARNING_PERIOD };
+        let text =
+            format!("{budget} of {purpose} DEK {key_id}: the limit is reached at {}", self.full_at.as_ref()?);
+        (self.left? <= period).then(|| Warning::new(Code::BudgetEnds, text).about(format!("key {key_id}")))
     }
 }
 
@@ -145,26 +121,26 @@ impl KeyUsage<'_> {
             .unwrap_or(KeyBudget { unknown_because: Some("no member has answered".to_owned()), ..blank })
     }
 
-    fn nonces(&self, given: Option<f64>) -> KeyBudget {
+    fn nonces(&self) -> KeyBudget {
         let blank = self.blank("nonces", ROTATION_NONCES);
         let budgets = self.holders().map(|(member, key)| {
             let used = key.encryptions.0;
             let counted = self.counted_for(member).filter(|time| *time >= MIN_MEASUREMENT);
             let measured = counted.map(|time| used as f64 / time.as_secs_f64());
             let budget = KeyBudget { member: Some(member.clone()), used: Decimal(used), ..blank.clone() };
-            self.extrapolate(budget, given, measured, 1.0, "the DEK has been used for less than a minute")
+            self.extrapolate(budget, measured, 1.0, "the DEK has been used for less than a minute")
         });
         Self::earliest(budgets, blank.clone())
     }
 
-    fn epochs(&self, given: Option<f64>) -> KeyBudget {
+    fn epochs(&self) -> KeyBudget {
         let blank = self.blank("epochs", u64::from(LocalEpoch::WARN_ABOVE.get()));
         let days = self.key_age().as_secs_f64() / 86_400.0;
         let budgets = self.holders().map(|(member, key)| {
             let used = u64::from(key.local_epoch);
             let measured = (self.key_age() >= DAY).then(|| used as f64 / days);
             let budget = KeyBudget { member: Some(member.clone()), used: Decimal(used), ..blank.clone() };
-            self.extrapolate(budget, given, measured, 86_400.0, "the DEK is younger than a day")
+            self.extrapolate(budget, measured, 86_400.0, "the DEK is younger than a day")
         });
         Self::earliest(budgets, blank.clone())
     }
@@ -176,7 +152,6 @@ impl KeyUsage<'_> {
         KeyBudget {
             used: Decimal(days(age)),
             rate: Some(1.0),
-            rate_is: Some("calendar"),
             full_at: Some(self.date(left)),
             left: Some(left),
             ..self.blank("age", days(self.status.max_key_age()))
@@ -186,13 +161,11 @@ impl KeyUsage<'_> {
     fn extrapolate(
         &self,
         budget: KeyBudget,
-        given: Option<f64>,
         measured: Option<f64>,
         rate_seconds: f64,
         unmeasured: &str,
     ) -> KeyBudget {
-        let rate_is = Some(if given.is_some() { "given" } else { "measured" });
-        let Some(rate) = given.or(measured) else {
+        let Some(rate) = measured else {
             return KeyBudget { unknown_because: Some(unmeasured.to_owned()), ..budget };
         };
         let left = match budget.limit.0.saturating_sub(budget.used.0) {
@@ -201,7 +174,7 @@ impl KeyUsage<'_> {
         };
         let left =
             (left.is_finite() && left < MAX_FORECAST.as_secs_f64()).then(|| Duration::from_secs_f64(left));
-        KeyBudget { rate: Some(rate), rate_is, full_at: left.map(|left| self.date(left)), left, ..budget }
+        KeyBudget { rate: Some(rate), full_at: left.map(|left| self.date(left)), left, ..budget }
     }
 
     fn date(&self, left: Duration) -> String {
@@ -209,40 +182,31 @@ impl KeyUsage<'_> {
     }
 }
 
-impl Report for ForecastReport {
-    const KIND: &'static str = "EncryptionForecast";
-
-    fn table(&self) -> Table {
-        if self.budgets.is_empty() {
-            return Table::new().line(format!("{} has no active DEK", self.cluster_name));
-        }
-        let grid = Grid::of(&self.budgets)
-            .right("KEY", Always, |budget| budget.key_id)
-            .left("PURPOSE", Always, |budget| &budget.purpose)
-            .left("BUDGET", Always, |budget| budget.budget)
-            .right("USED", IfRoom(2), |budget| percent_text(budget.used.0, budget.limit.0))
-            .left("RATE", IfRoom(1), rate_cell)
-            .may_be_cut(16)
-            .left("ENDS", Always, |budget| match (&budget.full_at, &budget.unknown_because) {
-                (Some(at), _) => Cell::from(at.get(..10).unwrap_or(at)),
-                (None, Some(_)) => Cell::new(Tone::Warn, "unknown"),
-                (None, None) => Cell::new(Tone::Dim, "never"),
-            })
-            .left("IN", IfRoom(3), |budget| Cell::maybe(budget.left.map(duration_text)))
-            .left("ON", IfRoom(4), |budget| Cell::maybe(budget.member.as_ref()));
-        Table::new().grid(grid)
-    }
+pub(super) fn grid(budgets: &[KeyBudget]) -> Grid<&KeyBudget> {
+    Grid::of(budgets)
+        .right("KEY", Always, |budget| budget.key_id)
+        .left("PURPOSE", Always, |budget| &budget.purpose)
+        .left("BUDGET", Always, |budget| budget.budget)
+        .right("USED", IfRoom(2), |budget| percent_text(budget.used.0, budget.limit.0))
+        .left("RATE", IfRoom(1), rate_cell)
+        .may_be_cut(16)
+        .left("ENDS", Always, |budget| match (&budget.full_at, &budget.unknown_because) {
+            (Some(at), _) => Cell::from(at.get(..10).unwrap_or(at)),
+            (None, Some(_)) => Cell::new(Tone::Warn, "unknown"),
+            (None, None) => Cell::new(Tone::Dim, "never"),
+        })
+        .left("IN", IfRoom(3), |budget| Cell::maybe(budget.left.map(duration_text)))
+        .left("ON", IfRoom(4), |budget| Cell::maybe(budget.member.as_ref()))
 }
 
 fn rate_cell(budget: &KeyBudget) -> Cell {
-    let (Some(rate), Some(rate_is)) = (budget.rate, budget.rate_is) else {
-        let reason = budget.unknown_because.as_ref();
-        return reason.map_or_else(Cell::none, |reason| Cell::new(Tone::Dim, reason));
+    let Some(rate) = budget.rate else {
+        return Cell::new(Tone::Dim, "not measured yet");
     };
     match budget.budget {
-        "nonces" => format!("{rate:.1}/s {rate_is}").into(),
-        "epochs" => format!("{rate:.1}/day {rate_is}").into(),
-        _ => rate_is.into(),
+        "nonces" => format!("{rate:.1}/s").into(),
+        "epochs" => format!("{rate:.1}/day").into(),
+        _ => Cell::none(),
     }
 }
 

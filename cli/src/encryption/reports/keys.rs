@@ -6,10 +6,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::enum_names::{KekView, purpose_word, state_word};
+use super::forecast::{self, KeyBudget};
 use super::key_hex;
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, non_empty, utc};
-use crate::output::{Cell, Grid, Table, Tone};
+use crate::output::{Cell, Grid, Table, Tone, human};
 use crate::report::Report;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -95,18 +96,34 @@ impl KeyView {
 }
 
 /// `encryption keys list`
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+#[derive(Clone, PartialEq, Debug, Serialize, JsonSchema)]
 pub struct KeysReport {
     pub cluster_name: String,
     /// The Raft log index at which the keys were read.
     pub applied_index: Decimal,
     pub keys: Vec<KeyView>,
+    /// The limits of the active DEKs.
+    pub budgets: Vec<KeyBudget>,
 }
 
 impl Report for KeysReport {
     const KIND: &'static str = "EncryptionKeys";
 
     fn table(&self) -> Table {
+        if self.budgets.is_empty() {
+            self.listing()
+        } else {
+            self.listing().grid(forecast::grid(&self.budgets))
+        }
+    }
+
+    fn short(&self) -> String {
+        human::render_short(&self.listing())
+    }
+}
+
+impl KeysReport {
+    fn listing(&self) -> Table {
         if self.keys.is_empty() {
             return Table::new().line(format!("{} has no DEKs", self.cluster_name));
         }

@@ -1,4 +1,4 @@
-//! The KEK of each member, as `encryption check` and `doctor` show it.
+//! The KEK of each member, as `--dry-run` and `doctor` show it.
 
 use elastickv_proto::v1;
 use schemars::JsonSchema;

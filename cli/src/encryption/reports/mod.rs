@@ -32,7 +32,7 @@ pub use enum_names::{
 };
 pub use evidence::{EvidenceReport, Gathered, LeakEvidence, VISIBLE};
 pub use exposure::{ExposureView, Revealed};
-pub use forecast::{ForecastReport, GivenRates};
+pub use forecast::KeyBudget;
 pub use history::OperationHistoryReport;
 pub use job::{JobMemberView, JobReport, JobView};
 pub use kek::{KekReport, LeakView};

@@ -336,6 +336,8 @@ pub struct OperationsReport {
     pub cluster_name: String,
     /// The operations that the command ran.
     pub operations: Vec<OperationView>,
+    /// The active DEKs that were not rotated, because the command has continued an unfinished replacement.
+    pub kept_key_ids: Vec<u32>,
 }
 
 impl OperationsReport {
@@ -356,7 +358,11 @@ impl Report for OperationsReport {
         if self.operations.is_empty() {
             return Table::new().line(format!("no DEK of {} was rotated or retired", self.cluster_name));
         }
-        Table { blocks: self.reports().flat_map(|report| report.table().blocks).collect() }
+        let kept = self
+            .kept_key_ids
+            .iter()
+            .map(|key| format!("DEK {key} was new, and stays active; to replace it too, run this again"));
+        Table { blocks: self.reports().flat_map(|report| report.table().blocks).collect() }.lines(kept)
     }
 
     fn short(&self) -> String {

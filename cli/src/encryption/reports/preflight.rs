@@ -213,14 +213,12 @@ impl JudgementView {
     /// The command that runs the checks again.
     fn command(&self) -> String {
         match self.gate.as_str() {
-            "enable-storage-envelope" => "check storage-envelope".to_owned(),
-            "enable-raft-envelope" => "check raft-envelope".to_owned(),
-            "rotate-dek" => "check rotate-dek --purpose storage|raft".to_owned(),
+            "rotate-dek" => "rotate-dek --purpose storage|raft --dry-run".to_owned(),
             "retire-dek" | "close-dek" => {
                 let key = self.key.map_or("ID".to_owned(), |key| key.to_string());
                 format!("retire-dek --key-id {key} --prepare")
             }
-            other => format!("check {other}"),
+            other => format!("{other} --dry-run"),
         }
     }
 
@@ -289,7 +287,7 @@ fn heading(member: &JudgedMemberView) -> String {
     format!("{}{mark}", member.name)
 }
 
-/// `encryption check`, and the output of `--dry-run`.
+/// The output of `--dry-run`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct CheckReport {
     pub cluster_name: String,

@@ -1,4 +1,4 @@
-//! `encryption retire-dek --simulate`: shows which data would become unreadable without a key.
+//! `encryption retire-dek --dry-run`: shows which data would become unreadable without a key.
 //!
 //! The preflight checks report which data on the members still needs the key. Backups never need it.
 

@@ -1,19 +1,14 @@
-//! `elastickv-admin scan …`
+//! `elastickv-admin encryption scan`
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueHint};
+use clap::{Args, ValueHint};
 
 use crate::args::sizes::rate;
 
-#[derive(Subcommand, Debug, Clone)]
+#[derive(Args, Debug, Clone)]
 #[command(after_help = "\
-Examples:
-  elastickv-admin scan leak --data-dir /var/lib/elastickv --canary-file canaries")]
-pub enum ScanCommand {
-    /// Search the files of a stopped node for test values (canaries); exits with 9 if a canary is found
-    #[command(after_help = "\
 A canary is a unique value that you write to the cluster. To check that a node
 stores no plaintext, stop the node and search its files for the canary. The
 command searches for the first 16 bytes of each canary, in three forms:
@@ -25,12 +20,8 @@ The canary file has one canary per line: hex:DIGITS, base64:LETTERS or
 text:LETTERS. Lines that start with # are ignored.
 
 Examples:
-  elastickv-admin scan leak --data-dir /var/lib/elastickv --canary-file canaries
-  elastickv-admin scan leak --data-dir /var/lib/elastickv --canary-file canaries --rate 50MiB/s -o json")]
-    Leak(LeakArgs),
-}
-
-#[derive(Args, Debug, Clone)]
+  elastickv-admin encryption scan --data-dir /var/lib/elastickv --canary-file canaries
+  elastickv-admin encryption scan --data-dir /var/lib/elastickv --canary-file canaries --rate 50MiB/s -o json")]
 pub struct LeakArgs {
     /// Directory to search, with all its subdirectories
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]

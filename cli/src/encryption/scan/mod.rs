@@ -1,4 +1,4 @@
-//! `scan leak`
+//! `encryption scan`
 
 pub mod args;
 pub mod reports;

@@ -1,4 +1,4 @@
-//! The report of `scan leak`.
+//! The report of `encryption scan`.
 
 use std::path::Path;
 

@@ -11,14 +11,14 @@ super::entries! {
     UnknownMember 2 Usage {
         title: "unknown member",
         state: "nothing was sent",
-        hint: "{cli} cluster members",
-        story: "Specify a member by its full name or its address, as `cluster members` shows them. Names cannot be \
+        hint: "{cli} cluster status",
+        story: "Specify a member by its full name or its address, as `cluster status` shows them. Names cannot be \
                 abbreviated.",
     }
     AmbiguousMember 3 Usage {
         title: "several members have this address",
         state: "nothing was sent",
-        hint: "{cli} cluster members",
+        hint: "{cli} cluster status",
         story: "Several members advertise the address that you passed. Use the name of the member instead, and find \
                 out why two nodes have the same address.",
     }
@@ -67,7 +67,7 @@ super::entries! {
     BadName 10 Usage {
         title: "invalid name or address",
         state: "nothing was changed",
-        hint: "{cli} cluster add-learner --help",
+        hint: "{cli} cluster add --help",
         story: "The name of a node starts with a letter or digit and contains only letters, digits, '.', '_' and '-'. \
                 An address has the form host:port, or [v6]:port for IPv6.",
     }

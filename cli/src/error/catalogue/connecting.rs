@@ -17,7 +17,7 @@ super::entries! {
         hint: "{cli} cluster wait --for leader   # cluster status shows which members do not answer",
         story: "Some members answer, but none of them knows a leader. An election normally takes a second or two. If \
                 the problem lasts longer, too few voters are connected to form a majority. `cluster status` shows \
-                which voters do not answer. If a majority of the voters has permanently lost its data, `recover` \
+                which voters do not answer. If a majority of the voters has permanently lost its data, `cluster recover` \
                 continues with the remaining members.",
     }
     NoQuorum 1003 NotConnected {
@@ -26,7 +26,7 @@ super::entries! {
         hint: "{cli} cluster status   # start the members that are down, then: {cli} cluster wait --for leader",
         story: "The leader cannot reach a majority of the voters, so it rejects new writes. Start the missing voters \
                 with their own data directories. If a voter starts with an empty directory, the cluster rejects it. If \
-                a majority has permanently lost its data, `recover` continues with the remaining members.",
+                a majority has permanently lost its data, `cluster recover` continues with the remaining members.",
     }
     NotReady 1004 NotConnected {
         title: "the node is not ready",

@@ -80,6 +80,6 @@ super::entries! {
         state: "data is safe; the leader rotates the DEK in time, except for the age limit",
         hint: "{cli} encryption rotate-dek --purpose storage   # or --purpose raft",
         story: "A DEK has three limits: the number of encryptions, the number of node restarts, and a recommended \
-                maximum age. The DEK will probably reach a limit during the forecast period (--within).",
+                maximum age. The DEK is too old, or will probably reach another limit within 30 days.",
     }
 }

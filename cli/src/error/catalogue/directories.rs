@@ -47,7 +47,7 @@ super::entries! {
         state: "data is safe as long as a majority of the other voters is intact",
         hint: "remove the member, empty its disk, and add the node under a new name",
         story: "The log is damaged. The damaged part cannot be cut off, because the node would lose entries that it \
-                has acknowledged to the leader. Use `cluster remove` and `cluster add-learner` to add the machine as a \
+                has acknowledged to the leader. Use `cluster remove` and `cluster add` to add the machine as a \
                 new member.",
     }
     SetAside 1742 Warnings {

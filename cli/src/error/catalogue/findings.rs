@@ -1,4 +1,4 @@
-//! Problems that are found by checks, such as `doctor`, `cluster digest` and `scan leak`.
+//! Problems that are found by checks, such as `doctor`, `cluster digest` and `encryption scan`.
 
 super::entries! {
     DigestsDiffer 2001 FaultFound {
@@ -23,7 +23,7 @@ super::entries! {
     BadCanaries 2003 Usage {
         title: "the file with the test values (canaries) is invalid",
         state: "nothing was searched",
-        hint: "{cli} scan leak --help   # shows the format of the file",
+        hint: "{cli} encryption scan --help   # shows the format of the file",
         story: "Each line is hex:DIGITS, base64:LETTERS or text:LETTERS. Empty lines and lines that start with # are \
                 ignored. A canary must have at least 8 bytes. Two canaries must not start with the same 16 bytes. The \
                 message names the invalid line, but never shows its content.",
@@ -31,7 +31,7 @@ super::entries! {
     StageFailed 2004 FaultFound {
         title: "a stage of the demo has failed",
         state: "only the cluster of the demo was affected",
-        hint: "{cli} demo walk --keep   # then read the logs of the nodes in its directory",
+        hint: "{cli} demo --keep   # then read the logs of the nodes in its directory",
         story: "The demo checks the result of each stage. The message names the stage and shows what was wrong. \
                 Without --keep, the directories and logs of the demo nodes are deleted.",
     }
@@ -77,7 +77,7 @@ super::entries! {
     NoSpareVoter 2016 Warnings {
         title: "the cluster cannot tolerate the loss of another voter",
         state: "if one more voter fails, all writes fail until a voter returns",
-        hint: "start the members that are down, or add voters: {cli} cluster add-learner NAME ADDRESS",
+        hint: "start the members that are down, or add voters: {cli} cluster add NAME=HOST",
         story: "The voters that currently answer are just enough for a quorum. Three voters tolerate the loss of one, \
                 and five voters tolerate the loss of two.",
     }

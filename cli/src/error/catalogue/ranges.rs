@@ -48,7 +48,7 @@ super::entries! {
         hint: "start the members that are down; for the affected keys, see: {cli} range list --unhealthy",
         story: "A group needs a majority of its replicas. Without a majority, the cluster cannot rebuild the missing \
                 replicas either. Start the members that are down, and do not remove them. If their disks are lost, \
-                `recover` continues with the remaining replicas, or with a backup.",
+                `cluster recover` continues with the remaining replicas, or with a backup.",
     }
     RangesUnderReplicated 2109 Warnings {
         title: "ranges have fewer working replicas than they should",

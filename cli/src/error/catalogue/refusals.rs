@@ -4,17 +4,17 @@ super::entries! {
     GateRefused 1201 Refused {
         title: "a preflight check has failed",
         state: "nothing was changed",
-        hint: "fix the listed problems, then: {cli} encryption check OPERATION",
+        hint: "fix the listed problems, then: {cli} encryption OPERATION --dry-run",
         story: "Before an encryption operation, the leader checks every member. Each member must answer, support the \
                 cluster version, and have encryption enabled. Each member must also have the same KEK and the same encryption \
                 state as the leader. If a member is down, start it or remove it. You can run the same checks at any \
-                time with `encryption check`. A refused `retire-dek` may have one harmless effect: the old DEK can no \
+                time with `--dry-run`. A refused `retire-dek` may have one harmless effect: the old DEK can no \
                 longer encrypt new data. The DEK can still decrypt data.",
     }
     GateWarns 1202 Warnings {
         title: "a preflight check has a warning",
         state: "the operation is allowed",
-        hint: "{cli} encryption check OPERATION",
+        hint: "{cli} encryption OPERATION --dry-run",
         story: "Nothing prevents the operation, but there is a risk. For example, disk space is low, the clocks \
                 differ, or a member is down. A member that is down gets the new DEK when it returns. A check also \
                 warns if a node is close to its limit of 65,535 restarts with one DEK.",
@@ -37,7 +37,7 @@ super::entries! {
     WrongNode 1205 Refused {
         title: "an unexpected node answers at this address",
         state: "nothing was changed",
-        hint: "{cli} cluster members   # and compare the addresses",
+        hint: "{cli} cluster status   # and compare the addresses",
         story: "A node answers at the member's address, but its name or its data directory is wrong. Either the \
                 address is wrong, or the disk of the member was replaced. If the disk was replaced, remove the member \
                 and add the node under a new name.",
@@ -59,13 +59,13 @@ super::entries! {
     AlreadyAMember 1208 Refused {
         title: "a member with this name exists, but with a different address or role",
         state: "nothing was changed",
-        hint: "{cli} cluster members",
+        hint: "{cli} cluster status",
         story: "There is already a member with this name, but its address or its role differs from the request.",
     }
     LastVoter 1209 Refused {
         title: "the last voter cannot be removed",
         state: "nothing was changed",
-        hint: "{cli} cluster add-learner NAME ADDRESS   # promote the new node, then remove the old voter",
+        hint: "{cli} cluster add NAME=HOST   # then remove the old voter",
         story: "Without a voter, the cluster would be lost. First add and promote another node.",
     }
     LaggingLearner 1210 Refused {
@@ -79,7 +79,7 @@ super::entries! {
     MembershipConflict 1211 Conflict {
         title: "the membership changed after the command had read it",
         state: "nothing was changed by this command",
-        hint: "{cli} cluster members   # check whether you still need the change",
+        hint: "{cli} cluster status   # check whether you still need the change",
         story: "The list of members changed after this command had read it. Check the current members, and run the \
                 command again if you still need the change.",
     }
@@ -151,7 +151,7 @@ super::entries! {
     Stranger 1222 Warnings {
         title: "a node answers, but it is not a member",
         state: "the cluster does not use the data of this node",
-        hint: "{cli} cluster add-learner NAME ADDRESS   # or stop that node",
+        hint: "{cli} cluster add NAME=HOST   # or stop that node",
         story: "The node at this endpoint has not been added to the cluster yet, or it was removed.",
     }
     MembershipPending 1223 Warnings {

@@ -36,14 +36,14 @@ super::entries! {
     KeyNotFound 1906 KeyNotFound {
         title: "the key does not exist",
         state: "the key has no value at the requested timestamp",
-        hint: "{cli} kv scan --prefix KEY",
+        hint: "{cli} kv list --prefix KEY",
         story: "The key was never written, or it was deleted. A key with an empty value does not cause this error.",
     }
     ScanLimited 1907 Warnings {
         title: "there are more keys than the limit",
         state: "the printed keys are correct, but the list is incomplete",
         hint: "use --limit 0 to get all keys",
-        story: "`kv scan` stops after --limit pairs, by default 1000. There are more keys in the range.",
+        story: "`kv list` stops after --limit pairs, by default 1000. There are more keys in the range.",
     }
     Conflict 1909 Conflict {
         title: "the transaction conflicts with a write of another client",
@@ -56,7 +56,7 @@ super::entries! {
     ConditionFailed 1910 Refused {
         title: "the key does not have the expected version",
         state: "nothing was changed",
-        hint: "{cli} kv history KEY   # shows the versions and their timestamps",
+        hint: "{cli} kv show KEY   # shows the versions and their timestamps",
         story: "The key does not meet the condition of --if-version, or of a `check` line in the transaction. The \
                 message shows the current state. If you still want to write, read the key again and use its current \
                 commit timestamp.",
@@ -116,23 +116,22 @@ super::entries! {
     ExportThere 1920 Refused {
         title: "the export file already exists",
         state: "the file was not changed",
-        hint: "continue the export with --resume, or use another name",
-        story: "`kv export` never overwrites a file. If the file contains an interrupted export, --resume continues \
-                that export.",
+        hint: "delete the file, or use another name",
+        story: "`kv export` never overwrites a file. It continues only an interrupted export of the same keys.",
     }
     ExportCutShort 1921 Partial {
         title: "the file to import is an incomplete export",
         state: "the pairs in the file were imported, but the file may lack some pairs",
-        hint: "finish the export with --resume, then continue the import with --resume",
+        hint: "run the export again to finish it, then run the import again",
         story: "The last line of an export contains the number of pairs. In this file, that line is missing or the \
                 number is wrong. Either the export was interrupted, or the file was not copied completely.",
     }
     ImportUnfinished 1922 Refused {
-        title: "an earlier import of this file was not finished",
+        title: "an unfinished import of this file cannot be continued",
         state: "nothing was sent",
-        hint: "continue with --resume, or remove FILE.progress to start again",
-        story: "FILE.progress records where the earlier import stopped. With --resume, the import continues there. No \
-                batch is applied twice.",
+        hint: "remove FILE.progress to import the whole file",
+        story: "FILE.progress records where the earlier import stopped. An import continues there only if the \
+                file and the cluster are the same.",
     }
     RequestAhead 1923 Refused {
         title: "the operation id contains a time in the future",
@@ -185,13 +184,13 @@ super::entries! {
     UnknownQueue 1929 Usage {
         title: "there is no such queue",
         state: "nothing was changed",
-        hint: "{cli} sqs queues",
+        hint: "{cli} sqs list",
         story: "Give the name of the queue, not its URL. The name of a FIFO queue ends with .fifo.",
     }
     RedriveRefused 1930 Refused {
         title: "the redrive cannot start",
         state: "nothing was changed",
-        hint: "{cli} sqs queues -o wide   # shows the dead-letter queues",
+        hint: "{cli} sqs list -o wide   # shows the dead-letter queues",
         story: "The source must be the dead-letter queue of another queue, and can have only one redrive at a time. \
                 The destination must be another queue of the same type: standard or FIFO.",
     }

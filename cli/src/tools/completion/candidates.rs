@@ -6,13 +6,17 @@ use std::time::Duration;
 use clap::{CommandFactory, FromArgMatches};
 use clap_complete::engine::CompletionCandidate;
 use elastickv_proto::v1;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
 
 use super::bash::TypedLine;
 use crate::args::{Cli, ContextName, GlobalArgs};
 use crate::client::contexts::{ContextEntry, ContextSettings, Environment};
 use crate::client::{
-    CallPlan, CallTarget, Deadlines, MemberRow, Session, SurveyedMember, encryption_rpc, ranges_rpc, rpc,
+    CallPlan, CallTarget, Deadlines, MemberRow, Session, SurveyedMember, backup_rpc, encryption_rpc,
+    ranges_rpc, rpc,
 };
+use crate::cluster::range::reports::RangeView;
 use crate::encryption::reports::KeyView;
 use crate::error::{CliError, Code};
 use crate::invocation;
@@ -34,26 +38,68 @@ pub fn members(typed: &OsStr) -> Vec<CompletionCandidate> {
 }
 
 pub fn users(typed: &OsStr) -> Vec<CompletionCandidate> {
-    let users = query_cluster(async |session| {
-        let (plan, request) = (CallPlan::read(CallTarget::Anyone), v1::ListUsersRequest::default());
-        Ok(session.call(plan, &request, rpc::list_users).await?.message.users)
-    });
-    let row = |user: v1::User| (user.name, [user.roles, user.grants].concat().join(" "));
-    beginning_with(users.into_iter().flatten().map(row), typed)
+    let users = read(&v1::ListUsersRequest::default(), rpc::list_users).users;
+    beginning_with(
+        users.into_iter().map(|user| (user.name, [user.roles, user.grants].concat().join(" "))),
+        typed,
+    )
+}
+
+pub fn tables(typed: &OsStr) -> Vec<CompletionCandidate> {
+    // The page begins after this name, which must be a valid one.
+    const MIN_NAME: usize = 3;
+    let mut after = typed.to_string_lossy().into_owned();
+    after.pop();
+    if after.len() < MIN_NAME {
+        after.clear();
+    }
+    let tables = read(&v1::ListTablesRequest { after }, rpc::list_tables).tables;
+    beginning_with(tables.into_iter().map(|table| (table.name, "table".to_owned())), typed)
+}
+
+pub fn queues(typed: &OsStr) -> Vec<CompletionCandidate> {
+    let request = v1::ListQueuesRequest { prefix: typed.to_string_lossy().into(), after: String::new() };
+    beginning_with(
+        read(&request, rpc::list_queues).queues.into_iter().map(|queue| (queue.name, "queue".to_owned())),
+        typed,
+    )
+}
+
+pub fn buckets(typed: &OsStr) -> Vec<CompletionCandidate> {
+    let request = v1::ListBucketsRequest { prefix: typed.to_string_lossy().into(), after: String::new() };
+    beginning_with(
+        read(&request, rpc::list_buckets)
+            .buckets
+            .into_iter()
+            .map(|bucket| (bucket.name, "bucket".to_owned())),
+        typed,
+    )
+}
+
+pub fn backups(typed: &OsStr) -> Vec<CompletionCandidate> {
+    let backups = read(&v1::ListBackupsRequest {}, backup_rpc::list_backups).backups;
+    beginning_with(backups.into_iter().map(|backup| (backup.id, backup.target)), typed)
 }
 
 pub fn ranges(typed: &OsStr) -> Vec<CompletionCandidate> {
-    let ranges = query_cluster(async |session| {
-        let (plan, request) = (CallPlan::read(CallTarget::Anyone), v1::ListRangesRequest::default());
-        Ok(session.call(plan, &request, ranges_rpc::list_ranges).await?.message.ranges)
-    });
-    let row = |range: v1::RangeStatus| {
-        (
-            range.range_id.to_string(),
-            format!("from \"{}\", group {}", Notation::Text.show(&range.start), range.group_id),
-        )
-    };
-    beginning_with(ranges.into_iter().flatten().map(row), typed)
+    let ranges =
+        read(&v1::ListRangesRequest { with_names: true, ..Default::default() }, ranges_rpc::list_ranges)
+            .ranges;
+    beginning_with(
+        ranges.iter().map(|range| (range.range_id.to_string(), RangeView::of(range, Notation::Text).name)),
+        typed,
+    )
+}
+
+/// An empty response if the call fails.
+fn read<M: Clone, T: Default>(
+    request: &M,
+    rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
+) -> T {
+    query_cluster(async |session| {
+        Ok(session.call(CallPlan::read(CallTarget::Anyone), request, rpc).await?.message)
+    })
+    .unwrap_or_default()
 }
 
 pub fn keys(typed: &OsStr) -> Vec<CompletionCandidate> {

@@ -18,10 +18,13 @@ admin() {
         --tls-ca /certificates/ca.crt --tls-cert /certificates/manager.crt --tls-key /certificates/manager.key "$@"
 }
 
+# The exit status 7 means that some members have not answered.
+list_members() { admin cluster status --query '/data/members/*/{name,address}' || [ $? = 7 ]; }
+
 # Sets the name for an empty volume. Fails if the cluster cannot tell which names are used.
 choose_name() {
     # A busy cluster may miss one request.
-    if ! members=$(admin cluster members 2>/dev/null || admin cluster members); then
+    if ! members=$(list_members 2>/dev/null || list_members); then
         [ $part = voter ] || return 1
         echo "no cluster answers, so this pod tries to create it with the other voters"
         name=$POD
@@ -30,7 +33,7 @@ choose_name() {
     spare=0
     while true; do
         spare=$((spare + 1))
-        if echo "$members" | grep -q "^$POD-$spare "; then continue; fi
+        if echo "$members" | grep -q "^$POD-${spare}[[:space:]]"; then continue; fi
         # Without --yes, this command removes no member. It succeeds only if the name was removed earlier.
         answer=$(admin cluster remove "$POD-$spare" --reason "$POD looks for an unused name" </dev/null 2>&1) || break
     done
@@ -115,7 +118,7 @@ END
 }
 
 become_member() {
-    members=$(admin cluster members) || return
+    members=$(list_members) || return
     lost=$(echo "$members" | awk -v address="$host:50051" -v name="$name" '$2 == address && $1 != name { print $1 }')
     # An old volume that comes back must not displace its successor.
     if [ -n "$lost" ] && [ -e $node/is-new ]; then

@@ -49,7 +49,11 @@ fn unhealthy(status: &v1::PlacementStatus, health: GroupHealth, code: Code, what
         names if names.is_empty() => names,
         names => format!("; the replicas on {names} do not work"),
     };
-    Some(Warning::new(code, format!("{subject} {what}{cause}")).about("ranges"))
+    let contents =
+        Vec::from_iter(groups.iter().map(|group| group.contents.as_str()).filter(|text| !text.is_empty()))
+            .join("; ");
+    let data = if contents.is_empty() { contents } else { format!(". This includes: {contents}") };
+    Some(Warning::new(code, format!("{subject} {what}{cause}{data}")).about("ranges"))
 }
 
 fn broken_replicas(status: &v1::PlacementStatus, node: &v1::NodePlacement) -> Option<Warning> {

@@ -11,7 +11,7 @@ use crate::output::notation::Notation;
 pub const EXPORT_HELP: &str = "\
 The file has one JSON object per line. The first line describes the export, and
 the last line contains the number of key-value pairs. All pairs are read at the
-same timestamp. Use --resume to continue an interrupted export. Resuming fails
+same timestamp. To continue an interrupted export, run it again. That fails
 if garbage collection has already removed the versions that the export needs.
 The pairs are read in pages. --deadline applies to each page, not to the whole
 export.
@@ -22,19 +22,17 @@ data, use `backup create`.
 Examples:
   elastickv-admin kv export --file all.ndjson
   elastickv-admin kv export --prefix user/ --file users.ndjson
-  elastickv-admin kv export --prefix user/ --file users.ndjson --resume
   elastickv-admin kv export --at 117540181968000000 | zstd > all.ndjson.zst";
 
 pub const IMPORT_HELP: &str = "\
 The import overwrites keys that already exist. Keys that are not in the file
 stay as they are. Values that have expired are skipped. The progress is stored
-in FILE.progress. Use --resume to continue an interrupted import. The pairs are
+in FILE.progress. To continue an interrupted import, repeat it. The pairs are
 sent in batches. A retried batch is never applied twice. --deadline applies to
 each batch, not to the whole import.
 
 Examples:
   elastickv-admin kv import all.ndjson
-  elastickv-admin kv import all.ndjson --resume
   zstd -dc all.ndjson.zst | elastickv-admin kv import";
 
 pub const DELETE_RANGE_HELP: &str = "\
@@ -57,9 +55,6 @@ pub struct ExportArgs {
     /// File to create (default: standard output)
     #[arg(short, long, value_hint = ValueHint::FilePath)]
     pub file: Option<PathBuf>,
-    /// Continue an interrupted export to this file
-    #[arg(long, requires = "file", conflicts_with_all = ["at", "prefix", "start", "end"])]
-    pub resume: bool,
     /// Export the data of an earlier time: '5m ago', an RFC 3339 time or a commit timestamp
     #[arg(long, value_name = "WHEN")]
     pub at: Option<PointInTime>,
@@ -73,9 +68,6 @@ pub struct ImportArgs {
     /// Another way to name the file, as in `kv export`
     #[arg(short, long, group = "source", value_hint = ValueHint::FilePath)]
     pub file: Option<PathBuf>,
-    /// Continue an earlier import of this file
-    #[arg(long, requires = "source")]
-    pub resume: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }
@@ -90,9 +82,6 @@ pub struct DeleteRangeArgs {
     /// Notation of --prefix, --start and --end
     #[arg(long, value_enum, default_value_t = Notation::Text, help_heading = "Notation")]
     pub keys: Notation,
-    /// Do not ask for confirmation; requires --expect-cluster
-    #[arg(long, help_heading = "Safety")]
-    pub yes: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }

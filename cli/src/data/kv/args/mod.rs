@@ -27,14 +27,14 @@ Notations of keys and values (--keys, --values):
   hex      00ff10
   base64   AP8Q
 
-Every write has a commit timestamp, which `kv put` and `kv history` print. Use
+Every write has a commit timestamp, which `kv put` and `kv show` print. Use
 this timestamp with --at and --if-version. The server keeps old versions only
 for the time set by its --gc-retention option.
 
 Examples:
   elastickv-admin kv put greeting hello
   elastickv-admin kv get greeting
-  elastickv-admin kv scan user/ --limit 20
+  elastickv-admin kv list user/ --limit 20
   elastickv-admin kv get --keys hex 00ff --raw > value.bin";
 
 #[derive(Subcommand, Debug, Clone)]
@@ -76,19 +76,19 @@ All pairs are read at the same timestamp. `-o ndjson` prints each pair as soon
 as it arrives, so that large results need little memory.
 
 Examples:
-  elastickv-admin kv scan user/
-  elastickv-admin kv scan --start a --end b --limit 100 --keys-only
-  elastickv-admin kv scan log/ --reverse --limit 10
-  elastickv-admin kv scan --limit 0 -o ndjson > everything.ndjson")]
-    Scan(ScanArgs),
+  elastickv-admin kv list user/
+  elastickv-admin kv list --start a --end b --limit 100 --keys-only
+  elastickv-admin kv list log/ --reverse --limit 10
+  elastickv-admin kv list --limit 0 -o ndjson > everything.ndjson")]
+    List(ScanArgs),
 
-    /// Show the versions of a key, newest first
+    /// Show the value of a key and its earlier versions
     #[command(after_help = "\
 Examples:
-  elastickv-admin kv history greeting
-  elastickv-admin kv history greeting --limit 1 -o short
-  elastickv-admin kv history greeting --from 117540181968000000")]
-    History(KeyHistoryArgs),
+  elastickv-admin kv show greeting
+  elastickv-admin kv show greeting --limit 1 -o short
+  elastickv-admin kv show greeting --from 117540181968000000")]
+    Show(KeyHistoryArgs),
 
     /// Run a script as one transaction: all its changes take effect, or none
     #[command(after_help = txn::HELP)]
@@ -164,7 +164,7 @@ impl FromStr for ExpectedVersion {
         match (text, text.parse()) {
             ("absent", _) => Ok(ExpectedVersion::Absent),
             (_, Ok(at)) if at > 0 => Ok(ExpectedVersion::At(at)),
-            _ => Err("expected a commit timestamp, as kv history shows it, or the word absent"),
+            _ => Err("expected a commit timestamp, as `kv show` prints it, or the word absent"),
         }
     }
 }

@@ -12,7 +12,7 @@ missed or printed twice. Nothing is printed when a value expires.
 
 When the command ends, it prints a timestamp. To resume the watch, pass this
 timestamp to --after. You can also pass the field read_ts from
-`kv scan -o json`, to see all changes since that scan. The timestamp must be
+`kv list -o json`, to see all changes since that scan. The timestamp must be
 within the server's retention period (--gc-retention).
 
 Examples:

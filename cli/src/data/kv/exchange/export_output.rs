@@ -1,6 +1,6 @@
 //! Writes an export to a file or to standard output. An export to a file can be resumed.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{self, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};
 
@@ -55,7 +55,7 @@ impl PartialExport {
 impl<'a> ExportOutput<'a> {
     /// Creates a file that must not exist yet.
     pub fn create(path: &Path) -> Result<Self, CliError> {
-        match local_files::create_new(path) {
+        match local_files::create_new(path).and_then(locked) {
             Ok(file) => Ok(Self::File { path: path.to_owned(), file: BufWriter::new(file) }),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(already_exists_error(path)),
             Err(error) => Err(file_error(path.display())(error)),
@@ -65,7 +65,7 @@ impl<'a> ExportOutput<'a> {
     /// Opens an incomplete file to continue after its last complete line.
     pub fn append(path: &Path, partial: &PartialExport) -> Result<Self, CliError> {
         let open = || -> io::Result<File> {
-            let mut file = local_files::open_to_append(path)?;
+            let mut file = locked(local_files::open_to_append(path)?)?;
             file.set_len(partial.len)?;
             file.seek(io::SeekFrom::End(0))?;
             Ok(file)
@@ -102,6 +102,14 @@ impl<'a> ExportOutput<'a> {
                 file.get_ref().sync_all().map_err(file_error(path.display()))
             }
         }
+    }
+}
+
+/// A second export must not take a running one for an interrupted one. Some file systems have no locks.
+fn locked(file: File) -> io::Result<File> {
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => Err(io::Error::other("another export is writing to this file")),
+        _ => Ok(file),
     }
 }
 

@@ -21,6 +21,8 @@ const SCHEMA: &str = "elastickv.import/v1";
 #[serde(deny_unknown_fields)]
 struct Record {
     schema: String,
+    /// The cluster that has received the earlier batches.
+    cluster_id: String,
     /// The first line of the imported file. If this line changes, the file contains a different export.
     begin: ExportHeader,
     /// The start and the end of the last batch that was sent.
@@ -50,30 +52,28 @@ pub struct SentBatch {
 
 pub struct ImportProgress {
     path: PathBuf,
+    cluster_id: String,
     begin: ExportHeader,
 }
 
 impl ImportProgress {
-    /// Starts an import. Fails if an earlier import is unfinished.
-    pub fn start(source: &Path, begin: &ExportHeader) -> Result<Self, CliError> {
-        let path = source.with_added_extension("progress");
-        match local_files::exists(&path) {
-            true => Err(CliError::new(Code::ImportUnfinished, format!("{} exists", path.display()))),
-            false => Ok(Self { path, begin: begin.clone() }),
-        }
-    }
-
     /// Reads the progress file. The returned batch is `None` if there is no unfinished import.
-    pub fn resume(source: &Path, begin: &ExportHeader) -> Result<(Self, Option<SentBatch>), CliError> {
+    pub fn resume(
+        source: &Path,
+        begin: &ExportHeader,
+        cluster_id: String,
+    ) -> Result<(Self, Option<SentBatch>), CliError> {
         let path = source.with_added_extension("progress");
-        let progress = Self { path, begin: begin.clone() };
+        let progress = Self { path, begin: begin.clone(), cluster_id };
         let bytes = match local_files::read_input(&progress.path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((progress, None)),
             Err(error) => return Err(file_error(progress.path.display())(error)),
         };
         let record: Option<Record> = serde_json::from_slice(&bytes).ok();
-        match record.filter(|record| record.schema == SCHEMA && record.begin == *begin) {
+        match record.filter(|record| {
+            record.schema == SCHEMA && record.begin == *begin && record.cluster_id == progress.cluster_id
+        }) {
             Some(record) => Ok((progress, Some(record.sent()))),
             None => Err(progress.foreign()),
         }
@@ -81,8 +81,9 @@ impl ImportProgress {
 
     /// The error for an input file that has changed since the earlier import.
     pub fn foreign(&self) -> CliError {
-        let text = format!("{} does not belong to this version of the file", self.path.display());
-        CliError::new(Code::BadInput, text).hint("delete it, and import the whole file without --resume")
+        let text =
+            format!("{} belongs to another cluster, or to another version of the file", self.path.display());
+        CliError::new(Code::ImportUnfinished, text)
     }
 
     /// Records a batch before it is sent.
@@ -90,6 +91,7 @@ impl ImportProgress {
         let record = Record {
             schema: SCHEMA.to_owned(),
             begin: self.begin.clone(),
+            cluster_id: self.cluster_id.clone(),
             from: DecimalString(batch.from.offset),
             from_line: DecimalString(batch.from.line),
             until: DecimalString(batch.until.offset),

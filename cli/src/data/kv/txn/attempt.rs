@@ -58,6 +58,7 @@ impl TxnAttempt<'_> {
             mutations: written.into_values().collect(),
             request_id: self.op_id.as_bytes().to_vec().into(),
         };
+        self.session.preview(commit::effects(&request))?;
         let told = self.session.call(self.plan.clone(), &request, rpc::commit).await?.message;
         report.commit_ts = Some(Decimal(told.commit_ts)).filter(|ts| ts.0 > 0);
         report.commit_index = Some(Decimal(told.index)).filter(|index| index.0 > 0);
