@@ -3,9 +3,9 @@
 #
 # Runs the demo with the program ADMIN (such as target/debug/elastickv-admin), and draws its output as a terminal.
 set -eu
-output=$(COLUMNS=80 "${1:?pass the path of elastickv-admin}" demo walk --color never)
+output=$(COLUMNS=80 "${1:?pass the path of elastickv-admin}" demo --color never)
 
-printf '$ elastickv-admin demo walk\n%s\n' "$output" | awk '
+printf '$ elastickv-admin demo\n%s\n' "$output" | awk '
 function span(style, text) {
     gsub(/&/, "\\&amp;", text)
     gsub(/</, "\\&lt;", text)

@@ -132,7 +132,7 @@ groups:
           summary: "{{ $labels.instance }} has more than one slow request per second (see --slow-request)"
           action: "Look for \"slow request\" in its log, and see which stage is slow: elastickv_write_stage_seconds"
 
-  # Adjust these limits to your applications. `elastickv-admin sqs queues` shows the name for the id of a queue.
+  # Adjust these limits to your applications. `elastickv-admin sqs list` shows the name for the id of a queue.
   - name: elastickv-queues
     rules:
       - alert: ElastickvQueueDeep
@@ -141,21 +141,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} messages wait in the queue with the id {{ $labels.queue }}"
-          action: "Find the queue with `elastickv-admin sqs queues`, and check or add its consumers"
+          action: "Find the queue with `elastickv-admin sqs list`, and check or add its consumers"
       - alert: ElastickvQueueMessageOld
         expr: max by (job, queue) (elastickv_sqs_oldest_message_age_seconds{dead_letter="false"}) > 3600
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "the queue with the id {{ $labels.queue }} has a message that is more than an hour old"
-          action: "Find the queue with `elastickv-admin sqs queues`, and look at the message: elastickv-admin sqs peek QUEUE"
+          action: "Find the queue with `elastickv-admin sqs list`, and look at the message: elastickv-admin sqs show QUEUE"
       - alert: ElastickvDeadLetters
         expr: max by (job, queue) (elastickv_sqs_messages{state="visible", dead_letter="true"}) > 0
         for: 5m
         labels: {severity: info}
         annotations:
           summary: "{{ $value }} messages are in the dead-letter queue with the id {{ $labels.queue }}"
-          action: "Look at them with `elastickv-admin sqs peek QUEUE`. After the fix: elastickv-admin sqs redrive QUEUE"
+          action: "Look at them with `elastickv-admin sqs show QUEUE`. After the fix: elastickv-admin sqs redrive QUEUE"
 
   - name: elastickv-disk-and-clock
     rules:
