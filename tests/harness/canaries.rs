@@ -1,6 +1,6 @@
 //! Search for canaries: random byte strings that a test has written to a cluster.
 //!
-//! The search uses the same code as `elastickv-admin scan leak`.
+//! The search uses the same code as `elastickv-admin encryption scan`.
 
 use std::fmt;
 use std::ops::Deref;

@@ -54,7 +54,7 @@ impl RangeAdmin {
 
     pub async fn status(&self) -> Result<v1::PlacementStatus> {
         let get = |mut service: RangesClient<_>| async move {
-            service.get_placement(v1::GetPlacementRequest {}).await
+            service.get_placement(v1::GetPlacementRequest::default()).await
         };
         self.call("the state of placement", get).await
     }

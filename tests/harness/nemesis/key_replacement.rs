@@ -56,11 +56,10 @@ async fn key_states(cluster: &Cluster) -> Result<Vec<KeyState>> {
 
 /// A retirement needs all members, so a fault may stop the command. An operator then resumes it.
 async fn replace_until_stopped(line: String, mut stopped: watch::Receiver<bool>) -> Result<()> {
-    let (mut is_rotated, mut late_failures) = (false, 0);
+    let mut late_failures = 0;
     loop {
-        let result = admin(&format!("{line} {}", if is_rotated { "--resume" } else { "" })).await?;
+        let result = admin(&line).await?;
         if result.status == 0 {
-            is_rotated = false;
             if tokio::time::timeout(PAUSE, stopped.wait_for(|stop| *stop)).await.is_ok() {
                 return Ok(());
             }
@@ -72,8 +71,7 @@ async fn replace_until_stopped(line: String, mut stopped: watch::Receiver<bool>)
         println!("{error}");
         late_failures += usize::from(*stopped.borrow());
         ensure!(text("/error/name") != "Unexpected" && late_failures <= MAX_FAILURES_AFTER_FAULTS, "{error}");
-        // The second operation rotates the raft key.
-        is_rotated |= text("/data/operations/1/state") == "done";
+
         tokio::time::sleep(PAUSE).await;
     }
 }

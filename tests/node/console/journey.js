@@ -19,6 +19,8 @@ const LOOKS = [["light", 1360], ...(scale === "full" ? [["dark", 390], ["dark", 
 const ALWAYS_INSPECTED = ["confirmation", "full-overview"];
 const PAGES = {
   overview: "",
+  activity: "activity",
+  node: "node?node=n1",
   encryption: "encryption",
   step: "step?step=replace",
   ranges: "ranges",
@@ -91,7 +93,7 @@ async function runStep(title, typedName) {
   await open("");
   await press("Encryption");
   await press(`${title}…`);
-  await see("PASSED");
+  await see(/^passed$/);
   await page.getByLabel("Reason").fill("TICKET-17");
   await press("Start");
   await see("this cannot be undone");
@@ -105,6 +107,7 @@ async function encrypt() {
   await see('you typed "another"');
   await open("encryption");
   await see("A stolen disk would reveal everything");
+  assert.deepEqual(await page.locator(".choices a").allInnerTexts(), ["Encrypt the cluster…", "Encrypt new values…"]);
   await runStep("Encrypt the cluster", "test");
   await see(/^finished$/);
   await open("encryption");
@@ -216,6 +219,11 @@ async function journey(context) {
   await see(/^finished$/);
   await open("ranges");
   await see("flash-sale", "#heat");
+  await see("Redis 0", "#heat");
+  await open("");
+  await see("flash-sale in redis/0 is a hot key", "#findings");
+  await see("redis", "#activity .legend");
+  await open("ranges");
   await ask("find the hot key");
   await see(scale === "full" ? /of 1000\d ranges/ : /of 100\d ranges/, "#list");
   await inspectAllPages("full");

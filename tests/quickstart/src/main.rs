@@ -1,6 +1,6 @@
 //! Build both programs and run the demo, as described in the README.
 //!
-//! Arguments are passed on to `elastickv-admin demo`. The default is `walk`, the whole demo.
+//! Arguments are passed on to `elastickv-admin demo`.
 
 #![allow(clippy::disallowed_methods, clippy::print_stderr, reason = "this is a small command line program")]
 
@@ -28,10 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     // Cargo places all programs in the same directory.
     let program = |name| std::env::current_exe().map(|this| this.with_file_name(name));
-    let mut given: Vec<_> = std::env::args_os().skip(1).collect();
-    if given.is_empty() {
-        given.push("walk".into());
-    }
+    let given = std::env::args_os().skip(1);
     let mut demo = Command::new(program("elastickv-admin")?);
     Err(demo.arg("demo").args(given).arg("--server").arg(program("elastickv")?).exec().into())
 }

@@ -215,7 +215,7 @@ fn reads_across_groups_need_validation_and_turns() -> Result<()> {
 fn controls_without_the_rules_of_backups_a_restorable_time_is_wrong() -> Result<()> {
     ["new-backup-after-loss", "stale-keys", "deferred-backup-keys"]
         .into_iter()
-        .try_for_each(|rule| control_with("--clients=backups", rule, "crash", &["wrong restore"]))
+        .try_for_each(|rule| control_with("--clients=backups", rule, "crash", &["wrong keys in a restore"]))
 }
 
 /// The long version has the increments of a day.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::process::describe_exit;
 use elastickv_tests::scratch::Scratch;
-use elastickv_tests::transcripts::{Operator, compare_commands};
+use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::{test_slots, workspace};
+use elastickv_tests::workspace;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -44,7 +44,7 @@ async fn an_interrupted_or_killed_demo_leaves_no_processes() -> Result<()> {
     {
         let scratch = Scratch::new("demo-ended")?;
         let temporary = scratch.path();
-        let mut command = demo(temporary, &["quick", "--server", &server])?;
+        let mut command = demo(temporary, &["--server", &server])?;
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         wait::until("three nodes to run", TIMEOUT, || async {
             let nodes = processes_in(temporary)?;
@@ -69,20 +69,6 @@ async fn an_interrupted_or_killed_demo_leaves_no_processes() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-#[ignore = "release: slow"]
-async fn the_quick_demo_matches_its_transcript() -> Result<()> {
-    let _slot = test_slots::acquire().await?;
-    let scratch = Scratch::new("demo-reported")?;
-    let mut operator = Operator::at(&scratch.path().join("operator"))?;
-    let server = workspace::testing_server()?.display().to_string();
-    operator.add_placeholder(&server, "/usr/bin/elastickv");
-    operator.set_environment_variable("TMPDIR", &scratch.path().display().to_string());
-    operator.record(&format!("demo quick --redis-port 0 --server {server}"), 0)?;
-    operator.compare_with_golden()?;
-    compare_commands(operator.recorded())
-}
-
 /// With `--pause`, the demo waits for the Enter key before each stage.
 #[tokio::test]
 #[ignore = "gate: real processes"]
@@ -90,8 +76,7 @@ async fn a_demo_with_pauses_waits_for_the_enter_key() -> Result<()> {
     let (scratch, home) = (Scratch::new("demo-paused")?, Scratch::new("demo-presenter")?);
     let mut operator = Operator::at(home.path())?;
     operator.set_environment_variable("TMPDIR", &scratch.path().display().to_string());
-    let line =
-        format!("demo quick --pause --redis-port 0 --server {}", workspace::testing_server()?.display());
+    let line = format!("demo --pause --redis-port 0 --server {}", workspace::testing_server()?.display());
     let terminal = operator.terminal(&line)?;
     terminal.wait_for_screen("the first stage", |screen| screen.matches("[Enter]").count() == 1).await?;
     ensure!(processes_in(scratch.path())? == 0, "the demo did not wait");
@@ -100,7 +85,7 @@ async fn a_demo_with_pauses_waits_for_the_enter_key() -> Result<()> {
     terminal.type_text("\u{3}")?;
     terminal.wait_for_exit(130).await?;
     ensure!(directories_in(scratch.path())? == 0, "files are left");
-    let without_terminal = demo(scratch.path(), &["quick", "--pause"])?.output()?;
+    let without_terminal = demo(scratch.path(), &["--pause"])?.output()?;
     ensure!(without_terminal.status.code() == Some(2), "{without_terminal:?}");
     Ok(())
 }
@@ -114,7 +99,7 @@ async fn a_failed_stage_of_the_demo_is_reported() -> Result<()> {
     let mut operator = Operator::at(home.path())?;
     operator.set_environment_variable("TMPDIR", &temporary);
     let running = tokio::task::spawn_blocking(move || -> Result<(Operator, Value)> {
-        let document = operator.expect_error_concurrently("EK-2004", "demo quick --server /bin/false", 9)?;
+        let document = operator.expect_error_concurrently("EK-2004", "demo --server /bin/false", 9)?;
         Ok((operator, document))
     });
     let (operator, document) = tokio::time::timeout(Duration::from_secs(150), running)
@@ -124,7 +109,7 @@ async fn a_failed_stage_of_the_demo_is_reported() -> Result<()> {
     let stages = document["data"]["stages"].as_array().context("no stages")?;
     ensure!(stages.len() == 1 && stages[0]["ok"] == false, "{document}");
     ensure!(directories_in(scratch.path())? == 0, "files are left");
-    let missing = demo(scratch.path(), &["quick", "--server", "/nowhere"])?.output()?;
+    let missing = demo(scratch.path(), &["--server", "/nowhere"])?.output()?;
     ensure!(missing.status.code() == Some(2), "{missing:?}");
     Ok(())
 }

@@ -31,7 +31,8 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     let (program, home) = (workspace::testing_server()?, user.home().to_owned());
     let start_server = async || {
         let options = format!(
-            "dev --port {} --http-port {} --redis-port {} --dynamodb-port {} --sqs-port {} --s3-port {}",
+            "dev --port {} --http-port {} --redis-port {} --dynamodb-port {} --sqs-port {} --s3-port {} \
+             --bucket photos --queue jobs,orders.fifo",
             address.port(),
             http.port(),
             redis.port(),
@@ -49,10 +50,10 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
 
     let server = start_server().await?;
     user.capture_program(TRANSCRIPT, "elastickv dev", &server.text());
-    for line in ["kv put greeting hello", "kv get greeting", "kv scan"] {
+    for line in ["kv put greeting hello", "kv get greeting", "kv list"] {
         step(&mut user, line)?;
     }
-    let now = user.run_json("kv scan")?["data"]["read_ts"].to_string().replace('"', "");
+    let now = user.run_json("kv list")?["data"]["read_ts"].to_string().replace('"', "");
     let watch_line = format!("kv watch seat/ --after {now}");
     let watch = user.terminal(&format!("{watch_line} --progress off"))?;
     for line in ["kv txn booking.txt", "kv lock locks/report -- sh job.sh", "kv delete seat/12"] {
@@ -72,6 +73,8 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     // After a restart, the node must still have its data and its KEK.
     stop(server).await?;
     let server = start_server().await?;
+    ensure!(user.run_json("s3 list")?["data"]["buckets"][0]["name"] == "photos");
+    ensure!(user.run_json("sqs list")?["data"]["queues"][1]["name"] == "orders.fifo");
     step(&mut user, "kv get guest/ada")?;
     stop(server).await?;
     user.compare_with_golden()

@@ -46,7 +46,7 @@ async fn an_installation_works_with_man_and_systemd() -> Result<()> {
     for program in ["elastickv", "elastickv-admin"] {
         run(Command::new(prefix.join("bin").join(program)).arg("--version"))?;
     }
-    for (name, section) in [("elastickv-encryption", "7"), ("elastickv-admin-demo-walk", "1")] {
+    for (name, section) in [("elastickv-encryption", "7"), ("elastickv-admin-demo", "1")] {
         let mut man = Command::new("man");
         man.args(["--where", "-M"]).arg(prefix.join("share/man")).args([section, name]);
         let found = run(&mut man)?;

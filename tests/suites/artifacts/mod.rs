@@ -2,6 +2,7 @@
 
 mod demo;
 mod first_steps;
+mod guides;
 mod install;
 mod monitoring;
 mod pitfalls;

@@ -28,8 +28,8 @@ async fn the_demo_command_in_the_readme_works_and_cleans_up() -> Result<()> {
     let text_output = run_demo(scratch.path(), "")?;
     let out = String::from_utf8_lossy(&text_output.stdout);
     println!("{out}");
-    operator.record_text_output("demo walk --assert", &text_output, 0);
-    operator.record_json_output("demo walk --assert", &run_demo(scratch.path(), " -o json")?, 0);
+    operator.record_text_output("demo --assert", &text_output, 0);
+    operator.record_json_output("demo --assert", &run_demo(scratch.path(), " -o json")?, 0);
     for expected in [
         "Redis port: 127.0.0.1:",
         "GET on n2; try redis-cli -p ",
@@ -59,7 +59,7 @@ async fn the_demo_command_in_the_readme_works_and_cleans_up() -> Result<()> {
 /// Run the command from the README with additional arguments. If it succeeds, remove Cargo's own messages from the
 /// output.
 fn run_demo(temporary: &Path, extra_args: &str) -> Result<Output> {
-    let command = format!("{} -- walk --assert --redis-port 0{extra_args}", command_under("Run it")?);
+    let command = format!("{} -- --assert --redis-port 0{extra_args}", command_under("Run it")?);
     let output = Command::new("bash")
         .args(["-c", &command])
         .current_dir(workspace::root())

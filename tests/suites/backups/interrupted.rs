@@ -7,6 +7,7 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::large_data::LargeData;
 use elastickv_tests::operator::{admin, admin_on_cluster, command, endpoint_flag};
 use elastickv_tests::test_slots;
+use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
 use tokio::process::Child;
 
@@ -83,6 +84,20 @@ async fn backups_and_restores_survive_the_loss_of_their_command_and_of_the_leade
         cancelled.wait().await?.code() == Some(11) && content(&cluster).await? == current,
         "the restore was not undone"
     );
+
+    // A repeated command follows its restore, and a different one is refused.
+    let line = format!("backup restore file://{} {YES} --rate 64KiB/s", dir.display());
+    let operator = Operator::of(&cluster)?;
+    let mut killed = operator.command(&line, &[]).spawn()?;
+    wait_until_restoring(&cluster).await?;
+    killed.kill()?;
+    killed.wait()?;
+    let other = operator.run_json(&format!("{line} --prefix other --at newest"))?;
+    ensure!(other["error"]["name"] == "RestoreRefused", "{other}");
+    let repeated = operator.terminal(&line)?;
+    repeated.wait_for_screen("the progress", |screen| screen.contains("writing")).await?;
+    run_on(&cluster, "backup restore --cancel").await?;
+    repeated.wait_for_exit(11).await?;
 
     // The cluster needs no command to finish a restore from a URL.
     let id = uuid::Uuid::now_v7();

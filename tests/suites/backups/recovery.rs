@@ -1,4 +1,4 @@
-//! `recover` after the loss of voters, of replicas, of a whole group, and of the target of a move.
+//! `cluster recover` after the loss of voters, of replicas, of a whole group, and of the target of a move.
 //!
 //! All nonces have the same salt here, so that a reused epoch causes repeated nonces. `Cluster::finish` checks them.
 
@@ -40,7 +40,7 @@ fn indexes(cluster: &Cluster, names: &[&str]) -> Result<Vec<NodeIndex>> {
 
 /// Waits until `doctor` names the recovery, and returns that command without `--dry-run`.
 async fn advice_of_doctor(cluster: &Cluster, lost: &[&str]) -> Result<String> {
-    let command = format!("recover --lost {}", lost.join(","));
+    let command = format!("cluster recover --lost {}", lost.join(","));
     let advice = wait::until("doctor to name the recovery", TIMEOUT, || async {
         let report = admin_on_cluster(cluster, "doctor").await?.expect_status(9)?;
         ensure!(report["data"]["findings"].to_string().contains(&format!("{command} --dry-run")), "{report}");
@@ -102,7 +102,7 @@ async fn lose_two_voters(config: ClusterConfig) -> Result<(Cluster, bool)> {
     survivors.iter().try_for_each(|&index| cluster.start(index))?;
     let recover = advice_of_doctor(&cluster, &lost).await?;
     for wrong in ["n1", "n1,n2,n4"] {
-        admin_on_cluster(&cluster, &format!("recover --lost {wrong} {YES}"))
+        admin_on_cluster(&cluster, &format!("cluster recover --lost {wrong} {YES}"))
             .await?
             .expect_error(3, "RecoveryRefused")?;
     }
@@ -131,7 +131,7 @@ async fn lose_two_voters(config: ClusterConfig) -> Result<(Cluster, bool)> {
 async fn two_of_three_voters_are_lost() -> Result<()> {
     let (mut cluster, has_accepted) = lose_two_voters(ClusterConfig::for_ranges("lost-voters")).await?;
     ensure!(!has_accepted, "the old members have accepted a write");
-    let add = format!("cluster add-learner n1 {}", cluster.named("n1")?.address);
+    let add = format!("cluster add n1={} --no-wait", cluster.named("n1")?.address);
     admin_on_cluster(&cluster, &add).await?.expect_error(3, "NodeNameUsed")?;
     cluster.join_node(&[]).await?;
     run_on(&cluster, "cluster promote n6").await?;
@@ -300,7 +300,7 @@ async fn all_replicas_are_lost_and_their_ranges_come_from_the_backup() -> Result
     // The other ranges can be recovered without the backup. `doctor` must then still report the lost range.
     admin_on_cluster(&cluster, &format!("{recover} --no-backup")).await?.expect_error(2, "Usage")?;
     let doctor = admin_on_cluster(&cluster, "doctor").await?.expect_status(9)?;
-    ensure!(doctor["error"]["try"].to_string().contains("recover --dry-run"), "{doctor}");
+    ensure!(doctor["error"]["try"].to_string().contains("cluster recover --dry-run"), "{doctor}");
     let report =
         recover_while_serving(&cluster, &format!("{recover} --backup file://{}", dir.display())).await?;
     ensure!(report["groups"][0]["source"].is_null() && items(&report["ranges"]).len() == 1, "{report}");

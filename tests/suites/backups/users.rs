@@ -39,7 +39,7 @@ pub async fn wait_until_covered(trial: &Trial) -> Result<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn a_recovery_takes_the_keys_and_the_users_from_a_newer_backup() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut trial = Trial::new("newer-backup")?;
@@ -67,12 +67,14 @@ async fn a_recovery_takes_the_keys_and_the_users_from_a_newer_backup() -> Result
     trial.nodes[1].kill()?;
     trial.nodes[2].start()?;
 
-    trial.wait_for("doctor", |report| report.to_string().contains("recover --lost n1,n2 --dry-run")).await?;
-    let report = trial.run(&format!("recover --lost n1,n2 {YES}"))?;
+    trial
+        .wait_for("doctor", |report| report.to_string().contains("cluster recover --lost n1,n2 --dry-run"))
+        .await?;
+    let report = trial.run(&format!("cluster recover --lost n1,n2 {YES}"))?;
     let [_, last] = items(&report["ranges"]) else { anyhow::bail!("{report}") };
     ensure!(last["source"] == "backup" && number(&last["complete_up_to_ts"])? >= before_loss, "{report}");
     ensure!(items(&last["data"]).contains(&"the users".into()), "{report}");
-    ensure!(items(&trial.run("kv scan --prefix key/")?["pairs"]).len() == 100, "{report}");
+    ensure!(items(&trial.run("kv list --prefix key/")?["pairs"]).len() == 100, "{report}");
     ensure!(user_names(&trial)? == ["auditor"]);
     ensure!(trial.run(&format!("kv get key/00 {as_leaver}")).is_err(), "the removed user can log in");
 

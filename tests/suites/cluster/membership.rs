@@ -115,7 +115,7 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     cluster.leader_among(&founders, TIMEOUT).await?;
     rejected(try_add_learner(&cluster, lagging, removed, 0).await?, "ChangeInProgress")?;
     let mut operator = Operator::of(&cluster)?;
-    let line = format!("cluster add-learner n4 {} --deadline 20s", cluster.node(removed).address);
+    let line = format!("cluster add n4={} --no-wait --deadline 20s", cluster.node(removed).address);
     operator.expect_error_concurrently("EK-1212", &line, 11)?;
     for &founder in &founders {
         ensure!(!is_member(&cluster, founder, removed).await?, "{founder:?} lists the removed node again");

@@ -16,8 +16,8 @@ use elastickv_tests::verify::verify;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workload::{WorkloadWriters, WriterConfig};
 use elastickv_tests::{debian, scale, test_slots, workspace};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
 use tokio::task::JoinSet;
 
 use super::{Console, config, fill};
@@ -25,31 +25,56 @@ use super::{Console, config, fill};
 const HOT_KEY: &str = "flash-sale";
 const READ_PAUSE: Duration = Duration::from_millis(50);
 
+/// A script in `tests/node/console`.
+pub(super) struct BrowserScript {
+    process: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl BrowserScript {
+    pub fn start(file: &str, console: &mut Console) -> Result<Self> {
+        debian::require("chromium", "chromium")?;
+        let node = NodeJs::install("node/console")?;
+        let mut process = Command::new(&node.program)
+            .arg(workspace::root().join("tests/node/console").join(file))
+            .args([console.next_link()?.as_str(), scale::pick("bounded", "full")])
+            .arg(workspace::target_dir().join("console-screenshots"))
+            .envs(node.environment())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
+        Ok(Self { lines: BufReader::new(process.stdout.take().context("no output")?).lines(), process })
+    }
+
+    /// `None` if the script has succeeded.
+    pub async fn next_task(&mut self) -> Result<Option<String>> {
+        while let Some(line) = self.lines.next_line().await? {
+            println!("{line}");
+            if let Some(task) = line.strip_prefix("do: ") {
+                return Ok(Some(task.to_owned()));
+            }
+        }
+        ensure!(self.process.wait().await?.success(), "the script has failed");
+        Ok(None)
+    }
+
+    pub async fn confirm(&mut self) -> Result<()> {
+        Ok(self.process.stdin.as_mut().context("no input")?.write_all(b"done\n").await?)
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: needs Chromium and Node.js"]
 async fn an_operator_encrypts_and_watches_a_cluster_in_a_browser() -> Result<()> {
-    debian::require("chromium", "chromium")?;
-    let node = NodeJs::install("node/console")?;
     let _slot = test_slots::acquire_all().await?;
     let cluster = config("browser").start().await?;
     let operator = Operator::of(&cluster)?;
     let mut console = Console::start(&operator, "ui --allow-changes")?;
-    let mut script = Command::new(&node.program)
-        .arg(workspace::root().join("tests/node/console/journey.js"))
-        .args([console.next_link()?.as_str(), scale::pick("bounded", "full")])
-        .arg(workspace::target_dir().join("console-screenshots"))
-        .envs(node.environment())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    let mut answers = script.stdin.take().context("no input")?;
-    let mut lines = BufReader::new(script.stdout.take().context("no output")?).lines();
+    let mut script = BrowserScript::start("journey.js", &mut console)?;
     let (mut writers, mut readers, mut killed) = (None, JoinSet::new(), Vec::new());
-    while let Some(line) = lines.next_line().await? {
-        println!("{line}");
-        let Some(task) = line.strip_prefix("do: ") else { continue };
-        match task {
+    while let Some(task) = script.next_task().await? {
+        match task.as_str() {
             "start the load" => {
                 cluster.divide_adapters().await?;
                 fill(&cluster).await?;
@@ -67,7 +92,7 @@ async fn an_operator_encrypts_and_watches_a_cluster_in_a_browser() -> Result<()>
             }
             "plant a hot key" => plant(&cluster, &mut readers).await?,
             "find the hot key" => {
-                let report = operator.run_json("hot-keys")?;
+                let report = operator.run_json("cluster hot-keys")?;
                 ensure!(report["data"]["keys"][0]["key"]["text"] == HOT_KEY, "{report}");
             }
             "split" => {
@@ -91,9 +116,8 @@ async fn an_operator_encrypts_and_watches_a_cluster_in_a_browser() -> Result<()>
                 ensure!(output.status.success() || prefix == "time ", "{output:?}");
             }
         }
-        answers.write_all(b"done\n").await?;
+        script.confirm().await?;
     }
-    ensure!(script.wait().await?.success(), "the journey has failed");
     cluster.abandon();
     Ok(())
 }
@@ -103,7 +127,7 @@ fn range_count() -> usize {
 }
 
 /// One Redis key gets most of the reads. The others go to many ranges.
-async fn plant(cluster: &Cluster, readers: &mut JoinSet<Result<()>>) -> Result<()> {
+pub(super) async fn plant(cluster: &Cluster, readers: &mut JoinSet<Result<()>>) -> Result<()> {
     let (mut redis, client) = (cluster.nodes()[0].redis().await?, cluster.nodes()[1].client());
     redis.run(&format!("SET {HOT_KEY} 1")).await?;
     readers.spawn(async move {

@@ -1,6 +1,7 @@
 //! `elastickv-admin ui`, and the commands that show data. [`browser`] uses the console in Chromium.
 
 mod browser;
+mod diagnosis;
 mod requests;
 
 use std::io::{BufRead, BufReader};

@@ -162,7 +162,7 @@ fn check_refusals(visitor: &Visitor, used_link: &str) -> Result<()> {
 
 /// In a protected context, a step needs a reason and the name of the cluster.
 async fn check_steps(operator: &Operator) -> Result<()> {
-    let endpoints = operator.run_json("cluster members")?["data"]["members"][0]["address"].to_string();
+    let endpoints = operator.run_json("cluster status")?["data"]["members"][0]["address"].to_string();
     operator.run_successfully(&format!(
         "context add prod --protected --endpoint {}",
         endpoints.trim_matches('"')
@@ -213,7 +213,7 @@ fn crawl(visitor: &Visitor) -> Result<()> {
 }
 
 async fn record_commands(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
-    for (list, total) in [("redis keys", 7), ("dynamodb items orders", 2), ("s3 objects site", 2)] {
+    for (list, total) in [("redis list", 7), ("dynamodb list orders", 2), ("s3 list site", 2)] {
         let (mut keys, mut after) = (BTreeSet::new(), Vec::new());
         loop {
             let arguments =
@@ -238,21 +238,23 @@ async fn record_commands(operator: &mut Operator, cluster: &Cluster) -> Result<(
         .run("DeleteItem", serde_json::json!({"TableName": "orders", "Key": {"pk": {"S": HOSTILE}}}))
         .await?;
     for line in [
-        "redis keys --match *o*",
+        "redis list --match *o*",
         "redis show profile",
         "redis show log",
-        "dynamodb items orders",
+        "dynamodb list",
+        "s3 list",
+        "dynamodb list orders",
         r#"dynamodb show orders {"pk":{"S":"o-17"}}"#,
-        "s3 objects site --prefix index",
+        "s3 list site --prefix index",
         "s3 show site index.html",
     ] {
         operator.record(line, 0)?;
     }
     for (line, status) in [
         ("redis show none", 15),
-        ("dynamodb items none", 15),
+        ("dynamodb list none", 15),
         ("dynamodb show orders 7", 2),
-        ("s3 objects none", 15),
+        ("s3 list none", 15),
         ("s3 show site none", 15),
     ] {
         ensure!(operator.run_json(line)?["exit_code"] == status, "{}", operator.run_json(line)?);
@@ -261,7 +263,7 @@ async fn record_commands(operator: &mut Operator, cluster: &Cluster) -> Result<(
     // The leader runs a pipeline in few batches, and each batch writes the row only once.
     wait::until("the hot key", TIMEOUT, || async {
         cluster.nodes()[0].redis().await?.pipeline(&[["INCR", "visits"]; 2000]).await?;
-        let key = operator.run_json("hot-keys")?["data"]["keys"].get(0).cloned().unwrap_or_default();
+        let key = operator.run_json("cluster hot-keys")?["data"]["keys"].get(0).cloned().unwrap_or_default();
         ensure!(
             key["key"]["text"] == "visits"
                 && key["writes_per_second"].as_u64() > Some(100)
@@ -271,7 +273,7 @@ async fn record_commands(operator: &mut Operator, cluster: &Cluster) -> Result<(
         Ok(())
     })
     .await?;
-    operator.record("hot-keys --limit 1", 0)?;
+    operator.record("cluster hot-keys --limit 1", 0)?;
 
     let mut console = Console::start(operator, "ui")?;
     let link = console.next_link()?;

@@ -180,8 +180,7 @@ async fn check_listing(cluster: &Cluster) -> Result<()> {
     writer.run("UpdateTimeToLive", json!({"TableName": "things", "TimeToLiveSpecification": ttl})).await?;
     let (authority, address) = (cluster.authority()?, cluster.nodes()[0].address);
     let flags = tls_flags(authority, authority.owner());
-    let report =
-        admin(&format!("dynamodb tables --endpoint {address} --timeout 30s --deadline 60s {flags}"))?;
+    let report = admin(&format!("dynamodb list --endpoint {address} --timeout 30s --deadline 60s {flags}"))?;
     let (tables, keys) = (&report["data"]["tables"], json!([{"name": "pk", "type": "S"}]));
     let things = json!({
         "name": "things", "status": "ACTIVE", "keys": keys, "items": "1", "bytes": "13", "ttl_attribute": "until",

@@ -2,7 +2,7 @@
 //! changes anything.
 //!
 //! If the checks fail, the operation reports all problems at once, and it only adds a record to the history.
-//! `encryption check` reports the same problems and changes nothing at all.
+//! `--dry-run` reports the same problems and changes nothing at all.
 //!
 //! Three rules protect against two members with the same short node id. First, the leader does not admit a node whose
 //! short id is already in use. Second, if such a node was admitted anyway, the preflight checks report both members.
@@ -129,7 +129,7 @@ async fn check_rejected(cluster: &Cluster, leader: NodeIndex, expected: &[Blocke
     let result = client.check_gate(v1::OperationKind::EnableStorage).await?;
     let found = blockers(&result.findings);
     ensure!(!result.passed && found == expected, "check: {found:?}");
-    let checked = encryption(cluster, "check storage-envelope", 3).await?;
+    let checked = encryption(cluster, "enable-storage-envelope --dry-run", 3).await?;
     ensure!(blockers_in(&checked)? == expected, "encryption check: {checked}");
     let rejected = encryption(cluster, &format!("enable-storage-envelope {CONFIRM_FLAGS}"), 3).await?;
     ensure!(blockers_in(&rejected)? == expected && rejected["changed"] == false, "enable: {rejected}");
@@ -184,7 +184,7 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     cluster.start(new_node)?;
     cluster.wait_for_answer(new_node, TIMEOUT).await?;
     let address = cluster.node(new_node).address.to_string();
-    admin(&cluster, &format!("cluster add-learner n4 {address}"), 0).await?;
+    admin(&cluster, &format!("cluster add n4={address} --no-wait"), 0).await?;
     let lenient =
         |config: &mut ProcessConfig| config.arguments.push("--testing-without=unique-short-ids".into());
     cluster.node(third).process.change(lenient);
@@ -205,7 +205,7 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     }
     all.sort();
     check_rejected(&cluster, leader, &all).await.context("all problems together")?;
-    let check = "encryption check storage-envelope";
+    let check = "encryption enable-storage-envelope --dry-run";
     let ended = operator.terminal_in(check, &[("COLUMNS", "120")])?.wait_for_exit(3).await?;
     operator.capture("encryption-check-problems", check, &[&ended.screen]);
     operator.compare_with_golden()?;
@@ -229,7 +229,7 @@ async fn check_colliding_name(cluster: &Cluster, leader: NodeIndex) -> Result<St
     let colliding =
         names.find(|name| FullNodeId::of_name(name).short() == short).context("no colliding name")?;
     let configured = cluster.node(leader).client().status().await?.configuration_index;
-    let rejected = admin(cluster, &format!("cluster add-learner {colliding} 127.0.0.1:1"), 3).await?;
+    let rejected = admin(cluster, &format!("cluster add {colliding}=127.0.0.1:1 --no-wait"), 3).await?;
     let text = rejected["error"]["message"].as_str().unwrap_or_default();
     ensure!(text.contains("short id"), "{rejected}");
     let now = cluster.node(leader).client().status().await?.configuration_index;

@@ -76,7 +76,8 @@ async fn check_boundaries_are_hidden_from_writers(cluster: &Cluster, leader: Nod
     authority.allow("  - { name: app, roles: [write, admin] }\n")?;
     let dialer = authority.dialer(Some(&authority.issue("app", &CertificateSpec::client("app"))?))?;
     let client = Client::with_tls(&cluster.node(leader).address.to_string(), &dialer)?;
-    let is_admitted = || async { client.ranges().get_placement(v1::GetPlacementRequest {}).await.is_ok() };
+    let is_admitted =
+        || async { client.ranges().get_placement(v1::GetPlacementRequest::default()).await.is_ok() };
     elastickv_tests::wait::until_true("the new access file", TIMEOUT, is_admitted).await?;
     let mut routes = DistributionClient::new(client.channel());
     ensure!(refusal(routes.list_routes(pb::ListRoutesRequest {}).await)?.is("NotPermitted"));

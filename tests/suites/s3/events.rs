@@ -17,7 +17,7 @@ const YES: &str = "--yes --expect-cluster trial";
 
 async fn wait_for_backlogs(operator: &Operator, expected: Value) -> Result<()> {
     wait::until("the backlogs", TIMEOUT, || async {
-        let report = operator.run_json("s3 buckets")?;
+        let report = operator.run_json("s3 list")?;
         let buckets = items(&report["data"]["buckets"]);
         ensure!(!buckets.is_empty() && buckets.iter().all(|it| it["pending_events"] == expected), "{report}");
         Ok(())

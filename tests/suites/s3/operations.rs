@@ -28,7 +28,8 @@ async fn operators_list_buckets_and_restore_one() -> Result<()> {
     operator.run_successfully("backup create before")?;
     client.run("PUT /state/a", "2").await?;
     let (upload, _) = upload_parts(&mut client, "/state/b", &[b"part"]).await?;
-    operator.record("s3 buckets", 0)?;
+    let listed = operator.run_json("s3 list")?["data"]["buckets"].take();
+    ensure!(listed[0]["objects"] == "1" && listed[1]["uploads"] == "1", "{listed}");
 
     for line in [&format!("DELETE /state/b?uploadId={upload}"), "DELETE /photos/cat.jpg", "DELETE /photos"] {
         client.run(line, "").await?;

@@ -45,7 +45,7 @@ impl AuditLog<'_> {
     }
 
     fn resolve(&self, resource: &str, field: &str) -> Result<String> {
-        Ok(self.cluster.trial.run(&format!("audit resolve {resource}"))?[field]
+        Ok(self.cluster.trial.run(&format!("cluster resolve {resource}"))?[field]
             .as_str()
             .context("no text")?
             .to_owned())
@@ -188,7 +188,7 @@ async fn a_new_cluster_with_users_restores_one_bucket_unless_it_has_data() -> Re
     let restore = format!("backup restore {home}/full --bucket photos --at newest {YES}");
 
     original.trial.run(&restore)?;
-    let id = original.trial.run("audit resolve bucket:photos")?["id"].take();
+    let id = original.trial.run("cluster resolve bucket:photos")?["id"].take();
     ensure!(original.logs().contains(&format!("Restore\" subject=\"{}", id.as_str().context("no id")?)));
 
     let new = SharedCluster::with_kek("successor", &format!("--kek file:{home}/trial/nodes/n1/kek")).await?;

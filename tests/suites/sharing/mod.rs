@@ -4,6 +4,7 @@ mod attacks;
 mod audit;
 mod clients;
 mod ports;
+mod previews;
 mod public_data;
 mod quotas;
 

@@ -11,7 +11,7 @@ pub const PUBLIC: [(&str, &str); 1] = [("x-amz-acl", "public-read")];
 /// Afterwards, public data is allowed.
 pub async fn check_switch(cluster: &SharedCluster) -> Result<()> {
     let mut s3 = cluster.add_user("web", "all=bucket:web*")?.s3(1)?;
-    let access = || anyhow::Ok(cluster.trial.run("s3 buckets --prefix web")?["buckets"][0]["access"].take());
+    let access = || anyhow::Ok(cluster.trial.run("s3 list --prefix web")?["buckets"][0]["access"].take());
     s3.run("PUT /web", "").await?;
     s3.run("PUT /web/logo", "").await?;
     for line in ["PUT /web-new", "PUT /web?acl", "PUT /web/logo?acl", "PUT /web/new", "POST /web/new?uploads"]

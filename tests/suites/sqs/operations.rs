@@ -32,14 +32,14 @@ async fn operators_inspect_redrive_purge_and_restore_queues() -> Result<()> {
         ensure!(client.receive("jobs", json!({"VisibilityTimeout": 0})).await?.len() == expected);
     }
 
-    operator.record("sqs queues", 0)?;
-    let peeked = operator.record("sqs peek jobs-failed", 0)?;
+    operator.record("sqs list", 0)?;
+    let peeked = operator.record("sqs show jobs-failed", 0)?;
     ensure!(peeked["data"]["messages"][0]["receives"] == 1, "a peek must not count as a receive: {peeked}");
     operator.run_successfully("backup create before")?;
     operator.record("sqs redrive jobs-failed", 0)?;
     ensure!(client.depth("jobs").await? == [1, 0, 0] && client.depth("jobs-failed").await? == [0; 3]);
     operator.record("sqs redrive jobs-failed --cancel", 0)?;
-    operator.expect_error("EK-1929", "sqs peek job", 2)?;
+    operator.expect_error("EK-1929", "sqs show job", 2)?;
     operator.expect_error("EK-1930", "sqs redrive jobs", 3)?;
     client.send("jobs-failed", "sent directly").await?;
     operator.expect_error("EK-1931", "sqs redrive jobs-failed", 7)?;
@@ -49,7 +49,7 @@ async fn operators_inspect_redrive_purge_and_restore_queues() -> Result<()> {
     client.run("DeleteQueue", "jobs-failed", json!({})).await?;
     operator.run_successfully(&format!("backup restore before --at newest --queue jobs-failed {YES}"))?;
     ensure!(
-        operator.run_json("sqs peek jobs-failed")?["data"] == peeked["data"],
+        operator.run_json("sqs show jobs-failed")?["data"] == peeked["data"],
         "the restored queue differs"
     );
     client.send("jobs-failed", "after the restore").await?;

@@ -80,7 +80,7 @@ impl History {
                     let verdict = if must_exist { "lacks" } else { "has" };
                     let Self { restores, losses, .. } = self;
                     return Err(format!(
-                        "wrong restore: {time:?} {verdict} {key:?}; {put:?}, {delete:?}, {restores:?}, {losses:?}"
+                        "wrong keys in a restore: {time:?} {verdict} {key:?}; {put:?}, {delete:?}, {restores:?}, {losses:?}"
                     ));
                 }
                 certain += 1;

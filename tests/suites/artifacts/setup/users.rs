@@ -46,10 +46,10 @@ pub async fn run_quota_commands(trial: &mut Trial) -> Result<()> {
     trial.operator.record("quota set bucket:* 10GiB", 0)?;
     trial.run("quota set kv:prices/* 16B")?;
     trial.wait_for("kv put prices/tea three-fifty", |put| put["ok"] == false).await?;
-    let id = trial.run("audit resolve table:shop-orders")?["id"].take();
+    let id = trial.run("cluster resolve table:shop-orders")?["id"].take();
     let operator = &mut trial.operator;
     operator.add_placeholder(id.as_str().context("no id")?, "table:ID");
-    operator.record("audit resolve table:shop-orders", 0)?;
+    operator.record("cluster resolve table:shop-orders", 0)?;
     operator.record("quota list", 0)?;
     operator.expect_error("EK-1111", "kv put prices/tea 4", 3)?;
     operator.expect_error("EK-1112", "quota set redis:shop:* 1GiB", 2)?;

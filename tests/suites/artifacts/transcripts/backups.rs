@@ -1,4 +1,4 @@
-//! The commands and errors of backups and of `recover`. They have their own cluster, which loses its majority.
+//! The commands and errors of backups and of `cluster recover`. They have their own cluster, which loses its majority.
 
 use std::fs;
 use std::path::Path;
@@ -39,7 +39,7 @@ async fn backup_commands_and_errors_match_their_transcripts() -> Result<()> {
     damaged_objects(&mut operator, &cluster)?;
     interrupted_restores(&mut operator).await?;
     recovery(&mut operator, &cluster).await?;
-    let is_new = |line: &str| line.starts_with("backup ") || line.starts_with("recover ");
+    let is_new = |line: &str| line.starts_with("backup ") || line.starts_with("cluster recover ");
     let commands: Vec<_> = operator.recorded().iter().filter(|run| is_new(&run.line)).cloned().collect();
     finish(&operator, cluster).await?;
     transcripts::compare_commands(&commands)
@@ -184,14 +184,14 @@ async fn interrupted_restores(operator: &mut Operator) -> Result<()> {
 }
 
 async fn recovery(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
-    operator.expect_error("EK-2216", "recover --lost n2,n3 --dry-run", 3)?;
+    operator.expect_error("EK-2216", "cluster recover --lost n2,n3 --dry-run", 3)?;
     operator.run_successfully(&format!("backup schedule {YES}"))?;
     wait_until_covered(cluster).await?;
     operator.run_successfully("backup schedule --every 1h")?;
     cluster.settle(TIMEOUT).await?;
     cluster.kill(&cluster.others(FIRST))?;
-    operator.record("recover --lost n2,n3 --dry-run", 0)?;
-    operator.record_text(&format!("recover --lost n2,n3 {YES}"), 0)?;
+    operator.record("cluster recover --lost n2,n3 --dry-run", 0)?;
+    operator.record_text(&format!("cluster recover --lost n2,n3 {YES}"), 0)?;
     ensure!(operator.run_json("kv get colour")?["data"]["value"]["text"] == "blue");
     wait_for_json(operator, "the new backup", "backup list", |document| {
         let backups = &document["data"]["backups"];

@@ -79,7 +79,7 @@ fn kv_commands(operator: &mut Operator) -> Result<()> {
     operator.record(&format!("kv watch colour --after {} --limit 1", commit_ts - 1), 0)?;
     operator.record("kv lock locks/nightly -- true", 0)?;
     operator.record("kv put shape round", 0)?;
-    for line in ["kv get colour", "kv scan", "kv history colour"] {
+    for line in ["kv get colour", "kv list", "kv show colour"] {
         operator.record(line, 0)?;
     }
     operator.record_text_with_input("kv txn -", "get colour\nput size small\n", 0)?;
@@ -93,11 +93,10 @@ fn kv_commands(operator: &mut Operator) -> Result<()> {
     Ok(())
 }
 
-/// One extra node serves Redis and DynamoDB clients, so that the main cluster gets none of their keys. It is both the
+/// One extra node serves Redis clients, so that the main cluster gets none of their keys. It is both the
 /// source and the target of the import.
 async fn protocol_commands(operator: &mut Operator) -> Result<()> {
-    let cluster =
-        ClusterConfig::new("transcripts-protocols").nodes(1).with_redis().with_dynamodb().start().await?;
+    let cluster = ClusterConfig::new("transcripts-protocols").nodes(1).with_redis().start().await?;
     let node = cluster.node(cluster.settle(TIMEOUT).await?);
     node.redis().await?.run("MSET colour blue shape round").await?;
     let (from, to) = (format!("localhost:{}", node.redis_address.port()), node.redis_address);
@@ -106,24 +105,11 @@ async fn protocol_commands(operator: &mut Operator) -> Result<()> {
     let line = format!("redis import --from redis://{from} --to {to} --context none");
     operator.expect_error("EK-1928", &line, 3)?;
     operator.record(&format!("{line} --replace"), 0)?;
-    let mut dynamodb = node.dynamodb();
-    let table = serde_json::json!({
-        "TableName": "orders",
-        "BillingMode": "PAY_PER_REQUEST",
-        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
-        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
-    });
-    dynamodb.create_table(table).await?;
-    dynamodb
-        .run("PutItem", serde_json::json!({"TableName": "orders", "Item": {"id": {"S": "o-17"}}}))
-        .await?;
-    operator.add_placeholder(node.address, "10.0.0.11:50051");
-    operator.record(&format!("dynamodb tables --endpoint {} --context none", node.address), 0)?;
     cluster.finish().await
 }
 
 async fn cluster_commands(operator: &mut Operator, cluster: &mut Cluster) -> Result<()> {
-    for line in ["cluster status", "cluster members", "cluster digest", "cluster snapshot --all"] {
+    for line in ["cluster status", "cluster digest", "cluster snapshot --all"] {
         operator.record(line, 0)?;
     }
     operator.record("cluster wait --for ready", 0)?;
@@ -138,22 +124,22 @@ async fn cluster_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     operator.add_node_placeholders(fourth.0, address, cluster.node(fourth).http_address);
     cluster.wait_for_answer(fourth, TIMEOUT).await?;
     new_nodes::waiting_node_errors(operator, cluster, &address.to_string())?;
-    operator.record_json(&format!("cluster add-learner n4 {address}"), 0)?;
-    operator.record_text(&format!("cluster add-learner n4 {address}"), 0)?;
-    operator.run_successfully("cluster wait --for learner-caught-up=n4")?;
+    operator.run_successfully(&format!("cluster add n4={address} --learner"))?;
     new_nodes::learner_errors(operator)?;
     operator.record("cluster promote n4", 0)?;
     operator.record_text("cluster remove n4 --yes --expect-cluster test", 0)?;
     operator.record_json("cluster remove n4 --yes --expect-cluster test", 0)?;
-    operator.expect_error("EK-1206", &format!("cluster add-learner n4 {address}"), 3)?;
+    operator.expect_error("EK-1206", &format!("cluster add n4={address} --no-wait"), 3)?;
     cluster.kill(&[fourth])?;
     Ok(())
 }
 
 async fn encryption_commands(operator: &mut Operator) -> Result<()> {
     operator.record("encryption status", 0)?;
-    operator.record("encryption check storage-envelope", 0)?;
-    operator.capture_until_exit("encryption-check", "encryption check storage-envelope", 0).await?;
+    operator.record("encryption enable-storage-envelope --dry-run", 0)?;
+    operator
+        .capture_until_exit("encryption-check", "encryption enable-storage-envelope --dry-run", 0)
+        .await?;
     operator.record("encryption probe-node-id --members", 0)?;
     operator.record_text(&format!("encryption bootstrap {YES} --reason TICKET-17"), 0)?;
     operator.record_json(&format!("encryption bootstrap {YES}"), 0)?;
@@ -191,7 +177,7 @@ async fn rewrite_commands(operator: &mut Operator) -> Result<()> {
         operator.expect_error("EK-1607", &format!("encryption rewrite {line}"), 11)?;
     }
     let retiring = key(operator, "retiring")?;
-    operator.expect_error("EK-1201", &format!("encryption retire-dek --key-id {retiring} --simulate"), 3)?;
+    operator.expect_error("EK-1201", &format!("encryption retire-dek --key-id {retiring} --dry-run"), 3)?;
     let unconfirmed = operator.run_json(&format!("encryption retire-dek --key-id {retiring} --prepare"))?;
     let hint = unconfirmed["error"]["try"].as_str().unwrap_or_default();
     ensure!(hint.ends_with(" --prepare --yes --expect-cluster test"), "{unconfirmed}");
@@ -208,16 +194,20 @@ async fn rewrite_commands(operator: &mut Operator) -> Result<()> {
     let replace = "encryption replace-deks --yes --expect-cluster test";
     operator.record_text(replace, 0)?;
     operator.run_successfully("encryption rotate-dek --purpose storage")?;
-    let resumed = operator.record_json(&format!("{replace} --resume"), 0)?;
-    ensure!(resumed["data"]["operations"][0]["kind"] == "retire-dek", "{resumed}");
+    let replaced = operator.record_json(replace, 0)?;
+    ensure!(
+        replaced["data"]["operations"][1]["kind"] == "rotate-dek",
+        "another command's DEK was kept: {replaced}"
+    );
     Ok(())
 }
 
 fn diagnostic_commands(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-2012", "doctor", 0)?;
-    for line in ["encryption forecast", "cluster log-level"] {
-        operator.record(line, 0)?;
-    }
+    operator.record("cluster log-level", 0)?;
+    // The text depends on the timing. cli/tests/golden has an example.
+    operator.record_json("cluster activity", 0)?;
+    operator.record_text("cluster activity --node n9", 2)?;
     operator.record_text("cluster log-level debug --for 10m", 0)?;
     operator.record_json("cluster log-level --reset", 0)?;
     operator.record_text("support-bundle --out people.tar.gz", 0)?;
@@ -230,7 +220,7 @@ async fn offline_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     ensure!(cluster.terminate(third).await?.success());
     let directory = cluster.node(third).data_dir.display().to_string();
     fs::write(operator.home().join("canaries"), "text:a-canary-that-is-in-no-file\n")?;
-    operator.record(&format!("scan leak --data-dir {directory} --canary-file canaries"), 0)?;
+    operator.record(&format!("encryption scan --data-dir {directory} --canary-file canaries"), 0)?;
     let sidecar = cluster.node(third).data_dir.join("encryption/keys.json");
     let content = fs::read(&sidecar)?;
     fs::remove_file(&sidecar)?;

@@ -86,12 +86,12 @@ fn files(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1104", "certs ca --dir people", 3)?;
     operator.expect_error("EK-0011", "man nowhere", 1)?;
     fs::write(operator.home().join("bad-canaries"), "x\n")?;
-    operator.expect_error("EK-2003", "scan leak --data-dir people --canary-file bad-canaries", 2)?;
+    operator.expect_error("EK-2003", "encryption scan --data-dir people --canary-file bad-canaries", 2)?;
     fs::create_dir_all(operator.home().join("leaking"))?;
     fs::write(operator.home().join("leaking/file"), "a-canary-that-is-in-a-file\n")?;
     fs::write(operator.home().join("found"), "text:a-canary-that-is-in-a-file\n")?;
-    operator.expect_error("EK-2002", "scan leak --data-dir leaking --canary-file found", 9)?;
-    operator.record("scan leak --data-dir nowhere --canary-file found", 1)?;
+    operator.expect_error("EK-2002", "encryption scan --data-dir leaking --canary-file found", 9)?;
+    operator.record("encryption scan --data-dir nowhere --canary-file found", 1)?;
     Ok(())
 }
 
@@ -153,7 +153,7 @@ async fn rejected_commands(operator: &mut Operator) -> Result<()> {
         "cluster remove n2 --previous-index 1 --yes --expect-cluster test",
         11,
     )?;
-    operator.expect_error("EK-1208", "cluster add-learner n1 n1.example:50051", 3)?;
+    operator.expect_error("EK-1208", "cluster add n1=n1.example:50051 --no-wait", 3)?;
     let wait = format!("cluster wait --for member=n9:voter {SHORT_DEADLINE}");
     operator.expect_error_concurrently("EK-1601", &wait, 8)?;
     operator.record("cluster transfer-leader n1 --detailed-exit-code", 10).map(drop)
@@ -191,6 +191,8 @@ async fn slow_rewrite(operator: &mut Operator) -> Result<()> {
     terminals::start_and_interrupt(operator, "encryption rewrite --rate 1KiB/s").await?;
     let watch = format!("encryption rewrite status --watch {SHORT_DEADLINE}");
     operator.expect_error_concurrently("EK-1604", &watch, 8)?;
+    let repeated = operator.run_json("encryption rewrite --rate 1KiB/s --no-wait")?;
+    ensure!(repeated["error"]["code"] == "EK-1604", "the command has not found its rewrite: {repeated}");
     operator.expect_error("EK-1606", "encryption rewrite", 11)?;
     operator.record_text("encryption rewrite set-rate 2KiB/s", 0)?;
     operator.record_json("encryption rewrite set-rate 1KiB/s", 0)?;
@@ -239,7 +241,7 @@ async fn another_cluster(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     operator.add_node_placeholders(foreign_node.0, address, cluster.node(foreign_node).http_address);
     cluster.start(foreign_node)?;
     cluster.leader_among(&[foreign_node], TIMEOUT).await?;
-    operator.expect_error("EK-1227", &format!("cluster add-learner {name} {address}"), 3)?;
+    operator.expect_error("EK-1227", &format!("cluster add {name}={address} --no-wait"), 3)?;
     let tls_options = tls_flags(cluster.authority()?, cluster.authority()?.owner());
     let both = format!("--context none --endpoint {},{address} {tls_options}", cluster.nodes()[0].address);
     operator.expect_error("EK-1204", &format!("{both} cluster status"), 3)?;
@@ -279,7 +281,7 @@ async fn add_member(
     let node = cluster.node(index);
     let at = address.unwrap_or(node.address);
     operator.add_node_placeholders(index.0, at, node.http_address);
-    let line = format!("cluster add-learner {} {at}", node.name);
+    let line = format!("cluster add {}={at} --no-wait", node.name);
     cluster.start(index)?;
     run_until_successful(operator, &line).await?;
     Ok(index)
@@ -316,9 +318,9 @@ async fn missing_members(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     operator.expect_error("EK-1011", "cluster snapshot --all", 7)?;
     operator.expect_error("EK-1203", "cluster status", 7)?;
     operator.expect_error("EK-2010", "doctor", 9)?;
-    operator.record("encryption check rewrap-deks", 3)?;
-    operator.capture_until_exit("encryption-check", "encryption check rewrap-deks", 3).await?;
-    operator.expect_error("EK-1202", "encryption check rotate-dek --purpose storage", 0)?;
+    operator.record("encryption rewrap-deks --dry-run", 3)?;
+    operator.capture_until_exit("encryption-check", "encryption rewrap-deks --dry-run", 3).await?;
+    operator.expect_error("EK-1202", "encryption rotate-dek --purpose storage --dry-run", 0)?;
     let begin = operator.recorded().len();
     let line = "cluster transfer-leader n3";
     operator.record_text(line, 3)?;

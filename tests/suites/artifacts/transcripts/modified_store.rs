@@ -100,7 +100,7 @@ async fn uncommitted_change(operator: &mut Operator, cluster: &mut Cluster) -> R
     let (name, address) = (cluster.node(learner).name.clone(), cluster.node(learner).address);
     operator.add_node_placeholders(learner.0, address, cluster.node(learner).http_address);
     cluster.wait_for_answer(learner, TIMEOUT).await?;
-    operator.expect_error("EK-1205", &format!("cluster add-learner n9 {address}"), 3)?;
+    operator.expect_error("EK-1205", &format!("cluster add n9={address} --no-wait"), 3)?;
     let voters = cluster.node_indexes()[..3].to_vec();
     cluster.add_learner(&voters, learner).await?;
     operator.run_successfully(&format!("cluster wait --for learner-caught-up={name}"))?;

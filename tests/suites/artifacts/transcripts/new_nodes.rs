@@ -11,7 +11,7 @@ pub fn waiting_node_errors(operator: &mut Operator, cluster: &Cluster, address: 
     let tls_options = tls_flags(cluster.authority()?, cluster.authority()?.owner());
     let add_context = format!("context add new --endpoint {address} {tls_options} --pin");
     operator.expect_error("EK-1004", &add_context, 5)?;
-    operator.expect_error("EK-1010", "cluster add-learner n9 127.0.0.1:1", 5)?;
+    operator.expect_error("EK-1010", "cluster add n9=127.0.0.1:1 --no-wait", 5)?;
     let member = cluster.nodes()[0].address;
     let both = format!("--context none --endpoint {member},{address} {tls_options}");
     operator.expect_error("EK-1222", &format!("{both} cluster status"), 0)?;

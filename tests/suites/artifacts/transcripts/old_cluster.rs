@@ -99,7 +99,7 @@ async fn slow_operation(operator: &mut Operator, cluster: &Cluster, index: NodeI
 
 fn old_keys_and_backups(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1311", "encryption status", 0)?;
-    operator.expect_error("EK-1316", "encryption forecast", 0)?;
+    operator.expect_error("EK-1316", "encryption keys list", 0)?;
     operator.expect_error("EK-2215", "backup list", 0)?;
     operator.expect_error("EK-2017", "doctor", 0)?;
     operator.expect_error("EK-1609", "encryption rewrite", 0)?;

@@ -137,7 +137,7 @@ pub async fn prompts(operator: &Operator) -> Result<()> {
         let used_escapes = terminal.wait_for_exit(0).await?.used_escapes;
         ensure!(used_escapes == coloured, "{variables:?}: colours: {used_escapes}");
     }
-    let document = operator.run_json("cluster members")?;
+    let document = operator.run_json("cluster status")?;
     ensure!(document["data"]["members"].as_array().is_some_and(|members| members.len() == 3), "{document}");
     Ok(())
 }
@@ -162,8 +162,8 @@ pub fn no_terminal(operator: &Operator) -> Result<()> {
         ("cluster status -o json", 0),
         ("cluster status --watch --interval 1s", 0),
         ("encryption keys list -o yaml", 0),
-        ("kv scan", 0),
-        ("kv scan -o ndjson", 0),
+        ("kv list", 0),
+        ("kv list -o ndjson", 0),
         ("kv get nothing -o json", 15),
         ("explain EK-1203", 0),
         ("schema ClusterStatus", 0),

@@ -39,7 +39,7 @@ fn limits(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1905", "cluster snapshot --group 9", 2)?;
     let more: String = (0..=SCAN_LIMIT).map(|number| format!("put many/{number:04} v\n")).collect();
     ensure!(operator.run("kv txn -", &more, &[])?.status.success());
-    operator.expect_error("EK-1907", "kv scan --prefix many/", 0)?;
+    operator.expect_error("EK-1907", "kv list --prefix many/", 0)?;
     operator.run_successfully("kv export --prefix many/ --file many.ndjson")?;
     operator.run_successfully("kv delete-range --prefix many/ --yes --expect-cluster test")
 }
@@ -69,6 +69,7 @@ fn files(operator: &mut Operator) -> Result<()> {
     fs::write(operator.home().join("short2.ndjson"), &truncated)?;
     let import = |name: &str| format!("kv import --file {name}.ndjson");
     operator.expect_error_of_each("EK-1921", &import("short"), &import("short2"), 7)?;
+    fs::write(&file, format!("{}\n", lines[0]))?;
     operator.expect_error("EK-1922", &import("short"), 3)?;
     // The file contains one complete batch. The invalid line is in the second batch.
     let many = fs::read_to_string(operator.home().join("many.ndjson"))?;

@@ -60,7 +60,7 @@ fn data_directories(operator: &mut Operator) -> Result<()> {
     let _socket = UnixListener::bind(directory.join("socket"))?;
     fs::write(directory.join("identity"), "n1\n")?;
     fs::write(operator.home().join("canaries"), "text:a-canary-that-is-in-no-file\n")?;
-    operator.expect_error("EK-1703", "scan leak --data-dir directory --canary-file canaries", 0)?;
+    operator.expect_error("EK-1703", "encryption scan --data-dir directory --canary-file canaries", 0)?;
     Ok(())
 }
 
@@ -102,7 +102,7 @@ async fn other_services(operator: &mut Operator) -> Result<()> {
         Server::builder().add_service(UnknownServer).serve_with_incoming(TcpIncoming::from(listener)),
     );
     operator.expect_error("EK-0099", &format!("kv get colour --endpoint {address}"), 1)?;
-    operator.expect_error("EK-1005", &format!("kv history colour --endpoint {address}"), 5)?;
+    operator.expect_error("EK-1005", &format!("kv show colour --endpoint {address}"), 5)?;
     Ok(())
 }
 

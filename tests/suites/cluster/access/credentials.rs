@@ -227,7 +227,7 @@ async fn check_node_certificates(cluster: &Cluster) -> Result<()> {
     foreign.start()?;
     wait_for_log(&foreign, "waiting for an invitation").await?;
     let owner = tls_flags(authority, authority.owner());
-    let refused = expect(cluster, &format!("{owner} cluster add-learner n4 {n4}"), 5, "EK-1010").await?;
+    let refused = expect(cluster, &format!("{owner} cluster add n4={n4} --no-wait"), 5, "EK-1010").await?;
     wait_for_log(&foreign, "a TLS handshake failed").await?;
     ensure!(text(&refused["error"]["message"]).contains("invalid peer certificate"), "{refused}");
     foreign.kill()?;
@@ -241,13 +241,14 @@ async fn check_node_certificates(cluster: &Cluster) -> Result<()> {
     foreign.change(|config| config.arguments[1] = "--cluster-name=other".into());
     foreign.start()?;
     wait::until("the leader to reject the certificate", TIMEOUT, async || {
-        let refused = expect(cluster, &format!("{owner} cluster add-learner n4 {n4}"), 5, "EK-1010").await?;
+        let refused =
+            expect(cluster, &format!("{owner} cluster add n4={n4} --no-wait"), 5, "EK-1010").await?;
         ensure!(text(&refused["error"]["message"]).contains("is for cluster other"), "{refused}");
         Ok(())
     })
     .await?;
     foreign.kill()?;
-    let members = succeed(cluster, &format!("{owner} cluster members")).await?;
+    let members = succeed(cluster, &format!("{owner} cluster status")).await?;
     ensure!(list(&members["members"]).len() == 3, "{members}");
     Ok(())
 }

@@ -68,7 +68,7 @@ pub async fn doctor_finds_problems(cluster: &Cluster) -> Result<()> {
     succeed(cluster, "encryption rewrite").await?;
     let encrypted = wait_until_healthy(cluster).await?;
     ensure!(findings(&encrypted).is_empty(), "{encrypted}");
-    for report in [encrypted, succeed(cluster, "encryption check rotate-dek --purpose storage").await?] {
+    for report in [encrypted, succeed(cluster, "encryption rotate-dek --purpose storage --dry-run").await?] {
         let is_complete =
             |row: &&Value| row["kek"]["provider"] == "file" && row["last_success_at"].is_string();
         ensure!(list(&report["data"]["keks"]).iter().filter(is_complete).count() == 3, "{report}");

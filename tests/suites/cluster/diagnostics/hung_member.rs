@@ -38,8 +38,8 @@ async fn check_commands(cluster: &Cluster, hung: &Node) -> Result<()> {
         ("cluster status", 7),
         ("encryption status", 7),
         ("encryption keys list", 0),
-        ("encryption check rotate-dek --purpose storage", 0),
-        ("encryption check raft-envelope", 3),
+        ("encryption rotate-dek --purpose storage --dry-run", 0),
+        ("encryption enable-raft-envelope --dry-run", 3),
         ("doctor", 9),
     ] {
         let started_at = Instant::now();
@@ -50,7 +50,7 @@ async fn check_commands(cluster: &Cluster, hung: &Node) -> Result<()> {
         ensure!(code == exit && report["data"].is_object(), "{line}: exit {code}, {report}");
         ensure!(took < DEADLINE, "{line} took {took:?} while a member hangs");
         let shown = String::from_utf8([output.stdout, output.stderr].concat())?;
-        let is_shown = if line.contains("check") {
+        let is_shown = if line.contains("--dry-run") {
             check_preflight_result(&report, &hung.name).context(line)?;
             shown.lines().any(|line| line.contains(&hung.name) && line.contains("answer"))
         } else {

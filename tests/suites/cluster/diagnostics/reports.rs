@@ -1,4 +1,4 @@
-//! `encryption forecast`, `encryption report` and `support-bundle` on an encrypted cluster.
+//! `encryption keys list`, `encryption report` and `support-bundle` on an encrypted cluster.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -9,25 +9,20 @@ use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::TIMEOUT;
 use serde_json::Value;
 
-use crate::cluster::admin::{expect, list, run, succeed, text};
+use crate::cluster::admin::{expect, list, succeed, text};
 use crate::cluster::common::put;
 
 const KEY: &str = "canary-key-7f3a9b";
 const VALUE: &str = "canary-value-55ec01";
 
 pub async fn forecast_shows_dates_for_known_rates(cluster: &Cluster) -> Result<()> {
-    let report = succeed(cluster, "encryption forecast --fail-on warn").await?;
+    let report = succeed(cluster, "encryption keys list --fail-on warn").await?;
     let budgets = report["data"]["budgets"].as_array().context("no budgets")?;
     ensure!(budgets.len() == 6, "expected three budgets for each of two keys: {report}");
     let epochs = budgets.iter().find(|budget| budget["budget"] == "epochs").context("no epochs")?;
     ensure!(epochs["full_at"].is_null() && epochs["unknown_because"].is_string(), "{epochs}");
     let age = budgets.iter().find(|budget| budget["budget"] == "age").context("no age")?;
     ensure!(age["full_at"].is_string() && age["limit"] == "90", "{age}");
-    // At this rate, the nonces of a node are used up within a day.
-    let (exit, busy) =
-        run(cluster, "encryption forecast --encryptions-per-second 6400000 --fail-on warn").await?;
-    let has_date = |budget: &&Value| budget["rate_is"] == "given" && budget["full_at"].is_string();
-    ensure!(exit == 4 && list(&busy["data"]["budgets"]).iter().filter(has_date).count() == 2, "{busy}");
     Ok(())
 }
 

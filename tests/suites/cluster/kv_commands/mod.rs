@@ -93,11 +93,11 @@ async fn check_single_keys(admin: &Admin) -> Result<()> {
         ensure!(told["data"]["existed"] == existed && told["changed"] == existed, "{told}");
     }
 
-    let told = admin.json(0, &["kv", "history", "k"], "").await?;
+    let told = admin.json(0, &["kv", "show", "k"], "").await?;
     let versions = list(&told["data"]["versions"]).iter();
     let versions: Vec<_> = versions.map(|version| version["value"]["text"].as_str()).collect();
     ensure!(versions == [None, Some("three"), Some("two"), Some("one")], "{versions:?}");
-    let told = admin.json(0, &["kv", "history", "k", "--limit", "2", "--from", &second], "").await?;
+    let told = admin.json(0, &["kv", "show", "k", "--limit", "2", "--from", &second], "").await?;
     ensure!(list(&told["data"]["versions"]).len() == 2, "{told}");
 
     let id = Uuid::now_v7().to_string();
@@ -141,9 +141,9 @@ async fn check_transactions(admin: &Admin) -> Result<()> {
         admin.json(0, &["kv", "txn", "-", "--retries", "100", "--deadline", "60s"], &script).await
     });
     futures_util::future::try_join_all(writers).await?;
-    let marks = admin.json(0, &["kv", "scan", "mark/"], "").await?;
+    let marks = admin.json(0, &["kv", "list", "mark/"], "").await?;
     ensure!(marks["data"]["count"] == "6", "{marks}");
-    let turns = admin.json(0, &["kv", "history", "turn"], "").await?;
+    let turns = admin.json(0, &["kv", "show", "turn"], "").await?;
     ensure!(list(&turns["data"]["versions"]).len() == 6, "{turns}");
     Ok(())
 }
@@ -169,15 +169,15 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
     // An export with a truncated file resumes at its original timestamp, so the result omits newer writes.
     admin.put("user/9999", "later").await?;
     std::fs::write(&file, &whole[..whole.len() / 3])?;
-    let told = admin.json(3, &export, "").await?;
-    ensure!(told["error"]["code"] == "EK-1920", "an existing file must not be overwritten");
-    let told = admin.json(0, &["kv", "export", "--file", &path, "--resume"], "").await?;
+    let told = admin.json(3, &["kv", "export", "--file", &path], "").await?;
+    ensure!(told["error"]["code"] == "EK-1920", "an export of other keys must not be overwritten");
+    let told = admin.json(0, &export, "").await?;
     ensure!(told["data"]["pairs"] == "1801" && told["data"]["resumed_behind"] != "0", "{told}");
     ensure!(std::fs::read(&file)? == whole, "the resumed export differs from the complete one");
     let piped = admin.run(&["kv", "export", "--prefix", "user/"], "").await?;
     ensure!(piped.status.success() && piped.stdout.iter().filter(|byte| **byte == b'\n').count() == 1_804);
 
-    let before = admin.json(0, &["kv", "scan", "--prefix", "user/", "--limit", "0"], "").await?;
+    let before = admin.json(0, &["kv", "list", "--prefix", "user/", "--limit", "0"], "").await?;
     let gone = ["kv", "delete-range", "--prefix", "user/"];
     ensure!(admin.json(2, &gone, "").await?["error"]["code"] == "EK-0006", "no confirmation was required");
     let confirmed = [&gone[..], &["--yes", "--expect-cluster", "test"]].concat();
@@ -190,12 +190,11 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
     let told = admin.json(7, &import, "").await?;
     ensure!(told["error"]["code"] == "EK-1921" && told["changed"] == true, "{told}");
     std::fs::write(&file, &whole)?;
-    ensure!(admin.json(3, &import, "").await?["error"]["code"] == "EK-1922");
-    let told = admin.json(0, &[&import[..], &["--resume"]].concat(), "").await?;
+    let told = admin.json(0, &import, "").await?;
     ensure!(told["data"]["pairs"] == "1801" && told["data"]["resumed_behind"] != "0", "{told}");
     ensure!(!file.with_extension("ndjson.progress").exists(), "the progress file was not removed");
     admin.put("user/9999", "later").await?;
-    let after = admin.json(0, &["kv", "scan", "--prefix", "user/", "--limit", "0"], "").await?;
+    let after = admin.json(0, &["kv", "list", "--prefix", "user/", "--limit", "0"], "").await?;
     ensure!(before["data"]["pairs"] == after["data"]["pairs"]);
     let told = admin.json(0, &["kv", "get", "user/life"], "").await?;
     ensure!(told["data"]["expires"].is_string(), "the TTL was lost: {told}");
@@ -206,10 +205,10 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
     let other = String::from_utf8(whole.clone())?.replacen("\"value\":\"7\"", "\"value\":\"8\"", 1);
     ensure!(other.len() == whole.len() && other.as_bytes() != whole, "the files must differ in one value");
     std::fs::write(&file, other)?;
-    let told = admin.json(2, &[&import[..], &["--resume"]].concat(), "").await?;
-    ensure!(told["error"]["code"] == "EK-0004" && told["changed"] == false, "{told}");
+    let told = admin.json(3, &import, "").await?;
+    ensure!(told["error"]["code"] == "EK-1922" && told["changed"] == false, "{told}");
     std::fs::write(&file, &whole)?;
-    admin.json(0, &[&import[..], &["--resume"]].concat(), "").await?;
+    admin.json(0, &import, "").await?;
 
     // Import from standard input. Importing the same data twice is harmless.
     let told = admin.json(0, &["kv", "import"], &String::from_utf8(whole)?).await?;
@@ -285,7 +284,7 @@ async fn a_write_is_idempotent_if_its_response_is_lost() -> Result<()> {
     let told = admin.json(0, &["kv", "put", "seat", "ada", "--if-version", "absent"], "").await?;
     ensure!(told["data"]["already_applied"] == true, "{told}");
     ensure!(proxy.lost() == 2, "expected two lost responses");
-    let versions = admin.json(0, &["kv", "history", "seat"], "").await?;
+    let versions = admin.json(0, &["kv", "show", "seat"], "").await?;
     ensure!(list(&versions["data"]["versions"]).len() == 1, "{versions}");
 
     // If the endpoint never answers, the command uses another member.

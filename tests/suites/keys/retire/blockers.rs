@@ -46,7 +46,7 @@ pub async fn storage(test: &mut RetirementTest) -> Result<()> {
     test.check_in_memory(&secret).await?;
     test.run("rewrite --reason old").await?;
     test.run("status --verify").await?;
-    let passed = test.run(&format!("retire-dek --key-id {old} --simulate")).await?;
+    let passed = test.run(&format!("retire-dek --key-id {old} --dry-run")).await?;
     ensure!(passed["data"]["passed"] == true && problems_in(&passed)?.is_empty(), "{passed}");
     install_snapshot(test, old).await?;
     test.retire(old, " --prepare --deadline 180s").await?;
@@ -56,7 +56,7 @@ pub async fn storage(test: &mut RetirementTest) -> Result<()> {
 
 async fn check_unknown_and_active_keys(test: &RetirementTest, active: u32) -> Result<()> {
     for unknown in [0, active ^ 1] {
-        for flags in ["--simulate", CONFIRM_FLAGS] {
+        for flags in ["--dry-run", CONFIRM_FLAGS] {
             encryption(&test.cluster, &format!("retire-dek --key-id {unknown} {flags}"), 2).await?;
         }
     }
@@ -146,7 +146,7 @@ fn create_leftovers(cluster: &Cluster) -> Result<()> {
 }
 
 async fn check_text_output(cluster: &Cluster, key: u32, found: &super::RetireBlockers) -> Result<()> {
-    let line = format!("encryption retire-dek --simulate --key-id {key}");
+    let line = format!("encryption retire-dek --dry-run --key-id {key}");
     let mut command = admin_command(&cluster.node(LEADER).address.to_string(), &line)?;
     command.env("COLUMNS", "160");
     let output = output_of(command).await?;
@@ -169,7 +169,7 @@ fn shown_name(file: &str) -> Option<&str> {
 
 /// The command names the data that needs the DEK, and the KEK that the backup needs instead.
 async fn check_simulation(test: &RetirementTest, old: u32) -> Result<()> {
-    let document = encryption(&test.cluster, &format!("retire-dek --key-id {old} --simulate"), 3).await?;
+    let document = encryption(&test.cluster, &format!("retire-dek --key-id {old} --dry-run"), 3).await?;
     let need = &document["data"]["backup_keks"][0];
     ensure!(need["unmanaged"][0].is_string() && need["kek"]["provider"] == "file", "{document}");
     let unreadable = document["data"]["unreadable"].as_array().context("no list of unreadable data")?;

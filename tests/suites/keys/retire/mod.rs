@@ -128,12 +128,12 @@ impl RetirementTest {
         Ok(())
     }
 
-    /// The problems according to `--simulate`, which changes nothing.
+    /// The problems according to `--dry-run`, which changes nothing.
     async fn simulate(&self, key: u32) -> Result<RetireBlockers> {
-        self.problems(key, "--simulate").await
+        self.problems(key, "--dry-run").await
     }
 
-    /// Wait until `--simulate` reports exactly these problems.
+    /// Wait until `--dry-run` reports exactly these problems.
     async fn wait_for_problems(&self, key: u32, expected: &RetireBlockers) -> Result<()> {
         wait::until("the expected problems", TIMEOUT, || async {
             let found = self.simulate(key).await?;

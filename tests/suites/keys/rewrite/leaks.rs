@@ -1,4 +1,4 @@
-//! Search for canaries like an operator: run `scan leak` on the data directory of each stopped node.
+//! Search for canaries like an operator: run `encryption scan` on the data directory of each stopped node.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,8 @@ pub async fn scan(cluster: &Cluster, indexes: &[NodeIndex], canaries: &[Canary])
 
 async fn scan_one(cluster: &Cluster, index: NodeIndex, file: &Path) -> Result<LeakScan> {
     let node = cluster.node(index);
-    let line = format!("scan leak --data-dir {} --canary-file {}", node.data_dir.display(), file.display());
+    let line =
+        format!("encryption scan --data-dir {} --canary-file {}", node.data_dir.display(), file.display());
     let (status, document) = json_output(admin_command(&endpoints(cluster), &line)?).await?;
     let canaries = number(&document["data"]["canaries_found"]).with_context(|| document.to_string())?;
     let example = &document["data"]["findings"][0];

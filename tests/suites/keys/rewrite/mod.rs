@@ -7,7 +7,7 @@
 //! While the rows are rewritten, clients overwrite them, and garbage collection removes old versions. Nodes are killed,
 //! sometimes while they erase old bytes. A member joins, and the active key is replaced. The rewrite must still
 //! complete. Afterwards, a read at a fixed timestamp must return the same data as before on all members. All rows must
-//! be encrypted with the newest key, and `scan leak` must not find any canary. Two controls prove that the scan works.
+//! be encrypted with the newest key, and `encryption scan` must not find any canary. Two controls prove that the scan works.
 //! The scan must find canaries before the rewrite, and also after a rewrite that does not erase old bytes.
 //!
 //! One member rewrites its rows in small steps, as if it was slow. The other members rewrite their rows during

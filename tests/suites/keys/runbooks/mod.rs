@@ -182,7 +182,7 @@ async fn replace_node(cluster: &Cluster, control: &NodeControl<'_>, new_node: No
     }
     let line = [CLUSTER, lost, &new_node.name, &address];
     control.run("replace-node.sh", &line, 0).await?;
-    let report = admin(cluster, "cluster members", 0).await?;
+    let report = admin(cluster, "cluster status", 0).await?;
     let members = report["data"]["members"].as_array().context("no members")?;
     let names: Vec<&str> = members.iter().filter_map(|argument| argument["name"].as_str()).collect();
     ensure!(names.len() == 3 && names.contains(&new_node.name.as_str()), "{names:?}");

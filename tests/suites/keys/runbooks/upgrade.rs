@@ -93,7 +93,7 @@ async fn wait_for_version_2(node: &Node) -> Result<()> {
 async fn check_new_members(cluster: &mut Cluster) -> Result<()> {
     let index = cluster.add_joining_node().await?;
     let node = cluster.node(index);
-    let add = format!("cluster add-learner {} {}", node.name, node.address);
+    let add = format!("cluster add {}={} --no-wait", node.name, node.address);
     cluster.start(index)?;
     cluster.wait_for_answer(index, TIMEOUT).await?;
     let refused = admin(cluster, &add, 3).await?;

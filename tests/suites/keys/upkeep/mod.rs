@@ -136,7 +136,7 @@ impl Trial {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "gate: real processes"]
+#[ignore = "release: slow"]
 async fn the_policy_waits_for_a_healthy_cluster_and_then_replaces_the_deks() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let trial = Trial::with_backups("policy").await?;
