@@ -56,6 +56,9 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
     let job = LeaderJob::reading(session, &survey, Some(&target))?;
     let options = (&args.redis_db, &new_name, args.source.at, &args.source.id);
     let note = ResumeNote::of(session, &format!("restore {what} from {target} {options:?}"));
+    if session.is_dry_run() && note.earlier.is_some() && known(session, &survey).await?.restoring {
+        session.preview([format!("the interrupted restore of {what} continues")])?;
+    }
     if !session.is_dry_run()
         && let Some(earlier) = follow_earlier(session, &survey, &target, args.change.op_id, &note).await?
     {

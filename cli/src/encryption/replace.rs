@@ -57,7 +57,8 @@ pub(crate) async fn run(
     let rotates =
         purposes.iter().map(|purpose| format!("a new {} DEK replaces the active one", purpose.word()));
     let mut operations = KeyOperations::new(session, survey, &options, REPLACE);
-    operations.confirm(ui, keeps.chain(rotates).collect()).await?;
+    let rewrites = "all members rewrite their data with the new DEK".to_owned();
+    operations.confirm(ui, keeps.chain(rotates).chain([rewrites]).collect()).await?;
     let result = operations.replace(purposes, rate, &note).await;
     let mut output = operations.report(result.err()).await;
     if output.problem.is_none() {

@@ -31,6 +31,9 @@ pub(crate) async fn start(
 ) -> CommandResult<JobReport> {
     let survey = begin_change(session, &args.change).await?;
     let (reason, rate) = (args.change.expect.reason.clone(), args.rate.unwrap_or(default_rate));
+    if session.is_dry_run() && get(session, &survey).await?.is_some_and(|job| !has_ended(&job)) {
+        session.preview(["no rewrite starts, because the last one has not ended"])?;
+    }
     session.preview([format!(
         "all members encrypt their older data with the active DEK; rate: {}",
         rate_text(rate.to_wire())

@@ -28,6 +28,8 @@ pub(crate) async fn run(session: &Session, args: &ImportArgs) -> CommandResult<I
                 ImportProgress::resume(path, &begin, session.facts().cluster_id.unwrap_or_default())?;
             if let Some(earlier) = &earlier {
                 source = ExportReader::again(path, earlier)?.ok_or_else(|| progress.foreign())?;
+            }
+            if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.pairs > 0) {
                 let text = format!(
                     "an earlier run has imported the first {} pairs, so they are skipped",
                     earlier.pairs
