@@ -34,7 +34,11 @@ pub const MAX_STREAMS: u32 = 1024;
 pub(crate) async fn listen(address: SocketAddr) -> Result<Arc<TcpListener>, StopReason> {
     TcpListener::bind(address).await.map(Arc::new).map_err(|error| {
         let what = format!("cannot listen on {address}: {error}");
-        StopReason::refused("AddressInUse", what, "stop the process that uses it, or choose another address")
+        let advice = match error.kind() {
+            std::io::ErrorKind::AddrNotAvailable => "choose an address of this machine",
+            _ => "stop the process that uses it, or choose another address",
+        };
+        StopReason::refused("AddressInUse", what, advice)
     })
 }
 

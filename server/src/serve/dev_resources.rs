@@ -11,7 +11,8 @@ use crate::exit::StopReason;
 /// Existing ones keep their data.
 pub(super) async fn create(config: &Config) -> Result<(), StopReason> {
     let refused = |what: String| {
-        StopReason::refused("DevResource", format!("cannot create the {what}"), "correct --bucket or --queue")
+        let advice = "correct --bucket or --queue; 3 to 63 lowercase letters or digits are always valid";
+        StopReason::refused("DevResource", format!("cannot create the {what}"), advice)
     };
     for name in &config.dev_buckets {
         let sent = send(&config.s3, "s3", &format!("PUT /{name}"), "").await;
