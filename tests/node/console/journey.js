@@ -119,7 +119,8 @@ async function replaceKeys() {
   await see(/^finished$/);
   await inspect("result");
   await open("encryption");
-  await see("A stolen disk would reveal no values");
+  // The KEK of this cluster is stored beside its data, so new DEKs do not protect a stolen disk.
+  await see("the KEK is on the data's disk");
   const states = await page.locator("#timeline .badge").allInnerTexts();
   assert.deepEqual(states, ["active", "active", "retired", "retired"]);
 }
