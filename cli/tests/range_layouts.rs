@@ -193,7 +193,7 @@ fn the_activity_of_the_last_hour() {
             protocol,
             operation: "set".into(),
             duration_ms: 4200,
-            stages_ms: "queue 2100.0 commit 2101.2 log_sync 2100.0 apply 0.1".into(),
+            stages_ms: "log_sync 2100.0 apply 0.1".into(),
         }],
         events: vec![v1::NodeEvent { unix_ms, text: "no longer has a slow disk".into() }],
     };

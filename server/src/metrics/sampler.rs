@@ -8,7 +8,7 @@ use std::time::Duration;
 use elastickv_backup::BackupState;
 use elastickv_proto::v1::{self, Protocol};
 use elastickv_sys::process;
-use elastickv_types::millis;
+use elastickv_types::{Purpose, millis};
 
 use crate::build;
 use crate::node::Node;
@@ -127,6 +127,10 @@ fn conditions(node: &Node) -> BTreeSet<String> {
     }
     if node.control_group().is_leader() {
         found.insert(format!("leads a cluster of size {}", node.store.members().len()));
+        found.extend(Purpose::ALL.into_iter().filter_map(|purpose| {
+            let key = node.keys.as_ref()?.store.keyring().active(purpose)?;
+            Some(format!("has {} as the active {} DEK", key.get(), purpose.as_str()))
+        }));
         let backups = BackupState::of(&node.store).unwrap_or_default();
         found.extend(backups.is_restoring().then(|| "runs a restore".to_owned()));
         found.extend(backups.is_copying().then(|| "writes a full backup".to_owned()));

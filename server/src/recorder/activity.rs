@@ -74,7 +74,7 @@ impl ActivityLog {
                 protocol: protocol.into(),
                 operation: operation.to_owned(),
                 duration_ms: millis(took),
-                stages_ms: self.stages.latest(),
+                stages_ms: self.stages.latest_of_replica(),
             };
             keep_last(&mut self.records.lock().0.slow_requests, MAX_SLOW_REQUESTS, request);
         }

@@ -45,11 +45,20 @@ impl StageTimings {
 
     /// The latest duration of each stage in milliseconds, as text.
     pub fn latest(&self) -> String {
-        let parts = self.stages.each_ref().map(|timing| {
+        self.latest_of(&STAGES.map(|(stage, _)| stage))
+    }
+
+    /// Without the stages of a leader, whose values are stale on a node that forwards its writes.
+    pub fn latest_of_replica(&self) -> String {
+        self.latest_of(&[WriteStage::LogSync, WriteStage::Apply])
+    }
+
+    fn latest_of(&self, stages: &[WriteStage]) -> String {
+        let parts = self.stages.iter().filter(|timing| stages.contains(&timing.stage)).map(|timing| {
             let ms = Duration::from_micros(timing.last_us.load(Ordering::Relaxed)).as_secs_f64() * 1e3;
             format!("{} {ms:.1}", timing.label)
         });
-        parts.join(" ")
+        Vec::from_iter(parts).join(" ")
     }
 }
 

@@ -60,7 +60,7 @@ pub struct SlowRequestView {
     pub protocol: &'static str,
     pub operation: String,
     pub duration_ms: Millis,
-    /// The latest time of each stage of a write on that node, as a text for people.
+    /// How long that node took to sync and to apply its latest write, as a text for people.
     pub stages_ms: String,
 }
 
@@ -206,7 +206,7 @@ impl ActivityReport {
             .left("TIME (UTC)", Always, |request| time(&request.at))
             .left("NODE", Always, |request| &request.node)
             .left("SLOW REQUEST", Always, |request| format!("{} {}", request.protocol, request.operation))
-            .right("TOOK", Always, |request| request.duration_ms)
+            .right("TOOK", Always, |request| Unit::Millis.text(request.duration_ms.0 as f64))
             .left("LAST WRITE OF THE NODE (MS)", IfRoom(2), |request| &request.stages_ms);
         Table::new().grid(grid)
     }
