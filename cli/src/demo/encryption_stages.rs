@@ -38,15 +38,7 @@ impl DemoRun<'_> {
     pub(crate) async fn join(&mut self) -> Result<String, CliError> {
         let mut learner = DemoNode::new(&self.sandbox, LEARNER)?;
         learner.start(&self.sandbox, CLUSTER, &["--join".into()])?;
-        self.done(&[
-            "cluster",
-            "add",
-            &format!("{LEARNER}={}", learner.address),
-            "--learner",
-            "--deadline",
-            "60s",
-        ])
-        .await?;
+        self.done(&["cluster", "add", &format!("{LEARNER}={}", learner.address), "--learner"]).await?;
         self.nodes.push(learner);
         self.wait("ready").await?;
         Ok(format!("{LEARNER} is a learner and has caught up"))
