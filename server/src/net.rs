@@ -11,7 +11,7 @@ use elastickv_types::PeerAddress;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use http::{Request, Response};
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Endpoint;
@@ -29,10 +29,13 @@ const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 /// Concurrent calls per connection. Clients queue further calls.
 pub const MAX_STREAMS: u32 = 1024;
+/// Connections that wait until they are accepted. The kernel drops further ones, and their clients retry only after a
+/// second. A flood fills the default of 128 during any short stall of the node.
+const BACKLOG: u32 = 4096;
 
 /// Binds the port. Connections wait until they are accepted.
-pub(crate) async fn listen(address: SocketAddr) -> Result<Arc<TcpListener>, StopReason> {
-    TcpListener::bind(address).await.map(Arc::new).map_err(|error| {
+pub(crate) fn listen(address: SocketAddr) -> Result<Arc<TcpListener>, StopReason> {
+    bind(address).map(Arc::new).map_err(|error| {
         let what = format!("cannot listen on {address}: {error}");
         let advice = match error.kind() {
             std::io::ErrorKind::AddrNotAvailable => "choose an address of this machine",
@@ -40,6 +43,13 @@ pub(crate) async fn listen(address: SocketAddr) -> Result<Arc<TcpListener>, Stop
         };
         StopReason::refused("AddressInUse", what, advice)
     })
+}
+
+fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// The maximum size of request metadata. Each entry counts as its length plus 32 bytes.

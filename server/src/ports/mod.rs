@@ -23,10 +23,10 @@ pub use aws::AwsServer;
 pub use redis::RedisServer;
 
 /// Binds the port, if there is one, and writes the actual address into the configuration.
-pub(crate) async fn bind(port: &mut Option<PortConfig>) -> Result<Option<Arc<TcpListener>>, StopReason> {
+pub(crate) fn bind(port: &mut Option<PortConfig>) -> Result<Option<Arc<TcpListener>>, StopReason> {
     let Some(port) = port else { return Ok(None) };
-    let socket = match net::listen(port.listen).await {
-        Err(_) if port.may_change_port => net::listen(SocketAddr::new(port.listen.ip(), 0)).await,
+    let socket = match net::listen(port.listen) {
+        Err(_) if port.may_change_port => net::listen(SocketAddr::new(port.listen.ip(), 0)),
         result => result,
     }?;
     port.listen = socket.local_addr().unwrap_or(port.listen);

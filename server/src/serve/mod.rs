@@ -81,18 +81,14 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     let mut stop_requested = pin!(stop_signal()?);
     let started_ms = SystemClock::shared().unix_ms();
     // Bind the ports before anything in the data directory changes.
-    let socket = net::listen(config.listen).await?;
+    let socket = net::listen(config.listen)?;
     let http_socket = match config.http_listen {
-        Some(address) => Some(net::listen(address).await?),
+        Some(address) => Some(net::listen(address)?),
         None => None,
     };
-    let redis_sockets =
-        [ports::bind(&mut config.redis).await?, ports::bind(&mut config.redis_cluster).await?];
-    let aws_sockets = [
-        ports::bind(&mut config.dynamodb).await?,
-        ports::bind(&mut config.sqs).await?,
-        ports::bind(&mut config.s3).await?,
-    ];
+    let redis_sockets = [ports::bind(&mut config.redis)?, ports::bind(&mut config.redis_cluster)?];
+    let aws_sockets =
+        [ports::bind(&mut config.dynamodb)?, ports::bind(&mut config.sqs)?, ports::bind(&mut config.s3)?];
     let authorizer = Arc::new(Authorizer::new(&config, SystemClock::shared())?);
     let environment = boot::lock_data_dir(&config)?;
     let (max_clients, open_files) = ports::share_files(&config, open_files::raise_limit());
