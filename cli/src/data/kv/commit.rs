@@ -6,6 +6,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::condition::Expected;
 
 use super::args::{ExpectedVersion, WriteConditionArgs};
+use super::unavailable;
 use crate::args::ChangeArgs;
 use crate::client::{CallPlan, Session, rpc};
 use crate::error::{CliError, Code, ExitStatus};
@@ -30,8 +31,8 @@ pub(crate) async fn write_key(
     session.begin_change();
     let plan = begin(session, change.expect.expect_cluster.as_deref()).await?;
     session.progress().say("waiting for the write to be acknowledged");
-    let condition =
-        expected.map(|expected| v1::Condition { key: mutation.key.clone(), expected: Some(expected) });
+    let key = mutation.key.clone();
+    let condition = expected.map(|expected| v1::Condition { key: key.clone(), expected: Some(expected) });
     let request = v1::CommitRequest {
         conditions: condition.into_iter().collect(),
         mutations: vec![mutation],
@@ -39,7 +40,8 @@ pub(crate) async fn write_key(
         ..v1::CommitRequest::default()
     };
     session.preview(effects(&request))?;
-    Ok(session.call(plan, &request, rpc::commit).await?.message)
+    let result = session.call(plan, &request, rpc::commit).await;
+    Ok(unavailable::explain(session, &key, result).await?.message)
 }
 
 /// The preview of a commit. It has no values.

@@ -4,7 +4,7 @@ use elastickv_proto::RawGetRequest;
 
 use super::args::GetArgs;
 use super::reports::{DisplayBytes, GetReport};
-use super::{consistency, key, target};
+use super::{consistency, key, target, unavailable};
 use crate::args::credentials::quoted;
 use crate::client::{CallPlan, rpc};
 use crate::error::{CliError, Code};
@@ -25,7 +25,8 @@ pub(crate) async fn run(runner: CommandRunner<'_>, args: &GetArgs) -> CommandRes
         group_id: 0,
         consistency: consistency(&args.read),
     };
-    let told = runner.session.call(CallPlan::read(target(&args.read)), &request, rpc::raw_get).await?.message;
+    let result = runner.session.call(CallPlan::read(target(&args.read)), &request, rpc::raw_get).await;
+    let told = unavailable::explain(runner.session, &key, result).await?.message;
     let report = GetReport {
         key: DisplayBytes::new(key, args.notation.keys),
         exists: told.exists,

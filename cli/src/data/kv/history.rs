@@ -25,7 +25,8 @@ pub(crate) async fn run(session: &Session, args: &KeyHistoryArgs) -> CommandResu
         let left = limit.saturating_sub(versions.len() as u64);
         let page = u32::try_from(left).map_or(PAGE, |left| left.min(PAGE));
         let request = v1::HistoryRequest { key: key.clone().into(), from, limit: page };
-        let told = session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::history).await?.message;
+        let result = session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::history).await;
+        let told = super::unavailable::explain(session, &request.key, result).await?.message;
         versions.extend(told.versions.into_iter().map(|version| version_row(version, args.notation.values)));
         if told.next_from == 0 || versions.len() as u64 >= limit {
             break told.next_from != 0;

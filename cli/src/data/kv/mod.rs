@@ -17,6 +17,7 @@ mod range;
 pub mod reports;
 mod scan;
 mod txn;
+mod unavailable;
 mod watch;
 
 use std::fmt::Display;
