@@ -6,7 +6,8 @@ use elastickv_proto::v1;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub const SHA: &str = env!("ELASTICKV_BUILD_SHA");
 
-pub fn own(versions: SupportedVersions) -> v1::Build {
+pub fn own() -> v1::Build {
+    let versions = SupportedVersions::of_this_build();
     v1::Build {
         version: VERSION.to_owned(),
         // A test replaces this text in the executable, so the optimizer must leave it in one piece.

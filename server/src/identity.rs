@@ -230,8 +230,8 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             load(dir.path(), "n1").unwrap_err().name
         };
-        assert_eq!(refusal(&good.replace("\"format\": 4", "\"format\": 3")), "DataDirFormat");
-        assert_eq!(refusal(r#"{"format": 5, "other_field": 1}"#), "DataDirFormat");
+        assert_eq!(refusal(&good.replace("\"format\": 5", "\"format\": 4")), "DataDirFormat");
+        assert_eq!(refusal(r#"{"format": 6, "other_field": 1}"#), "DataDirFormat");
         assert_eq!(refusal(&good.replace("store_id", "stored_id")), "IdentityDamaged");
         assert_eq!(refusal(&good.replace("0101-", "0102-")), "IdentityDamaged");
         assert_eq!(refusal(""), "IdentityDamaged");

@@ -3,7 +3,7 @@
 use std::io;
 
 use elastickv_engine::LsmOptions;
-use elastickv_fsm::{PlanningRules, SupportedVersions};
+use elastickv_fsm::PlanningRules;
 use elastickv_kek::Kek;
 use elastickv_sys::clock::{SharedClock, SystemClock};
 use elastickv_sys::files::{SharedFiles, SystemFiles};
@@ -47,9 +47,5 @@ impl TestingSettings {
 
     pub fn kek(&self, kek: Kek) -> Kek {
         kek
-    }
-
-    pub fn versions(&self) -> SupportedVersions {
-        SupportedVersions::THIS_BUILD
     }
 }

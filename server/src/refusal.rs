@@ -8,7 +8,7 @@ use std::path::Path;
 
 use elastickv_consensus::{OpenGroupError, SnapshotError};
 use elastickv_engine::EngineError;
-use elastickv_fsm::{PerformError, SnapshotFileError};
+use elastickv_fsm::{PerformError, SnapshotFileError, UnsupportedVersion};
 use elastickv_kek::{KekError, KekUri};
 use elastickv_keyring::{KeyringError, Remedy};
 use elastickv_log::LogError;
@@ -63,6 +63,12 @@ impl From<OpenGroupError> for StopReason {
             OpenGroupError::Log(log) => ("LogUnusable", cause_of_log(log)),
             OpenGroupError::Store(store) => ("StoreUnusable", cause_of_store(store)),
             OpenGroupError::Keys(_) => ("KeysUnusable", Cause::Settings),
+            OpenGroupError::Snapshots(SnapshotError::Snapshot(SnapshotFileError::Unsupported {
+                error,
+                ..
+            })) => {
+                return unsupported_version(*error);
+            }
             OpenGroupError::Snapshots(snapshots) => ("SnapshotsUnusable", cause_of_snapshots(snapshots)),
             OpenGroupError::Config(_) => ("Settings", Cause::Settings),
             OpenGroupError::LogBehindStore { .. } => ("LogBehindStore", Cause::DataLost),
@@ -72,6 +78,10 @@ impl From<OpenGroupError> for StopReason {
         };
         stop(cause, name, error)
     }
+}
+
+pub fn unsupported_version(error: UnsupportedVersion) -> StopReason {
+    StopReason::refused("ClusterVersionUnsupported", format!("this build {error}"), error.remedy())
 }
 
 pub fn data_dir(dir: &Path, error: &io::Error) -> StopReason {
@@ -250,7 +260,9 @@ fn cause_of_snapshots(error: &SnapshotError) -> Cause {
         SnapshotError::Engine(error) => cause_of_engine(error),
         SnapshotError::Perform(error) => cause_of_store(error),
         SnapshotError::Snapshot(SnapshotFileError::Io { error, .. }) => cause_of_io(error.kind()),
-        SnapshotError::Snapshot(SnapshotFileError::HeaderUnknownMagic { .. }) => Cause::UnknownFormat,
+        SnapshotError::Snapshot(
+            SnapshotFileError::HeaderUnknownMagic { .. } | SnapshotFileError::Unsupported { .. },
+        ) => Cause::UnknownFormat,
         SnapshotError::Snapshot(SnapshotFileError::Damaged { .. } | SnapshotFileError::OtherGroup { .. }) => {
             Cause::DataLost
         }

@@ -81,6 +81,9 @@ impl TestingSettings {
     /// `nonces_file`. These files are on the real disk, not on the simulated disk.
     pub fn activate(&self) -> io::Result<()> {
         self.without.iter().for_each(|rule| rule.disable());
+        if let Some(versions) = self.cluster_versions {
+            versions.pretend();
+        }
         if let Some(dir) = &self.points_dir {
             failpoints::activate(dir)?;
         }
@@ -141,9 +144,5 @@ impl TestingSettings {
             Some(switch) => failing_kek::controlled_by(kek, SystemFiles::shared(), switch),
             None => kek,
         }
-    }
-
-    pub fn versions(&self) -> SupportedVersions {
-        self.cluster_versions.unwrap_or(SupportedVersions::THIS_BUILD)
     }
 }

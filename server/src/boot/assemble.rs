@@ -77,7 +77,7 @@ impl BootContext<'_> {
         let (opener, group) = (self.opener, GroupId::CONTROL);
         in_place(|| checks::probe_file_system(self.files, &self.config.data_dir))?;
         let engine = in_place(|| opener.open_store(group))?;
-        in_place(|| checks::check_cluster_version(self.config, &*engine))?;
+        in_place(|| checks::check_cluster_version(&*engine))?;
         let log = in_place(|| opener.open_log(group))?;
         let engine = in_place(|| opener.rebuild_if_only_copy(group, engine, &log))?;
         let dir = opener.dir(group);

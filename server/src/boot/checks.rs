@@ -5,7 +5,7 @@ use std::path::Path;
 use elastickv_consensus::OpenGroupError;
 use elastickv_datadir::LockError;
 use elastickv_engine::Engine;
-use elastickv_fsm::read_cluster_version;
+use elastickv_fsm::{SupportedVersions, read_cluster_version};
 use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::{atomic_file, private_files};
 use elastickv_tls::NodeUri;
@@ -79,11 +79,9 @@ pub fn check_has_data(files: &SharedFiles, dir: &Path, identity: &LocalIdentity)
 }
 
 /// Fails if this build does not support the cluster version in the store of the control group.
-pub fn check_cluster_version(config: &Config, store: &dyn Engine) -> Result<(), StopReason> {
+pub fn check_cluster_version(store: &dyn Engine) -> Result<(), StopReason> {
     let Some(version) = read_cluster_version(store).map_err(OpenGroupError::Store)? else { return Ok(()) };
-    config.testing.versions().check(version).map_err(|error| {
-        StopReason::refused("ClusterVersionUnsupported", format!("this build {error}"), error.remedy())
-    })
+    SupportedVersions::of_this_build().check(version).map_err(refusal::unsupported_version)
 }
 
 /// Fails if the certificate of this node is for another cluster than its data directory or its settings.

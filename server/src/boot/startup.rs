@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use elastickv_consensus::{GroupWaitReason, Membership};
-use elastickv_fsm::{ControlState, SupportedVersions};
+use elastickv_fsm::ControlState;
 use elastickv_store::MemoryBudget;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::LoadToken;
@@ -31,7 +31,6 @@ pub struct StartInfo {
 pub struct StartingNode {
     pub identity: Arc<LocalIdentity>,
     pub encryption: bool,
-    pub versions: SupportedVersions,
     pub start_info: Option<Arc<StartInfo>>,
 }
 
@@ -42,7 +41,6 @@ pub struct Startup {
     /// Runs the background tasks of the node.
     pub supervisor: Supervisor,
     pub config: Config,
-    versions: SupportedVersions,
     keys: OnceLock<KeyManager>,
     node: OnceLock<Arc<Node>>,
     /// The information that this node gives to other members during its startup.
@@ -59,7 +57,6 @@ impl Startup {
             memory: MemoryBudget::new(config.memory.budget),
             supervisor: Supervisor::default(),
             config: config.clone(),
-            versions: config.testing.versions(),
             keys: OnceLock::new(),
             node: OnceLock::new(),
             starting: Mutex::default(),
@@ -79,8 +76,8 @@ impl Startup {
 
     /// From now on, members can identify this node.
     pub fn set_identity(&self, identity: &Arc<LocalIdentity>, encryption: bool) {
-        let (identity, versions) = (identity.clone(), self.versions);
-        *self.starting.lock() = Some(StartingNode { identity, encryption, versions, start_info: None });
+        let identity = identity.clone();
+        *self.starting.lock() = Some(StartingNode { identity, encryption, start_info: None });
     }
 
     /// From now on, this node reports the token that identifies its process. It also checks the writer registrations of

@@ -174,7 +174,6 @@ impl GroupOpener {
             keep_log_entries: self.config.keep_log_entries,
             storage_reserve: self.config.storage_reserve,
             rules: self.config.testing.planning_rules(),
-            versions: self.config.testing.versions(),
             ..defaults
         }
     }

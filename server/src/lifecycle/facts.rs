@@ -68,7 +68,7 @@ pub fn member_facts(node: &Node) -> v1::MemberFacts {
         cluster_id,
         cluster_name,
         address: node.config.advertise.to_string(),
-        build: Some(build::own(node.config.testing.versions())),
+        build: Some(build::own()),
         encryption_enabled: node.config.encryption.enabled,
         kek: manager.map(|keys| encryption::kek(&keys.keks().current.label())),
         previous_kek: manager.and_then(|keys| Some(encryption::kek(&keys.keks().previous.as_ref()?.label()))),

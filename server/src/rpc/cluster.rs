@@ -157,7 +157,7 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
         cluster_id,
         cluster_name,
         address: node.config.advertise.to_string(),
-        build: Some(build::own(node.config.testing.versions())),
+        build: Some(build::own()),
         ready: reasons.is_empty(),
         reasons: reasons.into_iter().map(reason).collect(),
         draining: node.serving_state.is_draining(),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use elastickv_consensus::{GroupHandle, SnapshotOfferAnswer, VoteCall};
 use elastickv_datadir::ClusterSecret;
-use elastickv_fsm::SupportedVersions;
 use elastickv_fsm::serialized;
 use elastickv_lifecycle::Operations;
 use elastickv_proto::v1;
@@ -42,7 +41,6 @@ pub struct PeerService {
 pub fn identify_response(
     identity: &LocalIdentity,
     encryption_enabled: bool,
-    versions: SupportedVersions,
     load: Option<LoadToken>,
 ) -> v1::IdentifyResponse {
     let (cluster_id, cluster_name) = convert::cluster(identity.cluster());
@@ -52,7 +50,7 @@ pub fn identify_response(
         waiting: cluster_id.is_empty(),
         encryption_enabled,
         load_token: load.map_or(0, LoadToken::get),
-        build: Some(crate::build::own(versions)),
+        build: Some(crate::build::own()),
         cluster_id,
         cluster_name,
     }
@@ -256,8 +254,7 @@ impl Peer for PeerService {
     async fn identify(&self, _request: Request<v1::IdentifyRequest>) -> RpcResult<v1::IdentifyResponse> {
         let encryption = self.node.config.encryption.enabled;
         let load = self.node.keys.as_ref().map(|keys| keys.store.load_token());
-        let versions = self.node.config.testing.versions();
-        Ok(Response::new(identify_response(&self.node.identity, encryption, versions, load)))
+        Ok(Response::new(identify_response(&self.node.identity, encryption, load)))
     }
 
     async fn invite(&self, request: Request<v1::InviteRequest>) -> RpcResult<v1::InviteResponse> {

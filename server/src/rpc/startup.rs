@@ -75,7 +75,7 @@ async fn answer_member(
     match request.uri().path() {
         "/elastickv.v1.Peer/Identify" => {
             let load = node.start_info.as_ref().map(|start_info| start_info.token);
-            let identity = identify_response(&node.identity, node.encryption, node.versions, load);
+            let identity = identify_response(&node.identity, node.encryption, load);
             Some(unary(request, move |_: v1::IdentifyRequest| identity).await)
         }
         // The caller treats the answer "not the leader" as "no objection". So answer only after this node has read its

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::{PlanningRules, SupportedVersions};
+use elastickv_fsm::PlanningRules;
 use elastickv_sys::latency::Stopwatch;
 use elastickv_types::millis;
 use openraft::SnapshotPolicy;
@@ -36,8 +36,6 @@ pub struct GroupConfig {
     pub stopwatch: Stopwatch,
     /// Safety rules of the state machine. Only tests disable a rule.
     pub rules: PlanningRules,
-    /// The group stops if the cluster version rises above these versions.
-    pub versions: SupportedVersions,
 }
 
 impl Default for GroupConfig {
@@ -57,7 +55,6 @@ impl Default for GroupConfig {
             log: elastickv_log::LogOptions { wait_when_full: true, ..elastickv_log::LogOptions::default() },
             stopwatch: Stopwatch::disabled(),
             rules: PlanningRules::default(),
-            versions: SupportedVersions::THIS_BUILD,
         }
     }
 }

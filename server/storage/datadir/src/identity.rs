@@ -1,7 +1,7 @@
 //! `identity.json`: the node and the cluster that a data directory belongs to.
 //!
 //! ```json
-//! { "format": 3, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
+//! { "format": 5, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
 //!   "crc32c": "…" }
 //! ```
 //!
@@ -22,7 +22,7 @@ use elastickv_types::{ClusterId, ClusterName, NodeName, StoreId};
 
 const FILE: &str = "identity.json";
 /// The format of the whole data directory. Within one format, the cluster version decides what a build may write.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 const MAX_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -31,8 +31,8 @@ fn section(tag: u8, body: &[u8]) -> Vec<u8> {
 /// Snapshots with valid checksums and as many elements as possible. Each element is empty or very short.
 fn costly_snapshots() -> Vec<Vec<u8>> {
     let header = [&b"EKVTHLC1"[..], &[0; 8]].concat();
-    // The head of an empty control group, up to its list of admitted nodes.
-    let head = b"\x92\x94\x01\x93\xc0\0\x95\0\0\0\xc0\xc0\x93\xc0\xc4\0";
+    // The version and the head of an empty control group, up to its list of admitted nodes.
+    let head = b"\0\0\0\x01\x92\x94\x01\x93\xc0\0\x95\0\0\0\xc0\xc0\x93\xc0\xc4\0";
     let state_with = |admitted: &[u8], records: &[u8]| {
         [&header[..], &section(1, &[head, admitted, &[0xc0], &bin(records)].concat())].concat()
     };

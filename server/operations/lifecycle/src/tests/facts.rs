@@ -12,7 +12,7 @@ pub fn sample() -> MemberCapabilities {
         store: StoreId::from_bytes([1; 16]),
         cluster: None,
         build: "build".to_owned(),
-        versions: SupportedVersions::THIS_BUILD,
+        versions: SupportedVersions::of_this_build(),
         encryption: true,
         kek: None,
         probe: KekProbeResult::NotAsked,

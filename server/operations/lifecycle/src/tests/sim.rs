@@ -198,7 +198,7 @@ impl Sim {
             unwraps: true,
             open: BTreeSet::new(),
             token: LoadToken::new(100 + position as u64),
-            versions: SupportedVersions::THIS_BUILD,
+            versions: SupportedVersions::of_this_build(),
             skew_ms: 0,
             epoch: LocalEpoch::ZERO,
             encryptions: 0,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use elastickv_fsm::SnapshotFileError;
 use elastickv_keyring::KeyLookupError;
 use elastickv_log::Vote;
 use elastickv_sys::task;
@@ -202,7 +203,7 @@ impl GroupHandle {
         }
         let (group, id) = (self.clone(), offer.id);
         task::blocking(move || group.adopt_keys_of(id)).await.map_err(stopped)??;
-        let file = self.complete_snapshot(&offer).await?;
+        let file = self.complete_snapshot(&offer).await.inspect_err(|error| self.stop_if_outdated(error))?;
         if (offer.last, offer.membership_id) != (file.last(), file.head.membership.id) {
             return Err(InboundError::Invalid("the snapshot differs from the announced one".to_owned()));
         }
@@ -212,6 +213,16 @@ impl GroupHandle {
         // The Raft library may have refused the snapshot, for example after a change of the leader.
         task::in_place(|| self.replica().drop_other_generations()).map_err(SnapshotError::from)?;
         Ok(convert::vote(&answer.vote))
+    }
+
+    /// If this build is too old for a snapshot, another transfer would not help.
+    fn stop_if_outdated(&self, error: &InboundError) {
+        if let InboundError::Snapshot(SnapshotError::Snapshot(SnapshotFileError::Unsupported {
+            error, ..
+        })) = error
+        {
+            self.supervisor().fail(format!("this build {error}; {}", error.remedy()));
+        }
     }
 
     async fn complete_snapshot(&self, offer: &SnapshotOffer) -> Result<SnapshotFile, InboundError> {

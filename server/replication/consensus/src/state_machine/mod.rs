@@ -141,15 +141,14 @@ impl StateMachine {
             durable_end,
             log,
             rules: config.rules,
-            versions: config.versions,
+            versions: SupportedVersions::of_this_build(),
             stopwatch: config.stopwatch.clone(),
         }
     }
 
-    /// Fails if the cluster has moved on to a version that this build does not know. Lower versions are accepted,
-    /// because a rebuild of the store passes through them.
+    /// Fails if the cluster has moved on to a version that this build does not know.
     fn check_version(&self, state: &GroupState) -> io::Result<()> {
-        let checked = self.versions.check(state.cluster_version().max(self.versions.oldest));
+        let checked = self.versions.check_stored(state.cluster_version());
         checked.map_err(|error| io::Error::other(format!("this build {error}; {}", error.remedy())))
     }
 
@@ -402,7 +401,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
-        self.check_version(&snapshot.head.applied.state)?;
         let (replica, snapshots) = (self.replica.clone(), self.snapshots.clone());
         let install = move || snapshots.install(&replica, snapshot);
         task::blocking(install).await.map_err(io::Error::other)?.map_err(io::Error::other)

@@ -25,7 +25,7 @@ fn state_machine(engine: &Arc<ModelEngine>) -> StateMachine {
         durable_end: watch::channel(LogIndex::new(u64::MAX)).1,
         log,
         rules: PlanningRules::default(),
-        versions: SupportedVersions::THIS_BUILD,
+        versions: SupportedVersions::of_this_build(),
         stopwatch: Stopwatch::disabled(),
     }
 }

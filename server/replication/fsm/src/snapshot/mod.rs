@@ -6,6 +6,7 @@
 //! section     tag u8 ‖ length u64 ‖ bytes ‖ crc32c u32 (over tag, length and bytes)
 //! sections    01 state (first, once) · then in this order any number of 03 requests · 04 ended transactions ·
 //!             05 locks · 02 rows · ff end (last, once)
+//! state       cluster version u32 ‖ the encoded state
 //! requests    request id 16 ‖ commit_ts u64 ‖ index u64, repeated; ids ascending over all sections
 //! ended       start_ts u64 ‖ kind u8 ‖ commit_ts u64 ‖ index u64, repeated; kind 00 rolled back (numbers zero) ·
 //!             01 committed; start_ts ascending over all sections
@@ -28,6 +29,7 @@ use crate::encoding;
 use crate::encoding::list::{self, ListReader, encoded_list};
 use crate::keyspaces::Generation;
 use crate::perform::{AppliedState, MembershipRecord};
+use crate::state::UnsupportedVersion;
 
 pub use read::{SnapshotReader, SnapshotRows, SnapshotSection, read_snapshot_head};
 pub use write::SnapshotWriter;
@@ -57,6 +59,8 @@ pub enum SnapshotFileError {
     Io { file: String, error: std::io::Error },
     #[error("the snapshot {file} starts with {found:02x?}, which is not a header that this build supports")]
     HeaderUnknownMagic { file: String, found: [u8; 8] },
+    #[error("the snapshot {file} needs a newer build: this build {error}")]
+    Unsupported { file: String, error: UnsupportedVersion },
     #[error("the snapshot {file} is damaged at byte {offset}: {reason}")]
     Damaged { file: String, offset: u64, reason: String },
     #[error("the snapshot {file} belongs to group {found}, not to group {expected}")]

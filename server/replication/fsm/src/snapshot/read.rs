@@ -14,7 +14,9 @@ use super::{
 };
 use crate::command::request_created_at;
 use crate::perform::read_lock;
-use crate::state::{CommitPosition, LockTable, RequestTable, TransactionOutcome};
+use crate::state::{
+    ClusterVersion, CommitPosition, LockTable, RequestTable, SupportedVersions, TransactionOutcome,
+};
 
 /// Size of a request: its id, a timestamp and an index.
 const REQUEST_BYTES: usize = 32;
@@ -99,14 +101,23 @@ impl SnapshotReader {
         let (file, mut offset) = (SectionFile { file, name, len }, 0);
         let (ceiling_ms, cutover) = file.header(&mut offset)?;
         let start = offset;
-        let (tag, body) = file.section(&mut offset)?;
+        let (tag, mut body) = file.section(&mut offset)?;
         let damaged = |reason| file.damaged(start, reason);
         if tag != TAG_STATE {
             return Err(damaged(format!(
                 "the first section has tag {tag:#04x}, which is not the tag of the state"
             )));
         }
+        // The state of a newer build would look damaged, and a damaged snapshot is discarded.
+        let version =
+            body.try_get_u32().map_err(|_| damaged("the state has no cluster version".to_owned()))?;
+        SupportedVersions::of_this_build()
+            .check_stored(ClusterVersion(version))
+            .map_err(|error| SnapshotFileError::Unsupported { file: file.name.clone(), error })?;
         let head = SnapshotHead::decode(&body).map_err(damaged)?;
+        if head.applied.state.cluster_version() != ClusterVersion(version) {
+            return Err(damaged("the state has two different cluster versions".to_owned()));
+        }
         if head.group != group {
             return Err(SnapshotFileError::OtherGroup {
                 file: file.name,

@@ -235,6 +235,19 @@ fn sections_match_their_documentation() {
     assert_eq!(hex::encode(&whole[start..whole.len() - END_BYTES]), hex::encode(sections));
 }
 
+#[test]
+fn the_cluster_version_is_checked_before_the_state_is_decoded() {
+    let open_with = |version: u32| {
+        let body = [&version.to_be_bytes()[..], b"the state of a later build"].concat();
+        let section = [&[TAG_STATE][..], &(body.len() as u64).to_be_bytes(), &body].concat();
+        let checksum = elastickv_crc::crc32c(&section).to_be_bytes();
+        open(&[&documented("header v1")[..], &section, &checksum].concat(), GroupId::CONTROL)
+    };
+    let newest = crate::SupportedVersions::of_this_build().newest.0;
+    assert!(matches!(open_with(newest + 1), Err(SnapshotFileError::Unsupported { .. })));
+    assert!(matches!(open_with(newest), Err(SnapshotFileError::Damaged { .. })));
+}
+
 /// If unknown fields were ignored, the replica would continue without a part of the state.
 #[test]
 fn unknown_fields_in_the_state_are_rejected() {

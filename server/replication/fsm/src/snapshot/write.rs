@@ -43,7 +43,8 @@ impl SnapshotWriter {
             sections: 0,
         };
         writer.write(&header(head))?;
-        writer.section(TAG_STATE, &head.encode())?;
+        let version = head.applied.state.cluster_version().0.to_be_bytes();
+        writer.section(TAG_STATE, &[version.as_slice(), &head.encode()].concat())?;
         Ok(writer)
     }
 

@@ -31,8 +31,23 @@ pub struct SupportedVersions {
     pub newest: ClusterVersion,
 }
 
+#[cfg(feature = "testing")]
+static PRETENDED: std::sync::OnceLock<SupportedVersions> = std::sync::OnceLock::new();
+
 impl SupportedVersions {
-    pub const THIS_BUILD: Self = Self::new(1, 1);
+    pub fn of_this_build() -> Self {
+        #[cfg(feature = "testing")]
+        if let Some(pretended) = PRETENDED.get() {
+            return *pretended;
+        }
+        Self::new(1, 1)
+    }
+
+    /// Makes this process act as a build with these versions. Only the first call has an effect.
+    #[cfg(feature = "testing")]
+    pub fn pretend(self) {
+        PRETENDED.get_or_init(|| self);
+    }
 
     pub const fn new(oldest: u32, newest: u32) -> Self {
         Self { oldest: ClusterVersion(oldest), newest: ClusterVersion(newest) }
@@ -43,6 +58,12 @@ impl SupportedVersions {
             return Ok(());
         }
         Err(UnsupportedVersion { version, supported: self })
+    }
+
+    /// Checks a version from the log or a snapshot. It may be lower than `oldest`, because a rebuild of the store
+    /// passes through earlier versions.
+    pub fn check_stored(self, version: ClusterVersion) -> Result<(), UnsupportedVersion> {
+        self.check(version.max(self.oldest))
     }
 }
 
