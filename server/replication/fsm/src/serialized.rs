@@ -1,17 +1,41 @@
-//! The encoding of calls between members: [postcard](https://postcard.jamesmunns.com).
+//! The encoding of calls between members. It is that of [records](crate::record), because calls contain records.
 //!
-//! The encoding contains no field names. So never change or reorder the fields and variants of a serialized type. To
-//! extend a format, append a variant.
+//! The decoder rejects unknown fields and variants. It saves the two passes that check for the canonical form, so use it
+//! only for bytes from members.
 
-use bytes::Bytes;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub fn encode<T: Serialize>(value: &T) -> Bytes {
-    postcard::to_allocvec(value).expect("all serialized collections know their length").into()
+pub use crate::encoding::encode;
+
+pub fn decode<T: DeserializeOwned>(raw: &[u8]) -> Option<T> {
+    rmp_serde::from_slice(raw).ok()
 }
 
-/// Returns `None` unless the input is exactly one valid value.
-pub fn decode<T: DeserializeOwned>(raw: &[u8]) -> Option<T> {
-    postcard::take_from_bytes(raw).ok().and_then(|(value, rest)| rest.is_empty().then_some(value))
+#[cfg(test)]
+mod tests {
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    #[derive(PartialEq, Debug, Serialize, Deserialize)]
+    struct Earlier {
+        size: u64,
+    }
+
+    #[derive(PartialEq, Debug, Serialize, Deserialize)]
+    struct Later {
+        size: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        added: Option<u64>,
+    }
+
+    #[test]
+    fn a_record_inside_a_call_can_gain_a_field() {
+        let earlier = (Earlier { size: 7 }, true);
+        let later = (Later { size: 7, added: None }, true);
+        assert_eq!(encode(&later), encode(&earlier));
+        assert_eq!(decode(&encode(&earlier)), Some(later));
+        let too_early = encode(&(Later { size: 7, added: Some(1) }, true));
+        assert_eq!(decode::<(Earlier, bool)>(&too_early), None);
+    }
 }

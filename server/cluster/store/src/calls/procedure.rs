@@ -1,7 +1,7 @@
 //! Procedures: the only way in which a node calls another member (ADR 71).
 //!
 //! Every member registers the same procedures. A call contains the name of the procedure and the
-//! [serialized](elastickv_fsm::serialized) request. So a changed message needs a new name and a new cluster version.
+//! [serialized](elastickv_fsm::serialized) request. A message gains fields like a stored record.
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use elastickv_aws::{ACCOUNT, HttpConnection, Interruption};
-use elastickv_store::{Action, serialized};
+use elastickv_store::{Action, record};
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -237,11 +237,11 @@ fn in_range(name: &str, value: Option<i64>, range: RangeInclusive<u32>, reason: 
 
 /// Receipt handles, task handles and the tokens of listings.
 fn encode_token(value: &impl Serialize) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(serialized::encode(value))
+    BASE64_URL_SAFE_NO_PAD.encode(record::encode(value))
 }
 
-fn decode_token<T: DeserializeOwned>(token: &str) -> Option<T> {
-    serialized::decode(&BASE64_URL_SAFE_NO_PAD.decode(token).ok()?)
+fn decode_token<T: Serialize + DeserializeOwned>(token: &str) -> Option<T> {
+    record::decode(&BASE64_URL_SAFE_NO_PAD.decode(token).ok()?).ok()
 }
 
 /// Removes the null and empty members of an object, because SDKs treat an absent member differently from an empty
