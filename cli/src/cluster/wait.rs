@@ -204,6 +204,13 @@ mod tests {
     }
 
     #[test]
+    fn the_endpoint_of_a_removed_member_does_not_make_a_cluster_unhealthy() {
+        let mut survey = survey(Some(1), Some(learner(100)));
+        survey.silent_endpoints.push(reply("10.0.0.13:50051", None));
+        assert_conditions(&survey, &["healthy"], &[]);
+    }
+
+    #[test]
     fn a_silent_member_fails_the_ready_condition_but_not_the_leader_condition() {
         let survey = survey(Some(1), None);
         assert_conditions(&survey, &["leader"], &["healthy", "applied=0", "learner-caught-up=n2"]);

@@ -16,7 +16,10 @@ pub fn status_warnings(survey: &Survey) -> Vec<Warning> {
 
 /// A cluster without these warnings is healthy.
 pub fn health_warnings(survey: &Survey) -> Vec<Warning> {
-    warnings(survey, |problem| !problem.is_advice())
+    let mut found = warnings(survey, |problem| !problem.is_advice());
+    // A context keeps the address of a replaced node. A member that does not answer has another warning.
+    found.retain(|warning| warning.code != Code::EndpointSilent);
+    found
 }
 
 fn warnings(survey: &Survey, is_included: fn(&Problem) -> bool) -> Vec<Warning> {
