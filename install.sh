@@ -1,25 +1,29 @@
 #!/bin/sh
-#: install.sh [--prefix DIR] [--sysconfdir DIR] [--binaries DIR]
+#: install.sh [--prefix DIR] [--sysconfdir DIR] [--archive FILE | --binaries DIR]
 #:
 #: Install both programs, manual pages, completions, the systemd unit, guides, runbooks and monitoring files under a prefix (/usr/local).
-#: Build first: cargo build --release -p elastickv -p elastickv-admin --features pkcs11. Existing files are replaced,
-#: and no service is started. For packaging, set DESTDIR; it is prepended to every path.
+#: Run this script in an unpacked release archive, or name the archive with --archive. To install from the source, build
+#: first: cargo build --release -p elastickv -p elastickv-admin --features pkcs11.
+#: Existing files are replaced, and no service is started. For packaging, set DESTDIR; it is prepended to every path.
 set -eu
+umask 022
 usage() { sed -n 's/^#: \{0,1\}//p' "$0"; }
 
 source=$(cd "$(dirname "$0")" && pwd)
 prefix=/usr/local
 sysconfdir=/etc
-binaries=$source/target/release
+binaries=$source/bin
+[ -d "$binaries" ] || binaries=$source/target/release
+archive=
 while [ $# -gt 0 ]; do
     case $1 in
     -h | --help)
         usage
         exit 0
         ;;
-    --prefix | --sysconfdir | --binaries)
+    --prefix | --sysconfdir | --archive | --binaries)
         [ $# -ge 2 ] || { usage >&2; exit 2; }
-        case $1 in --prefix) prefix=$2 ;; --sysconfdir) sysconfdir=$2 ;; *) binaries=$2 ;; esac
+        case $1 in --prefix) prefix=$2 ;; --sysconfdir) sysconfdir=$2 ;; --archive) archive=$2 ;; *) binaries=$2 ;; esac
         shift 2
         ;;
     *)
@@ -36,13 +40,35 @@ for path in "$prefix" "$sysconfdir"; do
     esac
 done
 
+if [ -n "$archive" ]; then
+    unpacked=$(mktemp -d)
+    trap 'rm -rf "$unpacked"' EXIT
+    if ! tar -C "$unpacked" --strip-components=1 -xzf - <"$archive" || [ ! -f "$unpacked/bin/elastickv" ]; then
+        echo "install.sh: $archive is not a complete release archive; nothing was installed" >&2
+        exit 1
+    fi
+    # Only the script of that release knows its files.
+    sh "$unpacked/install.sh" --prefix "$prefix" --sysconfdir "$sysconfdir"
+    exit
+fi
+
 root=${DESTDIR-}
 share=$root$prefix/share
 for program in elastickv elastickv-admin; do
-    [ -x "$binaries/$program" ] || { echo "install.sh: $binaries/$program is not built" >&2; exit 1; }
+    [ -f "$binaries/$program" ] || { echo "install.sh: $binaries/$program is not built" >&2; exit 1; }
 done
+# A program for another platform must not replace a working one. Its source may be mounted with noexec.
+if [ -z "$root" ]; then
+    trial=$prefix/bin/.new.$$
+    mkdir -p "$prefix/bin"
+    trap 'rm -f "$trial"' EXIT
+    cp "$binaries/elastickv" "$trial"
+    chmod 755 "$trial"
+    "$trial" --version || { echo "install.sh: elastickv does not run on this machine; nothing was installed" >&2; exit 1; }
+fi
 
 # put MODE DIRECTORY FILE...
+# The variable `as` renames the file. Set it in a subshell, because the sh of macOS keeps it after the call.
 put() {
     mode=$1 directory=$2
     shift 2
@@ -59,7 +85,7 @@ put 755 "$root$prefix/bin" "$binaries/elastickv" "$binaries/elastickv-admin"
 put 644 "$share/man/man1" "$source"/man/*.1
 put 644 "$share/man/man7" "$source"/man/*.7
 for program in elastickv elastickv-admin; do
-    as=$program put 644 "$share/bash-completion/completions" "$source/completions/$program.bash"
+    (as=$program put 644 "$share/bash-completion/completions" "$source/completions/$program.bash")
     put 644 "$share/zsh/site-functions" "$source/completions/_$program"
     put 644 "$share/fish/vendor_completions.d" "$source/completions/$program.fish"
 done
@@ -68,7 +94,8 @@ put 644 "$share/elastickv/runbooks" "$source"/docs/runbooks/README.md "$source"/
 put 644 "$share/elastickv/monitoring" "$source"/docs/monitoring/*
 # The guides link to each other, so they keep their places.
 guides=$share/doc/elastickv
-put 644 "$guides" "$source/README.md" "$source/CHANGELOG.md" "$source/LICENSE"
+put 644 "$guides" "$source/README.md" "$source/CHANGELOG.md" "$source/SECURITY.md" "$source/LICENSE"
+[ ! -d "$source/third-party" ] || put 644 "$guides/third-party" "$source"/third-party/*
 put 644 "$guides/docs" "$source"/docs/*.md
 put 644 "$guides/packaging" "$source/packaging/haproxy.cfg"
 put 644 "$guides/docs/internals" "$source"/docs/internals/*.md
@@ -78,7 +105,7 @@ done
 for part in monitoring runbooks; do
     [ -L "$guides/docs/$part" ] || ln -s "../../../elastickv/$part" "$guides/docs/$part"
 done
-as=elastickv.conf put 644 "$root$prefix/lib/sysusers.d" "$source/packaging/sysusers.conf"
+(as=elastickv.conf put 644 "$root$prefix/lib/sysusers.d" "$source/packaging/sysusers.conf")
 
 unit=$root$prefix/lib/systemd/system
 mkdir -p "$unit"
