@@ -43,6 +43,7 @@ pub mod process;
 pub mod python;
 pub mod read_monitor;
 pub mod redis;
+pub mod runbooks;
 pub mod s3;
 pub mod scale;
 pub mod scratch;

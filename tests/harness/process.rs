@@ -142,10 +142,7 @@ impl Process {
     }
 
     fn memory_status(&self, field: &str) -> Result<u64> {
-        let id = self.id().context("the process has ended")?;
-        let status = fs::read_to_string(format!("/proc/{id}/status"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix(field)).context("no memory status")?;
-        Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? << 10)
+        memory_status(self.id().context("the process has ended")?, field)
     }
 
     /// The whole log, including earlier runs.
@@ -167,6 +164,13 @@ impl Drop for Process {
             eprintln!("cannot kill {}: {error}", self.config().name);
         }
     }
+}
+
+/// The bytes in a field of the kernel's status of a process, such as `VmRSS:`.
+pub fn memory_status(id: u32, field: &str) -> Result<u64> {
+    let status = fs::read_to_string(format!("/proc/{id}/status"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).context("no memory status")?;
+    Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? << 10)
 }
 
 pub fn describe_exit(status: ExitStatus) -> String {

@@ -57,7 +57,8 @@ impl DynamoClient {
     /// Like [`Self::call`], with a body that need not be JSON.
     pub async fn call_raw(&mut self, operation: &str, body: &[u8]) -> Result<Response> {
         let host = self.endpoint.address.to_string();
-        self.send(&self.credentials.signed_request(&host, operation, body, Timestamp::now())).await
+        let now = Timestamp::now() + self.credentials.clock_offset;
+        self.send(&self.credentials.signed_request(&host, operation, body, now)).await
     }
 
     /// Send a complete HTTP request, such as a modified [`Credentials::signed_request`].

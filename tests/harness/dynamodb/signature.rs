@@ -1,7 +1,7 @@
 //! AWS Signature Version 4. This code is independent of the server's, so that each checks the other.
 
 use aws_lc_rs::{digest, hmac};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 const SIGNED_HEADERS: &str = "content-type;host;x-amz-date;x-amz-target";
 
@@ -12,6 +12,8 @@ pub struct Credentials {
     pub region: String,
     /// "dynamodb" or "sqs".
     pub service: &'static str,
+    /// How far the clock of the server is ahead.
+    pub clock_offset: SignedDuration,
 }
 
 impl Credentials {
@@ -21,6 +23,7 @@ impl Credentials {
             secret_access_key: secret_access_key.to_owned(),
             region: "us-east-1".to_owned(),
             service: "dynamodb",
+            clock_offset: SignedDuration::ZERO,
         }
     }
 

@@ -27,7 +27,7 @@ pub fn sha256(bytes: &[u8]) -> String {
 
 impl SignedRequest {
     pub(super) fn new(credentials: &Credentials, host: &str, line: &str, headers: Headers<'_>) -> Self {
-        let now = Timestamp::now();
+        let now = Timestamp::now() + credentials.clock_offset;
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
         let defaults = [("host", host), ("x-amz-date", &time), ("x-amz-content-sha256", UNSIGNED_PAYLOAD)];
         let headers =

@@ -25,7 +25,7 @@ const UNLIMITED_WIDTH: [&str; 4] = ["completions", "schema", "kv get", "report"]
 
 #[derive(Debug)]
 pub struct Operator {
-    program: PathBuf,
+    pub program: PathBuf,
     home: PathBuf,
     /// Texts that change between runs, and their placeholders.
     placeholders: Vec<(String, String)>,

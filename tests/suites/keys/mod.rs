@@ -3,7 +3,7 @@
 mod admin;
 mod all_steps;
 mod bad_requests;
-mod common;
+pub mod common;
 mod compression;
 mod data_directory;
 mod disks;

@@ -97,8 +97,8 @@ async fn events_need_grants_and_outlast_a_full_queue_and_a_restore() -> Result<(
     let cluster = SharedCluster::start("s3-shared-events").await?;
     let trial = &cluster.trial;
     let owner = cluster.add_user("owner", "all=bucket:* all=queue:*")?;
-    let mut s3 = owner.s3(1)?;
-    let mut sqs = owner.sqs(1)?;
+    let mut s3 = owner.s3(1);
+    let mut sqs = owner.sqs(1);
     s3.run("PUT /data", "").await?;
     for queue in ["old", "full", "free"] {
         sqs.create(queue, json!({})).await?;
@@ -108,7 +108,7 @@ async fn events_need_grants_and_outlast_a_full_queue_and_a_restore() -> Result<(
         ("blind", "manage=bucket:data append=queue:old", 403),
         ("sender", "read,manage=bucket:data append=queue:old", 200),
     ] {
-        let mut client = cluster.add_user(name, grants)?.s3(0)?;
+        let mut client = cluster.add_user(name, grants)?.s3(0);
         let response = client.call("PUT /data?notification", &[], configuration(&[("", "old")])).await?;
         ensure!(response.status == status, "{name}: {response:?}");
     }
@@ -118,7 +118,7 @@ async fn events_need_grants_and_outlast_a_full_queue_and_a_restore() -> Result<(
     trial.run("quota set queue:full 16B")?;
     wait::until("the quota", TIMEOUT, || async {
         for node in 0..3 {
-            let refusal = owner.sqs(node)?.send("full", "s3:TestEvent").await;
+            let refusal = owner.sqs(node).send("full", "s3:TestEvent").await;
             ensure!(refusal.is_err_and(|error| format!("{error:#}").contains("OverLimit")));
         }
         Ok(())

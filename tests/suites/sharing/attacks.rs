@@ -33,22 +33,22 @@ async fn all_attacks_at_once_stop_no_other_user() -> Result<()> {
     let quiet = cluster.add_user("quiet", "all=* monitor")?;
     quiet.create_resources().await?;
     let attacker = cluster.add_user("attacker", "all=bucket:bait read=channel:*")?;
-    prepare_bucket(attacker.s3(0)?).await?;
+    prepare_bucket(attacker.s3(0)).await?;
     let usual = measure(&quiet, Duration::from_secs(10)).await?;
     let terms = || async {
         anyhow::Ok(Vec::from_iter(quiet.grpc(0)?.describe().await?.groups.iter().map(|group| group.term)))
     };
     let terms_before = terms().await?;
 
-    let _unread = open_downloads(attacker.s3(0)?).await?;
+    let _unread = open_downloads(attacker.s3(0)).await?;
     let mut attacks = JoinSet::new();
     for number in 0..UNSIGNED_CONNECTIONS {
-        attacks.spawn(send_unsigned_requests(attacker.s3(number % 3)?));
+        attacks.spawn(send_unsigned_requests(attacker.s3(number % 3)));
     }
     for (node, port) in
         [cluster.trial.http_port, cluster.trial.port, cluster.trial.s3_port].into_iter().enumerate()
     {
-        attacks.spawn(open_silent_connections(address(node, port)?));
+        attacks.spawn(open_silent_connections(address(node, port)));
         attacks.spawn(subscribe_and_run_scripts(attacker.redis(node).await?));
     }
     let attacked = tokio::select! {

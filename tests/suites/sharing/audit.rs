@@ -74,7 +74,7 @@ pub async fn check(cluster: &SharedCluster) -> Result<()> {
 }
 
 async fn check_tables(user: &Tenant<'_>, log: &AuditLog<'_>) -> Result<()> {
-    let mut client = user.dynamodb(0)?;
+    let mut client = user.dynamodb(0);
     let id = log.resolve(&format!("table:{NAME}"), "id")?;
     let arn = format!("arn:aws:dynamodb:us-east-1:123456789012:table/{NAME}");
     let body = json!({"TableName": NAME, "TargetTableName": NAME, "ResourceArn": arn, "BackupArn": format!("{arn}/backup/1")});
@@ -97,7 +97,7 @@ async fn check_tables(user: &Tenant<'_>, log: &AuditLog<'_>) -> Result<()> {
 }
 
 async fn check_queues(user: &Tenant<'_>, log: &AuditLog<'_>) -> Result<()> {
-    let mut client = user.sqs(0)?;
+    let mut client = user.sqs(0);
     let id = log.resolve(&format!("queue:{NAME}"), "id")?;
     let body = json!({"QueueName": NAME, "SourceArn": arn(NAME), "Attributes": {"DelaySeconds": "0"}, "Tags": {"a": "b"},
     "TagKeys": ["a"], "Label": "a", "AWSAccountIds": ["1"], "Actions": ["*"]});
@@ -120,7 +120,7 @@ async fn check_queues(user: &Tenant<'_>, log: &AuditLog<'_>) -> Result<()> {
 }
 
 async fn check_buckets(user: &Tenant<'_>, log: &AuditLog<'_>) -> Result<()> {
-    let mut client = user.s3(0)?;
+    let mut client = user.s3(0);
     let id = log.resolve(&format!("bucket:{NAME}"), "id")?;
     let operations =
         Vec::from_iter(rows(S3_OPERATIONS).filter(|row| matches!(row.get(4), Some(&"Manage" | &"Drop"))));
@@ -180,7 +180,7 @@ async fn check_redis(user: &Tenant<'_>, log: &AuditLog<'_>) -> Result<()> {
 async fn a_new_cluster_with_users_restores_one_bucket_unless_it_has_data() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let original = SharedCluster::start("original").await?;
-    let mut s3 = original.add_user("shop", "all=*")?.s3(0)?;
+    let mut s3 = original.add_user("shop", "all=*")?.s3(0);
     s3.run("PUT /photos", "").await?;
     s3.run("PUT /photos/cat", "picture").await?;
     original.trial.run("backup create full")?;
@@ -195,7 +195,7 @@ async fn a_new_cluster_with_users_restores_one_bucket_unless_it_has_data() -> Re
     let user = new.add_user("shop", "all=bucket:photos")?;
     new.trial.run(&restore)?;
     for node in 0..3 {
-        ensure!(user.s3(node)?.run("GET /photos/cat", "").await?.body == b"picture");
+        ensure!(user.s3(node).run("GET /photos/cat", "").await?.body == b"picture");
     }
     drop(new);
 

@@ -112,7 +112,7 @@ async fn chromium_and_other_s3_clients_upload_their_files() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = SharedCluster::start("shared-s3").await?;
     let user = cluster.add_user("apps", "all=bucket:apps")?;
-    user.s3(0)?.run("PUT /apps", "").await?;
+    user.s3(0).run("PUT /apps", "").await?;
     let mut launcher = Launcher::new(&user, &node);
     launcher.set("PATH", std::env::join_paths(path)?);
 

@@ -9,22 +9,15 @@ mod public_data;
 mod quotas;
 
 use std::fs;
-use std::net::SocketAddr;
+use std::ops::Deref;
 
-use anyhow::{Context, Result};
-use elastickv_tests::certificates::{CertificateFiles, TestCa, http_client_config};
-use elastickv_tests::client::Client;
-use elastickv_tests::dynamodb::{Credentials, DynamoClient};
-use elastickv_tests::redis::Connection;
-use elastickv_tests::s3::S3Client;
-use elastickv_tests::sqs::SqsClient;
-use elastickv_tests::{http, test_slots};
-use elastickv_tls::Dialer;
+use anyhow::Result;
+use elastickv_tests::certificates::{CertificateFiles, TestCa};
+use elastickv_tests::test_slots;
 
-use crate::artifacts::setup::Trial;
+pub use self::quotas::Protocol;
+use crate::artifacts::setup::{Account, GENERATED_KEK, Trial, YES, address};
 
-const YES: &str = "--yes --expect-cluster trial";
-const GENERATED_KEK: &str = "--generate-kek --kek-in bundle";
 const HOSTS: [&str; 3] = ["127.0.0.11", "127.0.0.12", "127.0.0.13"];
 
 pub struct SharedCluster {
@@ -35,13 +28,7 @@ pub struct SharedCluster {
 
 pub struct Tenant<'a> {
     cluster: &'a SharedCluster,
-    name: String,
-    pub token: String,
-    pub access_key: Credentials,
-}
-
-fn address(node: usize, port: u16) -> Result<SocketAddr> {
-    Ok(SocketAddr::new(HOSTS[node].parse()?, port))
+    account: Account,
 }
 
 impl SharedCluster {
@@ -51,7 +38,7 @@ impl SharedCluster {
 
     async fn with_kek(label: &str, kek_flags: &str) -> Result<Self> {
         let mut trial = Trial::new(label)?;
-        trial.run(&trial.init_line("trial").replace(GENERATED_KEK, kek_flags))?;
+        trial.run(&trial.init_line_with("trial", 3, kek_flags))?;
         let public_ca = TestCa::new(&trial.operator.home().join("public"))?;
         let CertificateFiles { certificate, key } = public_ca.issue_for_hosts("ports", &HOSTS)?;
         for node in ["n1", "n2", "n3"] {
@@ -63,19 +50,16 @@ impl SharedCluster {
         }
         trial.start_nodes().await?;
         trial.run(&format!("cluster rebalance --replicas 3 --pause {YES}"))?;
-        trial.run("range split m")?;
-        trial.run(&format!("range move --key m --to n1,n2,n3 {YES}"))?;
+        trial.create_data_group()?;
         trial
             .run(&format!("backup schedule file://{}/backups --every 5s", trial.operator.home().display()))?;
         Ok(Self { trial, public_ca })
     }
 
     pub fn add_user(&self, name: &str, grants: &str) -> Result<Tenant<'_>> {
-        let added = self.trial.run(&format!("user add {name} {grants} --access-key --certificate"))?;
-        self.trial.run(&format!("certs client {name} --dir trial"))?;
-        let text = |path| added.pointer(path).and_then(|it| it.as_str()).with_context(|| added.to_string());
-        let access_key = Credentials::new(text("/user/access_key_id")?, text("/secret_access_key")?);
-        Ok(Tenant { cluster: self, name: name.to_owned(), token: text("/token")?.to_owned(), access_key })
+        let mut account = self.trial.account(&self.trial.add_user(name, grants)?)?;
+        account.client_port_tls = self.public_ca.http_client_config(None)?;
+        Ok(Tenant { cluster: self, account })
     }
 
     /// Restarts all nodes with another flag.
@@ -97,50 +81,11 @@ impl SharedCluster {
     }
 }
 
-impl Tenant<'_> {
-    pub async fn redis(&self, node: usize) -> Result<Connection> {
-        let tls = self.cluster.public_ca.http_client_config(None)?;
-        let mut connection =
-            Connection::open_with_tls(address(node, self.cluster.trial.redis_port)?, tls).await?;
-        connection.run(&format!("AUTH {}", self.token)).await?;
-        Ok(connection)
-    }
+impl Deref for Tenant<'_> {
+    type Target = Account;
 
-    pub fn dynamodb(&self, node: usize) -> Result<DynamoClient> {
-        let client = DynamoClient::new(address(node, self.cluster.trial.dynamodb_port)?)
-            .with_credentials(self.access_key.clone());
-        Ok(client.with_tls(self.cluster.public_ca.http_client_config(None)?))
-    }
-
-    pub fn sqs(&self, node: usize) -> Result<SqsClient> {
-        let client = SqsClient::new(address(node, self.cluster.trial.sqs_port)?)
-            .with_credentials(self.access_key.clone());
-        Ok(client.with_tls(self.cluster.public_ca.http_client_config(None)?))
-    }
-
-    pub fn s3(&self, node: usize) -> Result<S3Client> {
-        let client = S3Client::new(address(node, self.cluster.trial.s3_port)?)
-            .with_credentials(self.access_key.clone());
-        Ok(client.with_tls(self.cluster.public_ca.http_client_config(None)?))
-    }
-
-    fn grpc(&self, node: usize) -> Result<Client> {
-        let dir = self.cluster.trial.operator.home().join("trial");
-        let [certificate, key] =
-            ["crt", "key"].map(|extension| dir.join(&self.name).with_extension(extension));
-        let dialer = Dialer::load(&dir.join("ca.crt"), Some((&certificate, &key)), None)?;
-        Client::with_tls(&address(node, self.cluster.trial.port)?.to_string(), &dialer)
-    }
-
-    async fn http(&self, node: usize, path: &str) -> Result<http::HttpResponse> {
-        let tls = http_client_config(&self.cluster.trial.operator.home().join("trial/ca.crt"), None)?;
-        http::get_with_tls(
-            &address(node, self.cluster.trial.http_port)?.to_string(),
-            path,
-            tls,
-            Some(&self.token),
-        )
-        .await
+    fn deref(&self) -> &Account {
+        &self.account
     }
 }
 

@@ -24,13 +24,13 @@ pub async fn check_certificate_replacement(cluster: &SharedCluster) -> Result<()
         cluster.trial.nodes[0].log().contains("do not match")
     })
     .await?;
-    user.s3(0)?.run("GET /", "").await?;
+    user.s3(0).run("GET /", "").await?;
 
     replace_file(&cluster.public_ca.dir().join("ports.key"), &fs::read(next.key)?)?;
     // If the port asked for a client certificate, it would get this one, and refuse it.
     let tls = next_ca.http_client_config(Some(next_ca.owner()))?;
     wait::until("the new certificate", TIMEOUT, async || {
-        user.s3(0)?.with_tls(tls.clone()).run("GET /", "").await
+        user.s3(0).with_tls(tls.clone()).run("GET /", "").await
     })
     .await?;
     ensure!(user.redis(0).await.is_err(), "the Redis port still has the old certificate");
@@ -45,14 +45,14 @@ async fn ports_behind_a_proxy_use_no_tls_and_still_need_credentials() -> Result<
     let _slot = test_slots::acquire().await?;
     let cluster = SharedCluster::start("proxy").await?;
     let user = cluster.add_user("shop", "all=*")?;
-    let plain = || anyhow::Ok(S3Client::new(address(0, cluster.trial.s3_port)?));
+    let plain = || anyhow::Ok(S3Client::new(address(0, cluster.trial.s3_port)));
     ensure!(plain()?.call("GET /", &[], "").await.is_err(), "the port works without TLS by default");
 
     cluster.restart_with("--behind-tls-proxy=s3,redis").await?;
     plain()?.call("GET /", &[], "").await?.expect_error("InvalidAccessKeyId")?;
     plain()?.with_credentials(user.access_key.clone()).run("PUT /photos", "").await?;
-    let mut redis = Connection::open(address(0, cluster.trial.redis_port)?).await?;
+    let mut redis = Connection::open(address(0, cluster.trial.redis_port)).await?;
     ensure!(redis.call(&["GET", "key"]).await?.is_error("NOAUTH"));
     redis.run(&format!("AUTH {}", user.token)).await?;
-    user.dynamodb(0)?.run("ListTables", json!({})).await.map(drop)
+    user.dynamodb(0).run("ListTables", json!({})).await.map(drop)
 }

@@ -15,10 +15,10 @@ async fn previews_change_nothing_and_names_follow_the_grants() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = SharedCluster::start("previews").await?;
     let shop = cluster.add_user("shop", "all=*")?;
-    shop.dynamodb(0)?.create_table(simple_table("orders")).await?;
-    shop.sqs(0)?.create("jobs", json!({})).await?;
-    shop.sqs(0)?.send("jobs", "message").await?;
-    shop.s3(0)?.run("PUT /photos", "").await?;
+    shop.dynamodb(0).create_table(simple_table("orders")).await?;
+    shop.sqs(0).create("jobs", json!({})).await?;
+    shop.sqs(0).send("jobs", "message").await?;
+    shop.s3(0).run("PUT /photos", "").await?;
     let trial = &cluster.trial;
     for line in [
         "kv put kept 1",

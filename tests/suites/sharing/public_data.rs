@@ -10,7 +10,7 @@ pub const PUBLIC: [(&str, &str); 1] = [("x-amz-acl", "public-read")];
 
 /// Afterwards, public data is allowed.
 pub async fn check_switch(cluster: &SharedCluster) -> Result<()> {
-    let mut s3 = cluster.add_user("web", "all=bucket:web*")?.s3(1)?;
+    let mut s3 = cluster.add_user("web", "all=bucket:web*")?.s3(1);
     let access = || anyhow::Ok(cluster.trial.run("s3 list --prefix web")?["buckets"][0]["access"].take());
     s3.run("PUT /web", "").await?;
     s3.run("PUT /web/logo", "").await?;
@@ -39,15 +39,15 @@ pub async fn check_switch(cluster: &SharedCluster) -> Result<()> {
 
 pub async fn check_narrow_grants(cluster: &SharedCluster) -> Result<()> {
     let owner = cluster.add_user("office", "all=bucket:inbox all=queue:inbox")?;
-    owner.s3(0)?.run("PUT /inbox", "").await?;
-    owner.sqs(0)?.create("inbox", json!({})).await?;
+    owner.s3(0).run("PUT /inbox", "").await?;
+    owner.sqs(0).create("inbox", json!({})).await?;
     let policy = json!({"Statement": [{"Effect": "Deny", "Principal": "*", "Action": "sqs:*"}]}).to_string();
     let refusal =
-        owner.sqs(0)?.call("SetQueueAttributes", "inbox", json!({"Attributes": {"Policy": policy}})).await?;
+        owner.sqs(0).call("SetQueueAttributes", "inbox", json!({"Attributes": {"Policy": policy}})).await?;
     ensure!(refusal.message().is_some_and(|text| text.contains("Deny")), "{refusal:?}");
 
     let sender = cluster.add_user("sender", "append=bucket:inbox append=queue:inbox")?;
-    let mut s3 = sender.s3(2)?;
+    let mut s3 = sender.s3(2);
     for body in [vec![1; 10], vec![1; CHUNK_BYTES]] {
         let line = format!("PUT /inbox/{}", body.len());
         s3.run(&line, &body).await?;
@@ -65,12 +65,12 @@ pub async fn check_narrow_grants(cluster: &SharedCluster) -> Result<()> {
     // With suspended versioning, an upload replaces the old version behind a delete marker.
     let versioning =
         |status| format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
-    owner.s3(0)?.run("PUT /inbox?versioning", versioning("Enabled")).await?;
-    owner.s3(0)?.run("DELETE /inbox/10", "").await?;
-    owner.s3(0)?.run("PUT /inbox?versioning", versioning("Suspended")).await?;
+    owner.s3(0).run("PUT /inbox?versioning", versioning("Enabled")).await?;
+    owner.s3(0).run("DELETE /inbox/10", "").await?;
+    owner.s3(0).run("PUT /inbox?versioning", versioning("Suspended")).await?;
     s3.call("PUT /inbox/10", &[], "").await?.expect_error("PreconditionFailed")?;
 
-    let mut sqs = sender.sqs(2)?;
+    let mut sqs = sender.sqs(2);
     sqs.run("GetQueueUrl", "inbox", json!({"QueueName": "inbox"})).await?;
     sqs.send("inbox", "hello").await?;
     for operation in ["ReceiveMessage", "DeleteMessage", "PurgeQueue", "GetQueueAttributes"] {

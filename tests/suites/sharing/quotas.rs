@@ -57,9 +57,9 @@ impl Protocol {
 impl Tenant<'_> {
     /// The resources have the name of the user.
     pub async fn create_resources(&self) -> Result<()> {
-        self.dynamodb(0)?.create_table(simple_table(&self.name)).await?;
-        self.sqs(0)?.create(&self.name, json!({})).await?;
-        self.s3(0)?.run(&format!("PUT /{}", self.name), "").await.map(drop)
+        self.dynamodb(0).create_table(simple_table(&self.name)).await?;
+        self.sqs(0).create(&self.name, json!({})).await?;
+        self.s3(0).run(&format!("PUT /{}", self.name), "").await.map(drop)
     }
 
     async fn in_own_database(&self, node: usize, line: String) -> Result<()> {
@@ -82,10 +82,10 @@ impl Tenant<'_> {
             Protocol::Redis => self.in_own_database(node, format!("HSET hash {number} {text}")).await,
             Protocol::Dynamodb => {
                 let item = json!({"pk": {"S": number.to_string()}, "text": {"S": text}});
-                self.dynamodb(node)?.run("PutItem", json!({"TableName": name, "Item": item})).await.map(drop)
+                self.dynamodb(node).run("PutItem", json!({"TableName": name, "Item": item})).await.map(drop)
             }
-            Protocol::Sqs => self.sqs(node)?.send(name, &text).await,
-            Protocol::S3 => self.s3(node)?.run(&format!("PUT /{name}/{number}"), text).await.map(drop),
+            Protocol::Sqs => self.sqs(node).send(name, &text).await,
+            Protocol::S3 => self.s3(node).run(&format!("PUT /{name}/{number}"), text).await.map(drop),
         }
     }
 
@@ -107,19 +107,19 @@ impl Tenant<'_> {
             }
             Protocol::Dynamodb => {
                 for operation in ["GetItem", "DeleteItem"] {
-                    self.dynamodb(0)?
+                    self.dynamodb(0)
                         .run(operation, json!({"TableName": name, "Key": {"pk": {"S": number.to_string()}}}))
                         .await?;
                 }
             }
             Protocol::Sqs => {
-                let mut client = self.sqs(0)?;
+                let mut client = self.sqs(0);
                 let messages = client.receive(name, json!({"WaitTimeSeconds": 20})).await?;
                 client.delete(name, messages.first().context("no message")?).await?;
             }
             Protocol::S3 => {
                 for method in ["GET", "DELETE"] {
-                    self.s3(0)?.run(&format!("{method} /{name}/{number}"), "").await?;
+                    self.s3(0).run(&format!("{method} /{name}/{number}"), "").await?;
                 }
             }
         }
@@ -249,7 +249,7 @@ async fn old_versions_and_open_uploads_count() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = SharedCluster::start("versions").await?;
     cluster.trial.run(&format!("quota set bucket:* {}B", quota()))?;
-    let mut s3 = cluster.add_user("noisy", "all=*")?.s3(0)?;
+    let mut s3 = cluster.add_user("noisy", "all=*")?.s3(0);
     let body = Alphanumeric.sample_string(&mut rand::rng(), value_bytes());
     s3.run("PUT /versions", "").await?;
     s3.run(

@@ -1,10 +1,13 @@
 //! From an empty directory to a cluster with TLS, encryption and users, without editing a file.
 
+mod account;
 mod clients;
 mod prometheus;
 mod users;
 
+use std::ffi::OsString;
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -14,6 +17,11 @@ use elastickv_tests::transcripts::{self, Operator};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{ports, test_slots, workspace};
 use serde_json::Value;
+
+pub use account::{Account, address};
+
+pub const YES: &str = "--yes --expect-cluster trial";
+pub const GENERATED_KEK: &str = "--generate-kek --kek-in bundle";
 
 /// The cluster `trial`. Each node has its own loopback address, so all nodes use the same ports.
 pub struct Trial {
@@ -25,6 +33,9 @@ pub struct Trial {
     pub sqs_port: u16,
     pub s3_port: u16,
     pub http_port: u16,
+    /// The program and the additional flags of new nodes.
+    pub server: PathBuf,
+    pub flags: Vec<OsString>,
     scratch: Scratch,
 }
 
@@ -50,30 +61,41 @@ impl Trial {
             sqs_port,
             s3_port,
             http_port,
+            server: workspace::testing_server()?,
+            flags: Vec::new(),
             scratch,
         })
     }
 
     pub fn node(&self, number: usize) -> String {
-        format!("n{number}=127.0.0.1{number}:{}", self.port)
+        format!("n{number}={}", address(number - 1, self.port))
+    }
+
+    /// The directory with the configuration and the data of a node.
+    pub fn node_dir(&self, number: usize) -> PathBuf {
+        self.operator.home().join(format!("trial/nodes/n{number}"))
     }
 
     pub fn init_line(&self, name: &str) -> String {
+        self.init_line_with(name, 3, GENERATED_KEK)
+    }
+
+    pub fn init_line_with(&self, name: &str, nodes: usize, kek_flags: &str) -> String {
         let Self { redis_port, dynamodb_port, sqs_port, s3_port, http_port, .. } = self;
-        let nodes = [1, 2, 3].map(|number| self.node(number)).join(" ");
+        let nodes = Vec::from_iter((1..=nodes).map(|number| self.node(number))).join(" ");
         let ports = format!(
             "--redis-port {redis_port} --dynamodb-port {dynamodb_port} --sqs-port {sqs_port} --s3-port {s3_port} \
              --http-port {http_port}"
         );
-        format!("cluster init {name} {nodes} --generate-kek --kek-in bundle {ports}")
+        format!("cluster init {name} {nodes} {kek_flags} {ports}")
     }
 
     pub fn start_node(&mut self) -> Result<()> {
         let name = format!("n{}", self.nodes.len() + 1);
-        let config = self.operator.home().join(format!("trial/nodes/{name}/elastickv.yaml"));
+        let config = self.node_dir(self.nodes.len() + 1).join("elastickv.yaml");
         let process = Process::new(ProcessConfig {
-            binary: workspace::testing_server()?,
-            arguments: vec!["--config".into(), config.into()],
+            binary: self.server.clone(),
+            arguments: [&["--config".into(), config.into()], self.flags.as_slice()].concat(),
             // The default may exceed the free space of the test machine.
             environment: vec![("ELASTICKV_STORAGE_RESERVE".to_owned(), "16MiB".into())],
             log: self.scratch.path().join(format!("{name}.log")),
@@ -92,8 +114,31 @@ impl Trial {
     }
 
     pub async fn start_nodes(&mut self) -> Result<()> {
-        (0..3).try_for_each(|_| self.start_node())?;
+        while self.node_dir(self.nodes.len() + 1).exists() {
+            self.start_node()?;
+        }
         self.wait_for("encryption report", |report| report.to_string().contains("fully-encrypted")).await
+    }
+
+    /// Moves the data of all adapters, and the gRPC keys from `m`, to a data group on all nodes.
+    pub fn create_data_group(&self) -> Result<()> {
+        let nodes = Vec::from_iter(self.nodes.iter().map(|node| node.config().name)).join(",");
+        self.run("range split m")?;
+        self.run(&format!("range move --key m --to {nodes} {YES}")).map(drop)
+    }
+
+    /// Waits until the scheduled backups have all acknowledged writes, and ends the schedule.
+    pub async fn finish_backups(&self) -> Result<()> {
+        let timestamp = |value: &Value| value.as_str().and_then(|text| text.parse::<u64>().ok());
+        let written = timestamp(&self.run("kv put last write")?["commit_ts"]).context("no timestamp")?;
+        // The clock of another group may be a second ahead.
+        let needed = Some(written + (1000 << 16));
+        self.wait_for("backup list", |list| {
+            let mut windows = list["data"]["windows"].as_array().into_iter().flatten();
+            windows.any(|window| timestamp(&window["until_ts"]) >= needed)
+        })
+        .await?;
+        self.run(&format!("backup schedule --off {YES}")).map(drop)
     }
 
     pub async fn wait_for(&self, line: &str, condition: impl Fn(&Value) -> bool) -> Result<()> {

@@ -187,18 +187,18 @@ async fn replace_node(cluster: &Cluster, control: &NodeControl<'_>, new_node: No
     let names: Vec<&str> = members.iter().filter_map(|argument| argument["name"].as_str()).collect();
     ensure!(names.len() == 3 && names.contains(&new_node.name.as_str()), "{names:?}");
     // Run the runbook again. This time, the machine of the replaced node is unreachable.
-    control.set_unreachable(true)?;
+    control.runbooks.set_unreachable(true)?;
     let result = control.run("replace-node.sh", &line, 0).await?;
     ensure!(result.contains("could not be stopped"), "{result}");
-    control.set_unreachable(false)
+    control.runbooks.set_unreachable(false)
 }
 
 /// After the first member was restarted, another member hangs. The runbook must not stop any further member.
 async fn upgrade_with_hanging_member(cluster: &Cluster, control: &NodeControl<'_>) -> Result<()> {
     // If the runbook cannot restart a drained node, the node must become available again.
-    control.set_unreachable(true)?;
+    control.runbooks.set_unreachable(true)?;
     let result = control.run("rolling-upgrade.sh", &[CLUSTER], 255).await?;
-    control.set_unreachable(false)?;
+    control.runbooks.set_unreachable(false)?;
     ensure!(result.contains("may still be drained"), "{result}");
     admin(cluster, "cluster wait --for ready --deadline 60s", 0).await?;
 

@@ -1,18 +1,16 @@
-//! Stops and starts nodes on behalf of runbooks. To make such a request, a runbook calls a script. The script writes
-//! the request to a file and waits until this module has performed the request.
+//! Stops and starts nodes on behalf of runbooks.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
 use elastickv_tests::cluster::kek;
 use elastickv_tests::cluster::{Cluster, Node};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::process::Process;
+use elastickv_tests::runbooks::Runbooks;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
 
@@ -23,23 +21,13 @@ pub const LONG_TIMEOUT: &str = "120s";
 /// The timeout for waits that are expected to fail.
 pub const SHORT_TIMEOUT: &str = "6s";
 
-const SCRIPT: &str = r#"#!/bin/sh
-set -eu
-[ ! -e "$REQUESTS/away" ] || exit 255
-ask=$(mktemp "$REQUESTS/XXXXXX")
-printf '%s\n' "$*" >"$ask"
-mv "$ask" "$ask.ask"
-while [ -e "$ask.ask" ]; do sleep 0.02; done
-"#;
-
 pub struct NodeControl<'a> {
     cluster: &'a Cluster,
     /// A node of another cluster.
     pub other: Option<Process>,
     /// The nodes to which runbooks connect.
     pub endpoints: String,
-
-    dir: PathBuf,
+    pub runbooks: Runbooks,
     /// All requests, in order.
     pub requests: RefCell<Vec<String>>,
     /// Runbooks that have succeeded.
@@ -52,29 +40,16 @@ pub struct NodeControl<'a> {
 
 impl<'a> NodeControl<'a> {
     pub fn on(cluster: &'a Cluster) -> Result<Self> {
-        let dir = cluster.scratch().join("requests");
-        fs::create_dir(&dir)?;
-        let script = dir.join("on-node");
-        fs::write(&script, SCRIPT)?;
-        fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
         Ok(Self {
             cluster,
             other: None,
             endpoints: endpoints(cluster),
-
-            dir,
+            runbooks: Runbooks::new(cluster.scratch().join("requests"))?,
             requests: RefCell::default(),
             succeeded: RefCell::default(),
             suspend_next: Cell::new(None),
             timeout: Cell::new(LONG_TIMEOUT),
         })
-    }
-
-    /// Let all requests fail, as if the machines were unreachable.
-    pub fn set_unreachable(&self, unreachable: bool) -> Result<()> {
-        let marker = self.dir.join("away");
-        let result = if unreachable { fs::write(marker, "") } else { fs::remove_file(marker) };
-        Ok(result?)
     }
 
     /// Run a runbook, which must end with this status. Returns its output.
@@ -96,44 +71,18 @@ impl<'a> NodeControl<'a> {
         arguments: &[&str],
         expected: &[i32],
     ) -> Result<String> {
-        let script = workspace::root().join("docs/runbooks").join(name);
-        let mut command = tokio::process::Command::new(script);
+        let mut command = self.runbooks.command(name)?;
         command
             .args(arguments)
             .env("ELASTICKV_ENDPOINT", &self.endpoints)
-            .env("EK_ADMIN", workspace::admin()?);
-        command.env("EK_NODE", self.dir.join("on-node")).env("REQUESTS", &self.dir);
-        command.env("EK_PATIENCE", self.timeout.get());
-        command.stdin(Stdio::null()).kill_on_drop(true);
-        let output = tokio::select! {
-            output = command.output() => output.with_context(|| format!("cannot run {name}"))?,
-            failed = self.perform_requests() => {
-                let error = failed.err().context("requests are no longer performed")?;
-                bail!("{name}: {error:#}")
-            }
-        };
-        let status = output.status.code().unwrap_or(-1);
-        let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            .env("EK_PATIENCE", self.timeout.get());
+        let finished = self.runbooks.run(command, async |line| self.perform(line).await).await;
+        let (status, output) = finished.with_context(|| name.to_owned())?;
         if status == 0 && !arguments.is_empty() && !arguments.contains(&"--help") {
             self.succeeded.borrow_mut().insert(name.to_owned());
         }
         ensure!(expected.contains(&status), "{name} ended with {status}, expected {expected:?}:\n{output}");
         Ok(output)
-    }
-
-    /// Perform all requests. Returns only if there is an error.
-    async fn perform_requests(&self) -> Result<()> {
-        loop {
-            for entry in fs::read_dir(&self.dir)? {
-                let path = entry?.path();
-                if path.extension().is_some_and(|extension| extension == "ask") {
-                    let line = fs::read_to_string(&path)?;
-                    self.perform(line.trim()).await.with_context(|| format!("request: {line}"))?;
-                    fs::remove_file(&path)?;
-                }
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
     }
 
     async fn perform(&self, line: &str) -> Result<()> {

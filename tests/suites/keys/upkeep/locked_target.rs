@@ -40,7 +40,7 @@ async fn a_backup_in_a_locked_bucket_survives_its_own_credentials() -> Result<()
     let _slots = test_slots::acquire_all().await?;
     let vault = SharedCluster::start("vault").await?;
     let user = vault.add_user("prod", "all,bypass=bucket:backups")?;
-    let mut s3 = user.s3(0)?;
+    let mut s3 = user.s3(0);
     s3.call("PUT /backups", &[WITH_LOCK], "").await?.success()?;
     s3.run("PUT /backups?object-lock", LOCK_FOR_A_DAY).await?;
     let tls = vault.public_ca.http_client_config(None)?;
