@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::{conda, workspace};
+use elastickv_tests::{conda, process, workspace};
 
 const PROGRAMS: [&str; 6] = ["-p", "elastickv", "-p", "elastickv-admin", "--features", "pkcs11"];
 const CROSS_TOOLCHAIN: &str = "rust=1.96.0 rust-src=1.96.0 rust-std-aarch64-apple-darwin=1.96.0";
@@ -52,6 +53,20 @@ fn the_packages_install_and_run() -> Result<()> {
     let tools = conda::install("docker-compose etcd kubernetes-client kubernetes-helm kubernetes-server")?;
     let path = format!("{}:{}", tools.display(), std::env::var("PATH")?);
     run(Command::new(workspace::root().join("packaging/verify")).env("PATH", path))
+}
+
+#[test]
+#[ignore = "release: installs a tool"]
+fn the_workflow_for_hosted_ci_is_valid() -> Result<()> {
+    run(Command::new(conda::find_or_install("actionlint", "actionlint")?).arg(".github/workflows/ci.yaml"))
+}
+
+/// Builds the release archive for this platform.
+pub fn archive() -> Result<PathBuf> {
+    let printed = process::run(
+        Command::new(workspace::root().join("packaging/archive")).current_dir(workspace::root()),
+    )?;
+    Ok(printed.trim().into())
 }
 
 /// `cargo check` for another platform.

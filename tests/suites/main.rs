@@ -27,4 +27,5 @@ mod ranges;
 mod redis;
 mod s3;
 mod sharing;
+mod soak;
 mod sqs;
