@@ -16,6 +16,7 @@ mod artifacts;
 mod backups;
 mod builds;
 mod cluster;
+mod compatibility;
 mod console;
 mod dynamodb;
 mod faults;
