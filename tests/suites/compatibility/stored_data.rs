@@ -138,7 +138,10 @@ async fn start_from(archive: &Path) -> Result<()> {
     let log = cluster.trial.nodes[0].log();
     ensure!(!["ERROR", "damaged", "aside"].iter().any(|word| log.contains(word)), "{log}");
     sample_data::write(&owner, "third").await?;
-    check_promises("metrics.txt", &metrics(&owner.http(0, "/metrics").await?.body))
+    wait::until("the measurements of the background workers", TIMEOUT, async || {
+        check_promises("metrics.txt", &metrics(&owner.http(0, "/metrics").await?.body))
+    })
+    .await
 }
 
 async fn restore_from(archive: &Path) -> Result<()> {
@@ -150,5 +153,8 @@ async fn restore_from(archive: &Path) -> Result<()> {
 
 /// The names and the types of the metrics.
 fn metrics(page: &str) -> Promises {
-    page.lines().filter_map(|line| line.strip_prefix("# TYPE ")).map(str::to_owned).collect()
+    // These exist only after an event that depends on the speed of the machine.
+    const OCCASIONAL: [&str; 3] = ["slow_requests", "rpc_refused", "values_per_dek"];
+    let all = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    all.filter(|line| !OCCASIONAL.iter().any(|name| line.contains(name))).map(str::to_owned).collect()
 }
