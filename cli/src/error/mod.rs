@@ -40,6 +40,12 @@ impl CliError {
         Self { code, message: message.into(), state: None, hint: None, blocking: Vec::new(), cause: None }
     }
 
+    /// Appends to the message.
+    pub fn with_detail(mut self, detail: &str) -> Self {
+        self.message = format!("{}; {detail}", self.message);
+        self
+    }
+
     /// Replaces the catalogue's text about the state of the data.
     pub fn state(mut self, state: impl Into<String>) -> Self {
         self.state = Some(state.into());

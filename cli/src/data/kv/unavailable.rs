@@ -28,12 +28,12 @@ pub(super) async fn explain<T>(
         "" => format!("range {}", range.range_id),
         contents => format!("range {} ({contents})", range.range_id),
     };
-    let cause = format!("its group {} has no leader", group.group_id);
+    let cause = format!("the key is in {name}, and its group {} has no leader", group.group_id);
     if error.code() == Code::OutcomeUnknown {
-        return Err(error.blocked_by(vec![Blocker::new(name, cause)]));
+        return Err(error.with_detail(&cause));
     }
     let failed = group.replicas.into_iter().filter(|replica| !replica.problem.is_empty());
-    Err(CliError::new(Code::RangesUnavailable, format!("the key is in {name}, and {cause}"))
+    Err(CliError::new(Code::RangesUnavailable, cause)
         .blocked_by(failed.map(|replica| Blocker::new(replica.node, replica.problem)).collect()))
 }
 
