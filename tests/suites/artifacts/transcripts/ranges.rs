@@ -113,6 +113,10 @@ async fn frozen_range(operator: &mut Operator, cluster: &Cluster) -> Result<()> 
 /// n3 is down, and then returns without its replica of group 2.
 async fn lost_replica(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     ensure!(cluster.terminate(THIRD).await?.success());
+    for request in ["get user/zoe", "put user/zoe blue"] {
+        let error = operator.run_json(&format!("kv {request} --deadline 3s"))?["error"].to_string();
+        ensure!(error.contains("the key is in range") && error.contains("group 2 has no leader"), "{error}");
+    }
     let directory = &cluster.node(THIRD).data_dir;
     let replica = directory.join("groups/2");
     let aside = cluster.scratch().join("replica");
