@@ -123,7 +123,9 @@ impl Cluster {
             let leaders = replicas
                 .iter()
                 .filter(|(_, replica)| replica.role() == v1::Role::Leader && replica.has_quorum);
-            leaders.max_by_key(|(_, replica)| replica.term).map(|(index, _)| *index).context("no node leads")
+            let leader = leaders.max_by_key(|(_, replica)| replica.term).map(|(index, _)| *index);
+            let roles = replicas.iter().map(|(index, replica)| (index, replica.role(), replica.term));
+            leader.with_context(|| format!("no node leads: {:?}", Vec::from_iter(roles)))
         })
         .await
     }

@@ -31,7 +31,10 @@ pub(super) async fn find(
 ) -> ConnectionOwner {
     let begun = Instant::now();
     loop {
-        match look_up(client_address, accepted_at, &nodes()) {
+        // Nodes keep reconnecting over a reset link. These slow lookups must not stop the relays of the other links.
+        let nodes = nodes();
+        let lookup = tokio::task::spawn_blocking(move || look_up(client_address, accepted_at, &nodes));
+        match lookup.await.unwrap_or(ConnectionOwner::Unknown) {
             ConnectionOwner::Unknown if begun.elapsed() < LOOKUP_TIMEOUT => {
                 tokio::time::sleep(Duration::from_millis(2)).await
             }
