@@ -1,6 +1,7 @@
 //! One user and many strangers attack all nodes at once. The long version takes a minute.
 
 use std::collections::VecDeque;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -9,6 +10,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{scale, test_slots};
 use futures_util::future::try_join_all;
 use tokio::net::TcpStream;
+use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::interval;
 
@@ -23,6 +25,9 @@ const CHANNELS: usize = 300_000;
 const UNSIGNED_CONNECTIONS: usize = 1000;
 const UNREAD_DOWNLOADS: usize = 300;
 const SILENT_PER_SECOND: u32 = 700;
+
+/// The gRPC client spawns tasks. In one runtime, they would wait behind the attackers, even within a handshake.
+static ATTACKERS: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("a runtime"));
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: measures time"]
@@ -43,13 +48,13 @@ async fn all_attacks_at_once_stop_no_other_user() -> Result<()> {
     let _unread = open_downloads(attacker.s3(0)).await?;
     let mut attacks = JoinSet::new();
     for number in 0..UNSIGNED_CONNECTIONS {
-        attacks.spawn(send_unsigned_requests(attacker.s3(number % 3)));
+        attacks.spawn_on(send_unsigned_requests(attacker.s3(number % 3)), ATTACKERS.handle());
     }
     for (node, port) in
         [cluster.trial.http_port, cluster.trial.port, cluster.trial.s3_port].into_iter().enumerate()
     {
-        attacks.spawn(open_silent_connections(address(node, port)));
-        attacks.spawn(subscribe_and_run_scripts(attacker.redis(node).await?));
+        attacks.spawn_on(open_silent_connections(address(node, port)), ATTACKERS.handle());
+        attacks.spawn_on(subscribe_and_run_scripts(attacker.redis(node).await?), ATTACKERS.handle());
     }
     let attacked = tokio::select! {
         latencies = measure(&quiet, Duration::from_secs(scale::pick(15, 60))) => latencies?,
