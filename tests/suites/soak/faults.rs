@@ -35,11 +35,13 @@ pub struct Faults<'a> {
     /// The positions of the members in `trial.nodes`.
     members: Vec<usize>,
     nodes_of_load: Arc<AtomicUsize>,
+    /// Counts the files. A compaction can also delete a damaged file before anything reads it.
+    pub reported_damage: i64,
 }
 
 impl<'a> Faults<'a> {
     pub fn new(trial: &'a mut Trial, account: &'a Account, nodes_of_load: Arc<AtomicUsize>) -> Self {
-        Self { members: (0..trial.nodes.len()).collect(), trial, account, nodes_of_load }
+        Self { members: (0..trial.nodes.len()).collect(), trial, account, nodes_of_load, reported_damage: 0 }
     }
 
     pub async fn cause_and_await_healing(&mut self, fault: Fault) -> Result<()> {
@@ -78,7 +80,7 @@ impl<'a> Faults<'a> {
     }
 
     /// Inverts a byte in the three largest files of the stores. The node must replace them.
-    async fn damage(&self, node: usize) -> Result<()> {
+    async fn damage(&mut self, node: usize) -> Result<()> {
         let found_before = self.damaged_files(node).await?;
         let mut files = files_below(&self.trial.node_dir(node + 1));
         files.retain(|(path, _)| {
@@ -99,7 +101,9 @@ impl<'a> Faults<'a> {
         ensure!(!damaged.is_empty(), "the node has no file to damage");
         wait::until_true("the repair", HEALING_TIMEOUT, async || damaged.iter().all(|path| !path.exists()))
             .await?;
-        println!("  the node has reported {} damaged files", self.damaged_files(node).await? - found_before);
+        let reported = self.damaged_files(node).await? - found_before;
+        println!("  the node has reported {reported} damaged files");
+        self.reported_damage += reported;
         Ok(())
     }
 

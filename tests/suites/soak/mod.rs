@@ -55,6 +55,7 @@ async fn a_cluster_heals_and_stays_level_without_an_operator() -> Result<()> {
             faults.cause_and_await_healing(*fault).await?;
         }
         tokio::time::sleep_until((began + duration).into()).await;
+        ensure!(faults.reported_damage > 0, "no node has noticed its damage");
         Ok(())
     };
     load.during(work).await?;
