@@ -47,6 +47,7 @@ pub struct Ring {
 }
 
 impl Load {
+    /// Returns when the rings are full, so that every later write comes with a read.
     pub async fn start(account: &Account, nodes: usize, slots: u64) -> Result<Self> {
         account.dynamodb(0).create_table(simple_table("ring")).await?;
         account
@@ -57,8 +58,11 @@ impl Load {
         let mut load =
             Self { writers: JoinSet::new(), is_stopped: Arc::default(), nodes: Arc::new(nodes.into()) };
         for protocol in Protocol::ALL {
-            let ring = Ring { protocol, slots, writes: Vec::new() };
-            let session = Session::new(account, &ring, load.nodes.clone());
+            let mut ring = Ring { protocol, slots, writes: Vec::new() };
+            let mut session = Session::new(account, &ring, load.nodes.clone());
+            for number in 0..slots {
+                ring.write_one(&mut session, number).await?;
+            }
             load.writers.spawn(ring.write(session, load.is_stopped.clone()));
         }
         Ok(load)
@@ -85,26 +89,29 @@ impl Ring {
     async fn write(mut self, mut session: Session, is_stopped: Arc<AtomicBool>) -> Result<Self> {
         let mut pace = interval(PACE);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for number in (0_u64..).take_while(|_| !is_stopped.load(Ordering::Relaxed)) {
+        for number in (self.slots..).take_while(|_| !is_stopped.load(Ordering::Relaxed)) {
             pace.tick().await;
             if number.is_multiple_of(WRITES_PER_CONNECTION) {
                 session.use_next_node();
             }
-            if let Some(replaced) = number.checked_sub(self.slots) {
-                session.check(replaced).await?;
-            }
-            let began = Instant::now();
-            session.retry(Request::Write(number)).await?;
-            self.writes.push((began, began.elapsed()));
+            session.check(number - self.slots).await?;
+            self.write_one(&mut session, number).await?;
         }
         Ok(self)
+    }
+
+    async fn write_one(&mut self, session: &mut Session, number: u64) -> Result<()> {
+        let began = Instant::now();
+        session.retry(Request::Write(number)).await?;
+        self.writes.push((began, began.elapsed()));
+        Ok(())
     }
 
     /// Checks the writes that were not replaced. This empties the queue.
     pub async fn check(&self, account: &Account) -> Result<()> {
         let mut session = Session::new(account, self, Arc::new(1.into()));
         let written = self.writes.len() as u64;
-        for number in written.saturating_sub(self.slots)..written {
+        for number in written - self.slots..written {
             session.check(number).await?;
         }
         Ok(())

@@ -94,7 +94,7 @@ impl Sampler {
     pub async fn stop(self, rings: &[Ring]) -> Result<Measurements> {
         drop(self.stop);
         let mut series = Vec::from(self.task.await??);
-        let writes = rings.iter().flat_map(|ring| &ring.writes);
+        let writes = rings.iter().flat_map(|ring| &ring.writes).filter(|(at, _)| *at >= self.began);
         let samples = writes.map(|(at, took)| (*at - self.began, 1000.0 * took.as_secs_f64())).collect();
         series.push(Series { title: "p99 of a write with its retries, ms", samples, summarize: p99 });
         Ok(Measurements { duration: self.began.elapsed(), series })
