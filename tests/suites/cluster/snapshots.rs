@@ -16,13 +16,21 @@ const DATA_MIB: u64 = 4;
 #[ignore = "release: slow"]
 async fn concurrent_snapshots_leave_no_gap_between_snapshot_and_log() -> Result<()> {
     let _slot = test_slots::acquire().await?;
+    // The writers add keys during each snapshot. So in one cluster, each round takes longer than the last one.
+    for _ in 0..scale::pick(1, 10) {
+        check_rounds_in_a_new_cluster().await?;
+    }
+    Ok(())
+}
+
+async fn check_rounds_in_a_new_cluster() -> Result<()> {
     let cluster = ClusterConfig::new("snapshots").nodes(1).setting("snapshot-entries", 0).start().await?;
     let node = cluster.node(cluster.leader(TIMEOUT).await?);
     LargeData::of_mib(DATA_MIB).write(&node.client()).await?;
     let writers =
         WorkloadWriters::start(&[node.new_client()?], WriterConfig { writers: 8, ..WriterConfig::default() });
     let clients = (0..CONCURRENT_REQUESTS).map(|_| node.new_client()).collect::<Result<Vec<_>>>()?;
-    for round in 0..scale::pick(10, 100) {
+    for round in 0..10 {
         let snapshots = try_join_all(clients.iter().map(|client| client.snapshot(true))).await?;
         let group = control_group(&node.client().describe().await?)?;
         let (first, kept) = (group.first_log_index, group.snapshot_index);
