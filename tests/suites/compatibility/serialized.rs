@@ -65,6 +65,8 @@ fn only_compatible_changes_keep_the_promises() -> Result<()> {
     const SOURCE: &str = r#"
         #[derive(Serialize, Deserialize)] struct Record { size: Size, age: u64, }
         #[derive(Serialize, Deserialize)] enum Mode { Read, Write(u8) }
+        #[derive(PartialOrd, Ord, Serialize, Deserialize)] enum Role { Guest, Owner }
+        #[derive(Serialize, Deserialize)] enum Tag { Part = b'p' }
         type Size = u32;
         impl Procedure for Get { const NAME: &'static str = "get"; type Request = (Mode, bool); }"#;
     const OPTIONAL: &str = r#"#[serde(default, skip_serializing_if = "Option::is_none")] added: Option<u8>,"#;
@@ -80,6 +82,9 @@ fn only_compatible_changes_keep_the_promises() -> Result<()> {
         ("age: u64,", &format!("{OPTIONAL} age: u64,"), false),
         ("age: u64,", "age: u64, added: Option<u8>", false),
         ("size: Size, age: u64", "age: u64, size: Size", false),
+        ("Guest, Owner", "Guest, Owner, Auditor", true),
+        ("Guest, Owner", "Owner, Guest", false),
+        ("b'p'", "b'q'", false),
         ("u32", "String", false),
         ("Write(u8)", "Put(u8)", false),
         ("\"get\"", "\"read\"", false),
@@ -175,9 +180,20 @@ impl Visit<'_> for Collector {
     }
 
     fn visit_item_enum(&mut self, item: &syn::ItemEnum) {
-        for variant in item.variants.iter().filter(|_| is_serialized(&item.attrs)) {
+        if !is_serialized(&item.attrs) {
+            return;
+        }
+        // The order of the variants is also that of a stored map or set.
+        let is_ordered = attributes(&item.attrs, &["derive"]).contains(" Ord");
+        for (position, variant) in item.variants.iter().enumerate() {
+            let name = format!("{}::{}", item.ident, variant.ident);
             let options = encoding_options(&item.attrs) + &encoding_options(&variant.attrs);
-            self.add_fields(&format!("{}::{}", item.ident, variant.ident), &options, &variant.fields);
+            self.add_fields(&name, &options, &variant.fields);
+            if let Some((_, value)) = &variant.discriminant {
+                self.add(&format!("{name} = {}", text(value)));
+            } else if is_ordered {
+                self.add(&format!("{name} has the position {position}"));
+            }
         }
     }
 
