@@ -118,10 +118,11 @@ fn commands_settings_and_errors_keep_their_names() -> Result<()> {
     let describe = |code: &Code| format!("{code} {} exits with {}", code.entry().name, code.exit().code());
     let mut promises = Promises::from_iter(Code::ALL.iter().map(describe));
     add_command("elastickv-admin", &Cli::command(), &mut promises);
-    for line in ["elastickv", "elastickv dev"] {
+    for line in ["elastickv", "elastickv dev", "elastickv config check"] {
         let help = process::run(
             Command::new(workspace::testing_server()?).args(line.split(' ').skip(1)).arg("--help"),
         )?;
+        promises.extend(variables("elastickv", &help));
         let flags = help.lines().filter_map(|line| line.strip_prefix("      --")?.split(' ').next());
         promises.extend(
             flags.filter(|flag| !flag.starts_with("testing-")).map(|flag| format!("{line} --{flag}")),
@@ -130,10 +131,21 @@ fn commands_settings_and_errors_keep_their_names() -> Result<()> {
     check_promises("commands.txt", &promises)
 }
 
+/// The environment variables that a help text names.
+fn variables(program: &str, help: &str) -> Promises {
+    let words =
+        help.split(|letter: char| !letter.is_ascii_uppercase() && !letter.is_ascii_digit() && letter != '_');
+    let names = words.filter(|word| word.starts_with("ELASTICKV_") && !word.contains("TESTING"));
+    names.map(|name| format!("{program} has the variable {name}")).collect()
+}
+
 fn add_command(line: &str, command: &clap::Command, promises: &mut Promises) {
     promises.insert(line.to_owned());
+    promises.extend(command.get_all_aliases().map(|alias| format!("{line} has the alias {alias}")));
+    promises.extend(variables("elastickv-admin", &command.clone().render_long_help().to_string()));
     for argument in command.get_arguments() {
-        promises.extend(argument.get_long().map(|flag| format!("{line} --{flag}")));
+        let flags = argument.get_long().into_iter().chain(argument.get_all_aliases().unwrap_or_default());
+        promises.extend(flags.map(|flag| format!("{line} --{flag}")));
         promises.extend(argument.get_short().map(|flag| format!("{line} -{flag}")));
     }
     for part in command.get_subcommands() {
