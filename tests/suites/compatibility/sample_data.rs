@@ -1,9 +1,10 @@
 //! Data of all five protocols. Released samples contain it, so only add to it, and check additions only in later samples.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use elastickv_tests::client::Consistency;
 use elastickv_tests::dynamodb::simple_table;
+use elastickv_tests::s3::sha256;
 use serde_json::{Value, json};
 
 use crate::artifacts::setup::Account;
@@ -36,6 +37,11 @@ fn large_object() -> String {
     "0123456789".repeat(7 << 10)
 }
 
+/// It has two chunks, and does not compress. The store keeps the first chunk in a value file.
+fn huge_object() -> String {
+    (0..8200_u32).map(|number| sha256(&number.to_be_bytes())).collect()
+}
+
 fn message_attributes() -> Value {
     json!({"priority": {"DataType": "Number", "StringValue": "3"}})
 }
@@ -51,6 +57,8 @@ pub async fn write(account: &Account, name: &str) -> Result<()> {
     for [write, ..] in REDIS {
         redis.run(&write.replace('@', name)).await?;
     }
+    redis.run(&format!("XGROUP CREATE {name}-stream workers 0")).await?;
+    redis.run(&format!("XREADGROUP GROUP workers ada STREAMS {name}-stream >")).await?;
     let members =
         String::from_iter((0..LARGE_SET_MEMBERS).map(|number| format!(" {number} member-{number}")));
     redis.run(&format!("ZADD {name}-large{members}")).await?;
@@ -85,7 +93,44 @@ pub async fn write(account: &Account, name: &str) -> Result<()> {
     for body in ["old", "new"] {
         s3.call(&format!("PUT /{name}/small"), &[("x-amz-meta-owner", "ada")], body).await?.success()?;
     }
+    let upload = s3.run(&format!("POST /{name}/unfinished?uploads"), "").await?.first("UploadId")?;
+    s3.run(&format!("PUT /{name}/unfinished?uploadId={upload}&partNumber=3"), "part").await?;
     s3.run(&format!("PUT /{name}/large"), large_object()).await.map(drop)
+}
+
+/// Only one set has this object, to keep the sample small.
+pub async fn write_huge_object(account: &Account, name: &str) -> Result<()> {
+    account.s3(0).run(&format!("PUT /{name}/huge"), huge_object()).await.map(drop)
+}
+
+pub async fn check_huge_object(account: &Account, name: &str) -> Result<()> {
+    let mut s3 = account.s3(0);
+    let path = format!("GET /{name}/huge");
+    let expected = huge_object().into_bytes();
+    ensure!(s3.run(&path, "").await?.body == expected, "the huge object differs");
+    // The server finds this part by the size of a chunk.
+    let part = s3.call(&path, &[("range", "bytes=524300-")], "").await?.success()?;
+    ensure!(part.body == expected[524_300..], "the end of the huge object differs");
+    Ok(())
+}
+
+/// A restore begins a new stream, so only the data directory has this record.
+pub async fn check_stream(account: &Account, name: &str) -> Result<()> {
+    let mut dynamodb = account.dynamodb(0);
+    let arn =
+        dynamodb.run("DescribeTable", json!({"TableName": name})).await?["Table"]["LatestStreamArn"].take();
+    let stream = dynamodb.run("DescribeStream", json!({"StreamArn": arn})).await?;
+    let mut images = Vec::new();
+    for shard in stream["StreamDescription"]["Shards"].as_array().context("no shards")? {
+        let start =
+            json!({"StreamArn": arn, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"});
+        let iterator = dynamodb.run("GetShardIterator", start).await?;
+        let page = dynamodb.run("GetRecords", iterator).await?;
+        let records = page["Records"].as_array().context("no records")?;
+        images.extend(records.iter().map(|record| record["dynamodb"]["NewImage"].clone()));
+    }
+    ensure!(images == [item()], "the stream has {images:?}");
+    Ok(())
 }
 
 pub async fn check(account: &Account, name: &str) -> Result<()> {
@@ -100,6 +145,10 @@ pub async fn check(account: &Account, name: &str) -> Result<()> {
     }
     ensure!(redis.run(&format!("TTL {name}-string")).await?.integer()? > 0);
     ensure!(redis.run(&format!("ZRANK {name}-large member-1234")).await?.integer()? == 1234);
+    let pending = redis.run(&format!("XPENDING {name}-stream workers - + 9")).await?;
+    let entry = pending.items()?.first().context("no pending entry")?.items()?;
+    let [id, consumer, _idle, deliveries] = entry else { bail!("{pending:?}") };
+    ensure!(id.text()? == "7-1" && consumer.text()? == "ada" && deliveries.integer()? == 1, "{pending:?}");
 
     let mut dynamodb = account.dynamodb(0);
     ensure!(
@@ -130,5 +179,8 @@ pub async fn check(account: &Account, name: &str) -> Result<()> {
         s3.run(&format!("GET /{name}/large"), "").await?.body == large_object().as_bytes(),
         "the large object differs"
     );
+    let upload = s3.run(&format!("GET /{name}?uploads"), "").await?.first("UploadId")?;
+    let parts = s3.run(&format!("GET /{name}/unfinished?uploadId={upload}"), "").await?;
+    ensure!(parts.all("PartNumber") == ["3"] && parts.all("Size") == ["4"]);
     Ok(())
 }

@@ -89,6 +89,7 @@ impl SampleCluster {
         for set in SETS {
             sample_data::check(&owner, set).await.with_context(|| format!("the {set} set"))?;
         }
+        sample_data::check_huge_object(&owner, SETS[0]).await?;
         let mut reader = self.account("reader")?.s3(0);
         reader.run("GET /first/small", "").await?;
         reader.call("GET /second/small", &[], "").await?.expect_error("AccessDenied")?;
@@ -101,13 +102,14 @@ async fn record(archive: &Path) -> Result<()> {
     cluster.trial.start_nodes().await?;
     let trial = &cluster.trial;
     let home = trial.operator.home();
-    for (name, grants) in [("owner", "all=* monitor"), ("reader", "read=bucket:first")] {
+    for (name, grants) in [("owner", "all=* monitor operate"), ("reader", "read=bucket:first")] {
         fs::write(home.join(format!("{name}.json")), trial.add_user(name, grants)?.to_string())?;
     }
     trial.run(&format!("cluster rebalance --replicas 1 {YES}"))?;
     trial.create_data_group()?;
     let owner = cluster.account("owner")?;
     sample_data::write(&owner, SETS[0]).await?;
+    sample_data::write_huge_object(&owner, SETS[0]).await?;
     trial.run(&format!("encryption rotate-dek --purpose storage {YES}"))?;
     trial.run("cluster snapshot --all --purge")?;
     trial.run(&format!("backup schedule file://{}/backups --every 1s", home.display()))?;
@@ -134,6 +136,9 @@ async fn start_from(archive: &Path) -> Result<()> {
     trial.run("cluster wait --for ready")?;
     ensure!(trial.run("range show --key z")?["range"]["group_id"].as_str().is_some_and(|group| group != "1"));
     let owner = cluster.check().await?;
+    for set in SETS {
+        sample_data::check_stream(&owner, set).await?;
+    }
     // A node could hide an unreadable file by rebuilding it from its other files.
     let log = cluster.trial.nodes[0].log();
     ensure!(!["ERROR", "damaged", "aside"].iter().any(|word| log.contains(word)), "{log}");
