@@ -7,6 +7,7 @@
 #: Existing files are replaced, and no service is started. For packaging, set DESTDIR; it is prepended to every path.
 set -eu
 umask 022
+unset CDPATH
 usage() { sed -n 's/^#: \{0,1\}//p' "$0"; }
 
 source=$(cd "$(dirname "$0")" && pwd)
@@ -57,14 +58,16 @@ share=$root$prefix/share
 for program in elastickv elastickv-admin; do
     [ -f "$binaries/$program" ] || { echo "install.sh: $binaries/$program is not built" >&2; exit 1; }
 done
-# A program for another platform must not replace a working one. Its source may be mounted with noexec.
+# A truncated program, or one for another platform, must not replace a working one. Its source may be mounted with noexec.
 if [ -z "$root" ]; then
     trial=$prefix/bin/.new.$$
     mkdir -p "$prefix/bin"
     trap 'rm -f "$trial"' EXIT
-    cp "$binaries/elastickv" "$trial"
-    chmod 755 "$trial"
-    "$trial" --version || { echo "install.sh: elastickv does not run on this machine; nothing was installed" >&2; exit 1; }
+    for program in elastickv elastickv-admin; do
+        cp "$binaries/$program" "$trial"
+        chmod 755 "$trial"
+        "$trial" --version || { echo "install.sh: $program does not run on this machine; nothing was installed" >&2; exit 1; }
+    done
 fi
 
 # put MODE DIRECTORY FILE...
@@ -81,7 +84,6 @@ put() {
     done
 }
 
-put 755 "$root$prefix/bin" "$binaries/elastickv" "$binaries/elastickv-admin"
 put 644 "$share/man/man1" "$source"/man/*.1
 put 644 "$share/man/man7" "$source"/man/*.7
 for program in elastickv elastickv-admin; do
@@ -94,13 +96,20 @@ put 644 "$share/elastickv/runbooks" "$source"/docs/runbooks/README.md "$source"/
 put 644 "$share/elastickv/monitoring" "$source"/docs/monitoring/*
 # The guides link to each other, so they keep their places.
 guides=$share/doc/elastickv
-put 644 "$guides" "$source/README.md" "$source/CHANGELOG.md" "$source/SECURITY.md" "$source/LICENSE"
+put 644 "$guides" "$source"/README.md "$source"/CHANGELOG.md "$source"/CONTRIBUTING.md "$source"/SECURITY.md "$source"/LICENSE
 [ ! -d "$source/third-party" ] || put 644 "$guides/third-party" "$source"/third-party/*
 put 644 "$guides/docs" "$source"/docs/*.md
 put 644 "$guides/packaging" "$source/packaging/haproxy.cfg"
 put 644 "$guides/docs/internals" "$source"/docs/internals/*.md
 for part in images internals/adr internals/formats kms operator-guide; do
     put 644 "$guides/docs/$part" "$source/docs/$part"/*
+done
+for part in proto/proto proto/proto/elastickv/v1; do
+    put 644 "$guides/$part" "$source/$part"/*.proto
+done
+# The guides link to these lists of differences from the original protocols.
+for part in redis/conformance s3 sqs; do
+    put 644 "$guides/tests/suites/$part" "$source/tests/suites/$part"/*.txt
 done
 for part in monitoring runbooks; do
     [ -L "$guides/docs/$part" ] || ln -s "../../../elastickv/$part" "$guides/docs/$part"
@@ -112,4 +121,6 @@ mkdir -p "$unit"
 sed -e "s|@bindir@|$prefix/bin|" -e "s|@sysconfdir@|$sysconfdir|" "$source/packaging/elastickv.service" >"$unit/.new.$$"
 chmod 644 "$unit/.new.$$"
 mv "$unit/.new.$$" "$unit/elastickv.service"
+# If an earlier step fails, the old programs stay.
+put 755 "$root$prefix/bin" "$binaries/elastickv" "$binaries/elastickv-admin"
 echo "installed below $root$prefix; next: elastickv dev, or elastickv-admin cluster init --help"

@@ -1,6 +1,6 @@
 //! The installation: programs, man pages, shell completions, and a systemd unit that starts a node.
 
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -60,6 +60,7 @@ async fn an_installation_works_with_man_and_systemd() -> Result<()> {
         "share/elastickv/runbooks/on-node",
         "share/elastickv/runbooks/rolling-upgrade.sh",
         "share/elastickv/monitoring/alerts.yaml",
+        "share/doc/elastickv/proto/proto/elastickv/v1/txn.proto",
         "lib/sysusers.d/elastickv.conf",
     ] {
         ensure!(prefix.join(file).is_file(), "{file} is missing");
@@ -69,6 +70,10 @@ async fn an_installation_works_with_man_and_systemd() -> Result<()> {
     let destdir = scratch.path().join("package");
     run(install.env("DESTDIR", &destdir))?;
     ensure!(destdir.join(prefix.strip_prefix("/")?).join("bin/elastickv").is_file(), "DESTDIR was ignored");
+
+    File::options().write(true).open(scratch.path().join("built/elastickv-admin"))?.set_len(4096)?;
+    ensure!(run(install.env_remove("DESTDIR")).is_err(), "a truncated program was installed");
+    run(Command::new(prefix.join("bin/elastickv-admin")).arg("--version"))?;
     Ok(())
 }
 
