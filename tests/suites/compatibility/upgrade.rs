@@ -25,7 +25,7 @@ async fn a_cluster_under_load_is_upgraded_rolled_back_and_upgraded_again() -> Re
     let old = workspace::plain_server()?;
     let _slot = test_slots::acquire().await?;
     let (trial, account) = start(&old).await?;
-    let mut load = Load::start(&account, trial.nodes.len(), 50).await?;
+    let mut load = Load::start(&account, trial.nodes.len(), 50, 10).await?;
     let upgrade = async {
         upgrade_and_roll_back(&trial, &account, &old, &next).await?;
         roll_out(&trial, &next).await?;

@@ -24,7 +24,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use crate::artifacts::setup::Account;
 use crate::sharing::Protocol;
 
-const PACE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 const VALUE_BYTES: usize = 4 << 10;
 const WRITES_PER_LARGE_OBJECT: u64 = 200;
@@ -48,7 +48,7 @@ pub struct Ring {
 
 impl Load {
     /// Returns when the rings are full, so that every later write comes with a read.
-    pub async fn start(account: &Account, nodes: usize, slots: u64) -> Result<Self> {
+    pub async fn start(account: &Account, nodes: usize, slots: u64, writes_per_second: u32) -> Result<Self> {
         account.dynamodb(0).create_table(simple_table("ring")).await?;
         account
             .sqs(0)
@@ -63,7 +63,7 @@ impl Load {
             for number in 0..slots {
                 ring.write_one(&mut session, number).await?;
             }
-            load.writers.spawn(ring.write(session, load.is_stopped.clone()));
+            load.writers.spawn(ring.write(session, writes_per_second, load.is_stopped.clone()));
         }
         Ok(load)
     }
@@ -86,8 +86,13 @@ impl Load {
 }
 
 impl Ring {
-    async fn write(mut self, mut session: Session, is_stopped: Arc<AtomicBool>) -> Result<Self> {
-        let mut pace = interval(PACE);
+    async fn write(
+        mut self,
+        mut session: Session,
+        per_second: u32,
+        is_stopped: Arc<AtomicBool>,
+    ) -> Result<Self> {
+        let mut pace = interval(Duration::from_secs(1) / per_second);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for number in (self.slots..).take_while(|_| !is_stopped.load(Ordering::Relaxed)) {
             pace.tick().await;
@@ -187,7 +192,7 @@ impl Session {
             );
             self.use_next_node();
             if self.node == 0 {
-                sleep(PACE).await;
+                sleep(RETRY_PAUSE).await;
             }
         }
     }
