@@ -55,7 +55,8 @@ const WRITES_BETWEEN_KILLS: u64 = 200;
 /// Each of these nodes is killed at its failpoint, after the node has rewritten all rows.
 const KILLED_WHILE_ERASING: [(NodeIndex, Failpoint); 2] =
     [(NodeIndex(0), Failpoint::EraseDue), (NodeIndex(1), Failpoint::StoreErased)];
-const RETENTION: &str = "6s";
+/// This is also the lease of the hold. The nodes of the long version can stall for several seconds.
+const RETENTION: (&str, &str) = ("6s", "60s");
 const GC_ROWS_PER_SECOND: (u64, u64) = (4_000, 15_000);
 /// The test counts the versions of these keys. Clients overwrite all other keys.
 const SAMPLE: Range<u64> = 0..50;
@@ -131,12 +132,13 @@ async fn check_canaries_found(test: &RewriteTest, indexes: &[NodeIndex], when: &
 /// versions that are visible only before `ts`.
 async fn collect_old_versions(test: &RewriteTest, ts: u64) -> Result<HoldRenewer> {
     let rate = scale::pick(GC_ROWS_PER_SECOND.0, GC_ROWS_PER_SECOND.1);
+    let retention = scale::pick(RETENTION.0, RETENTION.1);
     for index in test.cluster.node_indexes() {
         test.cluster.node(index).process.change(|config| {
             if index == SLOW_MEMBER {
                 config.arguments.push("--testing-without=rewrite-by-compaction".into());
             }
-            config.arguments.push(format!("--gc-retention={RETENTION}").into());
+            config.arguments.push(format!("--gc-retention={retention}").into());
             config.arguments.push(format!("--gc-rate={rate}").into());
         });
     }
