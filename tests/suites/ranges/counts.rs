@@ -259,7 +259,7 @@ async fn one_group_needs_few_system_calls_and_round_trips() -> Result<()> {
 #[ignore = "release: measures time"]
 async fn the_clients_of_nine_nodes_share_their_commits() -> Result<()> {
     let _slots = test_slots::acquire_all().await?;
-    // The nodes are overloaded on purpose. In the last step, a request can lose its conflicts until the load ends.
+    // The nodes are overloaded on purpose. In the last steps, a request can lose its conflicts for a long time.
     let config = ClusterConfig::for_ranges("nine").election_timeout(Duration::from_secs(4));
     let (cluster, ports) = start(config.setting("request-timeout", "60s"), 9).await?;
     let admin = cluster.ranges();
@@ -309,6 +309,8 @@ async fn the_clients_of_nine_nodes_share_their_commits() -> Result<()> {
     counts.check(Counter::Entries, "MSET", 3.0, send(&ordinary, 10, 1, mset(KEYS))).await?;
     // Most of these conflict, and then commit alone.
     counts.check(Counter::Entries, "MSET among 1,000 keys", 20.0, send(&ordinary, 10, 1, mset(1000))).await?;
+    // With a fixed backoff, these abort each other until a client gives up.
+    send(&ordinary, 3, 1, mset(100)).await.context("MSET among 100 keys")?;
     counts.finish()?;
     cluster.finish().await
 }

@@ -28,7 +28,9 @@ use elastickv_fsm::{
 };
 use elastickv_mvcc::ValueExpiry;
 use elastickv_sys::{pause_point, random, task};
-use elastickv_txn::{LimitError, RunningTransaction, TransactionStepError, ValidatedPart, WriteRequest};
+use elastickv_txn::{
+    LimitError, RunningTransaction, TransactionStepError, ValidatedPart, WriteError, WriteRequest,
+};
 use elastickv_types::{GroupId, Timestamp, TransactionId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -41,8 +43,10 @@ use outcome_batches::OutcomeBatches;
 
 pub(crate) use split::{first_key, split_write};
 
-/// The longest pause before a transaction is tried again, after it had to give way to another one.
-const MAX_BACKOFF: Duration = Duration::from_millis(20);
+/// The limit of the random pause before a transaction is tried again. It doubles each time that the transaction gives
+/// way to another one, because every aborted attempt writes log entries and slows down the winner.
+const FIRST_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(640);
 
 /// What a transaction does in one group.
 #[derive(Clone, Serialize, Deserialize)]
@@ -215,16 +219,20 @@ impl CrossGroupCommitter {
         // An attempt must continue if the client goes away, because only the attempt knows its outcome.
         let attempts = task::spawn(async move {
             let mut parallel_deadline = committer.parallel_deadline(&group, &plan);
+            let mut backoff = FIRST_BACKOFF;
             loop {
                 let result = match parallel_deadline.take() {
                     Some(before) => committer.attempt_in_parallel(&group, &plan, before).await,
                     None => committer.attempt(&group, &plan, deadline).await,
                 };
                 let may_retry = result.as_ref().is_err_and(|error| plan.may_retry_after(error));
-                if !may_retry || Instant::now() + MAX_BACKOFF >= deadline {
+                if !may_retry || Instant::now() + backoff >= deadline {
                     return result;
                 }
-                tokio::time::sleep(MAX_BACKOFF * (random::fast_u64() % 100) as u32 / 100).await;
+                tokio::time::sleep(backoff * (random::fast_u64() % 100) as u32 / 100).await;
+                if matches!(result, Err(StoreError::Write(WriteError::Prepared(_)))) {
+                    backoff = MAX_BACKOFF.min(2 * backoff);
+                }
             }
         });
         attempts.await.unwrap_or(Err(StoreError::outcome_unknown()))
