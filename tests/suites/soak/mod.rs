@@ -85,8 +85,8 @@ async fn a_cluster_heals_and_stays_level_without_an_operator() -> Result<()> {
     fs::write(workspace::target_dir().join("soak.svg"), measurements.chart())?;
     println!("{measurements}");
     check_writes(&trial, &result).await?;
+    ensure!(result.reported_damage > 0, "no node has noticed its damage");
     if scale::is_full() {
-        ensure!(result.reported_damage > 0, "no node has noticed its damage");
         check_key_policy(&trial)?;
         measurements.check_level()?;
     }
