@@ -24,7 +24,7 @@ const MIN_FLUSH_DIVISOR: u64 = 80;
 /// little space when the disk is full.
 const SPARE_FLUSHES: u64 = 16;
 /// Background flushes wait for compactions when a tree has this many times its normal number of flushed runs.
-const MAX_BACKLOG_FACTOR: usize = 3;
+pub(super) const MAX_BACKLOG_FACTOR: usize = 3;
 /// The replaced tables of open views may use the spare space divided by this number, or else that of a few tables.
 const KEPT_SPACE_DIVISOR: u64 = 8;
 const MIN_KEPT_TABLES: u64 = 4;
@@ -71,7 +71,7 @@ impl OnDemandThread {
 impl LsmStore {
     /// Whether a write only copies a few bytes, without waiting.
     pub(super) fn is_quick_write(&self, batch: &Batch) -> bool {
-        memory_of(batch) <= QUICK_WRITE_BYTES && self.has_memory_for(batch)
+        memory_of(batch) <= QUICK_WRITE_BYTES && self.has_memory_for(batch) && !self.pacing.must_wait()
     }
 
     pub(super) fn is_closing(&self) -> bool {
@@ -80,6 +80,12 @@ impl LsmStore {
 
     fn has_memory_for(&self, batch: &Batch) -> bool {
         self.memtable_bytes.load(Ordering::Relaxed) + memory_of(batch) <= self.options.max_memtable_bytes
+    }
+
+    pub(super) fn wait_for_pacing(&self) {
+        while self.pacing.must_wait() {
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     /// Waits until the memtables have room for a batch. Fails if they cannot be flushed.
@@ -131,9 +137,13 @@ impl LsmStore {
     }
 
     pub(super) fn start_compaction(self: &Arc<Self>) {
-        drop(self.change(|| {
-            self.run_on("compaction", |work| &work.compactor, |store| store.compact_while_needed())
-        }));
+        let compact = |store: &Arc<Self>| {
+            // This also catches a panic, after which the writers must not wait either.
+            let result = store.change(|| store.compact_while_needed());
+            store.pacing.end();
+            result
+        };
+        drop(self.change(|| self.run_on("compaction", |work| &work.compactor, compact)));
     }
 
     /// The store works without filters, so a failure to start the thread is no fault.
@@ -226,11 +236,20 @@ impl LsmStore {
     }
 
     /// Runs the most urgent compaction of a tree, and returns whether there was one.
-    fn compact_once(&self, tree: &Arc<KeyspaceTree>) -> Result<bool> {
+    pub(super) fn compact_once(&self, tree: &Arc<KeyspaceTree>) -> Result<bool> {
         let Some(source) = self.next_compaction(tree)? else { return Ok(false) };
-        let step = || self.compact_step(tree, &tree.lock_for_compaction(), source, &|_| Ok(false));
         // A new choice of flushed runs would include the latest flush, and begin at the first key again.
-        while !self.is_closing() && step()? && matches!(source, Source::Flushed { .. }) {}
+        while !self.is_closing()
+            && self.background_step(tree, source)?
+            && matches!(source, Source::Flushed { .. })
+        {}
         Ok(true)
+    }
+
+    fn background_step(&self, tree: &Arc<KeyspaceTree>, source: Source) -> Result<bool> {
+        let has_source = self.compact_step(tree, &tree.lock_for_compaction(), source, &|_| Ok(false))?;
+        let spare = self.disk_reserve.spare_bytes()?.unwrap_or(0);
+        self.pacing.record_step(self.trees().values().any(|it| it.levels.is_behind(&self.options, spare)));
+        Ok(has_source)
     }
 }

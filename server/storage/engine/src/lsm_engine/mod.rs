@@ -36,6 +36,7 @@ mod tests;
 mod tree;
 mod value_files;
 mod view;
+mod write_pacing;
 
 use std::io;
 use std::path::Path;
@@ -104,6 +105,7 @@ impl Engine for LsmEngine {
         }
         let is_quick = self.store.is_quick_write(&batch);
         let write = || {
+            self.store.wait_for_pacing();
             self.store.wait_for_memory(&batch)?;
             self.store.insert(batch)?;
             self.store.flush_if_due();

@@ -27,6 +27,7 @@ use super::scrub::DamagedFiles;
 use super::tree::{KEYSPACES, KeyspaceTree, TreeVersion, Trees};
 use super::value_files::{FlushedValues, StoredValue};
 use super::view::OpenViews;
+use super::write_pacing::WritePacing;
 use crate::{Batch, BatchOp, EngineError, KeyspaceName, Result};
 
 pub(super) const LOCK_FILE: &str = "lock";
@@ -46,6 +47,7 @@ pub(super) struct LsmStore {
     pub(super) context: ErrorContext,
     pub(super) options: LsmOptions,
     pub(super) disk_reserve: DiskReserve,
+    pub(super) pacing: WritePacing,
     pub(super) damage: Arc<DamagedFiles>,
     pub(super) background: BackgroundWork,
     pub(super) row_cache: RowCache,
@@ -78,6 +80,7 @@ impl LsmStore {
             _lock: lock_dir(dir, &context, &options)?,
             dir: dir.to_owned(),
             disk_reserve: DiskReserve::new(dir.to_owned(), context.clone(), &options),
+            pacing: WritePacing::new(&options),
             background: BackgroundWork::default(),
             row_cache: RowCache::new(options.caches.rows.clone()),
             // lsm-tree gives the sequence number zero a special meaning.
@@ -190,6 +193,7 @@ impl LsmStore {
         self.change(|| {
             batch.ops().iter().try_for_each(|op| tree_of(op).map(drop))?;
             self.memtable_bytes.fetch_add(memory_of(&batch), Ordering::Relaxed);
+            self.pacing.record_write(&batch);
             for op in batch.into_ops() {
                 let TreeVersion { tree, active, .. } = tree_of(&op)?;
                 let number = self.sequence.next();

@@ -7,6 +7,8 @@ use super::options::LsmOptions;
 const MIN_FIRST_LEVEL_TABLES: u64 = 4;
 /// The size ratio of consecutive levels.
 const GROWTH: u64 = 10;
+/// Writers are slowed down while a level has this many times its size limit.
+const MAX_FILL_FACTOR: f64 = 4.0;
 /// A compaction starts early if it frees this share of the bytes that it reads.
 const MIN_GARBAGE_SHARE: f64 = 0.2;
 /// It must also free a table divided by this number.
@@ -58,6 +60,17 @@ impl Levels {
         self.runs().map(|run| bytes_of(&run.0)).sum()
     }
 
+    /// The size of a level in relation to its limit.
+    fn fill_factor(&self, level: usize, first_level_bytes: u64) -> f64 {
+        bytes_of(&self.level(level).0) as f64 / self.ideal_bytes(level).max(first_level_bytes) as f64
+    }
+
+    /// Whether the compactions do not keep up with the writers.
+    pub(super) fn is_behind(&self, options: &LsmOptions, spare_bytes: u64) -> bool {
+        let first_level_bytes = first_level_bytes(options, spare_bytes);
+        (0..LAST_LEVEL).any(|level| self.fill_factor(level, first_level_bytes) >= MAX_FILL_FACTOR)
+    }
+
     /// Only the work without which writers would have to wait.
     pub(super) fn urgent_compaction(&self, options: &LsmOptions) -> Option<Source> {
         self.all_flushed().filter(|_| self.flushed.len() >= 2 * options.flushed_runs)
@@ -86,8 +99,7 @@ impl Levels {
         let flushed =
             self.all_flushed().map(|source| (self.flushed.len() as f64 / flushed_runs as f64, source));
         let levels = (0..LAST_LEVEL).filter_map(|level| {
-            let limit = self.ideal_bytes(level).max(first_level_bytes);
-            Some((bytes_of(&self.level(level).0) as f64 / limit as f64, self.cheapest_to_move(level)?))
+            Some((self.fill_factor(level, first_level_bytes), self.cheapest_to_move(level)?))
         });
         highest(levels.chain(flushed), 1.0)
     }

@@ -1,9 +1,17 @@
-//! Test hooks that observe the store.
+//! Test hooks that observe the store, and tests of its internals.
+
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::LsmEngine;
+use super::background::MAX_BACKLOG_FACTOR;
+use super::levels::bytes_of;
 use super::manifest::{self, ListedTable, ManifestEntry};
+use super::store::LsmStore;
+use super::strategy::first_level_bytes;
 use super::table::TableInfo;
 use super::value_files::ValueFileList;
+use crate::test_support::small_options;
+use crate::{Batch, KeyspaceName};
 
 impl LsmEngine {
     pub(crate) fn is_flushing(&self) -> bool {
@@ -46,4 +54,43 @@ fn a_manifest_matches_the_documented_bytes() {
     let encoded = manifest::encode(&entries).unwrap();
     assert_eq!(encoded, documented, "{encoded:02x?}");
     assert_eq!(manifest::decode(&documented).unwrap(), entries);
+}
+
+/// Writes 800 rows. A compaction runs only when the flushed runs pile up, or when `must_wait` stops the writer. Returns
+/// the largest size of the first level, as a multiple of its limit.
+fn first_level_under_constant_load(must_wait: fn(&LsmStore) -> bool) -> u64 {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::open(dir.path(), small_options()).unwrap();
+    let rows = KeyspaceName::new("rows").unwrap();
+    store.create_keyspace(&rows).unwrap();
+    let (tree, options) = (&store.keyspace_trees()[0], &store.options);
+    let (limit, mut largest) = (first_level_bytes(options, u64::MAX), 0);
+    for number in 0..800_u64 {
+        while must_wait(&store)
+            || store.levels_of(tree).flushed.len() >= MAX_BACKLOG_FACTOR * options.flushed_runs
+        {
+            assert!(store.compact_once(tree).unwrap());
+        }
+        let mut batch = Batch::default();
+        batch.put(&rows, xxh3_64(&number.to_be_bytes()).to_be_bytes().to_vec(), vec![0; 256]);
+        store.insert(batch).unwrap();
+        if number % 8 == 0 {
+            store.flush().unwrap();
+        }
+        let levels = store.levels_of(tree);
+        largest = largest.max(bytes_of(&levels.level(levels.first_level(limit)).0));
+    }
+    largest / limit
+}
+
+#[test]
+fn the_first_level_stays_small_under_a_constant_load() {
+    let factor = first_level_under_constant_load(|store| store.pacing.must_wait());
+    assert!(factor <= 6, "{factor}");
+}
+
+#[test]
+fn control_without_pacing_the_first_level_grows() {
+    let factor = first_level_under_constant_load(|_| false);
+    assert!(factor >= 10, "{factor}");
 }
