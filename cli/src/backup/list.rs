@@ -19,7 +19,10 @@ pub(crate) async fn run(session: &Session, args: &ListArgs) -> CommandResult<Bac
     let target = BackupTarget::parse(target)?;
     session.progress().say(format!("reading {target}"));
     let listed = target.open()?.list().await?;
-    let damage = listed.iter().find_map(|backup| backup.description.clone().err());
+    let damage = listed
+        .iter()
+        .filter(|backup| !backup.is_fragment)
+        .find_map(|backup| backup.description.clone().err());
     let views = listed.iter().map(|backup| BackupView::listed(&target.to_string(), backup));
     Ok(CommandOutput::read(BackupsReport::of_target(views.collect()))
         .with_problem(damage.map(CliError::from)))

@@ -23,7 +23,7 @@ pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<V
     let mut backups = Vec::new();
     let mut failures = Vec::new();
     for listed in repository.list().await? {
-        if args.id.as_ref().is_some_and(|id| *id != listed.id) {
+        if listed.is_fragment || args.id.as_ref().is_some_and(|id| *id != listed.id) {
             continue;
         }
         let view = BackupView::listed(&target.to_string(), &listed);

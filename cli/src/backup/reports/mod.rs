@@ -97,8 +97,9 @@ impl From<&v1::KnownBackup> for BackupView {
 }
 
 impl BackupView {
-    pub fn listed(target: &str, Listed { id, description }: &Listed) -> Self {
-        let named = Self { target: target.to_owned(), id: id.clone(), state: "damaged", ..Self::default() };
+    pub fn listed(target: &str, Listed { id, description, is_fragment }: &Listed) -> Self {
+        let state = if *is_fragment { "unfinished" } else { "damaged" };
+        let named = Self { target: target.to_owned(), id: id.clone(), state, ..Self::default() };
         let Ok(description @ Description { header, .. }) = description else { return named };
         let label = description.kek().cloned();
         let kek = label.map(|KekLabel { provider, key, version }| KekView { provider, key, version });

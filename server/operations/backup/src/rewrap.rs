@@ -55,16 +55,20 @@ impl Backups {
             }
         }
         self.save(|state| {
-for backup in state.backups.iter_mut().filter(|backup| is_old(backup) && !backup.check.is_deleted) {
-let KnownBackup { id, target, .. } = &backup;
-if result.proven.contains(id) {
-backup.kek = Some(label.clone());
-} else if !result.obstacles.iter().any(|obstacle| obstacle.contains(id)) {
-result.obstacles.push(format!("the nodes cannot reach backup {id} in {target}; replace it with a new one, and run `backup delete`"));
-}
-}
-})
-.await?;
+            for backup in state.backups.iter_mut().filter(|backup| is_old(backup) && !backup.check.is_deleted)
+            {
+                let KnownBackup { id, target, .. } = &backup;
+                if result.proven.contains(id) {
+                    backup.kek = Some(label.clone());
+                } else if !result.obstacles.iter().any(|obstacle| obstacle.contains(id)) {
+                    result.obstacles.push(format!(
+                        "the nodes cannot reach backup {id} in {target}; replace it with a new one, and run \
+                         `backup delete`"
+                    ));
+                }
+            }
+        })
+        .await?;
         Ok(result)
     }
 
@@ -84,7 +88,7 @@ result.obstacles.push(format!("the nodes cannot reach backup {id} in {target}; r
         let all = self.kek().unwrap_or_else(|| new.0.clone());
         let backups = repository.list().await?;
         repository.check_cluster(&backups, self.cluster_id()?)?;
-        for Listed { id, description } in backups {
+        for Listed { id, description, .. } in backups.into_iter().filter(|listed| !listed.is_fragment) {
             let rewrapped = match description {
                 Ok(found) if found.kek().is_none() => continue,
                 Ok(found) => Backup::rewrap(&repository, &found, new, &all).await,

@@ -52,6 +52,8 @@ pub struct Description {
 pub struct Listed {
     pub id: String,
     pub description: Result<Description>,
+    /// The backup has no description because it is just beginning, or because its deletion has begun. This is no damage.
+    pub is_fragment: bool,
 }
 
 /// The state of the data that a restore brings back.
@@ -288,18 +290,26 @@ impl Repository {
     pub async fn list(&self) -> Result<Vec<Listed>> {
         let mut ids = self.names(String::new()).await?;
         ids.retain(|name| is_id(name));
-        let describe = |id: String| async move {
-            match self.describe(&id).await {
-                Err(error) if error.is_transient() || error.kind == ErrorKind::TargetDenied => Err(error),
-                description => Ok(Listed { id, description }),
-            }
-        };
         let all: Vec<Listed> =
-            stream::iter(ids).map(describe).buffered(CONCURRENT_READS).try_collect().await?;
+            stream::iter(ids).map(|id| self.listed(id)).buffered(CONCURRENT_READS).try_collect().await?;
         if let Some(first) = all.iter().find_map(|listed| listed.description.as_ref().ok()) {
             self.check_cluster(&all, first.header.cluster_id)?;
         }
         Ok(all)
+    }
+
+    async fn listed(&self, id: String) -> Result<Listed> {
+        let mut description = self.describe(&id).await;
+        let lacks_object = description.as_ref().is_err_and(|error| error.kind == ErrorKind::BackupIncomplete);
+        let is_fragment = lacks_object && matches!(self.summary(&id).await, Ok(None));
+        if lacks_object && !is_fragment {
+            // The backup may have been completed after the first attempt.
+            description = self.describe(&id).await;
+        }
+        match description {
+            Err(error) if error.is_transient() || error.kind == ErrorKind::TargetDenied => Err(error),
+            description => Ok(Listed { id, description, is_fragment }),
+        }
     }
 
     /// Fails if one of the backups belongs to another cluster.
@@ -327,7 +337,7 @@ impl Repository {
             is_newer
                 && moment.unix_ms().is_none_or(|unix_ms| listed.id < id_prefix(unix_ms.saturating_add(1)))
         };
-        for Listed { id, description } in all.iter().filter(may_cover) {
+        for Listed { id, description, .. } in all.iter().filter(may_cover) {
             // The remains of an unfinished backup cover no time. An interrupted deletion or a late write leaves them.
             if let Err(error) = description
                 && !matches!(self.summary(id).await, Ok(None))
