@@ -227,7 +227,7 @@ mod tests {
             arg.hide(hidden)
         };
         let command = Cli::command().version(env!("CARGO_PKG_VERSION")).mut_args(shown);
-        let command = command.mut_subcommands(|verb| verb.hide(true));
+        let command = command.mut_subcommands(|verb| verb.hide(true)).disable_help_subcommand(true);
         let man = clap_mangen::Man::new(command).manual("elastickv");
         let mut page = Vec::new();
         man.render(&mut page).expect("writing to a vector succeeds");
