@@ -132,6 +132,7 @@ async fn start_from(archive: &Path) -> Result<()> {
     let mut cluster = SampleCluster::unpack(archive)?;
     let trial = &mut cluster.trial;
     fs::rename(trial.operator.home().join("data"), trial.node_dir(1).join("data"))?;
+    trial.flags.push("--slow-request=1us".into());
     trial.start_nodes().await?;
     trial.run("cluster wait --for ready")?;
     ensure!(trial.run("range show --key z")?["range"]["group_id"].as_str().is_some_and(|group| group != "1"));
@@ -143,6 +144,9 @@ async fn start_from(archive: &Path) -> Result<()> {
     let log = cluster.trial.nodes[0].log();
     ensure!(!["ERROR", "damaged", "aside"].iter().any(|word| log.contains(word)), "{log}");
     sample_data::write(&owner, "third").await?;
+    // Some metrics exist only after these commands, or after a slow request.
+    cluster.trial.run("quota set bucket:third 1GiB")?;
+    cluster.trial.run("encryption status --verify")?;
     wait::until("the measurements of the background workers", TIMEOUT, async || {
         check_promises("metrics.txt", &metrics(&owner.http(0, "/metrics").await?.body))
     })
@@ -158,8 +162,5 @@ async fn restore_from(archive: &Path) -> Result<()> {
 
 /// The names and the types of the metrics.
 fn metrics(page: &str) -> Promises {
-    // These exist only after an event that depends on the speed of the machine.
-    const OCCASIONAL: [&str; 3] = ["slow_requests", "rpc_refused", "values_per_dek"];
-    let all = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    all.filter(|line| !OCCASIONAL.iter().any(|name| line.contains(name))).map(str::to_owned).collect()
+    page.lines().filter_map(|line| line.strip_prefix("# TYPE ")).map(str::to_owned).collect()
 }
