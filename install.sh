@@ -92,7 +92,7 @@ for program in elastickv elastickv-admin; do
     put 644 "$share/fish/vendor_completions.d" "$source/completions/$program.fish"
 done
 put 755 "$share/elastickv/runbooks" "$source"/docs/runbooks/*.sh "$source/docs/runbooks/on-node"
-put 644 "$share/elastickv/runbooks" "$source"/docs/runbooks/README.md "$source"/docs/runbooks/common.sh
+put 644 "$share/elastickv/runbooks" "$source"/docs/runbooks/common.sh
 put 644 "$share/elastickv/monitoring" "$source"/docs/monitoring/*
 # The guides link to each other, so they keep their places.
 guides=$share/doc/elastickv
@@ -107,12 +107,16 @@ done
 for part in proto/proto proto/proto/elastickv/v1; do
     put 644 "$guides/$part" "$source/$part"/*.proto
 done
-# The guides link to these lists of differences from the original protocols.
+# The guides link to the lists of differences from the original protocols, and to the transcripts.
 for part in redis/conformance s3 sqs; do
     put 644 "$guides/tests/suites/$part" "$source/tests/suites/$part"/*.txt
 done
-for part in monitoring runbooks; do
-    [ -L "$guides/docs/$part" ] || ln -s "../../../elastickv/$part" "$guides/docs/$part"
+put 644 "$guides/tests/transcripts" "$source"/tests/transcripts/*
+put 644 "$guides/tests/compatibility" "$source/tests/compatibility/README.md"
+[ -L "$guides/docs/monitoring" ] || ln -s ../../../elastickv/monitoring "$guides/docs/monitoring"
+put 644 "$guides/docs/runbooks" "$source/docs/runbooks/README.md"
+for script in "$source"/docs/runbooks/*.sh on-node; do
+    ln -sf "../../../../elastickv/runbooks/${script##*/}" "$guides/docs/runbooks"
 done
 (as=elastickv.conf put 644 "$root$prefix/lib/sysusers.d" "$source/packaging/sysusers.conf")
 
