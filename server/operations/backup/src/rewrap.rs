@@ -88,9 +88,8 @@ impl Backups {
         let all = self.kek().unwrap_or_else(|| new.0.clone());
         let backups = repository.list().await?;
         repository.check_cluster(&backups, self.cluster_id()?)?;
-        for Listed { id, description, .. } in backups.into_iter().filter(|listed| !listed.is_fragment) {
+        for Listed { id, description, .. } in backups.into_iter().filter(may_need_kek) {
             let rewrapped = match description {
-                Ok(found) if found.kek().is_none() => continue,
                 Ok(found) => Backup::rewrap(&repository, &found, new, &all).await,
                 Err(error) => Err(error),
             };
@@ -99,11 +98,17 @@ impl Backups {
                     result.has_changed |= has_changed;
                     result.proven.insert(id);
                 }
+                // The backup may have been deleted since the listing.
+                Err(_) if repository.listed(id.clone()).await.is_ok_and(|now| !may_need_kek(&now)) => {}
                 Err(error) => result.obstacles.push(error.to_string()),
             }
         }
         Ok(())
     }
+}
+
+fn may_need_kek(listed: &Listed) -> bool {
+    listed.description.as_ref().map_or(!listed.is_fragment, |found| found.kek().is_some())
 }
 
 impl BackupState {

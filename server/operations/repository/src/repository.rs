@@ -298,12 +298,15 @@ impl Repository {
         Ok(all)
     }
 
-    async fn listed(&self, id: String) -> Result<Listed> {
+    pub async fn listed(&self, id: String) -> Result<Listed> {
         let mut description = self.describe(&id).await;
         let lacks_object = description.as_ref().is_err_and(|error| error.kind == ErrorKind::BackupIncomplete);
-        let is_fragment = lacks_object && matches!(self.summary(&id).await, Ok(None));
+        // The header is written before the data, and deleted after it.
+        let is_fragment = lacks_object
+            && matches!(self.summary(&id).await, Ok(None))
+            && self.names(format!("{id}/data")).await?.is_empty();
         if lacks_object && !is_fragment {
-            // The backup may have been completed after the first attempt.
+            // The backup may have got its header after the first attempt.
             description = self.describe(&id).await;
         }
         match description {

@@ -125,18 +125,19 @@ async fn a_write_that_arrives_after_the_deletion_of_its_backup_blocks_no_restore
 }
 
 #[tokio::test]
-async fn a_missing_header_is_damage_only_in_a_complete_backup() {
+async fn a_missing_header_is_damage_only_if_the_backup_has_data() {
     let fixture = Fixture::new(true);
     let complete = fixture.write(cluster(1), 0, &[]).await;
-    let begun =
-        Backup::create(fixture.repository.clone(), (cluster(1), ts(5_000), true), None).await.unwrap();
-    for backup in [complete, begun] {
+    let begin = async |at| Backup::create(fixture.repository.clone(), (cluster(1), ts(at), true), None).await;
+    let (partial, empty) = (begin(5_000).await.unwrap(), begin(6_000).await.unwrap());
+    partial.write_rows(&[BackupRow::tombstone("k".into())], true).await.unwrap();
+    for backup in [complete, partial, empty] {
         let dir = fixture.dir.path().join(&backup.description().header.id);
         std::fs::remove_file(dir.join("header.json")).unwrap();
     }
     let listed = fixture.repository.list().await.unwrap();
     let states = Vec::from_iter(listed.iter().map(|it| (it.description.is_err(), it.is_fragment)));
-    assert_eq!(states, [(true, false), (true, true)]);
+    assert_eq!(states, [(true, false), (true, false), (true, true)]);
 }
 
 /// The write with the timestamp 10,000 was acknowledged at the wall time 9,700.
