@@ -181,18 +181,6 @@ impl Client {
         self.call(self.cluster().describe(self.request(v1::DescribeRequest {})).boxed()).await
     }
 
-    /// Returns the digest of the control group. For each argument that is zero, the node chooses a value.
-    pub async fn digest(&self, at_index: u64, at_ts: u64, at_oldest: u64) -> CallResult<v1::DigestResponse> {
-        self.group_digest(v1::DigestRequest {
-            group_id: CONTROL_GROUP,
-            position_only: false,
-            at_index,
-            at_ts,
-            at_oldest: Some(at_oldest).filter(|oldest| *oldest > 0),
-        })
-        .await
-    }
-
     pub async fn group_digest(&self, request: v1::DigestRequest) -> CallResult<v1::DigestResponse> {
         let client = self.with_deadline(DIGEST_DEADLINE);
         client.call(client.cluster().digest(client.request(request)).boxed()).await

@@ -1,11 +1,13 @@
 //! Wait for agreement between the nodes of a cluster, and compare their data.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use elastickv_proto::v1::{DescribeResponse, DigestResponse, Group, Role};
+use elastickv_proto::v1::{DescribeResponse, DigestRequest, DigestResponse, Group, Role};
+use futures_util::future::join_all;
 
 use super::{Cluster, Node};
+use crate::client::CONTROL_GROUP;
 use crate::links::NodeIndex;
 use crate::process::describe_exit;
 use crate::wait;
@@ -115,20 +117,43 @@ impl Cluster {
     /// versions are not compared. If `ts` is zero, the leader chooses the timestamp.
     pub async fn check_digests_at(&self, ts: u64) -> Result<DigestResponse> {
         let leader = self.node(self.settle(wait::TIMEOUT).await?);
-        let first = leader.client().digest(0, ts, ts).await.context("cannot get the digest of the leader")?;
-        let (index, at_ts) = (first.index, if ts == 0 { first.ts } else { ts });
-        for node in self.nodes().iter().filter(|node| node.index != leader.index && node.is_running()) {
-            let other = node.client().digest(index, at_ts, ts).await;
-            let other = other.with_context(|| format!("cannot get the digest of {}", node.name))?;
-            let is_equal = (&other.digest, other.keys) == (&first.digest, first.keys);
-            ensure!(
-                is_equal,
-                "at index {index}, the data of {} differs from that of {}",
-                node.name,
-                leader.name
-            );
+        let others = self.nodes().iter().filter(|node| node.index != leader.index && node.is_running());
+        let began = Instant::now();
+        loop {
+            // The watermark keeps rising, so all nodes must use the same one, and begin at the same time.
+            let request =
+                DigestRequest { group_id: CONTROL_GROUP, position_only: true, ..Default::default() };
+            let at = leader.client().group_digest(request).await.context("cannot get a position")?;
+            let (at_ts, oldest) = if ts == 0 { (at.ts, at.oldest) } else { (ts, ts) };
+            let request = DigestRequest {
+                at_index: at.index,
+                at_ts,
+                at_oldest: Some(oldest),
+                position_only: false,
+                ..request
+            };
+            let digest = async |node: &Node| node.client().group_digest(request).await;
+            let (first, rest) = tokio::join!(digest(leader), join_all(others.clone().map(digest)));
+            let is_outdated = rest
+                .iter()
+                .chain([&first])
+                .any(|it| it.as_ref().is_err_and(|error| error.is("ReadTimestampCompacted")));
+            if is_outdated && ts == 0 && began.elapsed() < wait::TIMEOUT {
+                continue;
+            }
+            let first = first.context("cannot get the digest of the leader")?;
+            for (node, other) in others.zip(rest) {
+                let other = other.with_context(|| format!("cannot get the digest of {}", node.name))?;
+                ensure!(
+                    (&other.digest, other.keys) == (&first.digest, first.keys),
+                    "at index {}, the data of {} differs from that of {}",
+                    at.index,
+                    node.name,
+                    leader.name
+                );
+            }
+            return Ok(first);
         }
-        Ok(first)
     }
 }
 
@@ -143,6 +168,6 @@ async fn describe(node: &Node) -> Result<DescribeResponse> {
 
 /// The state of the control group, which every cluster has.
 pub fn control_group(description: &DescribeResponse) -> Result<Group> {
-    let control = description.groups.iter().find(|group| group.group_id == crate::client::CONTROL_GROUP);
+    let control = description.groups.iter().find(|group| group.group_id == CONTROL_GROUP);
     control.cloned().context("the node has no control group yet")
 }
