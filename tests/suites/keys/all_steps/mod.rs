@@ -95,7 +95,8 @@ fn read_kek(file: &Path) -> Result<Canary> {
 
 impl StepsRun {
     async fn start(encrypted: bool) -> Result<Self> {
-        let config = ClusterConfig::new("all-steps");
+        // The search must also find the overwritten and the deleted canaries, however long the run takes.
+        let config = ClusterConfig::new("all-steps").setting("gc-retention", "24h");
         let config = if encrypted { config.encrypted() } else { config };
         let mut cluster = config.start().await?;
         let founders = cluster.node_indexes();
