@@ -105,14 +105,19 @@ impl Engine for LsmEngine {
         }
         let is_quick = self.store.is_quick_write(&batch);
         let write = || {
-            self.store.wait_for_pacing();
             self.store.wait_for_memory(&batch)?;
             self.store.insert(batch)?;
             self.store.flush_if_due();
             Ok(())
         };
         // `in_place` moves the other async tasks to another thread, which takes longer than most writes.
-        if is_quick { write() } else { task::in_place(write) }
+        if is_quick {
+            return write();
+        }
+        task::in_place(|| {
+            self.store.wait_for_pacing();
+            write()
+        })
     }
 
     fn persist(&self) -> Result<()> {

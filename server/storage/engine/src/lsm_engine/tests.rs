@@ -2,7 +2,6 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::LsmEngine;
 use super::background::MAX_BACKLOG_FACTOR;
 use super::levels::bytes_of;
 use super::manifest::{self, ListedTable, ManifestEntry};
@@ -10,8 +9,9 @@ use super::store::LsmStore;
 use super::strategy::first_level_bytes;
 use super::table::TableInfo;
 use super::value_files::ValueFileList;
+use super::{LsmEngine, LsmOptions};
 use crate::test_support::small_options;
-use crate::{Batch, KeyspaceName};
+use crate::{Batch, Engine, KeyspaceName};
 
 impl LsmEngine {
     pub(crate) fn is_flushing(&self) -> bool {
@@ -87,6 +87,37 @@ fn first_level_under_constant_load(must_wait: fn(&LsmStore) -> bool) -> u64 {
 fn the_first_level_stays_small_under_a_constant_load() {
     let factor = first_level_under_constant_load(|store| store.pacing.must_wait());
     assert!(factor <= 6, "{factor}");
+}
+
+#[test]
+fn a_paced_writer_waits_for_the_steps_of_the_compactor() {
+    const WRITES: u64 = 100;
+    let dir = tempfile::tempdir().unwrap();
+    // A step pays for one write. No flush becomes due, so this thread is the only compactor.
+    let options = LsmOptions { table_bytes: 32 * 100, ..LsmOptions::default() };
+    let engine = LsmEngine::open(dir.path(), options).unwrap();
+    let rows = KeyspaceName::new("rows").unwrap();
+    engine.create_keyspace(&rows).unwrap();
+    let pacing = &engine.store.pacing;
+    pacing.record_step(true);
+    let mut steps = 0;
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for number in 0..WRITES {
+                let mut batch = Batch::default();
+                batch.put(&rows, number.to_be_bytes().to_vec(), vec![0; 92]);
+                engine.write(batch).unwrap();
+            }
+        });
+        while !writer.is_finished() {
+            if pacing.must_wait() {
+                pacing.record_step(true);
+                steps += 1;
+            }
+            std::thread::sleep(super::POLL_INTERVAL);
+        }
+    });
+    assert!(steps >= WRITES - 2, "{steps}");
 }
 
 #[test]
