@@ -1,4 +1,4 @@
-//! The in-memory index of the log. It needs 12 bytes per entry for the location, and one item per term.
+//! The in-memory index of the log. It needs 20 bytes per entry, and one item per term.
 
 use std::collections::VecDeque;
 
@@ -40,6 +40,9 @@ impl EntrySlot {
 pub(crate) struct EntryIndex {
     first: u64,
     slots: VecDeque<EntrySlot>,
+    /// For each slot, the payload bytes of all earlier entries. So the size of a range needs no loop.
+    offsets: VecDeque<u64>,
+    end_offset: u64,
     terms: VecDeque<TermStart>,
     purged: Option<LogId>,
     last: Option<LogId>,
@@ -106,6 +109,8 @@ impl EntryIndex {
             self.terms.push_back(TermStart { from: id.index.get(), term: id.term });
         }
         self.slots.push_back(slot);
+        self.offsets.push_back(self.end_offset);
+        self.end_offset += u64::from(slot.payload());
         self.last = Some(id);
     }
 
@@ -122,8 +127,10 @@ impl EntryIndex {
     /// Removes every entry after `kept`, or all entries if `kept` is `None`. `kept` may be the last purged entry.
     pub(crate) fn truncate(&mut self, kept: Option<LogId>) {
         let next = LogIndex::after(kept).get();
-        let left = next.saturating_sub(self.first);
-        self.slots.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+        let left = usize::try_from(next.saturating_sub(self.first)).unwrap_or(usize::MAX);
+        self.end_offset = self.offset_at(left);
+        self.slots.truncate(left);
+        self.offsets.truncate(left);
         self.first = self.first.min(next);
         while self.terms.back().is_some_and(|run| run.from >= next) {
             self.terms.pop_back();
@@ -136,6 +143,7 @@ impl EntryIndex {
         let first = upto.index.get() + 1;
         let purged_count = usize::try_from(first.saturating_sub(self.first)).unwrap_or(usize::MAX);
         self.slots.drain(..purged_count.min(self.slots.len()));
+        self.offsets.drain(..purged_count.min(self.offsets.len()));
         self.first = self.first.max(first);
         while self.terms.get(1).is_some_and(|run| run.from <= first) {
             self.terms.pop_front();
@@ -152,20 +160,17 @@ impl EntryIndex {
         let position = |index: LogIndex| {
             usize::try_from((index.get() + 1).saturating_sub(self.first)).unwrap_or(usize::MAX)
         };
-        let (from, to) = (position(after), position(upto));
-        let slots = self.slots.iter().skip(from).take(to.saturating_sub(from));
-        slots.map(|slot| u64::from(slot.payload())).sum()
+        self.offset_at(position(upto)).saturating_sub(self.offset_at(position(after)))
     }
 
     /// The index of the first entry within the last `bytes` payload bytes of the log.
     pub(crate) fn first_within(&self, bytes: u64) -> LogIndex {
-        let mut left = bytes;
-        let fits = |slot: &&EntrySlot| {
-            let rest = left.checked_sub(u64::from(slot.payload()));
-            rest.inspect(|rest| left = *rest).is_some()
-        };
-        let entries = self.slots.iter().rev().take_while(fits).count() as u64;
-        LogIndex::new(self.next_index().get() - entries)
+        let earlier = self.offsets.partition_point(|offset| self.end_offset - offset > bytes);
+        LogIndex::new(self.next_index().get() - (self.offsets.len() - earlier) as u64)
+    }
+
+    fn offset_at(&self, position: usize) -> u64 {
+        self.offsets.get(position).copied().unwrap_or(self.end_offset)
     }
 
     fn position(&self, index: LogIndex) -> Option<usize> {
@@ -204,6 +209,10 @@ mod tests {
         for (bytes, first) in [(0, 5), (13, 5), (14, 4), (26, 4), (27, 3), (1000, 1)] {
             assert_eq!(index.first_within(bytes), at(first), "{bytes}");
         }
+        index.truncate(Some(id(1, 2)));
+        index.push(id(2, 3), EntrySlot::Pending { call: 0, payload: 100 });
+        assert_eq!(index.bytes_between(at(0), at(9)), 11 + 12 + 100);
+        assert_eq!(index.first_within(112), at(2));
     }
 
     #[test]
