@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_sys::failpoints::PausePoint;
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, control_group};
 use elastickv_tests::operator::admin_on_cluster;
 use elastickv_tests::tmpfs::Tmpfs;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -98,26 +99,119 @@ async fn control_a_copy_in_a_file_does_not_fit() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "release: needs root"]
-async fn a_follower_that_is_full_alone_heals_after_deletes() -> Result<()> {
+#[derive(Clone, Copy, PartialEq)]
+enum Follower {
+    Quick,
+    /// It applies nothing while it receives the writes.
+    Slow,
+}
+
+async fn heal_follower_that_is_full_alone(config: ClusterConfig, follower: Follower) -> Result<()> {
     const BYTES: usize = 100 << 10;
-    let (disks, cluster) = start(ClusterConfig::for_ranges("full-follower"), Layout::OneGroup).await?;
+    let (disks, cluster) = start(config.with_fault_points(), Layout::OneGroup).await?;
     run_on(&cluster, "cluster transfer-leader n1").await?;
     std::fs::write(disks[2].dir().join("other"), vec![0; (disk_bytes() / 8 * 7) as usize])?;
-    let node = &cluster.nodes()[0];
+    let (node, points, point) =
+        (&cluster.nodes()[0], &cluster.nodes()[2].fault_points, PausePoint::ApplyDue.name());
+    if follower == Follower::Slow {
+        points.pause_at(point, 1)?;
+    }
     let rows = disk_bytes() / 6 / BYTES as u64;
-    write(node, 0..rows, |_| BYTES).await?;
+    match follower {
+        Follower::Quick => write(node, 0..rows, |_| BYTES).await?,
+        // The follower would refuse a large append for its size alone.
+        Follower::Slow => {
+            for number in 0..rows {
+                write(node, number..=number, |_| BYTES).await?;
+            }
+        }
+    }
     // A follower can refuse a large append before it reaches its reserve. It then counts only when it lags.
     wait::until_true("the status to show the follower", TIMEOUT, || async {
         run_on(&cluster, "cluster status").await.is_ok_and(|status| status["tolerated_failures"] == 0)
     })
     .await?;
+    if follower == Follower::Slow {
+        points.wait_for_pause(point, 1, TIMEOUT).await?;
+        let free = disks[2].free()?;
+        points.release(point)?;
+        // The follower had an eighth of the disk. Its log may take about half of that.
+        ensure!(free > disk_bytes() / 20, "the log has left only {free} bytes for its rows");
+    }
     for number in rows / 10..rows {
         Protocol::Grpc.delete(node, number).await?;
     }
     wait_until_healthy(&cluster).await?;
     cluster.abandon();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn a_follower_that_is_full_alone_heals_after_deletes() -> Result<()> {
+    heal_follower_that_is_full_alone(ClusterConfig::for_ranges("full-follower"), Follower::Quick).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn a_slow_follower_keeps_the_space_to_apply_its_log() -> Result<()> {
+    heal_follower_that_is_full_alone(ClusterConfig::for_ranges("slow-follower"), Follower::Slow).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow control"]
+async fn control_a_slow_follower_fills_its_disk_with_its_log() -> Result<()> {
+    let config = ClusterConfig::for_ranges("log-fills-disk").setting("testing-without", "space-to-apply");
+    let result = heal_follower_that_is_full_alone(config, Follower::Slow).await;
+    ensure!(format!("{result:?}").contains("bytes for its rows"), "{result:?}");
+    Ok(())
+}
+
+/// Another program takes the last byte, so that no new snapshot fits.
+async fn heal_follower_without_room_for_a_snapshot(config: ClusterConfig) -> Result<()> {
+    let (disks, cluster) = start(config, Layout::OneGroup).await?;
+    run_on(&cluster, "cluster transfer-leader n1").await?;
+    let node = &cluster.nodes()[0];
+    let rows = disk_bytes() / 4 / VALUE_BYTES as u64;
+    write(node, 0..rows, |_| VALUE_BYTES).await?;
+    cluster.settle(TIMEOUT).await?;
+    // Afterwards, no other snapshot is running or due.
+    run_on(&cluster, "cluster snapshot --member n3").await?;
+    let follower = &cluster.nodes()[2];
+    let first_index =
+        async || anyhow::Ok(control_group(&follower.client().describe().await?)?.first_log_index);
+    let first_before = first_index().await?;
+    // Otherwise, the filler could also take the space that the node frees.
+    follower.process.suspend()?;
+    disks[2].fill()?;
+    follower.process.resume()?;
+    wait::until("the log to make room", TIMEOUT, || async {
+        let (first, free) = (first_index().await?, disks[2].free()?);
+        ensure!(
+            first > first_before && free > disk_bytes() / DISK_PER_RESERVE,
+            "the log begins at {first}, and {free} bytes are free"
+        );
+        Ok(())
+    })
+    .await?;
+    write(node, rows..rows + 9, |_| VALUE_BYTES).await?;
+    wait_until_healthy(&cluster).await?;
+    cluster.abandon();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn a_follower_without_room_for_a_snapshot_purges_its_log() -> Result<()> {
+    heal_follower_without_room_for_a_snapshot(ClusterConfig::for_ranges("no-snapshot-fits")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow control"]
+async fn control_a_follower_that_purges_only_after_new_snapshots_stays_full() -> Result<()> {
+    let config = ClusterConfig::for_ranges("stays-full").setting("testing-without", "purge-when-full");
+    let result = heal_follower_without_room_for_a_snapshot(config).await;
+    ensure!(format!("{result:?}").contains("the log to make room"), "{result:?}");
     Ok(())
 }
 

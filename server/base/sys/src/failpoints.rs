@@ -160,6 +160,8 @@ named_enum! {
     PausePoint:
     /// A batch of writes is encrypted as a log entry, but is not proposed yet.
     WritesEncrypted "writes-encrypted",
+    /// Committed entries are about to be applied.
+    ApplyDue "apply-due",
     /// A snapshot has opened its read view of the store, and is about to be written.
     SnapshotBegun "snapshot-begun",
     /// A digest has opened its read view of the store.

@@ -24,6 +24,10 @@ pub enum SafetyRule {
     RowRepair,
     /// The rows of a large store are sent without a file.
     StreamedCopies,
+    /// A follower keeps the disk space that it needs to apply the entries in its log.
+    SpaceToApply,
+    /// On a full disk, the log is purged even if a new snapshot does not fit.
+    PurgeWhenFull,
     /// A leader with a slow disk steps down.
     SlowDiskStepDown,
     /// After a start, a node is ready only when its replicas have caught up.

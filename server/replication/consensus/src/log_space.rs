@@ -8,6 +8,7 @@
 //! leader could be elected.
 
 use elastickv_log::{Log, LogSpace};
+use elastickv_sys::safety_rules::SafetyRule;
 
 use crate::entry;
 use crate::snapshots::Snapshots;
@@ -16,8 +17,8 @@ use crate::snapshots::Snapshots;
 const RESERVED_BYTES: u64 = 16 << 10;
 /// Maximum size of an entry in the log, without its payload.
 const ENTRY_BYTES: u64 = 128;
-/// The free space is measured before an append of this size.
-const LARGE_APPEND_BYTES: u64 = 256 << 10;
+/// The free space is measured if this many bytes wait to be applied.
+const LARGE_BACKLOG_BYTES: u64 = 256 << 10;
 
 /// Whether the log definitely has space for entries with these payloads.
 pub fn has_space_for<'p>(log: &Log, payloads: impl Iterator<Item = &'p [u8]>) -> bool {
@@ -32,10 +33,19 @@ pub fn has_space_for<'p>(log: &Log, payloads: impl Iterator<Item = &'p [u8]>) ->
 }
 
 /// The log notices a full disk only one segment ahead, but a member that catches up gets more than that at once. It must
-/// keep the space that it needs to flush these entries, or to exchange its rows for a copy.
-pub fn would_fill_disk<'p>(snapshots: &Snapshots, payloads: impl Iterator<Item = &'p [u8]>) -> bool {
-    let bytes: u64 = payloads.map(|payload| payload.len() as u64).sum();
-    bytes >= LARGE_APPEND_BYTES
+/// keep the space that it needs to flush these entries, or to exchange its rows for a copy. The same holds for the
+/// `unapplied_bytes` in its log, which it cannot purge before the store has them too.
+pub fn would_fill_disk<'p>(
+    snapshots: &Snapshots,
+    mut payloads: impl Iterator<Item = &'p [u8]> + Clone,
+    unapplied_bytes: impl FnOnce() -> u64,
+) -> bool {
+    let mut bytes: u64 = payloads.clone().map(|payload| payload.len() as u64).sum();
+    // The backlog must not hold up heartbeats, elections or changes of the members.
+    if bytes > 0 && payloads.all(entry::is_command) && !SafetyRule::SpaceToApply.is_disabled() {
+        bytes += unapplied_bytes();
+    }
+    bytes >= LARGE_BACKLOG_BYTES
         && snapshots.check_free_space(bytes, snapshots.reserve / 2).is_err_and(|error| error.is_full())
 }
 

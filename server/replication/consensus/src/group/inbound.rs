@@ -73,7 +73,7 @@ impl GroupHandle {
         self.check_required_snapshot(&call)?;
         let payloads = call.entries.iter().map(|entry| &*entry.payload);
         if !log_space::has_space_for(&self.inner.log, payloads.clone())
-            || log_space::would_fill_disk(&self.inner.snapshots, payloads)
+            || log_space::would_fill_disk(&self.inner.snapshots, payloads, || self.unapplied_bytes())
         {
             return Err(InboundError::Full);
         }

@@ -84,6 +84,12 @@ impl GroupHandle {
         self.lag_after(LogIndex::of(self.applied().last))
     }
 
+    /// The size of the committed entries that this replica has yet to apply.
+    pub(super) fn unapplied_bytes(&self) -> u64 {
+        let applied = LogIndex::new(self.applied_end().get().saturating_sub(1));
+        self.inner.log.bytes_between(applied, self.committed())
+    }
+
     /// Whether a member answers this leader, and has a current log.
     pub fn is_current(&self, member: &MemberProgress) -> bool {
         let answers = member.id == self.me()

@@ -160,18 +160,11 @@ impl GroupHandle {
         }
     }
 
-    /// Persists the store, purges the log up to the snapshot, and waits until the purge is done. Keeps the last `keep`
-    /// entries up to the snapshot. If a member is receiving an older snapshot, this method also keeps all entries after
-    /// that snapshot.
+    /// Purges the log up to the snapshot, and waits until the purge is done. Keeps the last `keep` entries up to the
+    /// snapshot. If a member is receiving an older snapshot, this method also keeps all entries after that snapshot.
+    ///
+    /// The snapshot has persisted the store. On a full disk, a second flush may only fit after the purge.
     pub async fn purge(&self, snapshot: LogId, keep: u64) -> Result<LogIndex, TakeSnapshotError> {
-        let engine = self.inner.replica.engine.clone();
-        let persisted = task::blocking(move || engine.persist()).await.map_err(stopped)?;
-        persisted.map_err(SnapshotError::from)?;
-        self.purge_persisted(snapshot, keep).await
-    }
-
-    /// For a new snapshot, which has persisted the store. On a full disk, a second flush may only fit after the purge.
-    async fn purge_persisted(&self, snapshot: LogId, keep: u64) -> Result<LogIndex, TakeSnapshotError> {
         let current_index =
             self.inner.snapshots.current().and_then(|file| file.last()).map_or(0, |last| last.index.get());
         let end = snapshot.index.get().min(current_index).checked_sub(keep);
@@ -219,13 +212,27 @@ impl GroupHandle {
                 {
                     worker.record_round(group.purge_for_full_member(index).await);
                 }
+                let Some(max_entries) = group.config().snapshot_entries else { continue };
+                group.purge_if_disk_is_full().await;
                 // Only an attempt is a round. In a quiet group, the checks between two failures would hide them.
-                if group.config().snapshot_entries.is_some_and(|entries| group.is_snapshot_due(entries)) {
+                if group.is_snapshot_due(max_entries) {
                     let keep = group.config().keep_log_entries;
                     worker.record_round(group.snapshot_and_purge(keep, group.usual_content()).await);
                 }
             }
         });
+    }
+
+    /// The last purge may have kept many entries, because the disk had room then. Now, a new snapshot may fit only
+    /// without them.
+    async fn purge_if_disk_is_full(&self) {
+        let Some(snapshot) = self.inner.snapshots.current().and_then(|file| file.last()) else { return };
+        let has_older_entries = self.inner.log.first_index() <= snapshot.index;
+        if has_older_entries && self.spare_bytes() == 0 && !SafetyRule::PurgeWhenFull.is_disabled() {
+            let keep = self.entries_to_keep(snapshot.index, self.config().keep_log_entries);
+            // The next check repeats a purge that was delayed.
+            drop(tokio::time::timeout(CHECK_INTERVAL, self.purge(snapshot, keep)).await);
+        }
     }
 
     async fn purge_for_full_member(&self, index: LogIndex) -> Result<(), TakeSnapshotError> {
@@ -304,6 +311,14 @@ impl GroupHandle {
         ends.map(|end| snapshot.get().saturating_sub(end.get())).max().unwrap_or(0)
     }
 
+    /// Keeps the `wanted` entries if they fit, and those that slow members need while these are smaller than the store.
+    fn entries_to_keep(&self, snapshot: LogIndex, wanted: u64) -> u64 {
+        let bytes = self.log_limit();
+        let for_members = self.store_bytes().unwrap_or(0).max(bytes).min(self.room_for_lagging_members());
+        let missing = self.needed_by_followers(snapshot).min(self.entries_within(for_members, snapshot));
+        wanted.min(self.entries_within(bytes, snapshot)).max(missing)
+    }
+
     /// Succeeds if a snapshot was taken. The purge may not have happened yet.
     pub(super) async fn snapshot_and_purge(
         &self,
@@ -312,16 +327,10 @@ impl GroupHandle {
     ) -> Result<(), TakeSnapshotError> {
         let group = self.id().get();
         let taken = self.build_snapshot(self.inner.snapshots.reserve, content).await?;
-        let (last, bytes) = (taken.last.index, self.log_limit());
-        // Keep the entries that slow members need, as long as these entries are smaller than the store.
-        let missing = self.needed_by_followers(last).min(self.entries_within(
-            self.store_bytes().unwrap_or(0).max(bytes).min(self.room_for_lagging_members()),
-            last,
-        ));
-        let keep = keep.min(self.entries_within(bytes, last)).max(missing);
+        let keep = self.entries_to_keep(taken.last.index, keep);
         // The Raft library delays a purge while it sends the affected entries to a member. If the leader changes,
         // the library may drop the purge.
-        match tokio::time::timeout(PURGE_TIMEOUT, self.purge_persisted(taken.last, keep)).await {
+        match tokio::time::timeout(PURGE_TIMEOUT, self.purge(taken.last, keep)).await {
             Ok(Ok(first)) => {
                 tracing::info!(group, index = taken.last.index.get(), first = first.get(), "took a snapshot")
             }

@@ -19,7 +19,7 @@ use elastickv_keyring::KeyLookupError;
 use elastickv_log::{Log, LogSpace};
 use elastickv_sys::latency::{Stopwatch, WriteStage};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_sys::{failpoint, task};
+use elastickv_sys::{failpoint, pause_point, task};
 use elastickv_types::{FullNodeId, LogId, LogIndex};
 use futures_util::{Stream, TryStreamExt};
 use openraft::EntryPayload;
@@ -380,6 +380,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
+        pause_point!(ApplyDue);
         let replica = self.replica.clone();
         let _applying = replica.applying.lock().await;
         replica.set_applying(true);
