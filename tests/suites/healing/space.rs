@@ -215,6 +215,41 @@ async fn control_a_follower_that_purges_only_after_new_snapshots_stays_full() ->
     Ok(())
 }
 
+/// The follower has room for the snapshot file of a small store, or for its rows, but not for both.
+async fn heal_follower_with_room_for_one_copy(config: ClusterConfig) -> Result<()> {
+    let (disks, cluster) = start(config, Layout::OneGroup).await?;
+    run_on(&cluster, "cluster transfer-leader n1").await?;
+    let follower = cluster.nodes()[2].index;
+    cluster.terminate(follower).await?;
+    let store_bytes = disk_bytes() / 20;
+    write(&cluster.nodes()[0], 0..store_bytes / VALUE_BYTES as u64, |_| VALUE_BYTES).await?;
+    run_on(&cluster, "cluster snapshot --purge --member n1 --member n2").await?;
+    let free = store_bytes / 4 * 5 + disk_bytes() / DISK_PER_RESERVE;
+    std::fs::write(disks[2].dir().join("other"), vec![0; (disks[2].free()? - free) as usize])?;
+    cluster.start(follower)?;
+    // The disk stays nearly full, so the cluster does not count as healthy.
+    run_on(&cluster, "cluster wait --for ready --deadline 90s").await?;
+    run_on(&cluster, "cluster digest").await?;
+    cluster.abandon();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn a_follower_refuses_a_snapshot_file_that_it_could_not_install() -> Result<()> {
+    heal_follower_with_room_for_one_copy(ClusterConfig::for_ranges("room-for-one-copy")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow control"]
+async fn control_a_follower_that_accepts_the_file_cannot_install_it() -> Result<()> {
+    let config = ClusterConfig::for_ranges("stuck-install").setting("testing-without", "space-to-apply");
+    let result = heal_follower_with_room_for_one_copy(config).await;
+    let error = format!("{result:?}");
+    ensure!(error.contains("n3 is not ready") && error.contains("Waiting"), "{error}");
+    Ok(())
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Protocol {
     Grpc,

@@ -24,7 +24,7 @@ pub enum SafetyRule {
     RowRepair,
     /// The rows of a large store are sent without a file.
     StreamedCopies,
-    /// A follower keeps the disk space that it needs to apply the entries in its log.
+    /// A follower keeps the disk space that it needs to apply the entries in its log, or the rows in a snapshot file.
     SpaceToApply,
     /// On a full disk, the log is purged even if a new snapshot does not fit.
     PurgeWhenFull,

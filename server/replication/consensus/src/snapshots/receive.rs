@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use elastickv_fsm::{SnapshotFileError, SnapshotHead, read_snapshot_head};
 use elastickv_sys::files::{File, OpenMode};
+use elastickv_sys::safety_rules::SafetyRule;
 
 use super::{INCOMING, SnapshotContent, SnapshotError, SnapshotFile, SnapshotId, Snapshots, parse_id};
 
@@ -87,18 +88,29 @@ impl Snapshots {
         let durable = transfer.as_ref().map_or(0, |transfer| transfer.durable);
         let gap = SnapshotError::Gap { id, offset, durable };
         let Some(transfer) = transfer.filter(|transfer| transfer.durable == offset) else { return Err(gap) };
-        // A full node must be able to receive the small file of a streamed snapshot, after which it drops its old rows.
-        let reserve =
-            if offset + (data.len() as u64) < self.reserve / 8 { self.reserve / 32 } else { self.reserve };
-        self.check_free_space(data.len() as u64, reserve)?;
+        let durable = offset + data.len() as u64;
+        self.check_free_space(data.len() as u64, self.space_to_leave(durable))?;
         let synced = transfer.file.write_all_at(data, offset).and_then(|()| transfer.file.sync_data());
         synced.map_err(|error| self.dir_error(error))?;
         self.received.fetch_add(data.len() as u64, Ordering::Relaxed);
-        let durable = offset + data.len() as u64;
         if let Some(current) = self.incoming.lock().as_mut().filter(|current| current.id == id) {
             current.durable = durable;
         }
         Ok(durable)
+    }
+
+    /// The free space that must remain beside an incoming file of this size.
+    fn space_to_leave(&self, file_bytes: u64) -> u64 {
+        // A full node must be able to receive the small file of a streamed snapshot, after which it drops its old rows.
+        if file_bytes < self.reserve / 8 {
+            return self.reserve / 32;
+        }
+        if SafetyRule::SpaceToApply.is_disabled() {
+            return self.reserve;
+        }
+        // The store needs the same space again, and an installation cannot be cancelled. After a refusal, the leader
+        // streams the rows instead.
+        self.reserve.max(file_bytes + self.reserve / 2)
     }
 
     /// Verifies a completely received snapshot and gives it its final name.
