@@ -44,7 +44,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} data groups have no leader, so their keys cannot be read or written"
+          summary: "{{ $value }} data groups have no working majority, so requests for their keys fail"
           action: "See the ranges and the next step: elastickv-admin doctor"
       - alert: ElastickvRangesUnderReplicated
         expr: max by (job) (elastickv_under_replicated_groups) > 0

@@ -177,7 +177,7 @@ impl MetricsPage {
         self.gauge("range_moves", "Moves of ranges in progress in the cluster", catalog.moves.len());
         let help = "Groups with too few working replicas; 0 unless this node leads the control group";
         self.gauge("under_replicated_groups", help, groups_with(GroupHealth::UnderReplicated));
-        let help = "Groups without a leader; 0 unless this node leads the control group";
+        let help = "Groups without a working majority; 0 unless this node leads the control group";
         self.gauge("unavailable_groups", help, groups_with(GroupHealth::Unavailable));
         self.counter(
             "balancer_changes",

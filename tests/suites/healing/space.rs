@@ -250,6 +250,37 @@ async fn control_a_follower_that_accepts_the_file_cannot_install_it() -> Result<
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn a_group_that_needs_its_full_follower_is_reported_as_unavailable() -> Result<()> {
+    const BYTES: usize = 300 << 10;
+    let (disks, cluster) =
+        start(ClusterConfig::for_ranges("needs-full-follower"), Layout::DataGroups).await?;
+    let filler = disks[2].dir().join("other");
+    std::fs::write(&filler, vec![0; (disk_bytes() / 8 * 7) as usize])?;
+    let node = &cluster.nodes()[1];
+    // All these keys are in one data group.
+    write(node, (1..).step_by(3).take(disk_bytes() as usize / 4 / BYTES), |_| BYTES).await?;
+    cluster.kill(&[cluster.nodes()[0].index])?;
+    wait::until("doctor to report the outage", TIMEOUT, || async {
+        let report = admin_on_cluster(&cluster, "doctor").await?.document.to_string();
+        ensure!(report.contains("no working majority; the replicas on n1, n3 do not work"), "{report}");
+        Ok(())
+    })
+    .await?;
+
+    std::fs::remove_file(filler)?;
+    write(node, 0..9, |_| BYTES).await?;
+    wait::until("doctor to report its end", TIMEOUT, || async {
+        let report = admin_on_cluster(&cluster, "doctor").await?.document.to_string();
+        ensure!(report.contains("EK-2109") && !report.contains("EK-2108"), "{report}");
+        Ok(())
+    })
+    .await?;
+    cluster.abandon();
+    Ok(())
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Protocol {
     Grpc,

@@ -41,7 +41,13 @@ pub(crate) async fn query(session: &Session, survey: &Survey) -> Option<Result<v
 /// The leader of the cluster cannot tell a failed member from one that only it cannot reach. This command can.
 fn corrected(mut status: v1::PlacementStatus, health: &Health) -> v1::PlacementStatus {
     let wanted = status.settings.map(|settings| settings.replicas as usize);
-    for group in status.groups.iter_mut().filter(|group| group.health() != v1::GroupHealth::Healthy) {
+    let is_doubtful = |group: &&mut v1::GroupPlacement| match group.health() {
+        v1::GroupHealth::Healthy => false,
+        // Otherwise, the leader of the group itself has reported that it cannot commit.
+        v1::GroupHealth::Unavailable => group.leader.is_empty(),
+        v1::GroupHealth::UnderReplicated | v1::GroupHealth::Unspecified => true,
+    };
+    for group in status.groups.iter_mut().filter(is_doubtful) {
         let Some(GroupHealth { leader: Some(leader), voters, current }) = health.groups.get(&group.group_id)
         else {
             continue;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use elastickv_proto::v1;
 
 use crate::client::{CallPlan, CallTarget, Session, ranges_rpc};
+use crate::cluster::placement::reports::what_is_lacking;
 use crate::error::{Blocker, CliError, Code};
 
 /// The command has already used its deadline.
@@ -28,7 +29,8 @@ pub(super) async fn explain<T>(
         "" => format!("range {}", range.range_id),
         contents => format!("range {} ({contents})", range.range_id),
     };
-    let cause = format!("the key is in {name}, and its group {} has no leader", group.group_id);
+    let cause =
+        format!("the key is in {name}, and its group {} has {}", group.group_id, what_is_lacking([&group]));
     if error.code() == Code::OutcomeUnknown {
         return Err(error.with_detail(&cause));
     }

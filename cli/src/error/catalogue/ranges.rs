@@ -43,7 +43,7 @@ super::entries! {
                 again, run the same command again.",
     }
     RangesUnavailable 2108 NotConnected {
-        title: "ranges are unavailable, because their group has no leader",
+        title: "ranges are unavailable, because their group has no working majority",
         state: "requests for these ranges fail, and so do new gRPC transactions",
         hint: "start the members that are down; for the affected keys, see: {cli} range list --unhealthy",
         story: "A group needs a majority of its replicas. Without a majority, the cluster cannot rebuild the missing \

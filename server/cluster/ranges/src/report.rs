@@ -59,6 +59,15 @@ pub(crate) struct LeaderReport {
     pub members: BTreeMap<FullNodeId, RaftMember>,
 }
 
+impl LeaderReport {
+    /// A stalled voter keeps its leader in office by answering it, but does not help to commit.
+    pub fn can_commit(&self) -> bool {
+        let voters = self.members.values().filter(|member| member.is_voter);
+        let working = voters.clone().filter(|voter| voter.answers && !voter.is_stalled);
+        working.count() > voters.count() / 2
+    }
+}
+
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct RaftMember {
     pub store_id: [u8; 16],

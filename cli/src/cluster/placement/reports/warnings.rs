@@ -13,12 +13,19 @@ use crate::output::amounts::counted;
 
 pub fn placement_warnings(status: &v1::PlacementStatus) -> Vec<Warning> {
     let mut found = Vec::new();
-    found.extend(unhealthy(status, GroupHealth::Unavailable, Code::RangesUnavailable, "no leader"));
+    let lacks = what_is_lacking(data_groups(status));
+    found.extend(unhealthy(status, GroupHealth::Unavailable, Code::RangesUnavailable, lacks));
     let too_few = "too few replicas";
     found.extend(unhealthy(status, GroupHealth::UnderReplicated, Code::RangesUnderReplicated, too_few));
     found.extend(status.nodes.iter().filter_map(|node| broken_replicas(status, node)));
     found.extend(status.running.iter().filter(|work| work.stuck).map(stuck));
     found
+}
+
+/// What the unavailable ones among these groups do not have.
+pub fn what_is_lacking<'a>(groups: impl IntoIterator<Item = &'a v1::GroupPlacement>) -> &'static str {
+    let mut unavailable = groups.into_iter().filter(|group| group.health() == GroupHealth::Unavailable);
+    if unavailable.all(|group| group.leader.is_empty()) { "no leader" } else { "no working majority" }
 }
 
 /// Whether a group other than the control group has a replica on this member.

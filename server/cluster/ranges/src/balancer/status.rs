@@ -117,7 +117,7 @@ impl Survey {
         let needed =
             self.settings.filter(|_| id != GroupId::CONTROL).map_or(voters.len(), |set| set.replicas.into());
         let working = voters.iter().filter(|voter| self.problem(id, **voter).is_none()).count();
-        match self.leader(id) {
+        match self.leader(id).filter(|(_, leader)| leader.can_commit()) {
             None => GroupHealth::Unavailable,
             Some(_) if working < needed => GroupHealth::UnderReplicated,
             Some(_) => GroupHealth::Healthy,
