@@ -36,6 +36,9 @@ const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_TICK_PERIOD: Duration = Duration::from_millis(80);
 const FREE_MEMORY_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A thread for blocking work ends after this time without a job. The idle threads take turns, so with Tokio's default
+/// of ten seconds, a few jobs per second would keep all threads of a burst. The allocator holds megabytes for each.
+const MAX_THREAD_IDLE_TIME: Duration = Duration::from_millis(250);
 
 pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     if (config.encryption.enabled || config.tls.is_some()) && !config.testing.is_traceable() {
@@ -45,6 +48,7 @@ pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     ticks.use_in_thread();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.on_thread_start(move || ticks.use_in_thread());
+    builder.thread_keep_alive(MAX_THREAD_IDLE_TIME);
     if let Some(workers) = config.worker_threads {
         builder.worker_threads(workers.get());
     }

@@ -21,7 +21,7 @@ const MAX_TOTAL_RETAINED_BYTES: usize = 256 << 20;
 static TOTAL_RETAINED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    /// A thread of the pool ends after some idle seconds, and its interpreter with it.
+    /// A thread of the pool ends when it is idle, and its interpreter with it.
     static IDLE: Cell<Option<(Interpreter, RetainedBytes)>> = const { Cell::new(None) };
 }
 
