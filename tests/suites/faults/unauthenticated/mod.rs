@@ -35,7 +35,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(10);
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
 const MIB: u64 = 1 << 20;
 const MAX_GROWTH_WITH_TLS: u64 = 100 * MIB;
-/// Without TLS, the node admits the calls of [`Attack::RefusedCalls`]. Two overlapping runs of it send 31 MiB.
+/// Without TLS, the node admits the calls of [`Attack::RefusedCalls`], at 47 MiB a run. Two runs can overlap.
 const MAX_MEMORY_GROWTH: u64 = 130 * MIB;
 /// The memtables of two nodes can differ by 32 MiB, and the allocator keeps some freed memory for later use.
 const MAX_MEMORY_KEPT: u64 = 41 * MIB;
