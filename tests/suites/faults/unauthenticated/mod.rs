@@ -1,7 +1,7 @@
 //! Callers without credentials try to exhaust the memory of a node, to fill its log, or to overload it.
 //!
 //! The node's memory and log must stay within their limits, and the node must serve other callers. A control run
-//! disables the node's protections and must exceed the memory limit.
+//! disables the node's protections and must exceed the limits for memory and latency.
 //!
 //! The release tier runs for ten minutes with TLS and ten minutes without. It needs an idle
 //! machine, because it also checks the latency of other callers.
@@ -19,6 +19,7 @@ use elastickv_tests::client::{Client, Consistency};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{process, scale, test_slots};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use tokio::sync::oneshot;
@@ -31,14 +32,15 @@ const ATTACK_SECONDS: (u64, u64) = (4, 600);
 const FLOOD_SECONDS: (u64, u64) = (4, 15);
 /// The pause between two runs of an attack. It simulates network latency. The flood phase has no pause.
 const ROUND_TRIP: Duration = Duration::from_millis(10);
-/// Time limit of the control run. The run ends earlier if the node exceeds the memory limit.
-const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
+const CONTROL_DURATION: Duration = Duration::from_secs(15);
 const MIB: u64 = 1 << 20;
 const MAX_GROWTH_WITH_TLS: u64 = 100 * MIB;
 /// Without TLS, the node admits the calls of [`Attack::RefusedCalls`], at 47 MiB a run. Two runs can overlap.
 const MAX_MEMORY_GROWTH: u64 = 130 * MIB;
 /// The memtables of two nodes can differ by 32 MiB, and the allocator keeps some freed memory for later use.
 const MAX_MEMORY_KEPT: u64 = 41 * MIB;
+/// Attacks end early at this growth, to protect the machine.
+const RUNAWAY_GROWTH: u64 = 2048 * MIB;
 const MAX_SLOWDOWN: f64 = 2.0;
 const MAX_LOG_GROWTH: usize = 1 << 20;
 const SAMPLING_INTERVAL: Duration = Duration::from_millis(50);
@@ -57,71 +59,40 @@ async fn the_limits_also_hold_without_tls() -> Result<()> {
     attack_beside_a_twin(config()).await
 }
 
-async fn attack_beside_a_twin(config: ClusterConfig) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: measures time"]
+async fn control_without_limits_unauthenticated_callers_exhaust_memory_and_delay_others() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
-    let attacked = config.clone().start().await?;
-    let twin = config.start().await?;
-    let twin_client = twin.nodes()[0].client();
-    let mut result = Ok(());
-    latencies_during(&twin_client, async { result = check_attacks(&attacked, &twin).await }).await?;
-    result?;
-    attacked.finish().await?;
-    twin.finish().await
+    let twins = Twins::start(config().setting("testing-without", "request-limits")).await?;
+    let effects = twins.run_attacks(ROUND_TRIP, CONTROL_DURATION).await?;
+    ensure!(effects.memory_growth >= MAX_MEMORY_GROWTH, "memory stayed below the limit");
+    ensure!(effects.slowdown > MAX_SLOWDOWN, "other callers stayed fast");
+    twins.finish().await
 }
 
-/// The regular client also increases the node's memory usage. To measure this increase, a second cluster (`twin`) gets
-/// regular writes but no attacks.
-async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
-    let node = &cluster.nodes()[0];
-    let serve_quietly =
-        async || latencies_during(&node.client(), tokio::time::sleep(seconds(QUIET_SECONDS))).await;
-    let before = serve_quietly().await?;
-    let (memory, log) = (node.process.resident_bytes()?, node.process.log().len());
-    println!("before the attacks: {} MiB, p99 {:.1?}", memory / MIB, p99(&before));
+async fn attack_beside_a_twin(config: ClusterConfig) -> Result<()> {
+    let _slot = test_slots::acquire_all().await?;
+    let twins = Twins::start(config).await?;
+    let node = &twins.attacked.nodes()[0];
+    twins.serve_quietly("before the attacks").await?;
     println!("memory is locked: {}", node.process.log().contains("memory=locked"));
-    let usual_memory = || twin.nodes()[0].process.resident_bytes();
-    let mut p99_under_attack = Duration::ZERO;
-    for (pause, duration) in [(ROUND_TRIP, ATTACK_SECONDS), (Duration::ZERO, FLOOD_SECONDS)] {
-        let (growth, p99) = run_attacks(cluster, pause, seconds(duration), usual_memory).await?;
-        println!("pauses of {pause:?}: up to {} MiB more than the twin, p99 {p99:.1?}", growth / MIB);
-        let limit = if cluster.authority().is_ok() { MAX_GROWTH_WITH_TLS } else { MAX_MEMORY_GROWTH };
-        ensure!(growth < limit, "the attacks took too much memory");
-        if pause == ROUND_TRIP {
-            p99_under_attack = p99;
-        }
-    }
-    let after = serve_quietly().await?;
-    let (memory, twin_memory) = (node.process.resident_bytes()?, twin.nodes()[0].process.resident_bytes()?);
-    println!(
-        "after the attacks: {} MiB (twin: {} MiB), p99 {:.1?}",
-        memory / MIB,
-        twin_memory / MIB,
-        p99(&after)
-    );
-    // The normal latency changes with the size of the store and the speed of the disk. So the baseline includes the
-    // periods before and after the attacks.
-    let slowdown = p99_under_attack.div_duration_f64(p99(&(before + after)));
+    let log = node.process.log().len();
+    let memory_limit =
+        if twins.attacked.authority().is_ok() { MAX_GROWTH_WITH_TLS } else { MAX_MEMORY_GROWTH };
+    let steady = twins.run_attacks(ROUND_TRIP, seconds(ATTACK_SECONDS)).await?;
+    ensure!(steady.memory_growth < memory_limit, "the attacks took too much memory");
+    let flood = twins.run_attacks(Duration::ZERO, seconds(FLOOD_SECONDS)).await?;
+    ensure!(flood.memory_growth < memory_limit, "the flood took too much memory");
+    let memory_kept = twins.serve_quietly("after the attacks").await?;
     let log_growth = node.process.log().len() - log;
-    println!("p99 under attack: {slowdown:.2} times its usual value; {} KiB of log", log_growth >> 10);
+    println!("{} KiB of log", log_growth >> 10);
     ensure!(log_growth < MAX_LOG_GROWTH, "the log grew too much");
     // The short run has too few calls for a p99 latency. It also does not wait for the allocator to release memory.
     if scale::is_full() {
-        ensure!(slowdown <= MAX_SLOWDOWN, "other callers were too slow");
-        ensure!(memory < twin_memory + MAX_MEMORY_KEPT, "the memory was not released");
+        ensure!(steady.slowdown <= MAX_SLOWDOWN, "other callers were too slow");
+        ensure!(memory_kept < MAX_MEMORY_KEPT, "the memory was not released");
     }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "release: measures time"]
-async fn control_without_limits_unauthenticated_callers_exhaust_memory() -> Result<()> {
-    let _slot = test_slots::acquire_all().await?;
-    let cluster = config().setting("testing-without", "request-limits").start().await?;
-    let before = cluster.nodes()[0].process.resident_bytes()?;
-    let (growth, p99) = run_attacks(&cluster, ROUND_TRIP, CONTROL_TIMEOUT, || Ok(before)).await?;
-    println!("without the limits: {} MiB more, p99 {p99:.1?}", growth / MIB);
-    ensure!(growth >= MAX_MEMORY_GROWTH, "memory stayed below the limit");
-    cluster.finish().await
+    twins.finish().await
 }
 
 /// Use encryption, because it is the harder case. An encrypted node locks its memory, which makes releasing it harder.
@@ -133,37 +104,90 @@ fn seconds((short, full): (u64, u64)) -> Duration {
     Duration::from_secs(scale::pick(short, full))
 }
 
-/// Runs all attacks for `duration`, or until the node's memory reaches the limit. Returns its largest growth beyond
-/// the peak of `usual_memory`, and the p99 latency of a regular client.
-async fn run_attacks(
-    cluster: &Cluster,
-    pause: Duration,
-    duration: Duration,
-    usual_memory: impl Fn() -> Result<u64>,
-) -> Result<(u64, Duration)> {
-    let node = &cluster.nodes()[0];
-    let config = cluster.authority().ok().map(|authority| authority.http_client_config(None)).transpose()?;
-    let target = AttackTarget::new(node.address, config);
-    let running = Arc::new(AtomicBool::new(true));
-    let attackers = start_attackers(&target, pause, &running);
-    let watch = async {
-        let (started_at, mut usual, mut growth) = (Instant::now(), 0, 0);
-        while started_at.elapsed() < duration && growth < MAX_MEMORY_GROWTH {
-            tokio::time::sleep(SAMPLING_INTERVAL).await;
-            usual = usual.max(usual_memory()?);
-            growth = growth.max(node.process.resident_bytes()?.saturating_sub(usual));
-        }
-        anyhow::Ok(growth)
-    };
-    let mut growth = Ok(0);
-    let latencies = latencies_during(&node.client(), async { growth = watch.await }).await;
-    running.store(false, Ordering::Relaxed);
-    for AttackCounts { attack, runs, terminated } in attackers.await?? {
-        ensure!(runs > 0, "{attack:?} never ran");
-        println!("  {attack:?}: ran {runs} times, {terminated} of them terminated by the node");
+/// Two nodes with the same regular client, of which one is attacked.
+///
+/// The client also increases the memory of a node. And the attackers share the machine with the client, so they slow
+/// it down even if they attack another node. The twin has both effects, so only the difference counts.
+struct Twins {
+    attacked: Cluster,
+    twin: Cluster,
+}
+
+/// How the attacked node differs from its twin.
+struct Effects {
+    /// The largest difference to the twin's peak, in bytes.
+    memory_growth: u64,
+    /// The ratio of the p99 latencies.
+    slowdown: f64,
+}
+
+impl Twins {
+    async fn start(config: ClusterConfig) -> Result<Self> {
+        Ok(Self { attacked: config.clone().start().await?, twin: config.start().await? })
     }
-    wait::until("the node to serve unauthenticated callers again", TIMEOUT, || target.check_health()).await?;
-    Ok((growth?, p99(&latencies?)))
+
+    async fn finish(self) -> Result<()> {
+        self.attacked.finish().await?;
+        self.twin.finish().await
+    }
+
+    /// Returns by how many bytes the attacked node is larger afterwards.
+    async fn serve_quietly(&self, when: &str) -> Result<u64> {
+        let (p99, twin_p99) = self.p99_during(tokio::time::sleep(seconds(QUIET_SECONDS))).await?;
+        let (memory, twin_memory) = self.resident_bytes()?;
+        println!(
+            "{when}: {} MiB (twin: {} MiB), p99 {p99:.1?} (twin: {twin_p99:.1?})",
+            memory / MIB,
+            twin_memory / MIB
+        );
+        Ok(memory.saturating_sub(twin_memory))
+    }
+
+    /// Runs all attacks for `duration`.
+    async fn run_attacks(&self, pause: Duration, duration: Duration) -> Result<Effects> {
+        let authority = self.attacked.authority().ok();
+        let config = authority.map(|authority| authority.http_client_config(None)).transpose()?;
+        let target = AttackTarget::new(self.attacked.nodes()[0].address, config);
+        let running = Arc::new(AtomicBool::new(true));
+        let attackers = start_attackers(&target, pause, &running);
+        let mut growth = Ok(0);
+        let latencies = self.p99_during(async { growth = self.watch_memory(duration).await }).await;
+        running.store(false, Ordering::Relaxed);
+        for AttackCounts { attack, runs, terminated } in attackers.await?? {
+            ensure!(runs > 0, "{attack:?} never ran");
+            println!("  {attack:?}: ran {runs} times, {terminated} of them terminated by the node");
+        }
+        wait::until("the node to serve unauthenticated callers again", TIMEOUT, || target.check_health())
+            .await?;
+        let (memory_growth, (p99, twin_p99)) = (growth?, latencies?);
+        println!(
+            "pauses of {pause:?}: up to {} MiB more than the twin, p99 {p99:.1?} (twin: {twin_p99:.1?})",
+            memory_growth / MIB
+        );
+        Ok(Effects { memory_growth, slowdown: p99.div_duration_f64(twin_p99) })
+    }
+
+    async fn watch_memory(&self, duration: Duration) -> Result<u64> {
+        let (started_at, mut twin_peak, mut growth) = (Instant::now(), 0, 0);
+        while started_at.elapsed() < duration && growth < RUNAWAY_GROWTH {
+            tokio::time::sleep(SAMPLING_INTERVAL).await;
+            let (memory, twin_memory) = self.resident_bytes()?;
+            twin_peak = twin_peak.max(twin_memory);
+            growth = growth.max(memory.saturating_sub(twin_peak));
+        }
+        Ok(growth)
+    }
+
+    fn resident_bytes(&self) -> Result<(u64, u64)> {
+        let of = |cluster: &Cluster| cluster.nodes()[0].process.resident_bytes();
+        Ok((of(&self.attacked)?, of(&self.twin)?))
+    }
+
+    async fn p99_during(&self, workload: impl Future<Output = ()>) -> Result<(Duration, Duration)> {
+        let workload = workload.shared();
+        let of = async |cluster: &Cluster| p99_during(&cluster.nodes()[0].client(), workload.clone()).await;
+        tokio::try_join!(of(&self.attacked), of(&self.twin))
+    }
 }
 
 /// Real attackers use the CPUs of another machine. To simulate this, the attackers get their own thread, which runs
@@ -185,8 +209,8 @@ fn start_attackers(
     receiver
 }
 
-/// The latencies of writes and reads in microseconds, until `workload` has finished.
-async fn latencies_during(client: &Client, workload: impl Future<Output = ()>) -> Result<Histogram<u64>> {
+/// The p99 latency of a write followed by a read, until `workload` has finished.
+async fn p99_during(client: &Client, workload: impl Future<Output = ()>) -> Result<Duration> {
     let mut latencies = Histogram::<u64>::new(3)?;
     let calls = async {
         for number in 0_u64.. {
@@ -202,9 +226,5 @@ async fn latencies_during(client: &Client, workload: impl Future<Output = ()>) -
         failed = calls => failed?,
         () = workload => {}
     }
-    Ok(latencies)
-}
-
-fn p99(latencies: &Histogram<u64>) -> Duration {
-    Duration::from_micros(latencies.value_at_quantile(0.99))
+    Ok(Duration::from_micros(latencies.value_at_quantile(0.99)))
 }
