@@ -19,6 +19,8 @@ use super::unauthenticated;
 use crate::cluster::common::tls_client;
 
 const ROLES: [&str; 4] = ["read", "write", "operate", "admin"];
+/// The node closes an unauthenticated connection that makes more than 32 calls in quick succession.
+const CALLS_PER_CONNECTION: usize = 30;
 const SNAPSHOT: &str = "/elastickv.v1.Cluster/Snapshot";
 const INVITE: &str = "/elastickv.v1.Peer/Invite";
 
@@ -115,7 +117,7 @@ impl TestCaller {
     }
 }
 
-fn callers(cluster: &Cluster) -> Result<Vec<TestCaller>> {
+fn connect_callers(cluster: &Cluster) -> Result<Vec<TestCaller>> {
     let authority = cluster.authority()?;
     let caller = |description, grants: &[&'static str], spec: Option<CertificateSpec>, node| {
         let certificate = spec.map(|spec| authority.issue(description, &spec)).transpose()?;
@@ -154,9 +156,12 @@ async fn check_all(cluster: &Cluster) -> Result<()> {
     if let Some(row) = requirements.keys().find(|row| !calls.contains(row)) {
         bail!("docs/security.md lists {row}, but there is no such RPC");
     }
-    let callers = callers(cluster)?;
+    let mut callers = Vec::new();
     let (mut allowed, mut rejected) = (0, 0);
-    for call in &calls {
+    for (number, call) in calls.iter().enumerate() {
+        if number % CALLS_PER_CONNECTION == 0 {
+            callers = connect_callers(cluster)?;
+        }
         let requirement =
             requirements.get(call).with_context(|| format!("docs/security.md does not list {call}"))?;
         for caller in &callers {
