@@ -42,7 +42,12 @@ pub async fn doctor_finds_problems(cluster: &Cluster) -> Result<()> {
     let name = cluster.node(victim).name.clone();
     let healthy = wait_until_healthy(cluster).await?;
     ensure!(findings(&healthy) == [["note", "EK-2017", "cluster"]], "{healthy}");
-    ensure!(healthy["data"]["not_examined"][0]["what"] == "backups", "{healthy}");
+    wait::until("the first scrubs", TIMEOUT, async || {
+        let report = succeed(cluster, "doctor").await?;
+        ensure!(report["data"]["not_examined"][0]["what"] == "backups", "{report}");
+        Ok(())
+    })
+    .await?;
 
     cluster.set_clock_offset(victim, 60_000)?;
     wait_for_finding(cluster, 9, ["fault", "EK-2011", &name]).await?;
