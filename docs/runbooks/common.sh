@@ -23,13 +23,25 @@ usage() {
     sed -n 's/^#: \{0,1\}//p' "$0"
 }
 
-# arguments COUNT "$@": requires at least COUNT arguments, and handles --help.
+# arguments FEWEST MOST "$@": checks the number of arguments, and handles --help. Any other option is an error, because
+# an operator who adds --dry-run expects that nothing changes.
 arguments() {
-    needed=$1
-    shift
-    case "${1-}" in -h | --help) usage && exit 0 ;; esac
-    [ $# -ge "$needed" ] && return 0
+    fewest=$1 most=$2
+    shift 2
+    for argument in "$@"; do
+        case $argument in
+        -h | --help) usage && exit 0 ;;
+        -*) wrong_usage "unexpected option $argument" ;;
+        esac
+    done
+    [ $# -ge "$fewest" ] || wrong_usage "an argument is missing"
+    [ $# -le "$most" ] || wrong_usage "too many arguments"
+}
+
+# wrong_usage REASON: prints the help and the reason, and exits with status 2.
+wrong_usage() {
     usage >&2
+    say "$*; nothing was changed"
     exit 2
 }
 
@@ -144,9 +156,15 @@ other_owner() {
     printf '%s\n' "$row" | awk '$3 != "root" { print $3 }'
 }
 
+# node_command_exists NAME ACTION: checks EK_NODE.
+node_command_exists() {
+    [ -n "${EK_NODE-}" ] || refuse "cannot $2 $1: set EK_NODE to a command that starts and stops nodes, see README.md"
+    command -v "$EK_NODE" >/dev/null || refuse "cannot $2 $1: the command in EK_NODE, $EK_NODE, is not found"
+}
+
 # on_node NAME ACTION SETTING...: stops or starts a node with the command in EK_NODE.
 on_node() {
-    [ -n "${EK_NODE-}" ] || refuse "cannot $2 $1: set EK_NODE to a command that starts and stops nodes, see README.md"
+    node_command_exists "$1" "$2"
     say "node $*"
     "$EK_NODE" "$@"
 }
@@ -196,6 +214,7 @@ all_in_service() {
 # restarted NAME SETTING...: drains and restarts the member NAME; its replicas stay. Before and after the restart, waits
 # until all members and replicas are ready. If the script is interrupted, `put_back` undrains the member.
 restarted() {
+    node_command_exists "$1" restart
     await ready
     restarting=$1
     shift

@@ -11,7 +11,7 @@
 #:   8  encrypting the old data took longer than EK_REWRITE_PATIENCE; it continues in the background
 set -eu
 . "$(dirname "$0")/common.sh"
-arguments 1 "$@"
+arguments 1 1 "$@"
 cluster=$1
 right_cluster
 no_pause

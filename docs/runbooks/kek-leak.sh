@@ -5,6 +5,6 @@
 #: data encryption keys (DEKs), waits for a new backup, and lists the credentials that you must rotate.
 set -eu
 . "$(dirname "$0")/common.sh"
-arguments 3 "$@"
+arguments 3 3 "$@"
 cluster=$1
 replace_kek "$2" "$3" --leaked

@@ -11,6 +11,6 @@
 #:   3  a member is not prepared, both KEKs are the same, or the old KEK is still needed
 set -eu
 . "$(dirname "$0")/common.sh"
-arguments 3 "$@"
+arguments 3 3 "$@"
 cluster=$1
 replace_kek "$2" "$3"

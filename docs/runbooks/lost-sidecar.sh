@@ -20,7 +20,7 @@ if [ "${1-}" = --offline ]; then
     offline=yes
     shift
 fi
-arguments 3 "$@"
+arguments 3 3 "$@"
 cluster=$1 name=$2 data_dir=$3
 
 # resync OPTION...: recreates the sidecar. Runs as the user of the node, so that the node can read the new file.

@@ -10,7 +10,7 @@
 #:   3  the cluster would lose its majority, or NEW is already a member with another address
 set -eu
 . "$(dirname "$0")/common.sh"
-arguments 4 "$@"
+arguments 4 4 "$@"
 cluster=$1 old=$2 new=$3 address=$4
 [ "$new" != "$old" ] || refuse "$old cannot replace itself: NEW must be a name that was never used"
 right_cluster

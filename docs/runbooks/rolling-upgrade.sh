@@ -16,8 +16,9 @@
 #:   8  some members were not ready within EK_PATIENCE
 set -eu
 . "$(dirname "$0")/common.sh"
-arguments 1 "$@"
+arguments 1 2 "$@"
 cluster=$1 build=${2-}
+case $build in *.*) wrong_usage "BUILD is the id of a build, not a version such as $build" ;; esac
 right_cluster
 
 build_of() {
@@ -43,7 +44,7 @@ for name in $order; do
     [ -z "$build" ] || wanted "$name" || refuse "$name was restarted and runs $runs, not $build"
 done
 await ready
-say "all members of $cluster were restarted"
+if [ -n "$build" ]; then say "all members of $cluster run $build"; else say "all members of $cluster were restarted"; fi
 active=$(ask /data/cluster_version cluster status)
 supported=$(ask '/data/members/*/build/newest_cluster_version' cluster status)
 newest=$(printf '%s\n' "$supported" | sort -n | head -n 1)

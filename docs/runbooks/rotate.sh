@@ -10,7 +10,7 @@
 #:   8  encrypting the old data again took longer than EK_REWRITE_PATIENCE; it continues in the background
 set -eu
 . "$(dirname "$0")/common.sh"
-arguments 2 "$@"
+arguments 2 2 "$@"
 cluster=$1 key=$2
 right_cluster
 

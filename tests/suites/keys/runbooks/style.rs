@@ -62,3 +62,21 @@ fn every_runbook_is_listed_and_has_a_help_text() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_runbook_with_an_unknown_option_or_argument_calls_no_command() -> Result<()> {
+    for (line, status) in [
+        ("enable-encryption.sh prod --dry-run", 2),
+        ("enable-encryption.sh prod other", 2),
+        ("kek-leak.sh prod new old --help", 0),
+        ("rolling-upgrade.sh prod --dry-run", 2),
+        ("rolling-upgrade.sh prod 0.1.0", 2),
+    ] {
+        let mut command = Command::new("sh");
+        command.args(line.split(' ')).current_dir(workspace::root().join("docs/runbooks"));
+        // A runbook that calls this command exits with status 1.
+        let output = command.env("EK_ADMIN", "false").output()?;
+        ensure!(output.status.code() == Some(status), "{line}: {output:?}");
+    }
+    Ok(())
+}
