@@ -57,7 +57,6 @@ before() {
         on-node n3 stop
         rm "$data_dir/encryption/keys.json"
         ;;
-    *./on-node*) ln -s "$WORK/bin/on-node" . ;;
     *replace-kek*)
         # The nodes cannot give a new KEK to a backup on the machine of the operator.
         elastickv-admin backup delete "$(basename backup/before-upgrade/2*)"
