@@ -23,7 +23,7 @@ while [ $# -gt 0 ]; do
         exit 0
         ;;
     --prefix | --sysconfdir | --archive | --binaries)
-        [ $# -ge 2 ] || { usage >&2; exit 2; }
+        [ -n "${2-}" ] || { usage >&2; exit 2; }
         case $1 in --prefix) prefix=$2 ;; --sysconfdir) sysconfdir=$2 ;; --archive) archive=$2 ;; *) binaries=$2 ;; esac
         shift 2
         ;;
@@ -66,7 +66,9 @@ if [ -z "$root" ]; then
     for program in elastickv elastickv-admin; do
         cp "$binaries/$program" "$trial"
         chmod 755 "$trial"
-        "$trial" --version || { echo "install.sh: $program does not run on this machine; nothing was installed" >&2; exit 1; }
+        # The shell runs an empty file without an error, so only the output counts.
+        "$trial" --version | grep "^$program " ||
+            { echo "install.sh: $program does not run on this machine; nothing was installed" >&2; exit 1; }
     done
 fi
 

@@ -71,9 +71,11 @@ async fn an_installation_works_with_man_and_systemd() -> Result<()> {
     run(install.env("DESTDIR", &destdir))?;
     ensure!(destdir.join(prefix.strip_prefix("/")?).join("bin/elastickv").is_file(), "DESTDIR was ignored");
 
-    File::options().write(true).open(scratch.path().join("built/elastickv-admin"))?.set_len(4096)?;
-    ensure!(run(install.env_remove("DESTDIR")).is_err(), "a truncated program was installed");
-    run(Command::new(prefix.join("bin/elastickv-admin")).arg("--version"))?;
+    for length in [4096, 0] {
+        File::options().write(true).open(scratch.path().join("built/elastickv-admin"))?.set_len(length)?;
+        ensure!(run(install.env_remove("DESTDIR")).is_err(), "a program of {length} bytes was installed");
+        run(Command::new(prefix.join("bin/elastickv-admin")).arg("--version"))?;
+    }
     Ok(())
 }
 
