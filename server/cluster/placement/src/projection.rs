@@ -2,7 +2,8 @@
 //!
 //! All rules read the projection. So two rules never correct the same imbalance twice.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use elastickv_types::{FullNodeId, GroupId, RangeId};
 
@@ -118,8 +119,13 @@ impl<'a> Projection<'a> {
     }
 
     fn remove_extra_replicas(&mut self) {
+        let mut groups = Vec::from_iter(&self.cluster.groups);
+        groups.retain(|(id, _)| self.nodes_of(**id).len() > self.settings.replicas);
+        // A group with two full followers chooses last. It could take the only good choice of another group, which would
+        // then drop its new copy.
+        groups.sort_by_cached_key(|(id, group)| Reverse(self.gap_between_fullest_followers(**id, group)));
         let mut removed = Vec::new();
-        for (id, group) in &self.cluster.groups {
+        for (id, group) in groups {
             while let Some(node) = self.extra_replica(*id, group) {
                 self.remove_replica(*id, node);
                 removed.push((*id, group, node));
@@ -130,6 +136,12 @@ impl<'a> Projection<'a> {
             self.add_replica(id, node);
             self.remove_replica(id, self.extra_replica(id, group).unwrap_or(node));
         }
+    }
+
+    fn gap_between_fullest_followers(&self, id: GroupId, group: &GroupModel) -> u64 {
+        let followers = self.nodes_of(id).iter().filter(|node| group.leader != Some(**node));
+        let mut weights = BinaryHeap::from_iter(followers.map(|node| self.usage(*node).weight));
+        weights.pop().unwrap_or_default() - weights.pop().unwrap_or_default()
     }
 
     /// The active replica that an over-replicated group needs least. The leader stays if the zones allow it.
