@@ -1,7 +1,7 @@
 //! Evens out the bytes of the nodes.
 //!
 //! Each move must lower the sum of the squares of the nodes' sizes, with a margin for the noise in the estimates.
-//! So the moves come to an end, and none of them is undone.
+//! So the moves come to an end. Only an error above that margin can undo one.
 
 use elastickv_types::{FullNodeId, GroupId};
 
@@ -114,6 +114,8 @@ impl<'a> Projection<'a> {
 
     fn best_range_move(&self) -> Option<(&'a [RangeModel], GroupId)> {
         let capacity = self.group_capacity();
+        // If a node has few ranges, the errors of their estimates do not cancel out.
+        let min_margin = self.mean_range_weight();
         let tolerance = self.tolerance() + EXTRA_RANGE_TOLERANCE;
         self.imbalances(|heavy, light| heavy * 100 > light * tolerance).into_iter().find_map(
             |imbalance @ Imbalance { from, to }| {
@@ -133,6 +135,7 @@ impl<'a> Projection<'a> {
                         self.mean_weight(source, target).checked_sub(self.mean_weight(target, source))?;
                     let limit = self
                         .largest_move(gap, RANGE_MARGIN_DIVISOR)
+                        .min(gap.saturating_sub(min_margin))
                         .min(capacity.saturating_sub(target.weight));
                     let limit = limit.min(self.group_room(target_id)).min(self.spare_weight(source));
                     let ranges =

@@ -25,10 +25,14 @@ impl<'a> Projection<'a> {
         self.total_weight().div_ceil(self.wanted_groups() as u64)
     }
 
-    /// A heavier group gives ranges away. The limit is generous, so a few new nodes take only whole replicas.
+    pub fn mean_range_weight(&self) -> u64 {
+        self.total_weight() / self.cluster.ranges.len().max(1) as u64
+    }
+
+    /// A heavier group gives ranges away. The limit is generous, so a few new nodes take only whole replicas, and a
+    /// node with three replicas can become as full as one with four.
     fn max_group_weight(&self) -> u64 {
-        let mean_range = self.total_weight() / self.cluster.ranges.len().max(1) as u64;
-        (self.ideal_group_weight() * 3 + mean_range) / 2
+        self.ideal_group_weight() / 4 * 7 + self.mean_range_weight() / 2
     }
 
     /// The weight up to which other rules may fill a group without causing a move back.
