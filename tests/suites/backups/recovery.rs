@@ -110,7 +110,7 @@ async fn lose_two_voters(config: ClusterConfig) -> Result<(Cluster, bool)> {
     let [range] = items(&report["ranges"]) else { anyhow::bail!("{report}") };
     ensure!(
         range["end"]["text"] == "m" && (kept..missing).contains(&number(&range["complete_up_to_ts"])?),
-        "{report}"
+        "expected a time in {kept}..{missing}: {report}"
     );
     let keys = Vec::from_iter(content(&cluster).await?.into_iter().map(|(key, _)| key));
     ensure!(keys == ["a", "b", "m", "n", "z"], "{keys:?}");
