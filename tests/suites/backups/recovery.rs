@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
+use elastickv_tests::client::CONTROL_GROUP;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::operator::{admin, admin_on_cluster};
@@ -95,7 +96,15 @@ async fn lose_two_voters(config: ClusterConfig) -> Result<(Cluster, bool)> {
     let (lost, survivors) = (["n1", "n2"], indexes(&cluster, &["n3", "n4", "n5"])?);
     put(&cluster, "n", "in a data group").await?;
     let kept = put(&cluster, "b", "on all voters").await?;
-    cluster.settle(TIMEOUT).await?;
+    let leader = cluster.settle(TIMEOUT).await?;
+    // The report counts only entries up to the saved commit index, and a node saves that index with the next entry.
+    put(&cluster, "bb", "in all logs, but perhaps above their commit index").await?;
+    wait::until("all members to have the whole log", TIMEOUT, async || {
+        let (_, log) = cluster.replicas_among(CONTROL_GROUP, &[leader]).await.pop().context("no replica")?;
+        ensure!(log.members.iter().all(|member| member.matched_index == Some(log.last_log_index)));
+        Ok(())
+    })
+    .await?;
     cluster.kill(&survivors)?;
     let missing = put(&cluster, "c", "only on the lost voters").await?;
     cluster.kill(&indexes(&cluster, &lost)?)?;
@@ -113,7 +122,7 @@ async fn lose_two_voters(config: ClusterConfig) -> Result<(Cluster, bool)> {
         "expected a time in {kept}..{missing}: {report}"
     );
     let keys = Vec::from_iter(content(&cluster).await?.into_iter().map(|(key, _)| key));
-    ensure!(keys == ["a", "b", "m", "n", "z"], "{keys:?}");
+    ensure!(keys == ["a", "b", "bb", "m", "n", "z"], "{keys:?}");
     ensure!(
         items(&run_on(&cluster, &recover).await?["groups"]).is_empty(),
         "a second recovery finds more damage"
