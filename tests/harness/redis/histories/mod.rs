@@ -15,13 +15,14 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 
-use super::Connection;
 use crate::endpoint::Endpoint;
 use crate::histories::recorder::Recorder;
 use crate::wait::{self, TIMEOUT};
 use client::HistoryClient;
 pub use lists::Method;
 use queues::Handover;
+
+const QUEUES_PER_WAIT: usize = 500;
 
 #[derive(Debug)]
 pub struct RedisClients {
@@ -50,14 +51,15 @@ impl RedisClients {
         let reader = self.running.join_all().await.pop().context("there is no client")?;
         let handovers: Vec<_> = self.handing_over.join_all().await.into_iter().flatten().collect();
         let reader = tokio::sync::Mutex::new(reader);
-        let mut problems = wait::until("the final Redis reads", TIMEOUT, || async {
-            let (mut connection, mut problems) = (Connection::open(self.nodes[0].clone()).await?, Vec::new());
-            for handover in &handovers {
-                problems.extend(handover.check(&mut connection).await?);
-            }
-            reader.lock().await.read_all_lists().await.map(|()| problems)
-        })
-        .await?;
+        let mut problems = Vec::new();
+        println!("reading {} queues", handovers.len());
+        // A longer run has more queues, so the time limit cannot apply to all of them together.
+        for batch in handovers.chunks(QUEUES_PER_WAIT) {
+            let check = || queues::check_all(self.nodes[0].clone(), batch);
+            problems.extend(wait::until("the final reads of Redis queues", TIMEOUT, check).await?);
+        }
+        let read_lists = || async { reader.lock().await.read_all_lists().await };
+        wait::until("the final reads of Redis lists", TIMEOUT, read_lists).await?;
         problems.extend(self.ordering.join_all().await.into_iter().flatten());
         let findings = self.recorder.check();
         problems.extend((!findings.is_clean()).then(|| findings.to_string()));

@@ -57,9 +57,18 @@ async fn run(node: Endpoint, line: String) -> Result<Reply> {
     Connection::open(node).await?.run(&line).await
 }
 
+/// Returns the problems.
+pub async fn check_all(node: Endpoint, handovers: &[Handover]) -> Result<Vec<String>> {
+    let (mut connection, mut problems) = (Connection::open(node).await?, Vec::new());
+    for handover in handovers {
+        problems.extend(handover.check(&mut connection).await?);
+    }
+    Ok(problems)
+}
+
 impl Handover {
     /// Returns the problem, if there is one.
-    pub async fn check(&self, connection: &mut Connection) -> Result<Option<String>> {
+    async fn check(&self, connection: &mut Connection) -> Result<Option<String>> {
         let left = connection.run(&format!("LLEN {}", self.list)).await?.integer()?;
         Ok(match left + i64::from(self.was_popped) {
             0 => Some(format!("lost RPUSH: {} is empty, but its pop has returned nothing", self.list)),
