@@ -24,7 +24,7 @@ use super::options::LsmOptions;
 use super::prefix_lookup::WantedFilters;
 use super::row_cache::RowCache;
 use super::scrub::DamagedFiles;
-use super::tree::{KEYSPACES, KeyspaceTree, TreeVersion, Trees};
+use super::tree::{KEYSPACES, KeyspaceTree, SealedTree, TreeVersion, Trees};
 use super::value_files::{FlushedValues, StoredValue};
 use super::view::OpenViews;
 use super::write_pacing::WritePacing;
@@ -254,12 +254,10 @@ impl LsmStore {
             let flushed = self.flush_trees(&trees, dropped, &mut values);
             // After a fault, the manifest may list the new files.
             if matches!(flushed, Err(EngineError::Full { .. })) {
-                for (version, values) in
-                    trees.values().filter_map(|version| Some((version, values.get(&version.tree.id)?)))
+                for (tree, values) in
+                    trees.iter().filter_map(|SealedTree { tree, .. }| Some((tree, values.get(&tree.id)?)))
                 {
-                    version
-                        .tree
-                        .values
+                    tree.values
                         .abandon(values)
                         .map_err(|error| self.context.system("removing a value file", &error))?;
                 }
@@ -272,22 +270,22 @@ impl LsmStore {
     }
 
     /// Starts new memtables for all trees at the same batch. Returns the trees, and the size of the old memtables.
-    fn seal_memtables(&self) -> (Arc<Trees>, u64) {
+    pub(super) fn seal_memtables(&self) -> (Vec<SealedTree>, u64) {
         let _committing = self.committing.lock();
         let mut trees = self.trees.write();
-        Arc::make_mut(&mut trees).values_mut().for_each(TreeVersion::seal_memtable);
-        (trees.clone(), self.memtable_bytes.load(Ordering::Relaxed))
+        let sealed = Arc::make_mut(&mut trees).values_mut().map(TreeVersion::seal_memtable).collect();
+        (sealed, self.memtable_bytes.load(Ordering::Relaxed))
     }
 
     fn flush_trees(
         &self,
-        sealed: &Trees,
+        trees: &[SealedTree],
         dropped: Option<&KeyspaceName>,
         values: &mut FlushedValuesByTree,
     ) -> Result<()> {
         let mut runs = BTreeMap::new();
-        for (name, version) in sealed.iter().filter(|(name, _)| Some(*name) != dropped) {
-            runs.insert(name, version.flush(values.entry(version.tree.id).or_default())?);
+        for sealed in trees.iter().filter(|sealed| Some(&sealed.tree.name) != dropped) {
+            runs.insert(&sealed.tree.name, sealed.flush(self, values.entry(sealed.tree.id).or_default())?);
         }
         self.commit_with_values(values, |trees| {
             trees.retain(|name, _| Some(name) != dropped);

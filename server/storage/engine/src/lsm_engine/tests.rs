@@ -56,6 +56,24 @@ fn a_manifest_matches_the_documented_bytes() {
     assert_eq!(manifest::decode(&documented).unwrap(), entries);
 }
 
+#[test]
+fn a_slow_flush_does_not_keep_the_tables_that_a_compaction_replaces() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::open(dir.path(), small_options()).unwrap();
+    let rows = KeyspaceName::new("rows").unwrap();
+    store.create_keyspace(&rows).unwrap();
+    for _ in 0..store.options.flushed_runs {
+        let mut batch = Batch::default();
+        batch.put(&rows, "key", "value");
+        store.insert(batch).unwrap();
+        store.flush().unwrap();
+    }
+    let _unfinished_flush = store.seal_memtables();
+    assert!(store.compact_once(&store.keyspace_trees()[0]).unwrap());
+    let kept = store.trees()[&rows].unlisted_files().unwrap();
+    assert!(kept.is_empty(), "{kept:?}");
+}
+
 /// Writes 800 rows. A compaction runs only when the flushed runs pile up, or when `must_wait` stops the writer. Returns
 /// the largest size of the first level, as a multiple of its limit.
 fn first_level_under_constant_load(must_wait: fn(&LsmStore) -> bool) -> u64 {

@@ -42,6 +42,12 @@ pub(super) struct TreeVersion {
     pub(super) tree: Arc<KeyspaceTree>,
 }
 
+/// The input of a flush. It has no levels, because a slow flush would keep the tables that compactions replace.
+pub(super) struct SealedTree {
+    memtables: Vec<Arc<Memtable>>,
+    pub(super) tree: Arc<KeyspaceTree>,
+}
+
 /// What all versions of a tree share.
 pub(super) struct KeyspaceTree {
     pub(super) id: u64,
@@ -123,10 +129,11 @@ impl TreeVersion {
     }
 
     /// Starts a new memtable. The next flush writes the previous one.
-    pub(super) fn seal_memtable(&mut self) {
+    pub(super) fn seal_memtable(&mut self) -> SealedTree {
         if !self.active.is_empty() {
             self.sealed.insert(0, std::mem::replace(&mut self.active, new_memtable()));
         }
+        SealedTree { memtables: self.sealed.clone(), tree: self.tree.clone() }
     }
 
     /// The encoded value of a key before `sequence`.
@@ -135,38 +142,6 @@ impl TreeVersion {
             Some(change) => Ok((!change.is_tombstone()).then(|| change.value.into())),
             None => Ok(self.levels.get(key)?.and_then(|entry| entry.value)),
         }
-    }
-
-    /// Writes the sealed memtables to a run, and their large values to files.
-    pub(super) fn flush(&self, values: &mut FlushedValues) -> Result<Run> {
-        let tree = &self.tree;
-        let failed = |error: io::Error| tree.context.system("writing a value file", &error);
-        let has_value_files = tree.values.next_number() > 0;
-        let sealed = self
-            .sealed
-            .iter()
-            .map(|memtable| entries::of_memtable(memtable, SeqNo::MAX, &KeyRange::ALL, Direction::Forward));
-        let mut flushed = Vec::new();
-        for entry in entries::newest(entries::merge(sealed, Direction::Forward)) {
-            let mut entry = entry?;
-            // A put rarely replaces a value, so its lookup is only worth a file.
-            if (entry.value.is_none() || has_value_files)
-                && let Some(hidden) = self.levels.get(&entry.key)?.filter(|hidden| hidden.value.is_some())
-            {
-                entry.hidden_bytes = hidden.bytes();
-                values.dead.extend(hidden.value.and_then(StoredValue::file_of));
-            }
-            if let Some(value) = entry.value.take_if(|value| tree.is_large(value)) {
-                let number =
-                    tree.values.add(values, &entry.key, &tree.resolve(&entry.key, value)?).map_err(failed)?;
-                entry.value = Some(StoredValue::File(number).encode());
-            }
-            if entry.value.is_some() || entry.hidden_bytes > 0 {
-                flushed.push(entry);
-            }
-        }
-        tree.values.sync(values).map_err(failed)?;
-        tree.write_run(&flushed)
     }
 
     pub(super) fn manifest_entry(&self) -> ManifestEntry {
@@ -196,6 +171,41 @@ impl TreeVersion {
             );
         }
         Ok(unlisted)
+    }
+}
+
+impl SealedTree {
+    /// Writes the memtables to a run, and their large values to files.
+    pub(super) fn flush(&self, store: &LsmStore, values: &mut FlushedValues) -> Result<Run> {
+        let tree = &self.tree;
+        let failed = |error: io::Error| tree.context.system("writing a value file", &error);
+        let has_value_files = tree.values.next_number() > 0;
+        let sealed = self
+            .memtables
+            .iter()
+            .map(|memtable| entries::of_memtable(memtable, SeqNo::MAX, &KeyRange::ALL, Direction::Forward));
+        let mut flushed = Vec::new();
+        for entry in entries::newest(entries::merge(sealed, Direction::Forward)) {
+            let mut entry = entry?;
+            // A put rarely replaces a value, so its lookup is only worth a file.
+            if (entry.value.is_none() || has_value_files)
+                && let Some(hidden) =
+                    store.levels_of(tree).get(&entry.key)?.filter(|hidden| hidden.value.is_some())
+            {
+                entry.hidden_bytes = hidden.bytes();
+                values.dead.extend(hidden.value.and_then(StoredValue::file_of));
+            }
+            if let Some(value) = entry.value.take_if(|value| tree.is_large(value)) {
+                let number =
+                    tree.values.add(values, &entry.key, &tree.resolve(&entry.key, value)?).map_err(failed)?;
+                entry.value = Some(StoredValue::File(number).encode());
+            }
+            if entry.value.is_some() || entry.hidden_bytes > 0 {
+                flushed.push(entry);
+            }
+        }
+        tree.values.sync(values).map_err(failed)?;
+        tree.write_run(&flushed)
     }
 }
 
