@@ -7,6 +7,7 @@
 #![allow(clippy::disallowed_methods, reason = "this crate wraps these functions")]
 
 pub mod atomic_file;
+pub mod backoff;
 pub mod clock;
 pub mod devices;
 pub mod dir_tree;
