@@ -110,6 +110,20 @@ fn links_between_pages_are_valid() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_index_of_the_adrs_links_each_adr_once() -> Result<()> {
+    let dir = workspace::root().join("docs/internals/adr");
+    let index_path = dir.join("README.md");
+    let index = fs::read_to_string(&index_path).context("cannot read the index of the ADRs")?;
+    for page in markdown(&dir)?.iter().filter(|page| **page != index_path) {
+        let name = page.file_name().context("no file name")?.to_string_lossy();
+        let link = format!("]({name})");
+        let count = index.matches(link.as_str()).count();
+        ensure!(count == 1, "docs/internals/adr/README.md must link {name} once, but has {count} links");
+    }
+    Ok(())
+}
+
 /// docs/internals/dependencies.md and Cargo.toml list the same crates with the same versions.
 #[test]
 fn the_dependencies_page_lists_all_crates_with_their_versions() -> Result<()> {
