@@ -11,8 +11,8 @@ use elastickv_admin::cluster::reports::{
 };
 use elastickv_admin::data::dynamodb::reports::DynamodbTablesReport;
 use elastickv_admin::data::kv::reports::{
-    DeleteRangeReport, DisplayBytes, ExportReport, GetReport, ImportReport, KeyHistoryReport, KeyValuePair,
-    PutReport, ScanReport, TxnReport, TxnRow, TxnVerb, VersionRow,
+    DeleteRangeReport, ExportReport, GetReport, ImportReport, KeyHistoryReport, KeyValuePair, PutReport,
+    ScanReport, TxnReport, TxnRow, TxnVerb, VersionRow,
 };
 use elastickv_admin::demo::reports::{DemoReport, StageView, WritesView};
 use elastickv_admin::encryption::kms::reports::{
@@ -22,7 +22,7 @@ use elastickv_admin::encryption::reports::{NodeIdsReport, ResyncKey, ResyncRepor
 use elastickv_admin::encryption::scan::reports::{LeakFinding, LeakReport};
 use elastickv_admin::error::{Blocker, CliError, Code, Warning};
 use elastickv_admin::output::amounts::{Decimal, Millis, utc};
-use elastickv_admin::output::notation::Notation;
+use elastickv_admin::output::notation::{DisplayBytes, Notation};
 use elastickv_admin::report::{FinishedCommand, Report, Strictness, envelope};
 use elastickv_admin::schema::KINDS;
 use elastickv_admin::tools::reports::ExplainReport;

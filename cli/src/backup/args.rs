@@ -10,8 +10,7 @@ use clap::{Args, Subcommand, ValueHint};
 use crate::args::change::reason;
 use crate::args::sizes::rate;
 use crate::args::{ChangeArgs, ConsentArgs, ExpectArgs, KekArgs, PointInTime, SafetyOptions, duration};
-use crate::data::kv::args::RedactedBytes;
-use crate::output::notation::Notation;
+use crate::output::notation::{Notation, RedactedBytes};
 
 const LEGEND: &str = "\
 A target holds the backups of one cluster:

@@ -3,13 +3,19 @@
 //! The output of `escaped`, `hex` and `base64` can be used as input again. `text` is different: its input is taken
 //! literally, but its output escapes unprintable bytes. This prevents control characters from affecting the terminal.
 
-use std::ffi::OsStr;
-use std::fmt::Write;
+use std::borrow::Cow;
+use std::ffi::{OsStr, OsString};
+use std::fmt::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::ser::SerializeStruct;
+use serde::{Serialize, Serializer};
+
+use crate::error::{CliError, Code};
 
 /// A text representation of bytes.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +58,77 @@ impl Notation {
             Notation::Hex => hex::encode(bytes),
             Notation::Base64 => STANDARD.encode(bytes),
         }
+    }
+}
+
+/// A key or value on the command line. Its `Debug` output does not contain the data.
+#[derive(Clone)]
+pub struct RedactedBytes(pub OsString);
+
+impl fmt::Debug for RedactedBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "({} bytes)", self.0.len())
+    }
+}
+
+impl From<OsString> for RedactedBytes {
+    fn from(text: OsString) -> Self {
+        Self(text)
+    }
+}
+
+pub fn typed_bytes(typed: &RedactedBytes, notation: Notation, what: &str) -> Result<Vec<u8>, CliError> {
+    notation.read(&typed.0).map_err(|error| CliError::new(Code::BadInput, format!("invalid {what}: {error}")))
+}
+
+/// A key or value, and the notation in which to display it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct DisplayBytes {
+    pub bytes: Vec<u8>,
+    pub notation: Notation,
+}
+
+impl DisplayBytes {
+    pub fn new(bytes: impl Into<Vec<u8>>, notation: Notation) -> Self {
+        Self { bytes: bytes.into(), notation }
+    }
+
+    pub fn shown(&self) -> String {
+        self.notation.show(&self.bytes)
+    }
+}
+
+impl fmt::Debug for DisplayBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "({} bytes)", self.bytes.len())
+    }
+}
+
+/// `base64` is always present, `text` only if the bytes are UTF-8.
+impl JsonSchema for DisplayBytes {
+    fn schema_name() -> Cow<'static, str> {
+        "Bytes".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({
+            "type": "object",
+            "description": "A key or a value; text is null if the bytes are not UTF-8",
+            "properties": {
+                "text": { "type": ["string", "null"] },
+                "base64": { "type": "string", "pattern": "^[A-Za-z0-9+/]*={0,2}$" },
+            },
+            "required": ["text", "base64"],
+        })
+    }
+}
+
+impl Serialize for DisplayBytes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("Bytes", 2)?;
+        fields.serialize_field("text", &std::str::from_utf8(&self.bytes).ok())?;
+        fields.serialize_field("base64", &STANDARD.encode(&self.bytes))?;
+        fields.end()
     }
 }
 
@@ -124,8 +201,6 @@ fn escaped_byte(after: &[u8]) -> Option<(u8, &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use std::ffi::OsString;
-
     use proptest::prelude::*;
 
     use super::*;

@@ -3,8 +3,7 @@
 use clap::{Args, Subcommand};
 
 use crate::args::{ExpectArgs, SafetyOptions};
-use crate::data::kv::args::RedactedBytes;
-use crate::output::notation::Notation;
+use crate::output::notation::{Notation, RedactedBytes};
 
 const LEGEND: &str = "\
 Terms:

@@ -7,10 +7,9 @@ use serde::Serialize;
 
 use crate::client::role_name;
 use crate::cluster::placement::reports::{GroupPlacementView, ReplicaView};
-use crate::data::kv::reports::DisplayBytes;
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
 use crate::output::amounts::{Decimal, bytes_text, counted, non_empty};
-use crate::output::notation::Notation;
+use crate::output::notation::{DisplayBytes, Notation};
 use crate::output::{Cell, Grid, Table, Tone};
 use crate::report::Report;
 

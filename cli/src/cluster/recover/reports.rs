@@ -10,9 +10,8 @@ use serde::Serialize;
 
 use crate::backup::reports::RestoreReport;
 use crate::client::Survey;
-use crate::data::kv::reports::DisplayBytes;
 use crate::output::amounts::{Decimal, counted, non_empty, utc};
-use crate::output::notation::Notation;
+use crate::output::notation::{DisplayBytes, Notation};
 use crate::output::{Cell, Table, Tone};
 use crate::report::Report;
 

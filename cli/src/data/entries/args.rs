@@ -2,8 +2,8 @@
 
 use clap::{Args, value_parser};
 
-use crate::data::kv::args::{NotationArgs, RedactedBytes};
-use crate::output::notation::Notation;
+use crate::data::kv::args::NotationArgs;
+use crate::output::notation::{Notation, RedactedBytes};
 
 #[derive(Args, Debug, Clone)]
 pub struct PageArgs {

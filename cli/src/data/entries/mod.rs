@@ -7,10 +7,9 @@ use elastickv_proto::v1::{self, Protocol};
 
 use self::args::{EntryArgs, PageArgs};
 use self::reports::{EntriesReport, EntryReport};
-use super::kv::reports::DisplayBytes;
-use super::kv::typed_bytes;
 use crate::client::{CallPlan, CallTarget, Session, rpc};
 use crate::error::{CliError, Code};
+use crate::output::notation::{DisplayBytes, typed_bytes};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 

@@ -5,10 +5,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::args::credentials::quoted;
-use crate::data::kv::reports::DisplayBytes;
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, bytes_text, non_empty, utc};
-use crate::output::notation::Notation;
+use crate::output::notation::{DisplayBytes, Notation};
 use crate::output::{Cell, Grid, Table, Tone};
 use crate::report::Report;
 

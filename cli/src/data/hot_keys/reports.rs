@@ -4,11 +4,10 @@ use elastickv_proto::v1::{self, Protocol};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::data::kv::reports::DisplayBytes;
 use crate::error::{Blocker, CliError, Code};
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, non_empty};
-use crate::output::notation::Notation;
+use crate::output::notation::{DisplayBytes, Notation};
 use crate::output::{Cell, Grid, Table, Tone};
 use crate::report::Report;
 

@@ -4,11 +4,12 @@ use elastickv_proto::v1::condition::Expected;
 use elastickv_proto::v1::{CommitResponse, Exists};
 
 use super::args::DeleteArgs;
-use super::reports::{DeleteReport, DisplayBytes};
+use super::reports::DeleteReport;
 use super::{commit, key};
 use crate::client::Session;
 use crate::error::Code;
 use crate::output::amounts::Decimal;
+use crate::output::notation::DisplayBytes;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 

@@ -3,13 +3,13 @@
 use elastickv_proto::RawGetRequest;
 
 use super::args::GetArgs;
-use super::reports::{DisplayBytes, GetReport};
+use super::reports::GetReport;
 use super::{consistency, key, target, unavailable};
 use crate::args::credentials::quoted;
 use crate::client::{CallPlan, rpc};
 use crate::error::{CliError, Code};
 use crate::output::amounts::{Decimal, utc};
-use crate::output::notation::Notation;
+use crate::output::notation::{DisplayBytes, Notation};
 use crate::report::CommandOutput;
 use crate::runner::{CommandResult, CommandRunner};
 

@@ -5,10 +5,10 @@ use elastickv_types::Timestamp;
 
 use super::args::KeyHistoryArgs;
 use super::key;
-use super::reports::{DisplayBytes, KeyHistoryReport, VersionRow};
+use super::reports::{KeyHistoryReport, VersionRow};
 use crate::client::{CallPlan, CallTarget, Session, rpc};
 use crate::output::amounts::{Decimal, utc};
-use crate::output::notation::Notation;
+use crate::output::notation::{DisplayBytes, Notation};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 

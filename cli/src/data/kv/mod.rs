@@ -26,11 +26,11 @@ use std::path::Path;
 
 use elastickv_proto::ReadConsistency;
 
-use self::args::{KeyArgs, KvCommand, ReadArgs, RedactedBytes};
+use self::args::{KeyArgs, KvCommand, ReadArgs};
 use crate::client::CallTarget;
 use crate::error::{CliError, Code, ExitStatus};
 use crate::local_files;
-use crate::output::notation::Notation;
+use crate::output::notation::{Notation, typed_bytes};
 use crate::runner::CommandRunner;
 
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &KvCommand) -> ExitStatus {
@@ -56,10 +56,6 @@ fn key(args: &KeyArgs, notation: Notation) -> Result<Vec<u8>, CliError> {
         (Some(typed), None) => typed_bytes(typed, notation, "key"),
         (None, None) => Err(CliError::new(Code::Usage, "no key given")),
     }
-}
-
-pub fn typed_bytes(typed: &RedactedBytes, notation: Notation, what: &str) -> Result<Vec<u8>, CliError> {
-    notation.read(&typed.0).map_err(|error| CliError::new(Code::BadInput, format!("invalid {what}: {error}")))
 }
 
 fn from_file(path: &Path) -> Result<Vec<u8>, CliError> {

@@ -6,11 +6,12 @@ use std::path::Path;
 use elastickv_sys::task;
 
 use super::args::PutArgs;
-use super::reports::{DisplayBytes, PutReport};
-use super::{commit, from_file, typed_bytes};
+use super::reports::PutReport;
+use super::{commit, from_file};
 use crate::client::Session;
 use crate::error::{CliError, Code};
 use crate::output::amounts::{Decimal, Millis};
+use crate::output::notation::{DisplayBytes, typed_bytes};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 

@@ -2,10 +2,9 @@
 
 use elastickv_proto::v1;
 
-use super::args::{RangeArgs, RedactedBytes};
-use super::typed_bytes;
+use super::args::RangeArgs;
 use crate::error::CliError;
-use crate::output::notation::Notation;
+use crate::output::notation::{Notation, RedactedBytes, typed_bytes};
 
 /// Keys from `start` (inclusive) to `end` (exclusive). An empty end means no limit.
 #[derive(Clone, PartialEq, Eq)]

@@ -4,12 +4,13 @@ use elastickv_proto::{RawKvPair, RawScanAtRequest};
 
 use super::args::ScanArgs;
 use super::range::KeyBounds;
-use super::reports::{DisplayBytes, KeyValuePair, ScanReport};
+use super::reports::{KeyValuePair, ScanReport};
 use super::{consistency, target};
 use crate::args::OutputFormat;
 use crate::client::{CallPlan, rpc};
 use crate::error::{CliError, Code, Warning};
 use crate::output::amounts::Decimal;
+use crate::output::notation::DisplayBytes;
 use crate::report::CommandOutput;
 use crate::runner::{CommandResult, CommandRunner};
 

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use super::connection::{MAX_STRING_BYTES, RespConnection, RespReply};
 use super::reports::{RedisImportReport, RejectedKey};
-use crate::data::kv::reports::DisplayBytes;
 use crate::error::CliError;
 use crate::output::amounts::bytes_text;
-use crate::output::notation::Notation;
+use crate::output::notation::{DisplayBytes, Notation};
 
 /// Queued writes are sent when they reach this size.
 const PIPELINE_BYTES: usize = 4 << 20;

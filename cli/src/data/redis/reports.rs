@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::data::kv::reports::DisplayBytes;
 use crate::output::ColumnVisibility::Always;
 use crate::output::amounts::{Decimal, bytes_text};
+use crate::output::notation::DisplayBytes;
 use crate::output::{Grid, Table};
 use crate::report::Report;
 

@@ -7,10 +7,9 @@ use elastickv_proto::v1;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::data::kv::reports::DisplayBytes;
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, Millis, counted, duration_text, non_empty, utc};
-use crate::output::notation::Notation;
+use crate::output::notation::{DisplayBytes, Notation};
 use crate::output::{Cell, Grid, Table, Tone};
 use crate::report::Report;
 

@@ -5,7 +5,6 @@ mod lock;
 mod txn;
 mod watch;
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -18,7 +17,7 @@ pub use txn::TxnArgs;
 pub use watch::KeyWatchArgs;
 
 use crate::args::{ChangeArgs, PointInTime, SafetyOptions, duration};
-use crate::output::notation::Notation;
+use crate::output::notation::{Notation, RedactedBytes};
 
 const LEGEND: &str = "\
 Notations of keys and values (--keys, --values):
@@ -174,22 +173,6 @@ pub struct WriteConditionArgs {
     /// Write only if the current value has this commit timestamp. With `absent`, write only if the key has no value
     #[arg(long, value_name = "TIMESTAMP|absent")]
     pub if_version: Option<ExpectedVersion>,
-}
-
-/// A key or value on the command line. Its `Debug` output does not contain the data.
-#[derive(Clone)]
-pub struct RedactedBytes(pub OsString);
-
-impl std::fmt::Debug for RedactedBytes {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "({} bytes)", self.0.len())
-    }
-}
-
-impl From<OsString> for RedactedBytes {
-    fn from(text: OsString) -> Self {
-        Self(text)
-    }
 }
 
 #[derive(Args, Debug, Clone)]

@@ -2,8 +2,9 @@
 
 use clap::Args;
 
-use super::{NotationArgs, RangeArgs, RedactedBytes};
+use super::{NotationArgs, RangeArgs};
 use crate::args::PointInTime;
+use crate::output::notation::RedactedBytes;
 
 pub const HELP: &str = "\
 The command prints one line for each change, in commit order, until you press

@@ -3,10 +3,10 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::DisplayBytes;
 use crate::args::OutputFormat;
 use crate::output::Table;
 use crate::output::amounts::Decimal;
+use crate::output::notation::DisplayBytes;
 use crate::report::Report;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]

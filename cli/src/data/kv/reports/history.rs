@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::DisplayBytes;
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::Decimal;
+use crate::output::notation::DisplayBytes;
 use crate::output::{Cell, Grid, Table, Tone};
 use crate::report::Report;
 

@@ -10,72 +10,15 @@ pub use history::{KeyHistoryReport, VersionRow};
 pub use txn::{TxnReport, TxnRow, TxnVerb};
 pub use watch::{KeyWatchReport, LockReport, WatchedChange};
 
-use std::borrow::Cow;
-use std::fmt;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::ser::SerializeStruct;
-use serde::{Serialize, Serializer};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::args::OutputFormat;
 use crate::output::ColumnVisibility::{Always, Wide};
 use crate::output::amounts::{Decimal, Millis, bytes_text};
-use crate::output::notation::Notation;
+use crate::output::notation::DisplayBytes;
 use crate::output::{Cell, Grid, Table, Tone};
 use crate::report::Report;
-
-/// A key or value, and the notation in which to display it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct DisplayBytes {
-    pub bytes: Vec<u8>,
-    pub notation: Notation,
-}
-
-impl DisplayBytes {
-    pub fn new(bytes: impl Into<Vec<u8>>, notation: Notation) -> Self {
-        Self { bytes: bytes.into(), notation }
-    }
-
-    pub fn shown(&self) -> String {
-        self.notation.show(&self.bytes)
-    }
-}
-
-impl fmt::Debug for DisplayBytes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "({} bytes)", self.bytes.len())
-    }
-}
-
-/// `base64` is always present, `text` only if the bytes are UTF-8.
-impl JsonSchema for DisplayBytes {
-    fn schema_name() -> Cow<'static, str> {
-        "Bytes".into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({
-            "type": "object",
-            "description": "A key or a value; text is null if the bytes are not UTF-8",
-            "properties": {
-                "text": { "type": ["string", "null"] },
-                "base64": { "type": "string", "pattern": "^[A-Za-z0-9+/]*={0,2}$" },
-            },
-            "required": ["text", "base64"],
-        })
-    }
-}
-
-impl Serialize for DisplayBytes {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut fields = serializer.serialize_struct("Bytes", 2)?;
-        fields.serialize_field("text", &std::str::from_utf8(&self.bytes).ok())?;
-        fields.serialize_field("base64", &STANDARD.encode(&self.bytes))?;
-        fields.end()
-    }
-}
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct GetReport {
@@ -237,6 +180,7 @@ impl Report for ScanReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::notation::Notation;
 
     fn pair(key: &[u8], value: &[u8]) -> KeyValuePair {
         KeyValuePair {

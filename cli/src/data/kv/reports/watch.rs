@@ -3,11 +3,11 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::DisplayBytes;
 use super::history::VersionRow;
 use crate::args::OutputFormat;
 use crate::output::Table;
 use crate::output::amounts::Decimal;
+use crate::output::notation::DisplayBytes;
 use crate::report::Report;
 
 /// A put or a deletion.

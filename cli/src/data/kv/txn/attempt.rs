@@ -9,9 +9,10 @@ use super::script::{ScriptAction, ScriptStep};
 use crate::client::{CallPlan, CallTarget, Session, rpc};
 use crate::data::kv::args::TxnArgs;
 use crate::data::kv::commit;
-use crate::data::kv::reports::{DisplayBytes, TxnReport, TxnRow, TxnVerb};
+use crate::data::kv::reports::{TxnReport, TxnRow, TxnVerb};
 use crate::error::CliError;
 use crate::output::amounts::Decimal;
+use crate::output::notation::DisplayBytes;
 
 pub struct TxnAttempt<'a> {
     pub session: &'a Session,
