@@ -1,6 +1,7 @@
 //! `backup restore`
 
 use std::num::NonZeroU64;
+use std::time::Duration;
 
 use elastickv_proto::v1;
 use elastickv_proto::v1::follow_job_response::Outcome;
@@ -13,7 +14,6 @@ use super::reports::{RestoreCancelReport, RestoreReport};
 use super::{BackupTarget, LeaderJob, known};
 use crate::args::PointInTime;
 use crate::client::{CallPlan, Session, Survey, backup_rpc};
-use crate::cluster::placement::POLL_INTERVAL;
 use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::output::amounts::counted;
 use crate::output::notation::{Notation, typed_bytes};
@@ -23,6 +23,8 @@ use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::{begin_change, find_leader, leader_target};
 use crate::runner::resume::ResumeNote;
 use crate::ui::Ui;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
     let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;

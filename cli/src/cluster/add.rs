@@ -14,9 +14,8 @@ use super::reports::{AddNodeReport, BundleView};
 use super::{membership, wait};
 use crate::client::{CallPlan, Session, Survey, TimeLimit, rpc};
 use crate::encryption::keys;
-use crate::encryption::reports::KekView;
 use crate::error::{CliError, Code};
-use crate::report::CommandOutput;
+use crate::report::{CommandOutput, KekView};
 use crate::runner::CommandResult;
 use crate::runner::leader::{begin_change, leader_target};
 

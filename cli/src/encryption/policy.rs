@@ -4,12 +4,12 @@ use elastickv_proto::v1;
 
 use super::args::upkeep::PolicyArgs;
 use super::keys;
-use super::reports::{KekView, PolicyReport, PolicyView};
+use super::reports::{PolicyReport, PolicyView};
 use super::rewrite::rate_text;
 use crate::client::rpc::encryption_rpc;
 use crate::client::{CallPlan, Session};
 use crate::output::amounts::Millis;
-use crate::report::CommandOutput;
+use crate::report::{CommandOutput, KekView};
 use crate::runner::CommandResult;
 use crate::runner::leader::{expected_cluster_id, find_leader, leader_target};
 

@@ -1,4 +1,6 @@
-//! Members that did not answer.
+//! Members and Raft groups that did not answer.
+
+use elastickv_proto::v1::{self, GroupHealth};
 
 use crate::error::{Blocker, CliError, Code};
 
@@ -24,4 +26,10 @@ pub fn partial_error(failed: Vec<Blocker>, text: impl FnOnce(usize, &str) -> Str
         failed.iter().map(|Blocker { member, reason }| format!("{member} ({reason})")).collect();
     let message = text(failed.len(), &names.join(", "));
     (!failed.is_empty()).then(|| CliError::new(Code::Partial, message).blocked_by(failed))
+}
+
+/// What the unavailable ones among these groups do not have.
+pub fn what_is_lacking<'a>(groups: impl IntoIterator<Item = &'a v1::GroupPlacement>) -> &'static str {
+    let mut unavailable = groups.into_iter().filter(|group| group.health() == GroupHealth::Unavailable);
+    if unavailable.all(|group| group.leader.is_empty()) { "no leader" } else { "no working majority" }
 }

@@ -1,7 +1,10 @@
 //! Reports: the results of commands. Their serialized fields are a stable interface.
 
 pub mod envelope;
+mod kek;
 pub(crate) mod missing_answers;
+
+pub use kek::KekView;
 
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -12,12 +12,11 @@ use elastickv_types::{KekLabel, Timestamp};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::encryption::reports::KekView;
 use crate::error::{Code, Warning};
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
 use crate::output::amounts::{Decimal, Millis, bytes_text, counted, non_empty, unix_ms, utc};
 use crate::output::{Cell, Grid, Table, Tone};
-use crate::report::Report;
+use crate::report::{KekView, Report};
 
 /// Without a schedule, a backup is old after this time.
 const MAX_AGE: Duration = Duration::from_secs(7 * 86_400);

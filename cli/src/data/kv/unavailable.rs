@@ -5,8 +5,8 @@ use std::time::Duration;
 use elastickv_proto::v1;
 
 use crate::client::{CallPlan, CallTarget, Session, ranges_rpc};
-use crate::cluster::placement::reports::what_is_lacking;
 use crate::error::{Blocker, CliError, Code};
+use crate::report::missing_answers::what_is_lacking;
 
 /// The command has already used its deadline.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -2,8 +2,6 @@
 
 use elastickv_proto::v1;
 use elastickv_types::OperationId;
-use schemars::JsonSchema;
-use serde::Serialize;
 
 /// The stage in which new values and new log entries are encrypted, but older data may still be plaintext.
 pub const NEW_DATA_ENCRYPTED: &str = "new-data-encrypted";
@@ -80,26 +78,6 @@ pub fn key_hex(key: u32) -> String {
 /// Formats an operation id as a UUID. An invalid id is shown in hexadecimal.
 pub fn operation_text(bytes: &[u8]) -> String {
     OperationId::from_slice(bytes).map_or_else(|| hex::encode(bytes), |id| id.to_string())
-}
-
-/// The KEK that wraps a key.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-pub struct KekView {
-    pub provider: String,
-    pub key: String,
-    pub version: String,
-}
-
-impl From<&v1::Kek> for KekView {
-    fn from(kek: &v1::Kek) -> Self {
-        Self { provider: kek.provider.clone(), key: kek.key.clone(), version: kek.version.clone() }
-    }
-}
-
-impl std::fmt::Display for KekView {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{} {}", self.provider, self.key, self.version)
-    }
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{ExposureView, KekView};
+use super::ExposureView;
 use crate::output::amounts::counted;
 use crate::output::{Cell, Table, Tone};
-use crate::report::Report;
+use crate::report::{KekView, Report};
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct KekReport {

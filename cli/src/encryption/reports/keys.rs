@@ -5,13 +5,13 @@ use elastickv_types::FullNodeId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::enum_names::{KekView, purpose_word, state_word};
+use super::enum_names::{purpose_word, state_word};
 use super::forecast::{self, KeyBudget};
 use super::key_hex;
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, non_empty, utc};
 use crate::output::{Cell, Grid, Table, Tone, human};
-use crate::report::Report;
+use crate::report::{KekView, Report};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct KeyView {

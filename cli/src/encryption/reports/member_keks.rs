@@ -5,10 +5,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::EncryptionStatusReport;
-use super::enum_names::KekView;
 use crate::output::ColumnVisibility::Always;
 use crate::output::amounts::utc;
 use crate::output::{Cell, Grid, Table};
+use crate::report::KekView;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct MemberKek {

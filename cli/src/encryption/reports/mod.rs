@@ -27,8 +27,7 @@ mod verification;
 pub use disable::DisableReport;
 pub use enable::EnableReport;
 pub use enum_names::{
-    FULLY_ENCRYPTED, KekView, NEW_DATA_ENCRYPTED, key_hex, kind_word, operation_text, purpose_word,
-    stage_text,
+    FULLY_ENCRYPTED, NEW_DATA_ENCRYPTED, key_hex, kind_word, operation_text, purpose_word, stage_text,
 };
 pub use evidence::{EvidenceReport, Gathered, LeakEvidence, VISIBLE};
 pub use exposure::{ExposureView, Revealed};

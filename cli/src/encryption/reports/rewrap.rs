@@ -4,7 +4,7 @@ use elastickv_proto::v1;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::enum_names::KekView;
+use crate::report::KekView;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct RewrapView {
@@ -47,22 +47,6 @@ impl RewrapView {
         });
         let advice = "to replace the KEK, see `encryption replace-kek --help`";
         [result].into_iter().chain(replaced).chain(self.keeps_kek().then(|| advice.to_owned())).collect()
-    }
-}
-
-impl KekView {
-    fn is_local(&self) -> bool {
-        matches!(self.provider.as_str(), "file" | "env")
-    }
-
-    /// Whether a node can find out that the KEK is disabled.
-    pub fn is_revocable(&self) -> bool {
-        !self.is_local() && self.provider != "pkcs11"
-    }
-
-    /// The version of a local KEK is its fingerprint. Members may keep the same KEK in different places.
-    pub fn is_same(&self, other: &Self) -> bool {
-        self == other || (self.is_local() && other.is_local() && self.version == other.version)
     }
 }
 

@@ -11,7 +11,7 @@ use elastickv_types::GroupId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::enum_names::{KekView, NEW_DATA_ENCRYPTED, purpose_word, stage_word};
+use super::enum_names::{NEW_DATA_ENCRYPTED, purpose_word, stage_word};
 use super::operation::WaitingView;
 use super::{ExposureView, PolicyView};
 use super::{KeyView, OperationView, Verification, key_hex};
@@ -19,6 +19,7 @@ use crate::client::{BuildView, RpcFailure, Survey, SurveyedMember, role_name};
 use crate::cluster::reports::last_contact_text;
 use crate::error::{Blocker, CliError, Code};
 use crate::output::amounts::{Decimal, Millis, non_empty, unix_ms, utc};
+use crate::report::KekView;
 use crate::report::missing_answers::missing_answers_error;
 
 /// The answer of each member, by name. Members that did not answer the initial status query are missing.

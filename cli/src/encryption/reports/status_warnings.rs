@@ -2,10 +2,10 @@
 
 use elastickv_types::LocalEpoch;
 
-use super::enum_names::KekView;
 use super::status::{EncryptionMember, EncryptionStatusReport, ROTATION_NONCES};
 use crate::cluster::reports::different_values;
 use crate::error::{Code, Warning};
+use crate::report::KekView;
 
 impl EncryptionStatusReport {
     pub fn warnings(&self) -> Vec<Warning> {

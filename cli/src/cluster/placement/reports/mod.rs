@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 pub use activity::ActivityView;
-pub use warnings::{has_data_replica, placement_warnings, what_is_lacking};
+pub use warnings::{has_data_replica, placement_warnings};
 
 use crate::client::survey::natural_sort_key;
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};

@@ -10,6 +10,7 @@ use elastickv_types::GroupId;
 use super::ActivityView;
 use crate::error::{Code, Warning};
 use crate::output::amounts::counted;
+use crate::report::missing_answers::what_is_lacking;
 
 pub fn placement_warnings(status: &v1::PlacementStatus) -> Vec<Warning> {
     let mut found = Vec::new();
@@ -20,12 +21,6 @@ pub fn placement_warnings(status: &v1::PlacementStatus) -> Vec<Warning> {
     found.extend(status.nodes.iter().filter_map(|node| broken_replicas(status, node)));
     found.extend(status.running.iter().filter(|work| work.stuck).map(stuck));
     found
-}
-
-/// What the unavailable ones among these groups do not have.
-pub fn what_is_lacking<'a>(groups: impl IntoIterator<Item = &'a v1::GroupPlacement>) -> &'static str {
-    let mut unavailable = groups.into_iter().filter(|group| group.health() == GroupHealth::Unavailable);
-    if unavailable.all(|group| group.leader.is_empty()) { "no leader" } else { "no working majority" }
 }
 
 /// Whether a group other than the control group has a replica on this member.
