@@ -17,7 +17,7 @@ use super::keys;
 use super::reports::{JudgementView, OperationReport, OperationView, RewrapView, kind_word};
 use crate::backup::kek_needs;
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, encryption_rpc};
-use crate::doctor;
+use crate::cluster::reports::clock_warnings;
 use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::report::CommandOutput;
 use crate::runner::confirm::{IrreversibleStep, confirm};
@@ -151,8 +151,8 @@ pub(crate) async fn run(
     session.progress().say("looking for the leader");
     // A wrong clock can be detected only by comparing it with the clocks of the other members.
     let survey = session.survey_all_with_leader().await?;
-    for finding in doctor::reports::clocks(&survey) {
-        session.warn(Warning::new(Code::ClocksApart, finding.message).about(finding.subject));
+    for (warning, _) in clock_warnings(&survey) {
+        session.warn(Warning { code: Code::ClocksApart, ..warning });
     }
     let note = ResumeNote::of(session, &step.command());
     let continues = args.change.op_id.is_none() && continue_running(session, &survey, &note).await?;

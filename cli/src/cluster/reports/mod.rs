@@ -18,4 +18,6 @@ pub use setup::{AddNodeReport, BundleView, InitReport};
 pub use snapshot::{SnapshotReport, SnapshotRow};
 pub use status::{MemberView, StatusReport, build_text, heading, seen_cell};
 pub use wait::WaitReport;
-pub use warnings::{different_values, health_warnings, last_contact_text, silent_members, status_warnings};
+pub use warnings::{
+    clock_warnings, different_values, health_warnings, last_contact_text, silent_members, status_warnings,
+};

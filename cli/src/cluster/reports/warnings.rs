@@ -10,6 +10,11 @@ use crate::client::{NodeDescription, ReasonView, Survey, SurveyedMember, no_lead
 use crate::error::{Code, Warning};
 use crate::output::amounts::{Millis, bytes_text, counted};
 
+/// A clock difference above this number of milliseconds causes a warning. The preflight checks use the same limit.
+const WARNING_SKEW_MS: u64 = 500;
+/// The limit for the cluster's time is higher, because that time is normally up to half a second ahead.
+const WARNING_CLUSTER_SKEW_MS: u64 = 2_000;
+
 pub fn status_warnings(survey: &Survey) -> Vec<Warning> {
     warnings(survey, |_| true)
 }
@@ -169,4 +174,42 @@ fn non_member_warnings(survey: &Survey) -> Vec<Warning> {
             .about(reply.address.to_string())
     });
     strangers.chain(silent).collect()
+}
+
+/// Compares each member's clock, and the cluster's time, with the median of all members. The clock of the operator's
+/// machine is not used. Returns each warning with its skew in milliseconds.
+pub fn clock_warnings(survey: &Survey) -> Vec<(Warning, u64)> {
+    let answering = survey.members.iter().filter(|member| member.facts().is_some());
+    let clocks = answering
+        .clone()
+        .filter_map(|member| Some((&member.entry.name, member.reply.as_ref()?.clock_offset()?)));
+    let mut offsets: Vec<i64> = clocks.clone().map(|(_, (offset, _))| offset).collect();
+    offsets.sort_unstable();
+    let Some(&median) = offsets.get(offsets.len() / 2) else { return Vec::new() };
+    let warnings = clocks.filter_map(|(name, (offset, uncertainty))| {
+        let skew_ms = offset.abs_diff(median).saturating_sub(uncertainty);
+        let direction = if offset > median { "ahead of" } else { "behind" };
+        let text = format!("{name}'s clock is {} {direction} the others", Millis(skew_ms));
+        let warning = Warning::new(Code::ClocksApart, text).about(name);
+        (skew_ms > WARNING_SKEW_MS).then_some((warning, skew_ms))
+    });
+    warnings.chain(cluster_time(answering, median)).collect()
+}
+
+/// Uses the latest time that a member reports, because that time spreads to all members.
+fn cluster_time<'a>(
+    members: impl Iterator<Item = &'a SurveyedMember>,
+    median: i64,
+) -> Option<(Warning, u64)> {
+    let leads = members.filter_map(|member| {
+        let (facts, (offset, uncertainty)) = (member.facts()?, member.reply.as_ref()?.clock_offset()?);
+        let lead = facts.cluster_time_ms?.checked_signed_diff(facts.unix_ms)?;
+        Some((lead.saturating_add(offset).saturating_sub(median), uncertainty))
+    });
+    let (lead, uncertainty) = leads.max()?;
+    let skew_ms = lead.unsigned_abs().saturating_sub(uncertainty);
+    let direction = if lead > 0 { "ahead of" } else { "behind" };
+    let text = format!("the cluster's time is {} {direction} the members' clocks", Millis(skew_ms));
+    let warning = Warning::new(Code::ClusterTimeWrong, text).about("cluster");
+    (skew_ms > WARNING_CLUSTER_SKEW_MS).then_some((warning, skew_ms))
 }

@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use super::{Finding, Severity};
 use crate::client::{FailingWorker, Survey, SurveyedMember};
-use crate::cluster::reports::status_warnings;
+use crate::cluster::reports::{clock_warnings, status_warnings};
 use crate::error::Code;
-use crate::output::amounts::{Millis, counted, duration_text};
+use crate::output::amounts::{counted, duration_text};
 
-/// A clock difference above this number of milliseconds causes a warning. The preflight checks use the same limit.
-const WARNING_SKEW_MS: u64 = 500;
-/// The limit for the cluster's time is higher, because that time is normally up to half a second ahead.
-const WARNING_CLUSTER_SKEW_MS: u64 = 2_000;
-/// Beyond this difference, the preflight checks fail.
+/// Beyond this clock difference, the preflight checks fail.
 const FAULT_SKEW_MS: u64 = 10_000;
 /// Certificates that expire within this time should be replaced.
 const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
@@ -23,7 +19,10 @@ pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
         downgrade_if_drained(survey, finding);
         suggest_restart(survey, finding);
     }
-    found.extend(clocks(survey));
+    found.extend(clock_warnings(survey).iter().map(|(warning, skew_ms)| {
+        let severity = if *skew_ms > FAULT_SKEW_MS { Severity::Fault } else { Severity::Warning };
+        Finding::of(warning).with_severity(severity)
+    }));
     found.extend(survey.members.iter().filter_map(damaged_files));
     found.extend(survey.health().critical_zone.map(critical_zone));
     found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
@@ -100,42 +99,6 @@ pub(super) fn restart_or_recover(survey: &Survey) -> String {
             "start {names}, or repair the network; if the disks are lost: {{cli}} cluster recover --lost {names} --dry-run"
         ),
     }
-}
-
-/// Compares each member's clock, and the cluster's time, with the median of all members. The clock of the operator's machine is not used.
-pub fn clocks(survey: &Survey) -> Vec<Finding> {
-    let answering = survey.members.iter().filter(|member| member.facts().is_some());
-    let clocks = answering
-        .clone()
-        .filter_map(|member| Some((&member.entry.name, member.reply.as_ref()?.clock_offset()?)));
-    let mut offsets: Vec<i64> = clocks.clone().map(|(_, (offset, _))| offset).collect();
-    offsets.sort_unstable();
-    let Some(&median) = offsets.get(offsets.len() / 2) else { return Vec::new() };
-    let findings = clocks.filter_map(|(name, (offset, uncertainty))| {
-        let skew_ms = offset.abs_diff(median).saturating_sub(uncertainty);
-        let direction = if offset > median { "ahead of" } else { "behind" };
-        let text = format!("{name}'s clock is {} {direction} the others", Millis(skew_ms));
-        let severity = if skew_ms > FAULT_SKEW_MS { Severity::Fault } else { Severity::Warning };
-        let finding = Finding::new(Code::ClocksApart, name, text).with_severity(severity);
-        (skew_ms > WARNING_SKEW_MS).then_some(finding)
-    });
-    findings.chain(cluster_time(answering, median)).collect()
-}
-
-/// Uses the latest time that a member reports, because that time spreads to all members.
-fn cluster_time<'a>(members: impl Iterator<Item = &'a SurveyedMember>, median: i64) -> Option<Finding> {
-    let leads = members.filter_map(|member| {
-        let (facts, (offset, uncertainty)) = (member.facts()?, member.reply.as_ref()?.clock_offset()?);
-        let lead = facts.cluster_time_ms?.checked_signed_diff(facts.unix_ms)?;
-        Some((lead.saturating_add(offset).saturating_sub(median), uncertainty))
-    });
-    let (lead, uncertainty) = leads.max()?;
-    let skew_ms = lead.unsigned_abs().saturating_sub(uncertainty);
-    let direction = if lead > 0 { "ahead of" } else { "behind" };
-    let text = format!("the cluster's time is {} {direction} the members' clocks", Millis(skew_ms));
-    let severity = if skew_ms > FAULT_SKEW_MS { Severity::Fault } else { Severity::Warning };
-    let finding = Finding::new(Code::ClusterTimeWrong, "cluster", text).with_severity(severity);
-    (skew_ms > WARNING_CLUSTER_SKEW_MS).then_some(finding)
 }
 
 fn certificate(member: &SurveyedMember, now_ms: u64) -> Option<Finding> {

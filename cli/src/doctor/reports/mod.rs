@@ -24,7 +24,7 @@ use crate::report::Report;
 
 pub use jobs::{of_backups, of_job, of_operation};
 pub use keys::{of_encryption, of_gate};
-pub use members::{clocks, of_survey};
+pub use members::of_survey;
 pub use ranges::of_placement;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
