@@ -5,11 +5,12 @@ use crate::client::Session;
 use crate::client::contexts::ContextSettings;
 use crate::cluster::{self, range};
 use crate::data::{dynamodb, kv, redis, s3, sqs};
-use crate::encryption::{self, kms};
 use crate::error::ExitStatus;
 use crate::runner::CommandRunner;
 use crate::ui::Ui;
-use crate::{backup, certs, console, context, demo, doctor, sharing, support_bundle, tools, users};
+use crate::{
+    backup, certs, console, context, demo, doctor, encryption, kms, sharing, support_bundle, tools, users,
+};
 
 pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &Ui) -> ExitStatus {
     let runner = CommandRunner::new(cli, settings, session, ui);

@@ -14,7 +14,8 @@ use crate::report::Report;
 use crate::report::envelope::{Envelope, Item, SCHEMA};
 use crate::usage_error::NoReport;
 use crate::{
-    backup, certs, cluster, context, data, demo, doctor, encryption, sharing, support_bundle, tools, users,
+    backup, certs, cluster, context, data, demo, doctor, encryption, kms, setup, sharing, support_bundle,
+    tools, users,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +46,7 @@ kinds! {
     backup::reports::VerifyReport,
     backup::reports::BackupsReport,
     cluster::reports::DigestReport,
-    cluster::reports::InitReport,
+    setup::reports::InitReport,
     cluster::reports::LogLevelReport,
     cluster::activity::reports::ActivityReport,
     cluster::placement::reports::RebalanceReport,
@@ -85,10 +86,10 @@ kinds! {
     encryption::reports::EncryptionStatusReport,
     encryption::reports::RegisteredReport,
     tools::reports::ExplainReport,
-    encryption::kms::reports::KekCheckReport,
-    encryption::kms::reports::KekMadeReport,
-    encryption::kms::reports::KekPolicyReport,
-    encryption::kms::reports::KekSchemesReport,
+    kms::reports::KekCheckReport,
+    kms::reports::KekMadeReport,
+    kms::reports::KekPolicyReport,
+    kms::reports::KekSchemesReport,
     data::kv::reports::DeleteReport,
     data::kv::reports::DeleteRangeReport,
     data::kv::reports::ExportReport,
@@ -103,7 +104,7 @@ kinds! {
     cluster::reports::LeaderTransferReport,
     encryption::scan::reports::LeakReport,
     cluster::reports::MembershipChangeReport,
-    cluster::reports::AddNodeReport,
+    setup::reports::AddNodeReport,
     cluster::reports::DrainReport,
     encryption::reports::NodeIdsReport,
     cluster::reports::UndrainReport,

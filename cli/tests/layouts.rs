@@ -15,12 +15,10 @@ use elastickv_admin::data::kv::reports::{
     ScanReport, TxnReport, TxnRow, TxnVerb, VersionRow,
 };
 use elastickv_admin::demo::reports::{DemoReport, StageView, WritesView};
-use elastickv_admin::encryption::kms::reports::{
-    KekCheckReport, KekMadeReport, KekPolicyReport, KekSchemesReport,
-};
 use elastickv_admin::encryption::reports::{NodeIdsReport, ResyncKey, ResyncReport};
 use elastickv_admin::encryption::scan::reports::{LeakFinding, LeakReport};
 use elastickv_admin::error::{Blocker, CliError, Code, Warning};
+use elastickv_admin::kms::reports::{KekCheckReport, KekMadeReport, KekPolicyReport, KekSchemesReport};
 use elastickv_admin::output::amounts::{Decimal, Millis, utc};
 use elastickv_admin::output::notation::{DisplayBytes, Notation};
 use elastickv_admin::report::{FinishedCommand, Report, Strictness, envelope};

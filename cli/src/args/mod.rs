@@ -32,7 +32,7 @@ use crate::data::sqs::args::SqsCommand;
 use crate::demo::args::DemoArgs;
 use crate::doctor::args::DoctorArgs;
 use crate::encryption::args::EncryptionCommand;
-use crate::encryption::kms::args::KmsCommand;
+use crate::kms::args::KmsCommand;
 use crate::output::Query;
 use crate::sharing::args::QuotaCommand;
 use crate::support_bundle::args::SupportArgs;

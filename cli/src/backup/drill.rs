@@ -18,9 +18,6 @@ use crate::args::{CredentialArgs, PointInTime};
 use crate::client::{
     CallPlan, ClientCredentials, ClusterAccess, Deadlines, Session, Survey, TimeLimit, backup_rpc,
 };
-use crate::cluster::args::setup::NewNode;
-use crate::cluster::bundles::{BUNDLED_KEK, ClusterPlan};
-use crate::cluster::init::{context_entry, write_files};
 use crate::demo::node::DemoNode;
 use crate::demo::sandbox::Sandbox;
 use crate::error::{CliError, Code, Warning};
@@ -29,6 +26,9 @@ use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::offline::open_kek;
+use crate::setup::args::NewNode;
+use crate::setup::bundles::{BUNDLED_KEK, ClusterPlan};
+use crate::setup::init::{context_entry, write_files};
 
 const NAME: &str = "drill";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -5,19 +5,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use elastickv_proto::RaftAdminAddLearnerRequest;
+use elastickv_proto::v1::ListKeysRequest;
 use futures_util::future::OptionFuture;
 
-use super::args::setup::{AddNodeArgs, DEFAULT_PORT, NewNode};
 use super::args::{PreviousIndexArgs, PromoteArgs, WaitArgs, WaitCondition};
-use super::bundles::{ClusterPlan, KEK_FILE};
-use super::reports::{AddNodeReport, BundleView};
 use super::{membership, wait};
-use crate::client::{CallPlan, Session, Survey, TimeLimit, rpc};
-use crate::encryption::keys;
+use crate::client::{CallPlan, Session, Survey, TimeLimit, encryption_rpc, rpc};
 use crate::error::{CliError, Code};
 use crate::report::{CommandOutput, KekView};
 use crate::runner::CommandResult;
 use crate::runner::leader::{begin_change, leader_target};
+use crate::setup::args::{AddNodeArgs, DEFAULT_PORT, NewNode};
+use crate::setup::bundles::{ClusterPlan, KEK_FILE};
+use crate::setup::reports::{AddNodeReport, BundleView};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LAG: u64 = 100;
@@ -140,7 +140,9 @@ async fn check_kek(
     plan: &ClusterPlan,
     dir: &Path,
 ) -> Result<(), CliError> {
-    let keys = keys::table(session, survey, false).await?.keys;
+    let read = CallPlan::read(leader_target(survey));
+    let request = ListKeysRequest { include_retired: false };
+    let keys = session.call(read, &request, encryption_rpc::list_keys).await?.message.keys;
     let used = keys.iter().find_map(|key| key.kek.as_ref());
     let Some((used, _)) = used.zip(plan.kek_version(dir)?).filter(|(used, planned)| used.version != *planned)
     else {

@@ -3,11 +3,9 @@
 pub mod activity;
 mod add;
 pub mod args;
-pub(crate) mod bundles;
 mod digest;
 mod drain;
 mod finalize_upgrade;
-pub(crate) mod init;
 mod log_level;
 mod membership;
 pub mod placement;
@@ -25,6 +23,7 @@ use crate::data::hot_keys;
 use crate::error::ExitStatus;
 use crate::runner::CommandRunner;
 use crate::runner::watch::watch;
+use crate::setup::init;
 use crate::sharing;
 
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> ExitStatus {

@@ -8,7 +8,6 @@ mod evidence;
 mod follow;
 pub(crate) mod history;
 pub(crate) mod keys;
-pub mod kms;
 pub(crate) mod operation;
 mod policy;
 mod replace;

@@ -1,7 +1,6 @@
 //! `elastickv-admin cluster …`
 
 pub mod rebalance;
-pub mod setup;
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -11,11 +10,11 @@ use clap::{Args, Subcommand, ValueEnum};
 use elastickv_types::LogIndex;
 
 use self::rebalance::RebalanceArgs;
-use self::setup::{AddNodeArgs, InitArgs};
 use super::activity::args::ActivityArgs;
 use super::recover::args::RecoverArgs;
 use crate::args::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs, duration};
 use crate::data::hot_keys::args::HotKeysArgs;
+use crate::setup::args::{ADD_HELP, AddNodeArgs, INIT_HELP, InitArgs};
 
 const LEGEND: &str = "\
 Terms:
@@ -39,7 +38,7 @@ Examples:
 #[command(after_help = LEGEND)]
 pub enum ClusterCommand {
     /// Write the files of a new cluster with TLS and encryption: certificates, settings and your context
-    #[command(after_help = setup::INIT_HELP)]
+    #[command(after_help = INIT_HELP)]
     Init(InitArgs),
 
     /// Show all members with their role, health, progress, disk space and build
@@ -60,7 +59,7 @@ Examples:
     HotKeys(HotKeysArgs),
 
     /// Add a node in one step: write its files, wait for it, and give it a vote if one is needed
-    #[command(after_help = setup::ADD_HELP)]
+    #[command(after_help = ADD_HELP)]
     Add(AddNodeArgs),
 
     /// Turn a learner into a voter

@@ -3,7 +3,6 @@
 mod digest;
 mod log_level;
 mod members;
-mod setup;
 mod snapshot;
 mod status;
 mod wait;
@@ -14,7 +13,6 @@ pub use log_level::{LogLevelReport, LogLevelRow};
 pub use members::{
     DrainReport, LeaderTransferReport, MembershipChangeReport, MembershipStep, UndrainReport, UpgradeReport,
 };
-pub use setup::{AddNodeReport, BundleView, InitReport};
 pub use snapshot::{SnapshotReport, SnapshotRow};
 pub use status::{MemberView, StatusReport, build_text, heading, seen_cell};
 pub use wait::WaitReport;

@@ -8,19 +8,18 @@ use elastickv_sys::files::{Files, SystemFiles};
 use elastickv_sys::private_files;
 use elastickv_sys::random::SystemRandom;
 
-use super::args::setup::InitArgs;
+use super::args::InitArgs;
 use super::bundles::{ACCESS_FILE, CERTIFICATE_DAYS, ClusterPlan, KEK_FILE, SEALED_KEK};
 use super::reports::InitReport;
 use crate::args::ContextName;
 use crate::certs::args::{CaArgs, ClientCertificateArgs};
 use crate::client::Session;
 use crate::client::contexts::{ContextDocument, ContextEntry, Environment};
-use crate::encryption::kms;
-use crate::encryption::kms::args::KekCheckArgs;
 use crate::error::{CliError, Code};
+use crate::kms::args::KekCheckArgs;
 use crate::report::CommandOutput;
 use crate::runner::{CommandResult, file_error};
-use crate::{certs, local_files};
+use crate::{certs, kms, local_files};
 
 const AUTHORITY_DAYS: u32 = 3650;
 const OPERATOR: &str = "operator";

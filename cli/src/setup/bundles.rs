@@ -19,7 +19,7 @@ use elastickv_types::{ClusterName, NodeName, PeerAddress};
 use serde::{Deserialize, Serialize};
 use serde_yaml::{Mapping, Value};
 
-use super::args::setup::{DEFAULT_PORT, NewNode};
+use super::args::{DEFAULT_PORT, NewNode};
 use super::reports::BundleView;
 use crate::certs::args::NodeCertificateArgs;
 use crate::error::{CliError, Code};

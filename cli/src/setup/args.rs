@@ -6,12 +6,12 @@ use std::str::FromStr;
 use clap::{Args, ValueHint};
 use elastickv_types::{ClusterName, NodeName, PeerAddress};
 
+use super::bundles::{BUNDLED_KEK, KEK_FILE, SEALED_KEK};
 use crate::args::{ChangeArgs, ConsentArgs};
-use crate::cluster::bundles::{BUNDLED_KEK, KEK_FILE, SEALED_KEK};
 
 pub const DEFAULT_PORT: u16 = 50051;
 
-pub(super) const INIT_HELP: &str = "\
+pub(crate) const INIT_HELP: &str = "\
 The command writes a certificate authority, a directory for each node, and your
 own certificate. It also adds a context with the name of the cluster. It contacts
 no node. The cluster uses TLS, and encrypts its data from the first write on.
@@ -25,7 +25,7 @@ Examples:
   elastickv-admin cluster init trial n1=localhost n2=localhost n3=localhost \\
       --generate-kek --kek-in bundle";
 
-pub(super) const ADD_HELP: &str = "\
+pub(crate) const ADD_HELP: &str = "\
 With --dir, the command first writes the files of the new node. It waits until
 you have started the node, adds it, and waits until it has the data. If the
 command is interrupted, run it again.
