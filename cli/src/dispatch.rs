@@ -9,7 +9,8 @@ use crate::error::ExitStatus;
 use crate::runner::CommandRunner;
 use crate::ui::Ui;
 use crate::{
-    backup, certs, console, context, demo, doctor, encryption, kms, sharing, support_bundle, tools, users,
+    backup, certs, completion, console, context, demo, doctor, encryption, kms, man_pages, schema, sharing,
+    support_bundle, tools, users,
 };
 
 pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &Ui) -> ExitStatus {
@@ -37,10 +38,10 @@ pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session
         AdminCommand::Version => runner.show(async { Ok(tools::version()) }).await,
         AdminCommand::Explain(args) => runner.show(async { tools::explain(args, ui.cli()) }).await,
         AdminCommand::Schema(args) => match args.kind.as_deref().filter(|_| !args.list) {
-            Some(kind) => runner.show(async { tools::schema(kind) }).await,
-            None => runner.show(async { Ok(tools::schemas()) }).await,
+            Some(kind) => runner.show(async { schema::show(kind) }).await,
+            None => runner.show(async { Ok(schema::list()) }).await,
         },
-        AdminCommand::Completions(args) => runner.show(async { Ok(tools::completions(args)) }).await,
-        AdminCommand::Man(args) => runner.show(async { tools::man(args) }).await,
+        AdminCommand::Completions(args) => runner.show(async { Ok(completion::run(args)) }).await,
+        AdminCommand::Man(args) => runner.show(async { man_pages::run(args) }).await,
     }
 }

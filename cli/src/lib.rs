@@ -15,6 +15,7 @@ pub mod backup;
 pub mod certs;
 pub mod client;
 pub mod cluster;
+pub mod completion;
 pub mod console;
 pub mod context;
 pub mod data;
@@ -26,6 +27,7 @@ pub mod error;
 pub mod invocation;
 pub mod kms;
 mod local_files;
+pub mod man_pages;
 pub mod output;
 pub mod progress;
 pub mod report;
@@ -46,7 +48,6 @@ use elastickv_sys::process;
 use args::Cli;
 use client::contexts::Environment;
 use error::{CliError, Code, ExitStatus};
-use tools::completion;
 use ui::Ui;
 
 pub fn main(line: Vec<OsString>) -> ExitStatus {

@@ -8,10 +8,14 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema};
 use serde_json::{Value, json};
 
+use crate::client::contexts::did_you_mean;
 use crate::data::kv::reports::{KeyValuePair, WatchedChange};
+use crate::error::{CliError, Code};
 use crate::output::Query;
-use crate::report::Report;
 use crate::report::envelope::{Envelope, Item, SCHEMA};
+use crate::report::{CommandOutput, Report};
+use crate::runner::CommandResult;
+use crate::tools::reports::{SchemaReport, SchemaRow, SchemasReport};
 use crate::usage_error::NoReport;
 use crate::{
     backup, certs, cluster, context, data, demo, doctor, encryption, kms, setup, sharing, support_bundle,
@@ -132,6 +136,19 @@ kinds! {
     users::reports::UserChangeReport,
     users::reports::UsersReport,
     tools::reports::VersionReport,
+}
+
+pub fn show(name: &str) -> CommandResult<SchemaReport> {
+    let kind = DocumentKind::find(name).ok_or_else(|| {
+        let suggestion = did_you_mean(name, KINDS.iter().map(|kind| kind.name));
+        CliError::new(Code::UnknownKind, format!("unknown kind {name:?}{suggestion}"))
+    })?;
+    Ok(CommandOutput::read(SchemaReport { of: kind.name.to_owned(), document: kind.schema() }))
+}
+
+pub fn list() -> CommandOutput<SchemasReport> {
+    let row = |kind: &DocumentKind| SchemaRow { kind: kind.name, form: kind.form };
+    CommandOutput::read(SchemasReport { kinds: KINDS.iter().map(row).collect() })
 }
 
 const fn item_kind<T: JsonSchema + 'static>(name: &'static str) -> DocumentKind {

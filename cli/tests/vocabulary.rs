@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Command, CommandFactory};
 use elastickv_admin::args::{Cli, PROGRAM, documented};
-use elastickv_admin::tools::generated::manual;
+use elastickv_admin::man_pages::manual;
 
 /// An example of each change. The test `sharing::previews` runs them on a cluster, and expects the error after `#`.
 const CHANGES: &str = include_str!("changes.txt");

@@ -6,9 +6,9 @@ use std::fmt::Write;
 use clap::{Command, CommandFactory, ValueEnum};
 use clap_complete::{Generator, Shell};
 use elastickv_admin::args::{Cli, PROGRAM};
+use elastickv_admin::completion;
 use elastickv_admin::error::Code;
-use elastickv_admin::tools::completion;
-use elastickv_admin::tools::generated::{GeneratedFile, manual};
+use elastickv_admin::man_pages::{GeneratedFile, manual};
 
 /// The documentation page that contains the generated tables.
 pub const DOCUMENT: &str = "docs/cli.md";

@@ -17,6 +17,9 @@ use clap_complete::env::{CompleteEnv, Elvish, Fish, Powershell, Shells, Zsh};
 
 use crate::args::{Cli, PROGRAM, documented};
 use crate::error::{Code, ExitStatus};
+use crate::report::CommandOutput;
+use crate::tools::args::CompletionsArgs;
+use crate::tools::reports::CompletionsReport;
 
 /// The scripts set this environment variable to the name of the shell.
 pub const VARIABLE: &str = "ELASTICKV_ADMIN_COMPLETE";
@@ -88,6 +91,11 @@ pub fn script(shell: Shell) -> Vec<u8> {
         script.extend_from_slice(ZSH_FIRST_TAB.as_bytes());
     }
     script
+}
+
+pub fn run(args: &CompletionsArgs) -> CommandOutput<CompletionsReport> {
+    let script = String::from_utf8_lossy(&script(args.shell)).into_owned();
+    CommandOutput::read(CompletionsReport { shell: args.shell.to_string(), script })
 }
 
 #[cfg(test)]

@@ -1,14 +1,21 @@
 //! Generates the manual pages from the command-line definition and the encryption guide.
 
+mod markdown;
+
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, Command, CommandFactory};
 use clap_mangen::Man;
 use roff::{Roff, roman};
 
-use super::roff::render_markdown;
+use self::markdown::render_markdown;
 use crate::args::{Cli, documented};
+use crate::error::{CliError, Code};
 use crate::local_files;
+use crate::report::CommandOutput;
+use crate::runner::CommandResult;
+use crate::tools::args::ManArgs;
+use crate::tools::reports::PagesReport;
 
 const ENCRYPTION_GUIDE: &str = include_str!("../../../docs/encryption.md");
 /// The footer of each page.
@@ -68,4 +75,10 @@ fn with_value(page: String, option: &Arg) -> String {
     };
     let flag = format!(r"\fB--{long}\fR").replace('-', r"\-");
     page.replacen(&flag, &format!(r"{flag} \fI{value}\fR"), 1)
+}
+
+pub fn run(args: &ManArgs) -> CommandResult<PagesReport> {
+    let files = write(&args.directory, &manual()).map_err(|error| CliError::new(Code::LocalFile, error))?;
+    let files = files.iter().map(|path| path.display().to_string()).collect();
+    Ok(CommandOutput::read(PagesReport { files }))
 }
