@@ -1,9 +1,9 @@
 //! Passes a command to the module of its group.
 
-use crate::args::{AdminCommand, Cli};
 use crate::client::Session;
 use crate::client::contexts::ContextSettings;
 use crate::cluster::{self, range};
+use crate::command_list::{AdminCommand, Cli};
 use crate::data::{dynamodb, kv, redis, s3, sqs};
 use crate::error::ExitStatus;
 use crate::runner::CommandRunner;

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use elastickv_types::PeerAddress;
-
-use crate::args::{AdminCommand, Cli, GlobalArgs, PROGRAM};
 use crate::client::contexts::{ContextSettings, Environment, MembersFile, SettingSource};
 use crate::client::{ClientCredentials, ClusterAccess, ClusterPin, Deadlines, Session};
 use crate::cluster::args::ClusterCommand;
+use crate::command_list::{AdminCommand, Cli};
 use crate::context::args::ContextCommand;
 use crate::data::kv::args::KvCommand;
 use crate::data::redis::args::RedisCommand;
@@ -99,37 +97,5 @@ fn default_deadline(command: &AdminCommand) -> Duration {
         | AdminCommand::Redis(RedisCommand::Import(_))
         | AdminCommand::SupportBundle(_) => LONG_DEADLINE,
         _ => DEFAULT_DEADLINE,
-    }
-}
-
-/// Returns the program name and the connection options that the user typed. Error hints use this text to suggest a
-/// command.
-pub fn pasteable(global: &GlobalArgs) -> String {
-    let context = global.context.as_ref().map(|name| format!(" --context {name}")).unwrap_or_default();
-    let endpoints: Vec<&str> = global.endpoint.iter().map(PeerAddress::as_str).collect();
-    let endpoints =
-        if endpoints.is_empty() { String::new() } else { format!(" --endpoint {}", endpoints.join(",")) };
-    format!("{PROGRAM}{context}{endpoints}{}", global.credential_args.pasteable())
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-
-    #[test]
-    fn copyable_commands_repeat_the_connection_options() {
-        for line in [
-            "",
-            " --endpoint a:1,b:2",
-            " --tls-ca ca.crt",
-            " --context prod --endpoint a:1 --token-file t",
-            " --context none",
-        ] {
-            let whole = format!("{PROGRAM}{line}");
-            let cli = Cli::try_parse_from(whole.split(' ').chain(["version"])).unwrap();
-            assert_eq!(pasteable(&cli.global), whole);
-        }
     }
 }

@@ -15,6 +15,7 @@ pub mod backup;
 pub mod certs;
 pub mod client;
 pub mod cluster;
+pub mod command_list;
 pub mod completion;
 pub mod console;
 pub mod context;
@@ -45,8 +46,8 @@ use std::ffi::OsString;
 
 use elastickv_sys::process;
 
-use args::Cli;
 use client::contexts::Environment;
+use command_list::Cli;
 use error::{CliError, Code, ExitStatus};
 use ui::Ui;
 

@@ -5,8 +5,9 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory, Parser, ValueEnum};
 
-use crate::args::{Cli, GlobalArgs, OutputFormat, PROGRAM};
+use crate::args::{GlobalArgs, OutputFormat, PROGRAM};
 use crate::client::CommandFacts;
+use crate::command_list::Cli;
 use crate::error::{CliError, Code, ExitStatus};
 use crate::output::Table;
 use crate::report::{CommandOutput, FinishedCommand, Report, Strictness};

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Command, CommandFactory};
-use elastickv_admin::args::{Cli, PROGRAM, documented};
+use elastickv_admin::args::PROGRAM;
+use elastickv_admin::command_list::{Cli, documented};
 use elastickv_admin::man_pages::manual;
 
 /// An example of each change. The test `sharing::previews` runs them on a cluster, and expects the error after `#`.

@@ -5,7 +5,8 @@ use std::fmt::Write;
 
 use clap::{Command, CommandFactory, ValueEnum};
 use clap_complete::{Generator, Shell};
-use elastickv_admin::args::{Cli, PROGRAM};
+use elastickv_admin::args::PROGRAM;
+use elastickv_admin::command_list::Cli;
 use elastickv_admin::completion;
 use elastickv_admin::error::Code;
 use elastickv_admin::man_pages::{GeneratedFile, manual};

@@ -10,13 +10,14 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::bash::TypedLine;
-use crate::args::{Cli, ContextName, GlobalArgs};
+use crate::args::{ContextName, GlobalArgs};
 use crate::client::contexts::{ContextEntry, ContextSettings, Environment};
 use crate::client::{
     CallPlan, CallTarget, Deadlines, MemberRow, Session, SurveyedMember, backup_rpc, encryption_rpc,
     ranges_rpc, rpc,
 };
 use crate::cluster::range::reports::RangeView;
+use crate::command_list::Cli;
 use crate::encryption::reports::KeyView;
 use crate::error::{CliError, Code};
 use crate::invocation;

@@ -15,7 +15,8 @@ use clap_complete::aot::Shell;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{CompleteEnv, Elvish, Fish, Powershell, Shells, Zsh};
 
-use crate::args::{Cli, PROGRAM, documented};
+use crate::args::PROGRAM;
+use crate::command_list::{Cli, documented};
 use crate::error::{Code, ExitStatus};
 use crate::report::CommandOutput;
 use crate::tools::args::CompletionsArgs;

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use super::Console;
 use crate::args::credentials::quoted;
-use crate::args::{Cli, GlobalArgs, PROGRAM};
+use crate::args::{GlobalArgs, PROGRAM};
 use crate::client::Session;
+use crate::command_list::Cli;
 use crate::error::{CliError, Code};
 use crate::output::notation::Notation;
 use crate::report::Report;

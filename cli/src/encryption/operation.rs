@@ -98,7 +98,7 @@ impl EncryptionStep {
         }
     }
 
-    fn next_command(self) -> Option<&'static str> {
+    pub fn next_command(self) -> Option<&'static str> {
         match self {
             Self::Bootstrap => Some("elastickv-admin encryption enable-storage-envelope"),
             Self::EnableStorage => Some("elastickv-admin encryption enable-raft-envelope"),
@@ -364,26 +364,12 @@ impl<'a> IrreversibleStep<'a> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::EncryptionStep::{Bootstrap, EnableRaft, EnableStorage, Rewrap, Rotate};
     use super::*;
 
-    const STEPS: [EncryptionStep; 6] =
+    pub const STEPS: [EncryptionStep; 6] =
         [Bootstrap, EnableStorage, EnableRaft, Rotate(KeyPurpose::Storage), Rotate(KeyPurpose::Raft), Rewrap];
-
-    #[test]
-    fn suggested_commands_are_valid() {
-        use clap::Parser;
-        for step in STEPS {
-            let line = format!("elastickv-admin {} --dry-run", step.command());
-            let words: Vec<std::ffi::OsString> = line.split(' ').map(Into::into).collect();
-            let cli = crate::args::Cli::of_line(&words).unwrap();
-            assert_eq!(cli.path, step.command().split(" --").next().unwrap(), "{step:?}");
-        }
-        for next in STEPS.iter().filter_map(|step| step.next_command()) {
-            assert!(crate::args::Cli::try_parse_from(next.split(' ')).is_ok(), "{next}");
-        }
-    }
 
     #[test]
     fn confirmation_is_skipped_only_for_completed_stages_and_repeatable_operations() {

@@ -9,7 +9,7 @@ use clap_mangen::Man;
 use roff::{Roff, roman};
 
 use self::markdown::render_markdown;
-use crate::args::{Cli, documented};
+use crate::command_list::{Cli, documented};
 use crate::error::{CliError, Code};
 use crate::local_files;
 use crate::report::CommandOutput;

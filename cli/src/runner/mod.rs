@@ -19,10 +19,10 @@ use tonic::Streaming;
 
 use self::protection::ProtectionCheck;
 use self::signals::run_interruptibly;
-use crate::args::Cli;
 use crate::args::sizes::RateLimit;
 use crate::client::Session;
 use crate::client::contexts::ContextSettings;
+use crate::command_list::Cli;
 use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::report::{CommandOutput, FinishedCommand, PreviewReport, Report, Strictness};
 use crate::schema::DocumentKind;

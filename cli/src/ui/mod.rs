@@ -18,7 +18,6 @@ use unicode_width::UnicodeWidthStr;
 
 use crate::args::{Colour, GlobalArgs, OutputFormat, PROGRAM, ProgressStyle};
 use crate::error::{CliError, Code, ExitStatus};
-use crate::invocation::pasteable;
 use crate::output::amounts::{duration_text, utc};
 use crate::output::layout::ColumnSelection;
 use crate::output::{Query, Theme, Tone, failure, human};
@@ -57,7 +56,7 @@ impl Ui {
             redraws: io::stdout().is_terminal() && !terminal_is_dumb(),
             theme: theme(&io::stdout(), global),
             stderr_theme: Theme { width: None, ..theme(&io::stderr(), global) },
-            cli: pasteable(global),
+            cli: global.pasteable(),
             closed: Cell::new(false),
             at_prompt: Cell::new(false),
             capture: None,

@@ -224,10 +224,10 @@ fn parse_endpoints(text: &str) -> Result<Vec<PeerAddress>, CliError> {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
+    use clap::{Args, Command, FromArgMatches};
 
     use super::*;
-    use crate::args::{Cli, PROGRAM};
+    use crate::args::PROGRAM;
 
     const FILE: &str = "\
 version: elastickv.contexts/v1
@@ -252,8 +252,9 @@ contexts:
     }
 
     fn resolve(environment: &Environment, line: &str) -> Result<ContextSettings, CliError> {
-        let words = [PROGRAM].into_iter().chain(line.split_whitespace()).chain(["version"]);
-        ContextSettings::resolve(&Cli::try_parse_from(words).unwrap().global, environment, None)
+        let words = [PROGRAM].into_iter().chain(line.split_whitespace());
+        let matches = GlobalArgs::augment_args(Command::new(PROGRAM)).try_get_matches_from(words).unwrap();
+        ContextSettings::resolve(&GlobalArgs::from_arg_matches(&matches).unwrap(), environment, None)
     }
 
     #[test]

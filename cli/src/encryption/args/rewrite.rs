@@ -90,24 +90,3 @@ pub struct SetRateArgs {
     #[command(flatten)]
     pub expect: ExpectArgs,
 }
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use crate::args::Cli;
-
-    #[test]
-    fn the_rewrite_command_takes_either_options_or_a_subcommand() {
-        let parsed = |line: &str| {
-            let line = format!("elastickv-admin encryption rewrite {line}");
-            Cli::try_parse_from(line.split_whitespace())
-        };
-        for line in ["", "--rate 5MiB/s --no-wait", "status --watch", "pause", "set-rate 5MiB/s", "cancel"] {
-            assert!(parsed(line).is_ok(), "{line}");
-        }
-        for line in ["--rate 5MiB/s pause", "set-rate", "stop"] {
-            assert!(parsed(line).is_err(), "{line}");
-        }
-    }
-}
