@@ -6,15 +6,30 @@ use crate::cluster::{self, range};
 use crate::command_list::{AdminCommand, Cli};
 use crate::data::{dynamodb, kv, redis, s3, sqs};
 use crate::error::ExitStatus;
+use crate::report::Strictness;
 use crate::runner::CommandRunner;
+use crate::runner::protection::ProtectionCheck;
+use crate::schema::{self, DocumentKind};
 use crate::ui::Ui;
 use crate::{
-    backup, certs, completion, console, context, demo, doctor, encryption, kms, man_pages, schema, sharing,
+    backup, certs, completion, console, context, demo, doctor, encryption, kms, man_pages, sharing,
     support_bundle, tools, users,
 };
 
 pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &Ui) -> ExitStatus {
-    let runner = CommandRunner::new(cli, settings, session, ui);
+    let safety = cli.command.safety();
+    let runner = CommandRunner {
+        session,
+        ui,
+        settings,
+        guard: ProtectionCheck::of(settings, safety),
+        path: &cli.path,
+        strictness: Strictness {
+            detailed_exit_code: safety.is_some_and(|safety| safety.expect.detailed_exit_code),
+            fail_on_warnings: cli.global.fail_on.is_some(),
+        },
+        unknown_path: |kind, query| DocumentKind::find(kind)?.unknown_path(query),
+    };
     match &cli.command {
         AdminCommand::Cluster(command) => cluster::run(runner, command).await,
         AdminCommand::User(command) => users::run(runner, command).await,

@@ -13,10 +13,9 @@ use crate::data::kv::reports::{KeyValuePair, WatchedChange};
 use crate::error::{CliError, Code};
 use crate::output::Query;
 use crate::report::envelope::{Envelope, Item, SCHEMA};
-use crate::report::{CommandOutput, Report};
+use crate::report::{CommandOutput, NoReport, Report};
 use crate::runner::CommandResult;
 use crate::tools::reports::{SchemaReport, SchemaRow, SchemasReport};
-use crate::usage_error::NoReport;
 use crate::{
     backup, certs, cluster, context, data, demo, doctor, encryption, kms, setup, sharing, support_bundle,
     tools, users,

@@ -9,8 +9,7 @@ use crate::args::{GlobalArgs, OutputFormat, PROGRAM};
 use crate::client::CommandFacts;
 use crate::command_list::Cli;
 use crate::error::{CliError, Code, ExitStatus};
-use crate::output::Table;
-use crate::report::{CommandOutput, FinishedCommand, Report, Strictness};
+use crate::report::{CommandOutput, FinishedCommand, NoReport, Strictness};
 use crate::ui::Ui;
 
 /// Prints help and version as clap formats them. Prints usage errors in this program's own error format.
@@ -32,18 +31,6 @@ pub fn show(line: &[OsString], error: &clap::Error) -> ExitStatus {
 pub fn refuse(ui: &Ui, command: &str, error: CliError) -> ExitStatus {
     let result: Result<CommandOutput<NoReport>, CliError> = Err(error);
     ui.finish(FinishedCommand::new(command, result, CommandFacts::default(), Strictness::default()))
-}
-
-/// A placeholder for the report of a command that did not start.
-#[derive(Debug, serde::Serialize, schemars::JsonSchema)]
-pub struct NoReport;
-
-impl Report for NoReport {
-    const KIND: &'static str = "Usage";
-
-    fn table(&self) -> Table {
-        Table::new()
-    }
 }
 
 /// Converts a clap error. Its first paragraph becomes the message, and its tip becomes the hint.

@@ -30,10 +30,10 @@ use self::heat::LoadHistory;
 use self::steps::StepRuns;
 use crate::args::GlobalArgs;
 use crate::error::{CliError, Code, ExitStatus};
+use crate::report::NoReport;
 use crate::runner::CommandRunner;
 use crate::runner::leader::query_members;
 use crate::runner::signals::run_interruptibly;
-use crate::usage_error::NoReport;
 
 struct Console<'a> {
     /// The invocation of `ui`. All commands use its settings, even if the operator changes the context meanwhile.

@@ -62,6 +62,18 @@ impl Report for PreviewReport {
     }
 }
 
+/// A placeholder for the report of a command that did not start.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct NoReport;
+
+impl Report for NoReport {
+    const KIND: &'static str = "Usage";
+
+    fn table(&self) -> Table {
+        Table::new()
+    }
+}
+
 /// The report of a command, and whether the command succeeded.
 #[derive(Debug)]
 pub struct CommandOutput<R> {

@@ -4,7 +4,7 @@ pub mod confirm;
 pub mod leader;
 pub mod offline;
 mod offline_errors;
-mod protection;
+pub mod protection;
 pub mod resume;
 pub mod signals;
 pub mod watch;
@@ -22,10 +22,9 @@ use self::signals::run_interruptibly;
 use crate::args::sizes::RateLimit;
 use crate::client::Session;
 use crate::client::contexts::ContextSettings;
-use crate::command_list::Cli;
 use crate::error::{CliError, Code, ExitStatus, Warning};
+use crate::output::Query;
 use crate::report::{CommandOutput, FinishedCommand, PreviewReport, Report, Strictness};
-use crate::schema::DocumentKind;
 use crate::ui::Ui;
 
 pub type CommandResult<R> = Result<CommandOutput<R>, CliError>;
@@ -36,22 +35,14 @@ pub struct CommandRunner<'a> {
     pub session: &'a Session,
     pub ui: &'a Ui,
     pub settings: &'a ContextSettings,
-    guard: Option<ProtectionCheck<'a>>,
-    path: &'a str,
-    strictness: Strictness,
+    pub guard: Option<ProtectionCheck<'a>>,
+    pub path: &'a str,
+    pub strictness: Strictness,
+    /// Returns the first path of a query that documents of the given kind do not have.
+    pub unknown_path: fn(&str, &Query) -> Option<String>,
 }
 
 impl<'a> CommandRunner<'a> {
-    pub fn new(cli: &'a Cli, settings: &'a ContextSettings, session: &'a Session, ui: &'a Ui) -> Self {
-        let safety = cli.command.safety();
-        let strictness = Strictness {
-            detailed_exit_code: safety.is_some_and(|safety| safety.expect.detailed_exit_code),
-            fail_on_warnings: cli.global.fail_on.is_some(),
-        };
-        let guard = ProtectionCheck::of(settings, safety);
-        Self { session, ui, settings, guard, path: &cli.path, strictness }
-    }
-
     /// Does the work and prints its result. In a protected context, this method asks for confirmation first.
     ///
     /// The futures are boxed. Otherwise, each caller would contain the state and the drop code of all its commands.
@@ -97,7 +88,7 @@ impl<'a> CommandRunner<'a> {
 
     /// Rejects a `--query` for a field that the report does not have. This check runs before any request is sent.
     fn check_query(&self, kind: &str) -> Result<(), CliError> {
-        let unknown = self.ui.query().and_then(|query| DocumentKind::find(kind)?.unknown_path(query));
+        let unknown = self.ui.query().and_then(|query| (self.unknown_path)(kind, query));
         let Some(path) = unknown else { return Ok(()) };
         let text = format!("--query: {kind} documents have no {path}");
         Err(CliError::new(Code::Usage, text).hint(format!("{{cli}} schema {kind}   # shows all fields")))
