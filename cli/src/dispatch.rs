@@ -1,9 +1,15 @@
 //! Passes a command to the module of its group.
 
-use crate::client::Session;
+use std::ffi::OsString;
+
+use futures_util::future::LocalBoxFuture;
+
+use crate::args::GlobalArgs;
 use crate::client::contexts::ContextSettings;
+use crate::client::{ClusterAccess, Session};
 use crate::cluster::{self, range};
 use crate::command_list::{AdminCommand, Cli};
+use crate::console::{self, ParsedCommand};
 use crate::data::{dynamodb, kv, redis, s3, sqs};
 use crate::error::ExitStatus;
 use crate::report::Strictness;
@@ -12,7 +18,7 @@ use crate::runner::protection::ProtectionCheck;
 use crate::schema::{self, DocumentKind};
 use crate::ui::Ui;
 use crate::{
-    backup, certs, completion, console, context, demo, doctor, encryption, kms, man_pages, sharing,
+    backup, certs, completion, context, demo, doctor, encryption, invocation, kms, man_pages, sharing,
     support_bundle, tools, users,
 };
 
@@ -47,7 +53,7 @@ pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session
         AdminCommand::Backup(command) => backup::run(runner, command).await,
         AdminCommand::Context(command) => context::run(runner, &cli.global, command).await,
         AdminCommand::Doctor(args) => doctor::run(runner, args).await,
-        AdminCommand::Ui(args) => console::run(runner, &cli.global, args).await,
+        AdminCommand::Ui(args) => console::run(runner, &cli.global, args, parse_for_console).await,
         AdminCommand::SupportBundle(args) => runner.show(support_bundle::run(session, args, ui.cli())).await,
         AdminCommand::Demo(args) => demo::run(runner, args).await,
         AdminCommand::Version => runner.show(async { Ok(tools::version()) }).await,
@@ -58,5 +64,28 @@ pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session
         },
         AdminCommand::Completions(args) => runner.show(async { Ok(completion::run(args)) }).await,
         AdminCommand::Man(args) => runner.show(async { man_pages::run(args) }).await,
+    }
+}
+
+fn parse_for_console(line: &[OsString], global: GlobalArgs) -> Result<Box<dyn ParsedCommand>, clap::Error> {
+    Ok(Box::new(Cli { global, ..Cli::of_line(line)? }))
+}
+
+impl ParsedCommand for Cli {
+    fn changes_cluster(&self) -> bool {
+        self.command.safety().is_some()
+    }
+
+    fn session(&self, access: ClusterAccess) -> Session {
+        invocation::session(self, access)
+    }
+
+    fn run<'a>(
+        &'a self,
+        settings: &'a ContextSettings,
+        session: &'a Session,
+        ui: &'a Ui,
+    ) -> LocalBoxFuture<'a, ExitStatus> {
+        Box::pin(run(self, settings, session, ui))
     }
 }

@@ -27,6 +27,8 @@ use tokio::net::TcpListener;
 use self::access::ConsoleAccess;
 use self::args::ConsoleArgs;
 use self::heat::LoadHistory;
+use self::run::CommandParser;
+pub(crate) use self::run::ParsedCommand;
 use self::steps::StepRuns;
 use crate::args::GlobalArgs;
 use crate::error::{CliError, Code, ExitStatus};
@@ -39,6 +41,7 @@ struct Console<'a> {
     /// The invocation of `ui`. All commands use its settings, even if the operator changes the context meanwhile.
     runner: CommandRunner<'a>,
     global: &'a GlobalArgs,
+    parse: CommandParser,
     allows_changes: bool,
     cluster_name: String,
     port: u16,
@@ -49,8 +52,13 @@ struct Console<'a> {
     steps: StepRuns,
 }
 
-pub(crate) async fn run(runner: CommandRunner<'_>, global: &GlobalArgs, args: &ConsoleArgs) -> ExitStatus {
-    match run_interruptibly(runner.session, runner.ui, serve(runner, global, args)).await {
+pub(crate) async fn run(
+    runner: CommandRunner<'_>,
+    global: &GlobalArgs,
+    args: &ConsoleArgs,
+    parse: CommandParser,
+) -> ExitStatus {
+    match run_interruptibly(runner.session, runner.ui, serve(runner, global, args, parse)).await {
         // An interrupted step has printed its own error.
         Err(error) if error.code() == Code::Terminated => error.exit(),
         Err(error) if error.code() != Code::Interrupted => {
@@ -60,7 +68,12 @@ pub(crate) async fn run(runner: CommandRunner<'_>, global: &GlobalArgs, args: &C
     }
 }
 
-async fn serve(runner: CommandRunner<'_>, global: &GlobalArgs, args: &ConsoleArgs) -> Result<(), CliError> {
+async fn serve(
+    runner: CommandRunner<'_>,
+    global: &GlobalArgs,
+    args: &ConsoleArgs,
+    parse: CommandParser,
+) -> Result<(), CliError> {
     runner.refuse_for_machines("ui")?;
     let cannot_listen = |error| {
         let text = format!("cannot listen on 127.0.0.1:{}: {error}", args.port);
@@ -70,6 +83,7 @@ async fn serve(runner: CommandRunner<'_>, global: &GlobalArgs, args: &ConsoleArg
     let console = Console {
         runner,
         global,
+        parse,
         allows_changes: args.allow_changes,
         cluster_name: query_members(runner.session).await?.cluster_name,
         port: listener.local_addr().map_err(cannot_listen)?.port(),

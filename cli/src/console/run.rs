@@ -1,5 +1,7 @@
 //! Runs a command for the console.
 
+use futures_util::future::LocalBoxFuture;
+
 use std::ffi::OsString;
 use std::fmt;
 use std::ops::Deref;
@@ -9,16 +11,29 @@ use std::time::Duration;
 use super::Console;
 use crate::args::credentials::quoted;
 use crate::args::{GlobalArgs, PROGRAM};
-use crate::client::Session;
-use crate::command_list::Cli;
-use crate::error::{CliError, Code};
+use crate::client::contexts::ContextSettings;
+use crate::client::{ClusterAccess, Session};
+use crate::error::{CliError, Code, ExitStatus};
 use crate::output::notation::Notation;
 use crate::report::Report;
 use crate::ui::{Capture, Ui};
-use crate::{dispatch, invocation};
 
 /// Without a leader, a panel shows its error after this time.
 const QUERY_DEADLINE: Duration = Duration::from_secs(4);
+
+/// Parses a command line, and replaces its global options. The dispatcher passes this function to the console.
+pub type CommandParser = fn(&[OsString], GlobalArgs) -> Result<Box<dyn ParsedCommand>, clap::Error>;
+
+pub trait ParsedCommand {
+    fn changes_cluster(&self) -> bool;
+    fn session(&self, access: ClusterAccess) -> Session;
+    fn run<'a>(
+        &'a self,
+        settings: &'a ContextSettings,
+        session: &'a Session,
+        ui: &'a Ui,
+    ) -> LocalBoxFuture<'a, ExitStatus>;
+}
 
 /// The words of a command. Text from a request is always a value, and can never become an option.
 #[derive(Clone)]
@@ -32,7 +47,7 @@ pub struct CommandLine {
 pub struct CommandRun {
     pub line: CommandLine,
     /// `None` if the command was refused.
-    invocation: Option<(Cli, Session)>,
+    invocation: Option<(Box<dyn ParsedCommand>, Session)>,
     capture: Rc<Capture>,
 }
 
@@ -136,25 +151,25 @@ impl Console<'_> {
     ) -> CommandRun {
         let words = Vec::from_iter([PROGRAM.to_owned()].into_iter().chain(line.words()).map(OsString::from));
         let capture = Rc::<Capture>::default();
-        let cli = match Cli::of_line(&words) {
-            Ok(cli) if cli.command.safety().is_some() && !may_change => {
+        let command = match (self.parse)(&words, GlobalArgs { deadline, ..self.global.clone() }) {
+            Ok(command) if command.changes_cluster() && !may_change => {
                 Err("the console is read-only".to_owned())
             }
-            Ok(cli) => Ok(Cli { global: GlobalArgs { deadline, ..self.global.clone() }, ..cli }),
+            Ok(command) => Ok(command),
             Err(error) => Err(error.to_string().lines().next().unwrap_or_default().replace("error: ", "")),
         };
-        let cli = cli.map_err(|reason| capture.refuse(CliError::new(Code::Usage, reason))).ok();
-        let invocation = cli.map(|cli| {
-            let session = invocation::session(&cli, self.runner.session.access().clone());
-            (cli, session)
+        let command = command.map_err(|reason| capture.refuse(CliError::new(Code::Usage, reason))).ok();
+        let invocation = command.map(|command| {
+            let session = command.session(self.runner.session.access().clone());
+            (command, session)
         });
         CommandRun { line, invocation, capture }
     }
 
     pub(super) async fn execute(&self, run: &CommandRun) {
-        if let Some((cli, session)) = &run.invocation {
-            let ui = Ui::capturing(&cli.global, run.capture.clone());
-            Box::pin(dispatch::run(cli, self.runner.settings, session, &ui)).await;
+        if let Some((command, session)) = &run.invocation {
+            let ui = Ui::capturing(self.global, run.capture.clone());
+            command.run(self.runner.settings, session, &ui).await;
         }
     }
 }
