@@ -3,12 +3,22 @@
 //! Each command group, such as `backup`, has one folder. It contains the arguments (`args`), the commands, and their
 //! results (`reports`).
 //!
-//! `args` parses the command line, and `invocation` adds settings from the environment and the context file.
+//! `command_list` parses the command line, and `invocation` adds settings from the environment and the context file.
 //! `dispatch` passes the command to its group. The command calls the cluster through `client`, and returns a report to
 //! the `runner`. `output` formats the report or the error, and `ui` prints the result.
 //!
-//! Arguments and reports do no I/O. `client`, `output` and `error` know no command group. Only `ui` prints. Only
-//! `error` defines the numbers of error codes and exit statuses.
+//! Arguments and reports do no I/O. Only `ui` prints. Only `error` defines the numbers of error codes and exit statuses.
+//!
+//! # Layers
+//!
+//! A module may import only the modules that follow it in this list, in its own layer or in a lower one.
+//! The test `imports_point_downwards` reads the list.
+//!
+//! 1. The whole program: `dispatch`, `completion`, `man_pages`, `usage_error`, `invocation`, `schema`, `command_list`.
+//! 2. Commands that combine several groups: `console`, `support_bundle`, `doctor`.
+//! 3. The command groups: `encryption`, `cluster`, `backup`, `setup`, `demo`, `data`, `sharing`, `users`, `kms`,
+//!    `certs`, `context`, `tools`.
+//! 4. What the groups share: `runner`, `ui`, `report`, `client`, `progress`, `args`, `local_files`, `output`, `error`.
 
 pub mod args;
 pub mod backup;
