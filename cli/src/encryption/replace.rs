@@ -111,9 +111,12 @@ impl<'a> KeyOperations<'a> {
         Self { session, survey, args, resume_command: command, done: Vec::new() }
     }
 
-    /// Fails if an operation has failed. Otherwise, returns whether there was one.
-    pub(super) fn outcome(&self) -> Result<bool, CliError> {
-        self.done.iter().find_map(|output| output.problem.clone()).map_or(Ok(!self.done.is_empty()), Err)
+    pub(super) fn has_run_any(&self) -> bool {
+        !self.done.is_empty()
+    }
+
+    fn first_failure(&self) -> Option<CliError> {
+        self.done.iter().find_map(|output| output.problem.clone())
     }
 
     /// Asks for one confirmation that covers all operations.
@@ -140,10 +143,7 @@ impl<'a> KeyOperations<'a> {
         note: &ResumeNote,
     ) -> Result<(), CliError> {
         for &purpose in purposes {
-            self.perform(EncryptionStep::Rotate(purpose), false).await?;
-            if self.done.iter().any(|output| output.problem.is_some()) {
-                return Ok(());
-            }
+            self.perform(EncryptionStep::Rotate(purpose)).await?;
             note.record(self.session.new_request_id());
         }
 
@@ -151,29 +151,40 @@ impl<'a> KeyOperations<'a> {
     }
 
     /// Retires all replaced keys. If `rate` is given, also re-encrypts the data that still needs these keys.
+    /// If one key cannot be retired, this method continues with the others, and fails at the end.
     pub(super) async fn retire(&mut self, rate: Option<RateLimit>) -> Result<(), CliError> {
         let last_rotation = self.done.last().and_then(|output| output.report.operation.ended_index);
         let keys =
             keys::table_since(self.session, &self.survey, last_rotation.map_or(0, |index| index.0)).await?;
         let mut needed = Vec::new();
-        for key in keys {
+        for key in keys.into_iter().filter(is_replaced) {
             let step = EncryptionStep::Retire(key.key_id);
-            if is_replaced(&key) && !self.perform(step, rate.is_some()).await? {
+            let (run, ended) = self.run_to_end(step).await?;
+            if rate.is_some() && is_resolved_by_prepare(&ended) {
                 needed.push(step);
+            } else {
+                self.record(&run, &ended);
             }
         }
-        let Some(rate) = rate.filter(|_| !needed.is_empty()) else { return Ok(()) };
-        prepare(self.session, &self.survey, self.resume_command, rate).await?;
-        for step in needed {
-            self.perform(step, false).await?;
+        if let Some(rate) = rate.filter(|_| !needed.is_empty()) {
+            prepare(self.session, &self.survey, self.resume_command, rate).await?;
         }
-        Ok(())
+        for step in needed {
+            let (run, ended) = self.run_to_end(step).await?;
+            self.record(&run, &ended);
+        }
+        self.first_failure().map_or(Ok(()), Err)
     }
 
-    /// Runs an operation until it ends. Returns false if a key cannot be retired yet. The caller must then call
-    /// `retire::prepare` and retry.
-    pub(super) async fn perform(&mut self, step: EncryptionStep, prepares: bool) -> Result<bool, CliError> {
-        let (run, ended) = loop {
+    /// Runs an operation, and fails unless it succeeds.
+    pub(super) async fn perform(&mut self, step: EncryptionStep) -> Result<(), CliError> {
+        let (run, ended) = self.run_to_end(step).await?;
+        self.record(&run, &ended);
+        self.first_failure().map_or(Ok(()), Err)
+    }
+
+    async fn run_to_end(&self, step: EncryptionStep) -> Result<(OperationRun<'a>, v1::Operation), CliError> {
+        loop {
             let id = self.session.new_request_id();
             let run =
                 OperationRun::new(self.session, step, self.args, id).with_resume_command(self.resume_command);
@@ -187,21 +198,20 @@ impl<'a> KeyOperations<'a> {
                 ended => ended?,
             };
             if !is_lost_with_its_leader(&ended) || !self.session.sleep(RETRY_INTERVAL).await {
-                break (run, ended);
+                return Ok((run, ended));
             }
-        };
-        if prepares && is_resolved_by_prepare(&ended) {
-            return Ok(false);
         }
-        self.done.push(run.report(&self.survey, OperationView::from(&ended)));
-        Ok(true)
+    }
+
+    fn record(&mut self, run: &OperationRun<'_>, ended: &v1::Operation) {
+        self.done.push(run.report(&self.survey, OperationView::from(ended)));
     }
 
     /// `error` is the error that stopped the sequence of operations, if any.
     async fn report(self, error: Option<CliError>) -> CommandOutput<OperationsReport> {
         let has = |changed| self.done.iter().any(|output| output.changed == changed);
         let changed = if has(None) { None } else { Some(has(Some(true))) };
-        let problem = self.done.iter().find_map(|output| output.problem.clone()).or(error);
+        let problem = self.first_failure().or(error);
         let mut operations = Vec::from_iter(self.done.into_iter().map(|output| output.report.operation));
         if let Some(last) = operations.pop() {
             operations.push(with_backups(self.session, &self.survey, last).await);

@@ -71,8 +71,7 @@ pub(crate) async fn run(
     let mut operations = KeyOperations::new(session, survey, &options, command);
     let rewrapped_deks = !before.outdated.is_empty();
     if rewrapped_deks {
-        operations.perform(EncryptionStep::Rewrap, false).await?;
-        operations.outcome()?;
+        operations.perform(EncryptionStep::Rewrap).await?;
     }
     let rest = async {
         session.set_resume_hint(RESUME);
@@ -107,7 +106,7 @@ pub(crate) async fn run(
     let problem = report
         .old_kek_is_needed
         .then(|| blocked(Code::OldKekNeeded, "the old KEK is still needed", blockers));
-    Ok(CommandOutput::changed(report, operations.outcome()? || backups.changed).with_problem(problem))
+    Ok(CommandOutput::changed(report, operations.has_run_any() || backups.changed).with_problem(problem))
 }
 
 /// No table shows the blockers, so the message lists them.
@@ -200,11 +199,9 @@ impl KekChange<'_> {
         while let Some(purpose) = self.record_leak().await?.to_rotate.first().copied() {
             let purpose =
                 if purpose == i32::from(v1::Purpose::Raft) { KeyPurpose::Raft } else { KeyPurpose::Storage };
-            operations.perform(EncryptionStep::Rotate(purpose), false).await?;
-            operations.outcome()?;
+            operations.perform(EncryptionStep::Rotate(purpose)).await?;
         }
         operations.retire(Some(rate)).await?;
-        operations.outcome()?;
         let mut failures = 0;
         loop {
             let leak = self.record_leak().await?;
