@@ -36,6 +36,13 @@ struct KekChange<'a> {
     request: v1::KekChangeRequest,
 }
 
+/// Whether the members are ready for the change of the KEK.
+enum Readiness {
+    Ready(v1::KekInspection),
+    /// This can end when the nodes load their settings.
+    NotReady(CliError),
+}
+
 pub(crate) async fn run(
     session: &Session,
     ui: &Ui,
@@ -141,24 +148,28 @@ impl KekChange<'_> {
 
     async fn wait_until_prepared(&self, is_leaked: bool) -> Result<v1::KekInspection, CliError> {
         for _ in 1..CHECK_ATTEMPTS {
-            match self.check(is_leaked).await? {
-                // Without outdated DEKs, the nodes may still have the settings of the last change.
-                Ok(found) if !found.outdated.is_empty() => return Ok(found),
-                _ => _ = self.session.sleep(POLL_INTERVAL).await,
+            // Without outdated DEKs, the nodes may still have the settings of the last change.
+            if let Readiness::Ready(found) = self.check(is_leaked).await?
+                && !found.outdated.is_empty()
+            {
+                return Ok(found);
             }
+            self.session.sleep(POLL_INTERVAL).await;
         }
-        self.check(is_leaked).await?
+        match self.check(is_leaked).await? {
+            Readiness::Ready(found) => Ok(found),
+            Readiness::NotReady(error) => Err(error),
+        }
     }
 
-    /// The inner error can end when the nodes load their settings.
-    async fn check(&self, is_leaked: bool) -> Result<Result<v1::KekInspection, CliError>, CliError> {
+    async fn check(&self, is_leaked: bool) -> Result<Readiness, CliError> {
         let members = status::of(self.session, &self.session.survey_all_with_leader().await?).await.members;
         let refused = Vec::from_iter(
             members.iter().filter_map(|it| Some(Blocker::new(&it.name, it.kek_settings_error.as_ref()?))),
         );
         if !refused.is_empty() {
             let error = blocked(Code::NoNewKek, "not all nodes can use their KEK settings", refused);
-            return Ok(Err(error.hint("correct the settings, then run this again")));
+            return Ok(Readiness::NotReady(error.hint("correct the settings, then run this again")));
         }
         let found = self.inspect().await?;
         let judgement = run_preflight_checks(self.session, &self.survey, EncryptionStep::Rewrap).await?;
@@ -168,20 +179,23 @@ impl KekChange<'_> {
                 .map(|it| Blocker::new(it.member.as_deref().unwrap_or("cluster"), it.reason_text()))
                 .collect();
             let error = blocked(refusal.code(), "not all members are prepared", blockers);
-            return Ok(Err(
-                error.hint("run all members with the same kek and kek-previous, then run this again")
+            return Ok(Readiness::NotReady(
+                error.hint("run all members with the same kek and kek-previous, then run this again"),
             ));
         }
         let kek = KekView::from(&found.kek.clone().unwrap_or_default());
         Ok(if found.same_key {
-            Err(CliError::new(Code::NoNewKek, format!("kek and kek-previous are the same key: {kek}")))
+            Readiness::NotReady(CliError::new(
+                Code::NoNewKek,
+                format!("kek and kek-previous are the same key: {kek}"),
+            ))
         } else if found.outdated.is_empty() && !continues_change(&found, is_leaked) {
-            Err(CliError::new(
+            Readiness::NotReady(CliError::new(
                 Code::NoNewKek,
                 format!("the setting kek names the KEK that is already in use: {kek}"),
             ))
         } else {
-            Ok(found)
+            Readiness::Ready(found)
         })
     }
 
