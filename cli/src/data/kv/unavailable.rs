@@ -9,7 +9,7 @@ use crate::error::{Blocker, CliError, Code};
 use crate::report::missing_answers::what_is_lacking;
 
 /// The command has already used its deadline.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Names the range of the key if its group is down. Otherwise, the error would blame the node that was asked.
 pub(super) async fn explain<T>(
@@ -21,7 +21,8 @@ pub(super) async fn explain<T>(
         Err(error) if matches!(error.code(), Code::NoAnswer | Code::NoLeader | Code::OutcomeUnknown) => error,
         result => return result,
     };
-    let Ok(Some((range, group))) = tokio::time::timeout(PATIENCE, unavailable_range(session, key)).await
+    let Ok(Some((range, group))) =
+        tokio::time::timeout(LOOKUP_TIMEOUT, unavailable_range(session, key)).await
     else {
         return Err(error);
     };
