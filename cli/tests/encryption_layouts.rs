@@ -4,9 +4,10 @@ use elastickv_admin::client::{LogView, Survey};
 use elastickv_admin::cluster::reports::{LogLevelReport, LogLevelRow};
 use elastickv_admin::doctor::reports::{DoctorReport, Examination, of_encryption, of_gate, of_survey};
 use elastickv_admin::encryption::reports::{
-    CheckReport, DisableReport, EncryptionStatusReport, EvidenceReport, Gathered, JudgementView, KeyBudget,
-    KeyReport, KeyView, KeysReport, LeakEvidence, MemberKek, MemberReply, OperationHistoryReport,
-    OperationReport, OperationView, RegisteredReport, RegisteredRow, SimulationReport,
+    CheckReport, DisableReport, EncryptionStage, EncryptionStatusReport, EvidenceReport, Gathered,
+    JudgementView, KeyBudget, KeyReport, KeyView, KeysReport, LeakEvidence, MemberKek, MemberReply,
+    OperationHistoryReport, OperationKind, OperationReport, OperationView, RegisteredReport, RegisteredRow,
+    SimulationReport,
 };
 use elastickv_admin::error::Code;
 use elastickv_admin::output::amounts::Decimal;
@@ -50,7 +51,7 @@ fn status_without_a_leader() {
     assert_eq!(finished.exit.code(), 7);
     let report = &finished.result.as_ref().unwrap().report;
     assert_eq!((report.leader.as_deref(), report.told_by.as_deref()), (None, Some("n1")));
-    assert_eq!(report.stage.as_deref(), Some("storage-encrypted"));
+    assert_eq!(report.stage, Some(EncryptionStage::StorageEncrypted));
 }
 
 #[test]
@@ -114,7 +115,7 @@ fn operations() {
 #[test]
 fn cutover_with_failed_checks() {
     let judgement = JudgementView::from(&responses::judgement(false));
-    let kind = "enable-storage-envelope".to_owned();
+    let kind = OperationKind::EnableStorageEnvelope;
     let finished = operation(OperationView::stopped_by(judgement, &responses::OPERATION, kind));
     assert_eq!(finished.error().unwrap().blocking().len(), 2);
     check("encryption-cutover-refused", 3, &finished);

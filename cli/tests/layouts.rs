@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use elastickv_admin::args::OutputFormat;
 use elastickv_admin::certs::reports::{Credential, CredentialReport};
-use elastickv_admin::client::{CommandFacts, MemberRow};
+use elastickv_admin::client::{CommandFacts, MemberRole, MemberRow};
 use elastickv_admin::cluster::reports::{
     DigestReport, DigestRow, DrainReport, LeaderTransferReport, MembershipChangeReport, MembershipStep,
     SnapshotReport, SnapshotRow, StatusReport, WaitReport, status_warnings,
@@ -276,7 +276,7 @@ fn digests_that_differ() {
     let row = |member: &str, digest: Option<u8>, differs| DigestRow {
         member: member.to_owned(),
         group_id: Decimal(1),
-        role: "voter",
+        role: MemberRole::Voter,
         digest: digest.map(|byte| format!("{byte:02x}").repeat(32)),
         rows: digest.map(|_| Decimal(190_211)),
         keys: digest.map(|_| Decimal(102_004)),
@@ -468,7 +468,11 @@ fn errors_have_the_same_envelope() {
         age_ms: reachable.then_some(Millis(2)),
         last_error: (!reachable).then(|| "no answer (2.0s)".to_owned()),
     };
-    let members = vec![row("n1", "leader", true), row("n2", "voter", true), row("n3", "voter", false)];
+    let members = vec![
+        row("n1", MemberRole::Leader, true),
+        row("n2", MemberRole::Voter, true),
+        row("n3", MemberRole::Voter, false),
+    ];
     let cluster_id = Some("c7e1f0aa-3c52-4f1e-9d0b-6a1f2e3d4c5b".to_owned());
     let facts = CommandFacts { cluster_id, members, warnings, ..CommandFacts::default() };
     let finished: FinishedCommand<PutReport> =

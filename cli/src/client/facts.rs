@@ -7,6 +7,12 @@ use serde::Serialize;
 use super::{Survey, SurveyedMember};
 use crate::error::Warning;
 use crate::output::amounts::Millis;
+use crate::output::states;
+
+states! {
+    #[derive(Default)]
+    pub enum MemberRole { Leader, #[default] Voter, Learner }
+}
 
 /// This information is printed even if the command fails.
 #[derive(Debug, Default, Clone)]
@@ -23,7 +29,7 @@ pub struct MemberRow {
     pub id: String,
     pub address: String,
     /// "leader", "voter", "learner", or "none" for a node that is not a member.
-    pub role: &'static str,
+    pub role: MemberRole,
     /// Null if the command did not contact the member.
     pub reachable: Option<bool>,
     /// The age of this information. For an unreachable member, this is the time since its last contact with the leader.
@@ -31,11 +37,11 @@ pub struct MemberRow {
     pub last_error: Option<String>,
 }
 
-pub fn role_name(leads: bool, voter: bool) -> &'static str {
+pub fn member_role(leads: bool, voter: bool) -> MemberRole {
     match (leads, voter) {
-        (true, _) => "leader",
-        (false, true) => "voter",
-        (false, false) => "learner",
+        (true, _) => MemberRole::Leader,
+        (false, true) => MemberRole::Voter,
+        (false, false) => MemberRole::Learner,
     }
 }
 
@@ -46,7 +52,7 @@ impl MemberRow {
         Self {
             id: member.entry.name.clone(),
             address: member.entry.address.clone(),
-            role: role_name(leads, member.entry.voter),
+            role: member_role(leads, member.entry.voter),
             reachable: member.reply.as_ref().map(|reply| reply.answer.is_ok()),
             age_ms: answered
                 .map_or(member.entry.last_contact_ms.map(Millis), |reply| Some(reply.took.into())),

@@ -27,7 +27,7 @@ pub use call::{CallPlan, CallTarget, NodeResponse, TimeLimit};
 pub use credentials::ClientCredentials;
 pub use describe::{BuildView, DiskView, FailingWorker, LogView, ReasonView};
 pub use discovery::no_leader;
-pub use facts::{CommandFacts, MemberRow, role_name};
+pub use facts::{CommandFacts, MemberRole, MemberRow, member_role};
 pub use failure::RpcFailure;
 pub use pin::ClusterPin;
 pub use retry::CallKind;

@@ -14,7 +14,7 @@ use super::args::DigestArgs;
 use super::reports::{DigestReport, DigestRow};
 use crate::client::survey::GroupRole;
 use crate::client::{
-    CallPlan, CallTarget, Session, Survey, SurveyedMember, TimeLimit, no_leader, role_name, rpc,
+    CallPlan, CallTarget, MemberRole, Session, Survey, SurveyedMember, TimeLimit, member_role, no_leader, rpc,
 };
 use crate::error::{CliError, Code};
 use crate::output::amounts::Decimal;
@@ -115,7 +115,7 @@ fn row(
     DigestRow {
         member: member.entry.name.clone(),
         group_id: Decimal(group),
-        role: role_name(false, member.entry.voter || group != GroupId::CONTROL.get()),
+        role: member_role(false, member.entry.voter || group != GroupId::CONTROL.get()),
         digest: response.map(|response| hex::encode(&response.digest)),
         rows: response.map(|response| Decimal(response.rows)),
         keys: response.map(|response| Decimal(response.keys)),
@@ -133,7 +133,8 @@ fn report(
 ) -> DigestReport {
     let compared = others.iter().filter(|row| row.digest.is_some()).count();
     let equal = (compared > 0).then(|| others.iter().all(|row| !row.differs));
-    let mut members = vec![DigestRow { role: "leader", ..row(leader, group, Ok(first.clone()), first) }];
+    let mut members =
+        vec![DigestRow { role: MemberRole::Leader, ..row(leader, group, Ok(first.clone()), first) }];
     members.extend(others);
     DigestReport {
         cluster_name: survey.cluster_name.clone(),

@@ -18,7 +18,7 @@ use crate::client::{
 };
 use crate::cluster::range::reports::RangeView;
 use crate::command_list::Cli;
-use crate::encryption::reports::KeyView;
+use crate::encryption::reports::{KeyState, KeyView};
 use crate::error::{CliError, Code};
 use crate::invocation;
 use crate::output::notation::Notation;
@@ -109,7 +109,9 @@ pub fn keys(typed: &OsStr) -> Vec<CompletionCandidate> {
 
 /// Returns the data encryption keys (DEKs) that can be retired.
 pub fn retirable_keys(typed: &OsStr) -> Vec<CompletionCandidate> {
-    offered_keys(typed, |key| !matches!(key.state.as_str(), "active" | "installed" | "retired"))
+    offered_keys(typed, |key| {
+        !matches!(key.state, KeyState::Active | KeyState::Installed | KeyState::Retired)
+    })
 }
 
 pub fn codes(typed: &OsStr) -> Vec<CompletionCandidate> {

@@ -11,7 +11,7 @@ use crate::client::{Session, Survey};
 use crate::cluster::placement;
 use crate::encryption::args::KeyPurpose;
 use crate::encryption::operation::{EncryptionStep, run_preflight_checks};
-use crate::encryption::reports::{EncryptionStatusReport, MemberKek};
+use crate::encryption::reports::{EncryptionStage, EncryptionStatusReport, MemberKek};
 use crate::encryption::{rewrite, status};
 use crate::report::CommandOutput;
 use crate::runner::leader::query_members;
@@ -97,8 +97,8 @@ async fn examine_leader(
     examination: &mut Examination,
 ) {
     let is_capable = report.members.iter().any(|member| member.capable == Some(true));
-    let step = report.stage.as_deref().and_then(|stage| match stage {
-        "cleartext" => is_capable.then_some(EncryptionStep::EnableStorage),
+    let step = report.stage.and_then(|stage| match stage {
+        EncryptionStage::Cleartext => is_capable.then_some(EncryptionStep::EnableStorage),
         _ => Some(EncryptionStep::Rotate(KeyPurpose::Storage)),
     });
     let checks = OptionFuture::from(step.map(|step| run_preflight_checks(session, survey, step)));

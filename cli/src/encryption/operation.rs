@@ -14,7 +14,9 @@ use elastickv_types::RequestId;
 use super::args::{KeyPurpose, OperationArgs};
 use super::follow::follow_operation;
 use super::keys;
-use super::reports::{JudgementView, OperationReport, OperationView, RewrapView, kind_word};
+use super::reports::{
+    JudgementView, OperationKind, OperationReport, OperationState, OperationView, RewrapView,
+};
 use crate::backup::kek_needs;
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, encryption_rpc};
 use crate::cluster::reports::clock_warnings;
@@ -67,7 +69,7 @@ impl EncryptionStep {
             Self::Retire(key) => format!(" --key-id {key}"),
             _ => String::new(),
         };
-        format!("encryption {}{option}", kind_word(self.kind().into()))
+        format!("encryption {}{option}", OperationKind::of(self.kind().into()))
     }
 
     /// The lines of the confirmation prompt. If the list is empty, there is no prompt.
@@ -236,7 +238,7 @@ impl<'a> OperationRun<'a> {
             Err(error) => return Err(error),
         };
         if let Some(other) = found.as_ref().filter(|found| found.kind != i32::from(self.step.kind())) {
-            let text = format!("this id belongs to another operation: {}", kind_word(other.kind));
+            let text = format!("this id belongs to another operation: {}", OperationKind::of(other.kind));
             return Err(CliError::new(Code::OperationIdSpent, text));
         }
         Ok(found.is_some())
@@ -253,7 +255,7 @@ impl<'a> OperationRun<'a> {
         let judgement = run_preflight_checks(self.session, survey, self.step).await?;
         warn_all(self.session, judgement.warnings());
         if !judgement.has_passed() {
-            let kind = kind_word(self.step.kind().into());
+            let kind = OperationKind::of(self.step.kind().into());
             return Ok(Some(OperationView::stopped_by(judgement, &self.operation, kind)));
         }
         let names: Vec<&str> = judgement.members.iter().map(|member| member.name.as_str()).collect();
@@ -278,7 +280,7 @@ impl<'a> OperationRun<'a> {
         let cluster = expected_cluster_id(survey);
         let mut target = leader_target(survey);
         loop {
-            let kind = kind_word(self.step.kind().into());
+            let kind = OperationKind::of(self.step.kind().into());
             self.session.progress().say(format!("{kind}: sending the request to the leader"));
             let lost = match self.send(target, &cluster).await {
                 Err(error) if error.exit() == ExitStatus::OutcomeUnknown => error,
@@ -342,8 +344,9 @@ impl<'a> OperationRun<'a> {
             }
             _ => problem,
         });
-        let changed = (operation.state != "running").then_some(operation.changed == Some(true));
-        let next = self.step.next_command().filter(|_| operation.state == "done").map(str::to_owned);
+        let changed = (operation.state != OperationState::Running).then_some(operation.changed == Some(true));
+        let next =
+            self.step.next_command().filter(|_| operation.state == OperationState::Done).map(str::to_owned);
         let cluster_name = survey.cluster_name.clone();
         let report = OperationReport { cluster_name, applied_index: None, operation, next };
         CommandOutput::changed(report, changed).with_problem(problem)

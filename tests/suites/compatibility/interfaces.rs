@@ -4,6 +4,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use clap::CommandFactory;
+use elastickv_admin::command_list::Cli;
 use elastickv_admin::error::Code;
 use elastickv_admin::schema::KINDS;
 use elastickv_tests::{process, workspace};
@@ -12,7 +13,6 @@ use prost::Message;
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 use serde_json::Value;
-use elastickv_admin::command_list::Cli;
 
 use super::{Promises, check_promises};
 

@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::error::{Code, Warning};
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
 use crate::output::amounts::{Decimal, Millis, bytes_text, counted, non_empty, unix_ms, utc};
-use crate::output::{Cell, Grid, Table, Tone};
+use crate::output::{Cell, Grid, Table, Tone, states};
 use crate::report::{KekView, Report};
 
 /// Without a schedule, a backup is old after this time.
@@ -26,13 +26,18 @@ const MAX_DELAY: Duration = Duration::from_secs(300);
 /// The cluster verifies each backup at least daily.
 const MAX_UNVERIFIED: Duration = Duration::from_secs(3 * 86_400);
 
+states! {
+    #[derive(Default)]
+    pub enum BackupState { Complete, #[default] Unfinished, Damaged, Deleting }
+}
+
 /// A full copy with its increments.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
 pub struct BackupView {
     pub target: String,
     pub id: String,
     /// `complete`, `unfinished`, `damaged` or `deleting`.
-    pub state: &'static str,
+    pub state: BackupState,
     /// The times that can be restored; null unless the backup is complete.
     pub window: Option<Window>,
     pub increments: Decimal,
@@ -72,16 +77,16 @@ impl Window {
 impl From<&v1::KnownBackup> for BackupView {
     fn from(backup: &v1::KnownBackup) -> Self {
         let state = match (backup.deleting, backup.damaged) {
-            (true, _) => "deleting",
-            (_, true) => "damaged",
-            _ => "complete",
+            (true, _) => BackupState::Deleting,
+            (_, true) => BackupState::Damaged,
+            _ => BackupState::Complete,
         };
         let is_verified = backup.verified_ms > 0;
         Self {
             target: backup.target.clone(),
             id: backup.id.clone(),
             state,
-            window: (state == "complete").then(|| Window::new(backup.from, backup.until)),
+            window: (state == BackupState::Complete).then(|| Window::new(backup.from, backup.until)),
             verified_at: is_verified.then(|| utc(backup.verified_ms)),
             verified_until: is_verified.then(|| utc(Timestamp::from_u64(backup.verified_until).unix_ms())),
             failure: non_empty(&backup.failure),
@@ -97,14 +102,16 @@ impl From<&v1::KnownBackup> for BackupView {
 
 impl BackupView {
     pub fn listed(target: &str, Listed { id, description, is_fragment }: &Listed) -> Self {
-        let state = if *is_fragment { "unfinished" } else { "damaged" };
+        let state = if *is_fragment { BackupState::Unfinished } else { BackupState::Damaged };
         let named = Self { target: target.to_owned(), id: id.clone(), state, ..Self::default() };
         let Ok(description @ Description { header, .. }) = description else { return named };
         let label = description.kek().cloned();
         let kek = label.map(|KekLabel { provider, key, version }| KekView { provider, key, version });
-        let Some(summary) = description.summary() else { return Self { state: "unfinished", kek, ..named } };
+        let Some(summary) = description.summary() else {
+            return Self { state: BackupState::Unfinished, kek, ..named };
+        };
         Self {
-            state: "complete",
+            state: BackupState::Complete,
             window: Some(Window::new(header.from.get(), summary.until.get())),
             increments: Decimal(summary.manifests.saturating_sub(1)),
             full_bytes: Some(Decimal(summary.full_bytes)),
@@ -370,7 +377,8 @@ impl BackupsReport {
         let overdue = (*unverified_ms > MAX_UNVERIFIED.into())
             .then(|| format!("a backup has not been verified for {unverified_ms}"));
         let failed = self.backups.iter().filter_map(|BackupView { id, state, failure, .. }| {
-            let verdict = if *state == "damaged" { "is damaged or missing" } else { "cannot be verified" };
+            let verdict =
+                if *state == BackupState::Damaged { "is damaged or missing" } else { "cannot be verified" };
             Some(
                 Warning::new(Code::BackupUnverified, format!("backup {id} {verdict}: {}", failure.as_ref()?))
                     .about(id),

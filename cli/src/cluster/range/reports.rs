@@ -5,8 +5,8 @@ use elastickv_types::key_spaces::RESERVED_PREFIX;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::client::role_name;
-use crate::cluster::placement::reports::{GroupPlacementView, ReplicaView};
+use crate::client::member_role;
+use crate::cluster::placement::reports::{GroupHealth, GroupPlacementView, ReplicaView};
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
 use crate::output::amounts::{Decimal, bytes_text, counted, non_empty};
 use crate::output::notation::{DisplayBytes, Notation};
@@ -54,11 +54,11 @@ impl RangeView {
     }
 
     fn state_cell(&self, group: Option<&GroupPlacementView>) -> Cell {
-        match (group.map_or("unknown", |group| group.health), self.moving_to_group_id) {
-            ("unavailable", _) => Cell::new(Tone::Bad, "UNAVAILABLE"),
+        match (group.map_or(GroupHealth::Unknown, |group| group.health), self.moving_to_group_id) {
+            (GroupHealth::Unavailable, _) => Cell::new(Tone::Bad, "UNAVAILABLE"),
             _ if self.move_stuck => Cell::new(Tone::Warn, "stuck"),
-            ("healthy", Some(_)) => "moving".into(),
-            ("healthy", None) => "healthy".into(),
+            (GroupHealth::Healthy, Some(_)) => "moving".into(),
+            (GroupHealth::Healthy, None) => "healthy".into(),
             (health, _) => Cell::new(Tone::Warn, health),
         }
     }
@@ -160,7 +160,7 @@ impl Report for RangeReport {
         let leads = |replica: &ReplicaView| group.leader.as_ref() == Some(&replica.member);
         let replicas = Grid::of(&group.replicas)
             .left("NODE", Always, |replica| &replica.member)
-            .left("ROLE", Always, |replica| role_name(leads(replica), replica.voter))
+            .left("ROLE", Always, |replica| member_role(leads(replica), replica.voter))
             .left("STATE", Always, |replica| replica.state)
             .left("PROBLEM", Always, |replica| Cell::maybe(replica.problem.as_ref()))
             .may_be_cut(12);

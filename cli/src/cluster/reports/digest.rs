@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::client::MemberRole;
 use crate::error::{Blocker, CliError, Code};
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::Decimal;
@@ -29,7 +30,7 @@ pub struct DigestReport {
 pub struct DigestRow {
     pub member: String,
     pub group_id: Decimal,
-    pub role: &'static str,
+    pub role: MemberRole,
     pub digest: Option<String>,
     pub rows: Option<Decimal>,
     pub keys: Option<Decimal>,

@@ -10,9 +10,13 @@ use crate::cluster::placement::reports::PlacementView;
 use crate::error::{Blocker, CliError};
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
 use crate::output::amounts::{Decimal, Millis, bytes_text, non_empty, time_of_day, utc};
-use crate::output::{Cell, Grid, Table, Tone};
+use crate::output::{Cell, Grid, Table, Tone, states};
 use crate::report::Report;
 use crate::report::missing_answers::missing_answers_error;
+
+states! {
+    pub enum RaftRole { Leader, Follower, Candidate, Learner, Stopped, Unknown }
+}
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct StatusReport {
@@ -46,7 +50,7 @@ pub struct MemberView {
     /// "voter" or "learner".
     pub part: &'static str,
     /// "leader", "follower", "candidate", "learner" or "stopped"; null if the member did not answer.
-    pub role: Option<&'static str>,
+    pub role: Option<RaftRole>,
     pub answered: bool,
     pub answered_after_ms: Option<Millis>,
     /// Why there is no answer.
@@ -67,7 +71,7 @@ pub struct MemberView {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct GroupView {
     pub group_id: Decimal,
-    pub role: &'static str,
+    pub role: RaftRole,
     pub leader: Option<String>,
     pub term: Decimal,
     pub has_quorum: bool,
@@ -122,7 +126,7 @@ fn member_view(survey: &Survey, member: &SurveyedMember) -> MemberView {
         address: member.entry.address.clone(),
         store_id: member.entry.store_id.clone(),
         part: if member.entry.voter { "voter" } else { "learner" },
-        role: member.control().map(|control| role_word(control.role)),
+        role: member.control().map(|control| raft_role(control.role)),
         answered: facts.is_some(),
         answered_after_ms: member.reply.as_ref().filter(|_| facts.is_some()).map(|reply| reply.took.into()),
         error: member.error(),
@@ -150,7 +154,7 @@ fn committed(survey: &Survey, group: u64) -> Option<u64> {
 fn group_view(survey: &Survey, facts: &GroupDescription) -> GroupView {
     GroupView {
         group_id: Decimal(facts.group),
-        role: role_word(facts.role),
+        role: raft_role(facts.role),
         leader: non_empty(&facts.leader),
         term: Decimal(facts.term),
         has_quorum: facts.has_quorum,
@@ -167,14 +171,14 @@ fn group_view(survey: &Survey, facts: &GroupDescription) -> GroupView {
     }
 }
 
-fn role_word(role: GroupRole) -> &'static str {
+fn raft_role(role: GroupRole) -> RaftRole {
     match role {
-        GroupRole::Leader => "leader",
-        GroupRole::Follower => "follower",
-        GroupRole::Candidate => "candidate",
-        GroupRole::Learner => "learner",
-        GroupRole::Stopped => "stopped",
-        GroupRole::Unspecified => "unknown",
+        GroupRole::Leader => RaftRole::Leader,
+        GroupRole::Follower => RaftRole::Follower,
+        GroupRole::Candidate => RaftRole::Candidate,
+        GroupRole::Learner => RaftRole::Learner,
+        GroupRole::Stopped => RaftRole::Stopped,
+        GroupRole::Unspecified => RaftRole::Unknown,
     }
 }
 
@@ -266,9 +270,9 @@ fn control_replica(member: &MemberView) -> ControlReplica<'_> {
 
 fn role_cell((member, group): ControlReplica<'_>) -> Cell {
     match group.map(|group| group.role) {
-        Some("leader") => Cell::new(Tone::Good, "leader"),
-        Some("candidate") => Cell::new(Tone::Warn, "candidate"),
-        Some("stopped") => Cell::new(Tone::Bad, "STOPPED"),
+        Some(RaftRole::Leader) => Cell::new(Tone::Good, "leader"),
+        Some(RaftRole::Candidate) => Cell::new(Tone::Warn, "candidate"),
+        Some(RaftRole::Stopped) => Cell::new(Tone::Bad, "STOPPED"),
         _ => member.part.into(),
     }
 }

@@ -11,8 +11,8 @@ use crate::console::html::{self, badge, empty, tone_class, url};
 use crate::console::run::CommandLine;
 use crate::console::steps::{COUNT, GuidedStep, STEPS};
 use crate::encryption::reports::{
-    EncryptionStatusReport, EvidenceReport, FULLY_ENCRYPTED, JobReport, KeyView, KeysReport,
-    NEW_DATA_ENCRYPTED, Revealed, SimulationReport, VISIBLE, Verification,
+    EncryptionStage, EncryptionStatusReport, EvidenceReport, JobReport, JobState, KeyState, KeyView,
+    KeysReport, Revealed, SimulationReport, VISIBLE, Verification,
 };
 use crate::output::ColumnVisibility::Always;
 use crate::output::amounts::{Decimal, Millis};
@@ -42,12 +42,12 @@ pub fn exposure(status: &EncryptionStatusReport) -> (Cell, String) {
     let exposure = &status.exposure;
     let worst = exposure.disk.max(exposure.backup);
     let is_exposed = worst == Revealed::Everything || exposure.needs_action().next().is_some();
-    let stage = match status.stage.as_deref() {
-        Some("cleartext" | "bootstrapped") => "Not encrypted",
-        Some("storage-encrypted" | "raft-encrypted") => "Partly encrypted",
-        Some(NEW_DATA_ENCRYPTED) => "New data encrypted",
-        Some(FULLY_ENCRYPTED) if is_exposed => "Encrypted, but exposed",
-        Some(FULLY_ENCRYPTED) => "Encrypted",
+    let stage = match status.stage {
+        Some(EncryptionStage::Cleartext | EncryptionStage::Bootstrapped) => "Not encrypted",
+        Some(EncryptionStage::StorageEncrypted | EncryptionStage::RaftEncrypted) => "Partly encrypted",
+        Some(EncryptionStage::NewDataEncrypted) => "New data encrypted",
+        Some(EncryptionStage::FullyEncrypted) if is_exposed => "Encrypted, but exposed",
+        Some(EncryptionStage::FullyEncrypted) => "Encrypted",
         _ => "Unknown",
     };
     let tone = match worst {
@@ -59,15 +59,17 @@ pub fn exposure(status: &EncryptionStatusReport) -> (Cell, String) {
 }
 
 fn is_replaced(key: &KeyView) -> bool {
-    matches!(key.state.as_str(), "retiring" | "closed")
+    matches!(key.state, KeyState::Retiring | KeyState::Closed)
 }
 
 fn next_step(status: &EncryptionStatusReport) -> Option<&'static GuidedStep> {
-    GuidedStep::find(match status.stage.as_deref()? {
-        FULLY_ENCRYPTED if status.keys.iter().any(|standing| is_replaced(&standing.key)) => "retire",
-        FULLY_ENCRYPTED => "replace",
+    GuidedStep::find(match status.stage? {
+        EncryptionStage::FullyEncrypted if status.keys.iter().any(|standing| is_replaced(&standing.key)) => {
+            "retire"
+        }
+        EncryptionStage::FullyEncrypted => "replace",
         // A rewrite that has begun has its own steps.
-        NEW_DATA_ENCRYPTED => {
+        EncryptionStage::NewDataEncrypted => {
             status.next.as_ref().filter(|next| next.ends_with("rewrite")).map(|_| "rewrite")?
         }
         _ => "enable",
@@ -81,10 +83,14 @@ fn step_url(step: &GuidedStep) -> String {
 async fn stage(view: &View<'_>) -> Markup {
     let run = view.run(STATUS, Problems::Shown).await;
     let Some(status) = run.report::<EncryptionStatusReport>() else { return html! {} };
-    let keys = status.keys.iter().map(|standing| (standing.key.key_id, &standing.key.state));
-    view.state.replace(format!("{:?} {:?}", status.stage, Vec::from_iter(keys)));
+    let keys = status.keys.iter().map(|standing| (standing.key.key_id, standing.key.state.to_string()));
+    view.state.replace(format!(
+        "{:?} {:?}",
+        status.stage.map(|stage| stage.to_string()),
+        Vec::from_iter(keys)
+    ));
     let (stage, exposure) = exposure(status);
-    let is_complete = status.stage.as_deref() == Some(FULLY_ENCRYPTED);
+    let is_complete = status.stage == Some(EncryptionStage::FullyEncrypted);
     let older = if status.storage_index.is_some() { "not confirmed" } else { "plaintext" };
     let parts = [
         ("New values", status.storage_index.is_some(), "plaintext"),
@@ -124,16 +130,16 @@ async fn rewrite(view: &View<'_>) -> Markup {
     let run = view.run("encryption rewrite status", Problems::Shown).await;
     let Some(JobReport { job, .. }) = run.report() else { return html! {} };
     let Some(job) = job else { return empty("No rewrite has run yet.") };
-    view.state.replace(job.state.to_owned());
+    view.state.replace(job.state.to_string());
     let (tone, steps): (_, &[&str]) = match job.state {
-        "finished" => (Tone::Good, &[]),
-        "running" => (Tone::Plain, &["pause", "cancel"]),
-        "paused" => (Tone::Warn, &["resume", "cancel"]),
+        JobState::Finished => (Tone::Good, &[]),
+        JobState::Running => (Tone::Plain, &["pause", "cancel"]),
+        JobState::Paused => (Tone::Warn, &["resume", "cancel"]),
         _ => (Tone::Warn, &[]),
     };
     html! {
         p.line {
-            (badge(tone, job.state)) " " span.dim { "started " (html::time(&job.begun_at)) " by " (job.actor) } " "
+            (badge(tone, &job.state.to_string())) " " span.dim { "started " (html::time(&job.begun_at)) " by " (job.actor) } " "
             @for step in steps.iter().filter_map(|id| GuidedStep::find(id)) { a href=(step_url(step)) { (step.title) "…" } " " }
         }
         (html::progress_bars(job.bars()))
@@ -167,8 +173,8 @@ async fn values(view: &View<'_>) -> Markup {
 
 fn count_table(counts: &Verification) -> Table {
     let mut keys =
-        Vec::from_iter(counts.members.iter().flat_map(|it| &it.keys).map(|key| (key.key_id, &key.state)));
-    keys.sort();
+        Vec::from_iter(counts.members.iter().flat_map(|it| &it.keys).map(|key| (key.key_id, key.state)));
+    keys.sort_by_key(|(id, _)| *id);
     keys.dedup();
     let count = |error: &Option<String>, tone, rows: Decimal| match error {
         Some(_) => Cell::new(Tone::Bad, "no answer"),
@@ -179,10 +185,10 @@ fn count_table(counts: &Verification) -> Table {
             .left("MEMBER", Always, |it| &it.member)
             .right("PLAINTEXT", Always, |it| count(&it.error, Tone::Bad, it.clear_rows));
     for (id, state) in keys {
-        let state = state.as_deref().unwrap_or("unknown");
-        grid = grid.right(format!("DEK {id} ({state})"), Always, |it| {
+        let name = state.map_or("unknown".to_owned(), |state| state.to_string());
+        grid = grid.right(format!("DEK {id} ({name})"), Always, |it| {
             let rows = it.keys.iter().find(|key| key.key_id == id).map(|key| key.rows).unwrap_or_default();
-            count(&it.error, if state == "active" { Tone::Plain } else { Tone::Warn }, rows)
+            count(&it.error, if state == Some(KeyState::Active) { Tone::Plain } else { Tone::Warn }, rows)
         });
     }
     Table::new().grid(grid.right("ALL", Always, |it| count(&it.error, Tone::Plain, it.rows)))
@@ -217,7 +223,7 @@ async fn timeline(view: &View<'_>) -> Markup {
         @for key in report.keys.iter().rev().take(TIMELINE_KEYS) {
             @let successor = report.keys.iter().find(|it| it.purpose == key.purpose && it.created_index > key.created_index);
             div.lifetime {
-                div { p.strong { (key.key_id) } p { span.dim { (key.purpose) } " " (badge(key.state_cell().tone, &key.state)) } }
+                div { p.strong { (key.key_id) } p { span.dim { (key.purpose) } " " (badge(key.state_cell().tone, &key.state.to_string())) } }
                 ol.track {
                     (event("Created", Some(key.created_index), Some(&key.created_at)))
                     (event("Replaced", successor.map(|it| it.created_index), successor.map(|it| it.created_at.as_str())))
@@ -324,7 +330,7 @@ async fn members(view: &View<'_>) -> Markup {
 
 /// The panel of the rewrite offers the steps of a running one.
 fn applies(step: &GuidedStep, status: &EncryptionStatusReport) -> bool {
-    let is_complete = status.stage.as_deref() == Some(FULLY_ENCRYPTED);
+    let is_complete = status.stage == Some(EncryptionStage::FullyEncrypted);
     let encrypts_values = status.storage_index.is_some();
     let encrypts_log = status.raft_index.is_some();
     let has_replaced = status.keys.iter().any(|standing| is_replaced(&standing.key));

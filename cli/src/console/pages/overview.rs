@@ -7,10 +7,11 @@ use super::{
     ConsolePage, LIVE, OFTEN, Panel, Problems, RARELY, View, activity, backups, encryption, findings, panel,
 };
 use crate::backup::reports::BackupsReport;
+use crate::cluster::placement::reports::GroupHealth;
 use crate::cluster::reports::StatusReport;
 use crate::console::html::{self, badge, tile};
 use crate::console::run::{CommandLine, CommandRun};
-use crate::encryption::reports::{EncryptionStatusReport, JobReport};
+use crate::encryption::reports::{EncryptionStatusReport, JobReport, JobState};
 use crate::output::amounts::counted;
 use crate::output::{Cell, Table, Tone};
 use crate::progress::MemberProgressBar;
@@ -37,14 +38,16 @@ fn verdict(status: &StatusReport) -> Cell {
         _ if !has_majority(status) => Cell::new(Tone::Bad, "No quorum"),
         None => Cell::new(Tone::Bad, "No leader"),
         Some(_) if !status.has_quorum => Cell::new(Tone::Bad, "No quorum"),
-        Some(_) if groups.clone().any(|it| it.health == "unavailable") => {
+        Some(_) if groups.clone().any(|it| it.health == GroupHealth::Unavailable) => {
             Cell::new(Tone::Bad, "Ranges unavailable")
         }
         Some(_) if silent > 0 => Cell::new(Tone::Warn, format!("{} down", counted(silent as u64, "member"))),
         Some(_) if status.members.iter().any(|it| it.ready != Some(true)) => {
             Cell::new(Tone::Warn, "Not all ready")
         }
-        Some(_) if groups.any(|it| it.health != "healthy") => Cell::new(Tone::Warn, "Under-replicated"),
+        Some(_) if groups.any(|it| it.health != GroupHealth::Healthy) => {
+            Cell::new(Tone::Warn, "Under-replicated")
+        }
         Some(_) if !status.healthy => Cell::new(Tone::Warn, "Degraded"),
         Some(_) => Cell::new(Tone::Good, "Available"),
     }
@@ -136,7 +139,7 @@ async fn jobs(view: &View<'_>) -> Markup {
         if let Some(EncryptionStatusReport { running: Some(operation), .. }) = run.report() {
             bars.push(bar("keys", operation.progress()));
         } else if let Some(JobReport { job: Some(job), .. }) = run.report()
-            && ["running", "paused"].contains(&job.state)
+            && matches!(job.state, JobState::Running | JobState::Paused)
         {
             bars.extend(
                 job.bars()

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::{ConsolePage, FormParameters, LIVE, OFTEN, Panel, Problems, View, panel};
-use crate::cluster::placement::reports::GroupPlacementView;
+use crate::cluster::placement::reports::{GroupHealth, GroupPlacementView, ReplicaState};
 use crate::cluster::range::reports::RangeListReport;
 use crate::cluster::reports::StatusReport;
 use crate::console::html::{self, empty, tabs, url};
@@ -56,8 +56,8 @@ async fn placement(view: &View<'_>) -> Markup {
         });
     };
     let health = |group: &GroupPlacementView| match group.health {
-        "healthy" => Cell::from("healthy"),
-        "unavailable" => Cell::new(Tone::Bad, "unavailable"),
+        GroupHealth::Healthy => Cell::from("healthy"),
+        GroupHealth::Unavailable => Cell::new(Tone::Bad, "unavailable"),
         other => Cell::new(Tone::Warn, other),
     };
     let groups = Grid::of(&placement.groups)
@@ -72,7 +72,7 @@ async fn placement(view: &View<'_>) -> Markup {
                 Some(_) if !member.answered => Cell::new(Tone::Bad, "no answer"),
                 Some(replica) if replica.problem.is_some() => Cell::new(Tone::Bad, "broken"),
                 Some(_) if group.leader.as_ref() == Some(&member.name) => Cell::new(Tone::Good, "leader"),
-                Some(replica) if replica.state == "active" => "replica".into(),
+                Some(replica) if replica.state == ReplicaState::Active => "replica".into(),
                 Some(replica) => Cell::new(Tone::Warn, replica.state),
             }
         })

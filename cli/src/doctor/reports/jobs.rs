@@ -5,7 +5,7 @@ use std::time::Duration;
 use elastickv_proto::v1;
 
 use super::{Finding, Severity};
-use crate::backup::reports::BackupsReport;
+use crate::backup::reports::{BackupState, BackupsReport};
 use crate::encryption::reports::OperationView;
 use crate::error::Code;
 use crate::output::amounts::{duration_text, unix_ms};
@@ -27,7 +27,7 @@ pub fn of_operation(running: &OperationView, now_ms: u64) -> Option<Finding> {
     let waits = if waits.is_empty() { String::new() } else { format!("; waiting: {}", waits.join("; ")) };
     let text = format!("{} has been running for {}{waits}", running.kind, duration_text(taken));
     let show = format!("{{cli}} encryption history --id {}", running.operation_id);
-    Some(Finding::new(Code::OperationStands, &running.kind, text).with_try(show))
+    Some(Finding::new(Code::OperationStands, running.kind.to_string(), text).with_try(show))
 }
 
 pub fn of_job(job: &v1::Job, now_ms: u64) -> Vec<Finding> {
@@ -67,7 +67,7 @@ fn undecryptable_rows(member: &v1::JobMember) -> Option<Finding> {
 
 pub fn of_backups(report: &BackupsReport) -> Vec<Finding> {
     let Some(cluster) = &report.cluster else { return Vec::new() };
-    let is_damaged = report.backups.iter().any(|backup| backup.state == "damaged");
+    let is_damaged = report.backups.iter().any(|backup| backup.state == BackupState::Damaged);
     let severity = if cluster.hold_expired || is_damaged { Severity::Fault } else { Severity::Warning };
     let found = report.warnings().into_iter().map(|warning| Finding::of(&warning).with_severity(severity));
     let restoring =

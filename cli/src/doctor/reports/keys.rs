@@ -3,7 +3,7 @@
 use elastickv_types::ErrorReason;
 
 use super::{Finding, Severity};
-use crate::encryption::reports::{EncryptionStatusReport, FindingView, JudgementView};
+use crate::encryption::reports::{EncryptionStage, EncryptionStatusReport, FindingView, JudgementView};
 use crate::error::Code;
 
 /// These preflight checks find problems that the rest of `doctor` cannot find.
@@ -11,7 +11,7 @@ const EXTRA_CHECKS: [&str; 4] = ["kek-unwraps-probe", "file-system", "short-id-u
 
 pub fn of_encryption(report: &EncryptionStatusReport) -> Vec<Finding> {
     let mut found: Vec<Finding> = report.warnings().iter().map(Finding::of).collect();
-    let encrypted = report.stage.as_deref().is_some_and(|stage| stage != "cleartext");
+    let encrypted = report.stage.is_some_and(|stage| stage != EncryptionStage::Cleartext);
     // If nothing is encrypted, nodes do not need to support encryption.
     found.retain(|finding| encrypted || finding.code != Code::NotCapable);
     for finding in &mut found {
@@ -49,14 +49,18 @@ fn specialize_command(report: &EncryptionStatusReport, finding: &mut Finding) {
 
 /// A finding if encryption is enabled but does not cover all data yet.
 fn incomplete_encryption(report: &EncryptionStatusReport) -> Option<Finding> {
-    let stage = report.stage.as_deref()?;
+    let stage = report.stage?;
     let capable = report.members.iter().any(|member| member.capable == Some(true));
     let text = match stage {
-        "cleartext" if capable => "nodes support encryption, but values and log are still plaintext",
-        "bootstrapped" => "the cluster has DEKs, but nothing is encrypted yet",
-        "storage-encrypted" => "new values are encrypted, but the log contains them in plaintext",
-        "raft-encrypted" => "the log is encrypted, but values are plaintext",
-        "new-data-encrypted" => {
+        EncryptionStage::Cleartext if capable => {
+            "nodes support encryption, but values and log are still plaintext"
+        }
+        EncryptionStage::Bootstrapped => "the cluster has DEKs, but nothing is encrypted yet",
+        EncryptionStage::StorageEncrypted => {
+            "new values are encrypted, but the log contains them in plaintext"
+        }
+        EncryptionStage::RaftEncrypted => "the log is encrypted, but values are plaintext",
+        EncryptionStage::NewDataEncrypted => {
             "new data is encrypted; older data can be read from the disks until a rewrite has finished"
         }
         _ => return None,

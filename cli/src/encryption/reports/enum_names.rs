@@ -3,24 +3,82 @@
 use elastickv_proto::v1;
 use elastickv_types::OperationId;
 
-/// The stage in which new values and new log entries are encrypted, but older data may still be plaintext.
-pub const NEW_DATA_ENCRYPTED: &str = "new-data-encrypted";
-pub const FULLY_ENCRYPTED: &str = "fully-encrypted";
+use crate::output::states;
 
-/// The name of the command that starts this kind of operation.
-pub fn kind_word(raw: i32) -> String {
-    use v1::OperationKind as Kind;
-    let known = match Kind::try_from(raw) {
-        Ok(Kind::Bootstrap) => "bootstrap",
-        Ok(Kind::EnableStorage) => "enable-storage-envelope",
-        Ok(Kind::EnableRaft) => "enable-raft-envelope",
-        Ok(Kind::Rotate) => "rotate-dek",
-        Ok(Kind::Rewrap) => "rewrap-deks",
-        Ok(Kind::Close) => "close-dek",
-        Ok(Kind::Retire) => "retire-dek",
-        Ok(Kind::Unspecified) | Err(_) => return format!("kind-{raw}"),
-    };
-    known.to_owned()
+states! {
+    /// Shown as the name of the command that starts this kind of operation.
+    pub enum OperationKind {
+        Bootstrap, EnableStorageEnvelope, EnableRaftEnvelope, RotateDek, RewrapDeks, CloseDek, RetireDek,
+    } else "kind"
+
+    pub enum KeyState {
+        Installed, Active, Retiring, Closed, Retired,
+    } else "state"
+
+    pub enum EncryptionStage {
+        Cleartext, Bootstrapped, StorageEncrypted, RaftEncrypted,
+        /// New values and new log entries are encrypted, but older data may still be plaintext.
+        NewDataEncrypted,
+        /// A rewrite has also encrypted the older data.
+        FullyEncrypted,
+    } else "stage"
+}
+
+impl OperationKind {
+    pub fn of(raw: i32) -> Self {
+        use v1::OperationKind as Kind;
+        match Kind::try_from(raw) {
+            Ok(Kind::Bootstrap) => Self::Bootstrap,
+            Ok(Kind::EnableStorage) => Self::EnableStorageEnvelope,
+            Ok(Kind::EnableRaft) => Self::EnableRaftEnvelope,
+            Ok(Kind::Rotate) => Self::RotateDek,
+            Ok(Kind::Rewrap) => Self::RewrapDeks,
+            Ok(Kind::Close) => Self::CloseDek,
+            Ok(Kind::Retire) => Self::RetireDek,
+            Ok(Kind::Unspecified) | Err(_) => Self::Unknown(raw),
+        }
+    }
+}
+
+impl KeyState {
+    pub fn of(raw: i32) -> Self {
+        match v1::KeyState::try_from(raw) {
+            Ok(v1::KeyState::Installed) => Self::Installed,
+            Ok(v1::KeyState::Active) => Self::Active,
+            Ok(v1::KeyState::Retiring) => Self::Retiring,
+            Ok(v1::KeyState::Closed) => Self::Closed,
+            Ok(v1::KeyState::Retired) => Self::Retired,
+            Ok(v1::KeyState::Unspecified) | Err(_) => Self::Unknown(raw),
+        }
+    }
+}
+
+impl EncryptionStage {
+    pub fn of(stage: &v1::EncryptionStage) -> Self {
+        use v1::encryption_stage::Name;
+        match Name::try_from(stage.name) {
+            Ok(Name::Cleartext) => Self::Cleartext,
+            Ok(Name::Bootstrapped) => Self::Bootstrapped,
+            Ok(Name::StorageEncrypted) => Self::StorageEncrypted,
+            Ok(Name::RaftEncrypted) => Self::RaftEncrypted,
+            Ok(Name::FullyEncrypted) if stage.rewritten_index.is_none() => Self::NewDataEncrypted,
+            Ok(Name::FullyEncrypted) => Self::FullyEncrypted,
+            Ok(Name::Unspecified) | Err(_) => Self::Unknown(stage.name),
+        }
+    }
+
+    pub fn description(self) -> String {
+        let text = match self {
+            Self::Cleartext => "not encrypted",
+            Self::Bootstrapped => "DEKs created, nothing encrypted",
+            Self::StorageEncrypted => "stage 1 of 3: new values encrypted, log in plaintext",
+            Self::RaftEncrypted => "stage 1 of 3: log encrypted, values in plaintext",
+            Self::NewDataEncrypted => "stage 2 of 3: new data encrypted, older data still readable on disk",
+            Self::FullyEncrypted => "stage 3 of 3: all data encrypted",
+            Self::Unknown(_) => return self.to_string(),
+        };
+        text.to_owned()
+    }
 }
 
 pub fn purpose_word(raw: i32) -> String {
@@ -28,46 +86,6 @@ pub fn purpose_word(raw: i32) -> String {
         Ok(v1::Purpose::Storage) => "storage".to_owned(),
         Ok(v1::Purpose::Raft) => "raft".to_owned(),
         Ok(v1::Purpose::Unspecified) | Err(_) => format!("purpose-{raw}"),
-    }
-}
-
-pub fn state_word(raw: i32) -> String {
-    use v1::KeyState;
-    let known = match KeyState::try_from(raw) {
-        Ok(KeyState::Installed) => "installed",
-        Ok(KeyState::Active) => "active",
-        Ok(KeyState::Retiring) => "retiring",
-        Ok(KeyState::Closed) => "closed",
-        Ok(KeyState::Retired) => "retired",
-        Ok(KeyState::Unspecified) | Err(_) => return format!("state-{raw}"),
-    };
-    known.to_owned()
-}
-
-/// The name of the stage. A cluster is "fully-encrypted" only after a rewrite has also encrypted the older data.
-pub fn stage_word(stage: &v1::EncryptionStage) -> String {
-    use v1::encryption_stage::Name;
-    let known = match Name::try_from(stage.name) {
-        Ok(Name::Cleartext) => "cleartext",
-        Ok(Name::Bootstrapped) => "bootstrapped",
-        Ok(Name::StorageEncrypted) => "storage-encrypted",
-        Ok(Name::RaftEncrypted) => "raft-encrypted",
-        Ok(Name::FullyEncrypted) if stage.rewritten_index.is_none() => NEW_DATA_ENCRYPTED,
-        Ok(Name::FullyEncrypted) => FULLY_ENCRYPTED,
-        Ok(Name::Unspecified) | Err(_) => return format!("stage-{}", stage.name),
-    };
-    known.to_owned()
-}
-
-pub fn stage_text(word: &str) -> &str {
-    match word {
-        "cleartext" => "not encrypted",
-        "bootstrapped" => "DEKs created, nothing encrypted",
-        "storage-encrypted" => "stage 1 of 3: new values encrypted, log in plaintext",
-        "raft-encrypted" => "stage 1 of 3: log encrypted, values in plaintext",
-        NEW_DATA_ENCRYPTED => "stage 2 of 3: new data encrypted, older data still readable on disk",
-        FULLY_ENCRYPTED => "stage 3 of 3: all data encrypted",
-        other => other,
     }
 }
 
@@ -86,8 +104,12 @@ mod tests {
 
     #[test]
     fn shows_unknown_values_as_numbers() {
-        assert_eq!([kind_word(4), kind_word(99), state_word(0)], ["rotate-dek", "kind-99", "state-0"]);
-        assert_eq!([stage_word(&stage(77, None)), purpose_word(3)], ["stage-77", "purpose-3"]);
+        assert_eq!([4, 99].map(|raw| OperationKind::of(raw).to_string()), ["rotate-dek", "kind-99"]);
+        assert_eq!(serde_json::json!(KeyState::of(0)), "state-0");
+        assert_eq!(
+            [EncryptionStage::of(&stage(77, None)).to_string(), purpose_word(3)],
+            ["stage-77", "purpose-3"]
+        );
     }
 
     fn stage(name: i32, rewritten_index: Option<u64>) -> v1::EncryptionStage {
@@ -97,8 +119,8 @@ mod tests {
     #[test]
     fn nothing_is_fully_encrypted_before_a_rewrite() {
         let name = v1::encryption_stage::Name::FullyEncrypted.into();
-        assert_eq!(stage_word(&stage(name, None)), NEW_DATA_ENCRYPTED);
-        assert_eq!(stage_word(&stage(name, Some(9))), FULLY_ENCRYPTED);
+        assert_eq!(EncryptionStage::of(&stage(name, None)), EncryptionStage::NewDataEncrypted);
+        assert_eq!(EncryptionStage::of(&stage(name, Some(9))), EncryptionStage::FullyEncrypted);
     }
 
     #[test]

@@ -8,12 +8,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::status::{EncryptionMember, EncryptionStatusReport};
-use super::{ExposureView, PolicyView};
+use super::status::{EncryptionMember, EncryptionStatusReport, SidecarState};
+use super::{EncryptionStage, ExposureView, PolicyView};
 use super::{KeyView, OperationView};
 use crate::args::OutputFormat;
 use crate::backup::reports::KekNeed;
-use crate::client::Survey;
+use crate::client::{MemberRole, Survey};
 use crate::error::{CliError, Code};
 use crate::output::Table;
 use crate::output::amounts::Decimal;
@@ -43,7 +43,7 @@ pub struct EvidenceReport {
     pub made_by: String,
     /// The member from which the keys, the encryption stage and the history were read.
     pub told_by: Option<String>,
-    pub stage: Option<String>,
+    pub stage: Option<EncryptionStage>,
     pub bootstrap_index: Option<Decimal>,
     pub storage_index: Option<Decimal>,
     pub raft_index: Option<Decimal>,
@@ -73,15 +73,15 @@ pub struct EvidenceReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct Attestation {
     pub name: String,
-    pub role: &'static str,
+    pub role: MemberRole,
     pub store_id: String,
     pub attested: bool,
     /// Why the member did not answer.
     pub error: Option<String>,
     pub build: Option<String>,
     pub kek: Option<String>,
-    pub stage: Option<String>,
-    pub sidecar: Option<&'static str>,
+    pub stage: Option<EncryptionStage>,
+    pub sidecar: Option<SidecarState>,
     pub control_index: Option<Decimal>,
     pub fingerprint: Option<String>,
     /// The keys with which the member encrypts new data.
@@ -158,7 +158,7 @@ impl EvidenceReport {
             taken_at: status.taken_at.clone(),
             made_by: format!("elastickv-admin {}", env!("CARGO_PKG_VERSION")),
             told_by: status.told_by.clone(),
-            stage: status.stage.clone(),
+            stage: status.stage,
             bootstrap_index: status.bootstrap_index,
             storage_index: status.storage_index,
             raft_index: status.raft_index,
@@ -195,7 +195,7 @@ fn attestation(survey: &Survey, member: &EncryptionMember) -> Attestation {
         error: member.error.clone(),
         build: member.build.as_ref().map(|build| format!("{} ({})", build.version, build.sha)),
         kek: member.kek.as_ref().map(ToString::to_string),
-        stage: member.stage.clone(),
+        stage: member.stage,
         sidecar: member.sidecar,
         control_index: member.control_index,
         fingerprint: member.fingerprint.clone(),
@@ -212,7 +212,7 @@ impl Report for EvidenceReport {
 
     fn short(&self) -> String {
         let attested = self.members.iter().filter(|member| member.attested).count();
-        let stage = self.stage.as_deref().unwrap_or("unknown");
+        let stage = self.stage.map_or("unknown".to_owned(), |stage| stage.to_string());
         let (name, members) = (&self.cluster_name, self.members.len());
         format!("{name} stage={stage} attested={attested}/{members} keys={}\n", self.keys.len())
     }

@@ -2,7 +2,7 @@
 
 use super::evidence::{Attestation, EvidenceReport, LeakEvidence};
 use super::history::result_cell;
-use super::{KeyView, OperationView, stage_text};
+use super::{EncryptionStage, KeyView, OperationView};
 use crate::backup::reports::KekNeed;
 use crate::output::ColumnVisibility::Always;
 use crate::output::layout::rows;
@@ -68,7 +68,7 @@ impl EvidenceReport {
             ("taken", Cell::from(&self.taken_at)),
             ("program", Cell::from(&self.made_by)),
             ("reported by", Cell::maybe(self.told_by.as_ref())),
-            ("stage", Cell::from(self.stage.as_deref().map_or("unknown", stage_text))),
+            ("stage", Cell::from(self.stage.map_or("unknown".to_owned(), EncryptionStage::description))),
             ("DEKs created at index", Cell::maybe(self.bootstrap_index)),
             ("values encrypted from index", Cell::maybe(self.storage_index)),
             ("log encrypted from index", Cell::maybe(self.raft_index)),
@@ -107,7 +107,7 @@ fn keys(keys: &[KeyView]) -> Grid<&KeyView> {
         .left("key", Always, |key| key.key_id)
         .left("hex", Always, |key| &key.key_hex)
         .left("purpose", Always, |key| &key.purpose)
-        .left("state", Always, |key| &key.state)
+        .left("state", Always, |key| key.state)
         .left("since", Always, |key| &key.created_at)
         .left("index", Always, |key| key.created_index)
         .left("closed", Always, |key| Cell::maybe(key.closed_index))
@@ -123,7 +123,7 @@ fn keys(keys: &[KeyView]) -> Grid<&KeyView> {
 fn operations(operations: &[OperationView]) -> Grid<&OperationView> {
     Grid::of(operations)
         .left("ended", Always, |operation| Cell::maybe(operation.ended_at.as_ref()))
-        .left("operation", Always, |operation| &operation.kind)
+        .left("operation", Always, |operation| operation.kind)
         .left("result", Always, result_cell)
         .left("by", Always, |operation| &operation.actor)
         .left("reason", Always, |operation| &operation.reason)

@@ -13,12 +13,13 @@ use elastickv_types::LocalEpoch;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::KeyState;
 use super::status::{EncryptionStatusReport, KeyStanding, MemberKeyView, ROTATION_NONCES};
 use crate::client::{Survey, SurveyedMember};
 use crate::error::{Code, Warning};
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, Millis, duration_text, percent_text, utc};
-use crate::output::{Cell, Grid, Tone};
+use crate::output::{Cell, Grid, Tone, states};
 
 const MIN_MEASUREMENT: Duration = Duration::from_secs(60);
 /// Node restarts are rare, so their rate is measured over at least a day.
@@ -29,6 +30,11 @@ const MAX_FORECAST: Duration = Duration::from_secs(1000 * 365 * 86_400);
 /// A limit that is reached within this time causes a warning.
 const WARNING_PERIOD: Duration = Duration::from_secs(30 * 86_400);
 
+states! {
+    #[derive(Default)]
+    pub enum BudgetKind { #[default] Nonces, Epochs, Age }
+}
+
 #[derive(Clone, PartialEq, Debug, Default, Serialize, JsonSchema)]
 #[schemars(rename = "Budget")]
 pub struct KeyBudget {
@@ -36,7 +42,7 @@ pub struct KeyBudget {
     pub key_hex: String,
     pub purpose: String,
     /// "nonces", "epochs" or "age".
-    pub budget: &'static str,
+    pub budget: BudgetKind,
     /// The member whose budget will be used up first; null if the budget does not depend on a member.
     pub member: Option<String>,
     pub used: Decimal,
@@ -65,7 +71,7 @@ impl KeyBudget {
 
     /// The budgets of all active keys.
     pub fn all(survey: &Survey, status: &EncryptionStatusReport) -> Vec<Self> {
-        let active = status.keys.iter().filter(|standing| standing.key.state == "active");
+        let active = status.keys.iter().filter(|standing| standing.key.state == KeyState::Active);
         let usages = active.map(|standing| KeyUsage { survey, status, standing });
         usages.flat_map(|usage| [usage.nonces(), usage.epochs(), usage.age()]).collect()
     }
@@ -73,7 +79,7 @@ impl KeyBudget {
     pub fn warning(&self) -> Option<Warning> {
         let Self { budget, purpose, key_id, .. } = self;
         // The policy replaces each DEK only shortly before its maximum age.
-        let period = if *budget == "age" { Duration::ZERO } else { WARNING_PERIOD };
+        let period = if *budget == BudgetKind::Age { Duration::ZERO } else { WARNING_PERIOD };
         let text =
             format!("{budget} of {purpose} DEK {key_id}: the limit is reached at {}", self.full_at.as_ref()?);
         (self.left? <= period).then(|| Warning::new(Code::BudgetEnds, text).about(format!("key {key_id}")))
@@ -88,7 +94,7 @@ struct KeyUsage<'a> {
 }
 
 impl KeyUsage<'_> {
-    fn blank(&self, budget: &'static str, limit: u64) -> KeyBudget {
+    fn blank(&self, budget: BudgetKind, limit: u64) -> KeyBudget {
         KeyBudget {
             key_id: self.standing.key.key_id,
             key_hex: self.standing.key.key_hex.clone(),
@@ -122,7 +128,7 @@ impl KeyUsage<'_> {
     }
 
     fn nonces(&self) -> KeyBudget {
-        let blank = self.blank("nonces", ROTATION_NONCES);
+        let blank = self.blank(BudgetKind::Nonces, ROTATION_NONCES);
         let budgets = self.holders().map(|(member, key)| {
             let used = key.encryptions.0;
             let counted = self.counted_for(member).filter(|time| *time >= MIN_MEASUREMENT);
@@ -134,7 +140,7 @@ impl KeyUsage<'_> {
     }
 
     fn epochs(&self) -> KeyBudget {
-        let blank = self.blank("epochs", u64::from(LocalEpoch::WARN_ABOVE.get()));
+        let blank = self.blank(BudgetKind::Epochs, u64::from(LocalEpoch::WARN_ABOVE.get()));
         let days = self.key_age().as_secs_f64() / 86_400.0;
         let budgets = self.holders().map(|(member, key)| {
             let used = u64::from(key.local_epoch);
@@ -154,7 +160,7 @@ impl KeyUsage<'_> {
             rate: Some(1.0),
             full_at: Some(self.date(left)),
             left: Some(left),
-            ..self.blank("age", days(self.status.max_key_age()))
+            ..self.blank(BudgetKind::Age, days(self.status.max_key_age()))
         }
     }
 
@@ -204,9 +210,9 @@ fn rate_cell(budget: &KeyBudget) -> Cell {
         return Cell::new(Tone::Dim, "not measured yet");
     };
     match budget.budget {
-        "nonces" => format!("{rate:.1}/s").into(),
-        "epochs" => format!("{rate:.1}/day").into(),
-        _ => Cell::none(),
+        BudgetKind::Nonces => format!("{rate:.1}/s").into(),
+        BudgetKind::Epochs => format!("{rate:.1}/day").into(),
+        BudgetKind::Age => Cell::none(),
     }
 }
 

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{JudgementView, OperationView};
+use super::{JudgementView, OperationKind, OperationState, OperationView};
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, non_empty};
 use crate::output::{Cell, Grid, Table, Tone};
@@ -32,7 +32,7 @@ impl Report for OperationHistoryReport {
                 let time = operation.ended_at.as_deref().or(operation.since.as_deref());
                 Cell::maybe(time.map(to_the_second))
             })
-            .left("OPERATION", Always, |operation| &operation.kind)
+            .left("OPERATION", Always, |operation| operation.kind)
             .left("RESULT", Always, brief_result_cell)
             .may_be_cut(24)
             .right("INDEX", IfRoom(2), |operation| {
@@ -62,7 +62,7 @@ fn brief_result_cell(operation: &OperationView) -> Cell {
     let Some(refusal) = &operation.refusal else { return result_cell(operation) };
     // This is the regular first step of `replace-deks` and of `retire-dek --prepare`.
     let is_needed = |checks: &JudgementView| !checks.passed && checks.is_resolved_by_prepare();
-    if operation.kind == "retire-dek" && operation.judgement.as_ref().is_some_and(is_needed) {
+    if operation.kind == OperationKind::RetireDek && operation.judgement.as_ref().is_some_and(is_needed) {
         return "key closed; its data had to be rewritten first".into();
     }
     let mut reasons = refusal.message.split("; ");
@@ -75,11 +75,13 @@ fn brief_result_cell(operation: &OperationView) -> Cell {
 
 pub(super) fn result_cell(operation: &OperationView) -> Cell {
     match (operation.state, &operation.refusal, operation.key_id) {
-        ("done", _, _) if operation.changed == Some(false) => "already done".into(),
-        ("done", _, Some(key)) => Cell::new(Tone::Good, format!("done, key {key}")),
-        ("done", _, None) => Cell::new(Tone::Good, "done"),
-        ("refused", Some(refusal), _) => Cell::new(Tone::Warn, format!("refused: {}", refusal.message)),
-        ("refused", None, _) => Cell::new(Tone::Warn, "refused"),
+        (OperationState::Done, _, _) if operation.changed == Some(false) => "already done".into(),
+        (OperationState::Done, _, Some(key)) => Cell::new(Tone::Good, format!("done, key {key}")),
+        (OperationState::Done, _, None) => Cell::new(Tone::Good, "done"),
+        (OperationState::Refused, Some(refusal), _) => {
+            Cell::new(Tone::Warn, format!("refused: {}", refusal.message))
+        }
+        (OperationState::Refused, None, _) => Cell::new(Tone::Warn, "refused"),
         (state, _, _) => state.into(),
     }
 }

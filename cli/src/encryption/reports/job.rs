@@ -8,10 +8,14 @@ use super::operation_text;
 use crate::error::{CliError, Code, Warning};
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, Millis, bytes_text, utc};
-use crate::output::{Cell, Grid, Table, Tone};
+use crate::output::{Cell, Grid, Table, Tone, states};
 use crate::progress::MemberProgressBar;
 use crate::report::Report;
 use crate::report::missing_answers::blockers;
+
+states! {
+    pub enum JobState { Running, Paused, Cancelled, Finished, Unknown }
+}
 
 #[derive(Clone, PartialEq, Debug, Serialize, JsonSchema)]
 pub struct JobReport {
@@ -24,7 +28,7 @@ pub struct JobReport {
 pub struct JobView {
     pub job_id: String,
     /// "running", "paused", "cancelled", "finished" or "unknown".
-    pub state: &'static str,
+    pub state: JobState,
     pub actor: String,
     pub reason: String,
     pub begun_at: String,
@@ -66,11 +70,11 @@ impl From<&v1::Job> for JobView {
         Self {
             job_id: operation_text(&job.job_id),
             state: match job.state() {
-                v1::JobState::Running => "running",
-                v1::JobState::Paused => "paused",
-                v1::JobState::Cancelled => "cancelled",
-                v1::JobState::Finished => "finished",
-                v1::JobState::Unspecified => "unknown",
+                v1::JobState::Running => JobState::Running,
+                v1::JobState::Paused => JobState::Paused,
+                v1::JobState::Cancelled => JobState::Cancelled,
+                v1::JobState::Finished => JobState::Finished,
+                v1::JobState::Unspecified => JobState::Unknown,
             },
             actor: job.actor.clone(),
             reason: job.reason.clone(),
@@ -137,7 +141,7 @@ impl JobMemberView {
 
 impl JobView {
     pub fn is_over(&self) -> bool {
-        matches!(self.state, "finished" | "cancelled")
+        matches!(self.state, JobState::Finished | JobState::Cancelled)
     }
 
     pub fn title(&self) -> String {
@@ -160,15 +164,15 @@ impl JobView {
                 Warning::new(Code::RowsUndecryptable, text)
             });
         let text = "all values are encrypted, but logs may still contain plaintext";
-        let log_is_plaintext = self.state == "finished" && !self.log_encrypted;
+        let log_is_plaintext = self.state == JobState::Finished && !self.log_encrypted;
         undecryptable.chain(log_is_plaintext.then(|| Warning::new(Code::LogStillClear, text))).collect()
     }
 
     /// The error for a command that stopped waiting before the job finished.
     pub fn problem(&self, retry_command: &str) -> Option<CliError> {
         match self.state {
-            "finished" => None,
-            "cancelled" => Some(CliError::new(Code::JobOver, "the rewrite was cancelled")),
+            JobState::Finished => None,
+            JobState::Cancelled => Some(CliError::new(Code::JobOver, "the rewrite was cancelled")),
             _ => {
                 let waiting =
                     blockers(self.members.iter().map(|member| (&member.member, &member.waiting_for)));
@@ -198,8 +202,8 @@ impl Report for JobReport {
             .left("WAITING FOR", Always, |member| Cell::maybe(member.waiting_for.as_ref()))
             .may_be_cut(24);
         let ended = match (job.state, job.log_encrypted) {
-            ("finished", true) => "; no log contains plaintext",
-            ("finished", false) => "; logs may still contain plaintext",
+            (JobState::Finished, true) => "; no log contains plaintext",
+            (JobState::Finished, false) => "; logs may still contain plaintext",
             _ => "",
         };
         Table::new().line(format!("{}{ended}", job.title())).grid(grid)

@@ -5,7 +5,7 @@ use elastickv_types::FullNodeId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::enum_names::{purpose_word, state_word};
+use super::enum_names::{KeyState, purpose_word};
 use super::forecast::{self, KeyBudget};
 use super::key_hex;
 use crate::output::ColumnVisibility::{Always, IfRoom};
@@ -18,7 +18,7 @@ pub struct KeyView {
     pub key_id: u32,
     pub key_hex: String,
     pub purpose: String,
-    pub state: String,
+    pub state: KeyState,
     pub created_at: String,
     pub created_index: Decimal,
     pub closed_index: Option<Decimal>,
@@ -61,7 +61,7 @@ impl From<&v1::EncryptionKey> for KeyView {
             key_id: key.key_id,
             key_hex: key_hex(key.key_id),
             purpose: purpose_word(key.purpose),
-            state: state_word(key.state),
+            state: KeyState::of(key.state),
             created_at: utc(key.created_ms),
             created_index: Decimal(key.created_index),
             closed_index: key.closed_index.map(Decimal),
@@ -81,12 +81,12 @@ pub fn full_id_text(raw: u64) -> String {
 
 impl KeyView {
     pub fn state_cell(&self) -> Cell {
-        let tone = match self.state.as_str() {
-            "active" => Tone::Good,
-            "retired" => Tone::Dim,
+        let tone = match self.state {
+            KeyState::Active => Tone::Good,
+            KeyState::Retired => Tone::Dim,
             _ => Tone::Plain,
         };
-        Cell::new(tone, self.state.as_str())
+        Cell::new(tone, self.state)
     }
 
     /// The creation time, without seconds.

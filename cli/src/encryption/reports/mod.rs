@@ -26,19 +26,17 @@ mod verification;
 
 pub use disable::DisableReport;
 pub use enable::EnableReport;
-pub use enum_names::{
-    FULLY_ENCRYPTED, NEW_DATA_ENCRYPTED, key_hex, kind_word, operation_text, purpose_word, stage_text,
-};
+pub use enum_names::{EncryptionStage, KeyState, OperationKind, key_hex, operation_text, purpose_word};
 pub use evidence::{EvidenceReport, Gathered, LeakEvidence, VISIBLE};
 pub use exposure::{ExposureView, Revealed};
 pub use forecast::KeyBudget;
 pub use history::OperationHistoryReport;
-pub use job::{JobMemberView, JobReport, JobView};
+pub use job::{JobMemberView, JobReport, JobState, JobView};
 pub use kek::{KekReport, LeakView};
 pub use keys::{KeyReport, KeyView, KeysReport, RegisteredReport, RegisteredRow, full_id_text};
 pub use member_keks::MemberKek;
 pub use node_ids::NodeIdsReport;
-pub use operation::{OperationReport, OperationView, OperationsReport, WaitingView};
+pub use operation::{OperationReport, OperationState, OperationView, OperationsReport, WaitingView};
 pub use policy::{PolicyReport, PolicyView};
 pub use preflight::{CheckReport, FindingView, JudgementView};
 pub use resync::{ResyncKey, ResyncReport};

@@ -7,19 +7,23 @@ use elastickv_types::ErrorReason;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{JudgementView, RewrapView, key_hex, kind_word, operation_text};
+use super::{JudgementView, OperationKind, RewrapView, key_hex, operation_text};
 use crate::backup::reports::KekNeed;
 use crate::error::{Blocker, CliError, Code, Warning};
 use crate::output::amounts::{Decimal, non_empty, utc};
-use crate::output::{Cell, Table, Tone};
+use crate::output::{Cell, Table, Tone, states};
 use crate::report::Report;
+
+states! {
+    pub enum OperationState { Running, Done, Refused, Unknown }
+}
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct OperationView {
     pub operation_id: String,
-    pub kind: String,
+    pub kind: OperationKind,
     /// "running", "done", "refused" or "unknown".
-    pub state: &'static str,
+    pub state: OperationState,
     /// The operation has ended, and all members have applied it.
     pub settled: bool,
     pub actor: String,
@@ -82,12 +86,12 @@ impl From<&v1::Operation> for OperationView {
         });
         Self {
             operation_id: operation_text(&operation.operation_id),
-            kind: kind_word(operation.kind),
+            kind: OperationKind::of(operation.kind),
             state: match operation.state() {
-                v1::OperationState::Running => "running",
-                v1::OperationState::Done => "done",
-                v1::OperationState::Refused => "refused",
-                v1::OperationState::Unspecified => "unknown",
+                v1::OperationState::Running => OperationState::Running,
+                v1::OperationState::Done => OperationState::Done,
+                v1::OperationState::Refused => OperationState::Refused,
+                v1::OperationState::Unspecified => OperationState::Unknown,
             },
             settled: operation.settled,
             actor: operation.actor.clone(),
@@ -149,7 +153,7 @@ impl WaitingView {
 
 impl OperationView {
     /// An operation that was never proposed, because its preflight checks failed.
-    pub fn stopped_by(judgement: JudgementView, operation: &[u8], kind: String) -> Self {
+    pub fn stopped_by(judgement: JudgementView, operation: &[u8], kind: OperationKind) -> Self {
         let blank = v1::Operation { state: v1::OperationState::Refused.into(), ..Default::default() };
         let operation_id = operation_text(operation);
         Self { operation_id, kind, judgement: Some(judgement), ..Self::from(&blank) }
@@ -163,7 +167,8 @@ impl OperationView {
     }
 
     pub fn progress(&self) -> String {
-        let phase = self.phase.as_deref().filter(|_| self.state == "running").unwrap_or(self.state);
+        let state = self.state.to_string();
+        let phase = self.phase.as_deref().filter(|_| self.state == OperationState::Running).unwrap_or(&state);
         let phase = match phase {
             "gate" => "running the preflight checks",
             "wrap" => "wrapping keys with the KEK",
@@ -182,17 +187,17 @@ impl OperationView {
 
     /// Whether the cluster knows the operation. False if the preflight checks failed before anything was sent.
     fn has_begun(&self) -> bool {
-        self.state != "refused" || self.begun_index.is_some() || self.ended_index.is_some()
+        self.state != OperationState::Refused || self.begun_index.is_some() || self.ended_index.is_some()
     }
 
     pub fn is_over(&self) -> bool {
-        self.state == "refused" || (self.state == "done" && self.settled)
+        self.state == OperationState::Refused || (self.state == OperationState::Done && self.settled)
     }
 
     /// Whether the operation has succeeded. A rotation succeeds even while a member is down, because that member
     /// unwraps the new key when it returns. Other operations succeed only after all members have applied them.
     pub fn is_fulfilled(&self) -> bool {
-        self.state == "done" && (self.settled || self.kind == "rotate-dek")
+        self.state == OperationState::Done && (self.settled || self.kind == OperationKind::RotateDek)
     }
 
     /// Warns of members that have not applied the operation yet.
@@ -206,8 +211,8 @@ impl OperationView {
     /// The error if the operation has not succeeded. `retry_command` is the command to suggest in the hint.
     pub fn problem(&self, retry_command: &str) -> Option<CliError> {
         match self.state {
-            "done" if self.is_fulfilled() => None,
-            "refused" => {
+            OperationState::Done if self.is_fulfilled() => None,
+            OperationState::Refused => {
                 let failed_checks = self.judgement.as_ref().and_then(JudgementView::refusal);
                 failed_checks.or_else(|| Some(CliError::new(self.refusal_code(), self.refused_text())))
             }
@@ -233,8 +238,8 @@ impl OperationView {
 
     fn still_running_error(&self, retry_command: &str) -> CliError {
         let at = match (self.state, self.first_index) {
-            ("done", Some(index)) => format!("{} is done at index {index}", self.kind),
-            ("done", None) => format!("{} is done", self.kind),
+            (OperationState::Done, Some(index)) => format!("{} is done at index {index}", self.kind),
+            (OperationState::Done, None) => format!("{} is done", self.kind),
             _ => format!("{} continues", self.kind),
         };
         let text = at + &self.waiting_suffix(",");
@@ -264,35 +269,43 @@ impl OperationReport {
         let at = operation.first_index.map(|index| format!(" at index {index}")).unwrap_or_default();
         let key = operation.key_id.map(|key| format!(" {key} ({})", key_hex(key))).unwrap_or_default();
         let already = if operation.changed == Some(false) { "already " } else { "" };
-        let text = match (operation.kind.as_str(), operation.changed) {
+        let text = match (operation.kind, operation.changed) {
             (kind, None) => match operation.state {
-                "refused" => operation.refused_text(),
-                "running" => format!("{kind} is running"),
+                OperationState::Refused => operation.refused_text(),
+                OperationState::Running => format!("{kind} is running"),
                 state => format!("{kind}: {state}"),
             },
-            ("bootstrap", Some(true)) => format!("{cluster} got its DEKs{at}; nothing is encrypted yet"),
-            ("bootstrap", Some(false)) => format!("{cluster} already got its DEKs{at}"),
-            ("enable-storage-envelope", Some(_)) => {
+            (OperationKind::Bootstrap, Some(true)) => {
+                format!("{cluster} got its DEKs{at}; nothing is encrypted yet")
+            }
+            (OperationKind::Bootstrap, Some(false)) => format!("{cluster} already got its DEKs{at}"),
+            (OperationKind::EnableStorageEnvelope, Some(_)) => {
                 format!("{cluster} {already}started to encrypt values{at}")
             }
-            ("enable-raft-envelope", Some(_)) => format!("{cluster} {already}started to encrypt its log{at}"),
-            ("rotate-dek", Some(_)) if !operation.settled => {
+            (OperationKind::EnableRaftEnvelope, Some(_)) => {
+                format!("{cluster} {already}started to encrypt its log{at}")
+            }
+            (OperationKind::RotateDek, Some(_)) if !operation.settled => {
                 format!("DEK{key} became active{at}; some members may still use the previous DEK")
             }
-            ("retire-dek", Some(_)) if !operation.settled => {
+            (OperationKind::RetireDek, Some(_)) if !operation.settled => {
                 format!("DEK{key} was retired{at}; some members may still have it")
             }
-            ("rotate-dek", Some(true)) => format!("new data is encrypted under DEK{key}{at}"),
-            ("rotate-dek", Some(false)) => format!("new data was already encrypted under DEK{key}{at}"),
-            ("retire-dek", Some(true)) => format!("DEK{key} was retired{at}, and no member has it any more"),
-            ("retire-dek", Some(false)) => format!("DEK{key} was already retired{at}"),
-            ("rewrap-deks", Some(_)) => {
+            (OperationKind::RotateDek, Some(true)) => format!("new data is encrypted under DEK{key}{at}"),
+            (OperationKind::RotateDek, Some(false)) => {
+                format!("new data was already encrypted under DEK{key}{at}")
+            }
+            (OperationKind::RetireDek, Some(true)) => {
+                format!("DEK{key} was retired{at}, and no member has it any more")
+            }
+            (OperationKind::RetireDek, Some(false)) => format!("DEK{key} was already retired{at}"),
+            (OperationKind::RewrapDeks, Some(_)) => {
                 format!("all DEKs were wrapped again{at}; `encryption keys list` shows their KEK")
             }
             (other, Some(true)) => format!("{other} is done{at}"),
             (other, Some(false)) => format!("{other} was already done{at}"),
         };
-        let tone = if operation.state == "refused" { Tone::Bad } else { Tone::Plain };
+        let tone = if operation.state == OperationState::Refused { Tone::Bad } else { Tone::Plain };
         Cell::new(tone, text)
     }
 }

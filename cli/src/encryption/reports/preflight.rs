@@ -6,12 +6,12 @@ use elastickv_proto::v1;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{MemberKek, kind_word};
-use crate::client::role_name;
+use super::{MemberKek, OperationKind};
+use crate::client::{MemberRole, member_role};
 use crate::error::{Blocker, CliError, Code, Warning};
 use crate::output::ColumnVisibility::Always;
 use crate::output::amounts::{Decimal, Millis, non_empty, utc};
-use crate::output::{Cell, Grid, Table, Tone};
+use crate::output::{Cell, Grid, Table, Tone, states};
 use crate::report::Report;
 
 /// `retire-dek --prepare` can resolve failures of these checks. If any other check fails, `--prepare` does nothing.
@@ -26,10 +26,14 @@ const RESOLVED_BY_PREPARE: [&str; 7] = [
     "nothing-set-aside",
 ];
 
+states! {
+    pub enum Verdict { Passes, Warns, Blocks, NotAsked, Unknown }
+}
+
 /// The results of the preflight checks of one operation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct JudgementView {
-    pub gate: String,
+    pub gate: OperationKind,
     pub passed: bool,
     pub taken_at: String,
     pub membership_index: Decimal,
@@ -52,7 +56,7 @@ pub struct JudgedMemberView {
     pub name: String,
     pub address: String,
     /// "leader", "voter" or "learner".
-    pub role: &'static str,
+    pub role: MemberRole,
     pub answered: bool,
     pub took_ms: Option<Millis>,
 }
@@ -63,7 +67,7 @@ pub struct FindingView {
     /// The member that was checked; null for a check of the whole cluster.
     pub member: Option<String>,
     /// "passes", "warns", "blocks", "not-asked" or "unknown".
-    pub verdict: &'static str,
+    pub verdict: Verdict,
     pub reason: Option<String>,
     pub message: Option<String>,
     pub facts: BTreeMap<String, String>,
@@ -75,12 +79,12 @@ impl From<&v1::Judgement> for JudgementView {
         let members = judgement.members.iter().map(|member| JudgedMemberView {
             name: member.name.clone(),
             address: member.address.clone(),
-            role: role_name(member.leader, member.voter),
+            role: member_role(member.leader, member.voter),
             answered: member.answered,
             took_ms: member.answered.then_some(Millis(member.took_ms)),
         });
         Self {
-            gate: kind_word(judgement.gate),
+            gate: OperationKind::of(judgement.gate),
             passed: judgement.passed,
             taken_at: utc(judgement.unix_ms),
             membership_index: Decimal(judgement.membership_index),
@@ -97,11 +101,11 @@ fn finding(finding: &v1::Finding) -> FindingView {
         check: finding.check.clone(),
         member: non_empty(&finding.member),
         verdict: match finding.verdict() {
-            v1::Verdict::Passes => "passes",
-            v1::Verdict::Warns => "warns",
-            v1::Verdict::Blocks => "blocks",
-            v1::Verdict::NotAsked => "not-asked",
-            v1::Verdict::Unspecified => "unknown",
+            v1::Verdict::Passes => Verdict::Passes,
+            v1::Verdict::Warns => Verdict::Warns,
+            v1::Verdict::Blocks => Verdict::Blocks,
+            v1::Verdict::NotAsked => Verdict::NotAsked,
+            v1::Verdict::Unspecified => Verdict::Unknown,
         },
         reason: non_empty(&finding.reason),
         message: non_empty(&finding.message),
@@ -111,11 +115,11 @@ fn finding(finding: &v1::Finding) -> FindingView {
 
 impl FindingView {
     pub fn blocks(&self) -> bool {
-        self.verdict == "blocks"
+        self.verdict == Verdict::Blocks
     }
 
     fn warns(&self) -> bool {
-        self.verdict == "warns"
+        self.verdict == Verdict::Warns
     }
 
     pub fn reason_text(&self) -> &str {
@@ -165,8 +169,8 @@ impl JudgementView {
             [] => String::new(),
             places => format!(" on {}", places.join(", ")),
         };
-        let is_closed =
-            self.gate == "retire-dek" && self.blocking().all(|finding| finding.check != "key-closed");
+        let is_closed = self.gate == OperationKind::RetireDek
+            && self.blocking().all(|finding| finding.check != "key-closed");
         let closed = if is_closed { "; the DEK stays closed" } else { "" };
         // The reasons are in the table and in `blocking`.
         let text = format!("the preflight checks of {} have failed{places}{closed}", self.gate);
@@ -196,7 +200,7 @@ impl JudgementView {
 
     fn hint(&self) -> String {
         let command = self.command();
-        if self.gate == "retire-dek" && self.is_resolved_by_prepare() {
+        if self.gate == OperationKind::RetireDek && self.is_resolved_by_prepare() {
             return format!("{{cli}} encryption {command}   # resolves this automatically");
         }
         let is_off = |finding: &&FindingView| {
@@ -212,9 +216,9 @@ impl JudgementView {
 
     /// The command that runs the checks again.
     fn command(&self) -> String {
-        match self.gate.as_str() {
-            "rotate-dek" => "rotate-dek --purpose storage|raft --dry-run".to_owned(),
-            "retire-dek" | "close-dek" => {
+        match self.gate {
+            OperationKind::RotateDek => "rotate-dek --purpose storage|raft --dry-run".to_owned(),
+            OperationKind::RetireDek | OperationKind::CloseDek => {
                 let key = self.key.map_or("ID".to_owned(), |key| key.to_string());
                 format!("retire-dek --key-id {key} --prepare")
             }
@@ -258,10 +262,10 @@ impl JudgementView {
             return "".into();
         }
         match finding.map(|finding| finding.verdict) {
-            Some("passes") => Cell::new(Tone::Good, "ok"),
-            Some("warns") => Cell::new(Tone::Warn, "WARN"),
-            Some("blocks") => Cell::new(Tone::Bad, "FAIL"),
-            Some("not-asked") => Cell::none(),
+            Some(Verdict::Passes) => Cell::new(Tone::Good, "ok"),
+            Some(Verdict::Warns) => Cell::new(Tone::Warn, "WARN"),
+            Some(Verdict::Blocks) => Cell::new(Tone::Bad, "FAIL"),
+            Some(Verdict::NotAsked) => Cell::none(),
             Some(_) | None => Cell::new(Tone::Bad, "?"),
         }
     }
@@ -280,9 +284,9 @@ impl JudgementView {
 /// Marks the leader (n2*) and learners (n4(L)).
 fn heading(member: &JudgedMemberView) -> String {
     let mark = match member.role {
-        "leader" => "*",
-        "learner" => "(L)",
-        _ => "",
+        MemberRole::Leader => "*",
+        MemberRole::Learner => "(L)",
+        MemberRole::Voter => "",
     };
     format!("{}{mark}", member.name)
 }

@@ -11,14 +11,15 @@ use elastickv_types::GroupId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::enum_names::{NEW_DATA_ENCRYPTED, purpose_word, stage_word};
+use super::enum_names::{EncryptionStage, purpose_word};
 use super::operation::WaitingView;
 use super::{ExposureView, PolicyView};
 use super::{KeyView, OperationView, Verification, key_hex};
-use crate::client::{BuildView, RpcFailure, Survey, SurveyedMember, role_name};
+use crate::client::{BuildView, MemberRole, RpcFailure, Survey, SurveyedMember, member_role};
 use crate::cluster::reports::last_contact_text;
 use crate::error::{Blocker, CliError, Code};
 use crate::output::amounts::{Decimal, Millis, non_empty, unix_ms, utc};
+use crate::output::states;
 use crate::report::KekView;
 use crate::report::missing_answers::missing_answers_error;
 
@@ -32,6 +33,17 @@ pub const ROTATION_NONCES: u64 = NONCE_BUDGET / 10 * 9;
 /// The maximum age of a key if the policy has none.
 const MAX_KEY_AGE: Duration = Duration::from_secs(90 * 86_400);
 
+states! {
+    pub enum SidecarState { InSync, Behind, Missing, None }
+
+    /// Why a node cannot take part in encryption.
+    pub enum Incapability {
+        Off,
+        #[display("no KEK")]
+        NoKek,
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct EncryptionStatusReport {
     pub cluster_name: String,
@@ -42,7 +54,7 @@ pub struct EncryptionStatusReport {
     pub leader: Option<String>,
     pub has_quorum: bool,
     /// The encryption stage; null if no member reported a stage.
-    pub stage: Option<String>,
+    pub stage: Option<EncryptionStage>,
     pub bootstrap_index: Option<Decimal>,
     pub storage_index: Option<Decimal>,
     pub raft_index: Option<Decimal>,
@@ -70,7 +82,7 @@ pub struct EncryptionMember {
     pub name: String,
     pub address: String,
     /// "leader", "voter" or "learner".
-    pub role: &'static str,
+    pub role: MemberRole,
     pub answered: bool,
     pub answered_after_ms: Option<Millis>,
     pub error: Option<String>,
@@ -80,7 +92,7 @@ pub struct EncryptionMember {
     /// Whether the node was started with encryption and has a KEK; null if the node did not answer.
     pub capable: Option<bool>,
     /// Why `capable` is false.
-    pub incapable_because: Option<&'static str>,
+    pub incapable_because: Option<Incapability>,
     pub build: Option<BuildView>,
     pub kek: Option<KekView>,
     pub previous_kek: Option<KekView>,
@@ -88,9 +100,9 @@ pub struct EncryptionMember {
     pub kek_settings_error: Option<String>,
     /// When the node last wrapped or unwrapped a key with a KEK; null if this has not happened since the node started.
     pub kek_last_success_at: Option<String>,
-    pub stage: Option<String>,
+    pub stage: Option<EncryptionStage>,
     /// The state of the member's key file: "in-sync", "behind" or "missing"; "none" if there are no keys yet.
-    pub sidecar: Option<&'static str>,
+    pub sidecar: Option<SidecarState>,
     pub sidecar_index: Option<Decimal>,
     pub control_index: Option<Decimal>,
     pub applied_index: Option<Decimal>,
@@ -151,17 +163,20 @@ impl EncryptionStatusReport {
         let keys = response.map(|response| response.keys.as_slice()).unwrap_or_default();
         let answers = || replies.values().filter_map(|reply| reply.as_ref().ok()?.facts.as_ref());
         let clear_rows = stage.is_some_and(|stage| answers().any(|facts| found_clear_rows(facts, stage)));
-        let stage_name = stage.map(|stage| match clear_rows {
-            true => NEW_DATA_ENCRYPTED.to_owned(),
-            false => stage_word(stage),
+        let stage_name = stage.map(|stage| {
+            if clear_rows { EncryptionStage::NewDataEncrypted } else { EncryptionStage::of(stage) }
         });
-        let next = stage_name.as_deref().and_then(|name| match name {
-            NEW_DATA_ENCRYPTED if clear_rows => Some("elastickv-admin encryption status --verify"),
-            NEW_DATA_ENCRYPTED => Some(next_of_rewrite(answers().filter_map(|facts| facts.rewrite.as_ref()))),
-            "cleartext" | "bootstrapped" | "raft-encrypted" => {
+        let next = stage_name.and_then(|name| match name {
+            EncryptionStage::NewDataEncrypted if clear_rows => {
+                Some("elastickv-admin encryption status --verify")
+            }
+            EncryptionStage::NewDataEncrypted => {
+                Some(next_of_rewrite(answers().filter_map(|facts| facts.rewrite.as_ref())))
+            }
+            EncryptionStage::Cleartext | EncryptionStage::Bootstrapped | EncryptionStage::RaftEncrypted => {
                 Some("elastickv-admin encryption enable-storage-envelope")
             }
-            "storage-encrypted" => Some("elastickv-admin encryption enable-raft-envelope"),
+            EncryptionStage::StorageEncrypted => Some("elastickv-admin encryption enable-raft-envelope"),
             _ => None,
         });
         Self {
@@ -277,7 +292,7 @@ fn member(survey: &Survey, surveyed: &SurveyedMember, replies: &MemberReply) -> 
     let base = EncryptionMember {
         name: surveyed.entry.name.clone(),
         address: surveyed.entry.address.clone(),
-        role: role_name(leads, surveyed.entry.voter),
+        role: member_role(leads, surveyed.entry.voter),
         answered,
         answered_after_ms: surveyed.reply.as_ref().filter(|_| answered).map(|reply| reply.took.into()),
         last_contact_text: last_contact_text(surveyed),
@@ -294,8 +309,8 @@ fn member(survey: &Survey, surveyed: &SurveyedMember, replies: &MemberReply) -> 
 
 fn with_facts(base: EncryptionMember, facts: &v1::MemberFacts) -> EncryptionMember {
     let because = match (facts.encryption_enabled, &facts.kek) {
-        (false, _) => Some("off"),
-        (true, None) => Some("no KEK"),
+        (false, _) => Some(Incapability::Off),
+        (true, None) => Some(Incapability::NoKek),
         (true, Some(_)) => None,
     };
     let encrypting = facts.keys.iter().filter(|key| key.encrypting_key).map(|key| key.local_epoch);
@@ -306,7 +321,7 @@ fn with_facts(base: EncryptionMember, facts: &v1::MemberFacts) -> EncryptionMemb
         previous_kek: facts.previous_kek.as_ref().map(KekView::from),
         kek_settings_error: non_empty(&facts.kek_settings_error),
         kek_last_success_at: facts.kek_last_success_ms.map(utc),
-        stage: facts.stage.as_ref().map(stage_word),
+        stage: facts.stage.as_ref().map(EncryptionStage::of),
         sidecar: Some(sidecar(facts)),
         sidecar_index: facts.sidecar_present.then_some(Decimal(facts.sidecar_index)),
         control_index: facts.control_index.map(Decimal),
@@ -318,12 +333,12 @@ fn with_facts(base: EncryptionMember, facts: &v1::MemberFacts) -> EncryptionMemb
     }
 }
 
-fn sidecar(facts: &v1::MemberFacts) -> &'static str {
+fn sidecar(facts: &v1::MemberFacts) -> SidecarState {
     match (facts.control_index, facts.sidecar_present) {
-        (None, _) => "none",
-        (Some(_), false) => "missing",
-        (Some(index), true) if facts.sidecar_index < index => "behind",
-        (Some(_), true) => "in-sync",
+        (None, _) => SidecarState::None,
+        (Some(_), false) => SidecarState::Missing,
+        (Some(index), true) if facts.sidecar_index < index => SidecarState::Behind,
+        (Some(_), true) => SidecarState::InSync,
     }
 }
 

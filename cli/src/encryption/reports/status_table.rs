@@ -2,8 +2,11 @@
 
 use elastickv_types::LocalEpoch;
 
-use super::status::{EncryptionMember, EncryptionStatusReport, KeyStanding, NONCE_BUDGET, ROTATION_NONCES};
-use super::{WaitingView, stage_text};
+use super::status::{
+    EncryptionMember, EncryptionStatusReport, KeyStanding, NONCE_BUDGET, ROTATION_NONCES, SidecarState,
+};
+use super::{EncryptionStage, KeyState, WaitingView};
+use crate::client::MemberRole;
 use crate::cluster::reports::{build_text, heading, seen_cell};
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
 use crate::output::amounts::{non_empty, percent_text};
@@ -17,9 +20,9 @@ impl Report for EncryptionStatusReport {
     const KIND: &'static str = "EncryptionStatus";
 
     fn table(&self) -> Table {
-        let stage = self.stage.as_deref().map_or("stage unknown", stage_text);
+        let stage = self.stage.map_or("stage unknown".to_owned(), EncryptionStage::description);
         let heading =
-            heading(&self.cluster_name, self.leader.as_deref(), self.has_quorum, stage, &self.taken_at);
+            heading(&self.cluster_name, self.leader.as_deref(), self.has_quorum, &stage, &self.taken_at);
         let mut table = Table::new().line(heading).grid(self.members_grid());
         if !self.keys.is_empty() {
             table = table.grid(self.keys_grid());
@@ -47,13 +50,13 @@ impl Report for EncryptionStatusReport {
         let capable = self.members.iter().filter(|member| member.capable == Some(true)).count();
         let active = |purpose: &str| {
             let mut keys = self.keys.iter().map(|standing| &standing.key);
-            let key = keys.find(|key| key.purpose == purpose && key.state == "active");
+            let key = keys.find(|key| key.purpose == purpose && key.state == KeyState::Active);
             key.map_or("none".to_owned(), |key| key.key_id.to_string())
         };
         format!(
             "{} stage={} storage-key={} raft-key={} capable={capable}/{}\n",
             self.cluster_name,
-            self.stage.as_deref().unwrap_or("unknown"),
+            self.stage.map_or("unknown".to_owned(), |stage| stage.to_string()),
             active("storage"),
             active("raft"),
             self.members.len(),
@@ -67,7 +70,7 @@ impl EncryptionStatusReport {
             .left("NODE", Always, |member| &member.name)
             .left("ADDRESS", IfRoom(7), |member| &member.address)
             .left("ROLE", Always, |member| match member.role {
-                "leader" => Cell::new(Tone::Good, "leader"),
+                MemberRole::Leader => Cell::new(Tone::Good, "leader"),
                 role => Cell::from(role),
             })
             .left("HAS KEK", Always, capable_cell)
@@ -98,7 +101,7 @@ impl EncryptionStatusReport {
             .left("CREATED", IfRoom(2), |standing| standing.key.created_text())
             .left("NONCE BUDGET", IfRoom(1), budget_cell)
             .left("UNWRAPPED", IfRoom(3), |standing| {
-                let missing = standing.unwrapped_on < members && standing.key.state != "retired";
+                let missing = standing.unwrapped_on < members && standing.key.state != KeyState::Retired;
                 let tone = if missing { Tone::Warn } else { Tone::Plain };
                 Cell::new(tone, format!("{}/{members}", standing.unwrapped_on))
             })
@@ -137,9 +140,9 @@ fn capable_cell(member: &EncryptionMember) -> Cell {
 
 fn sidecar_cell(member: &EncryptionMember) -> Cell {
     match member.sidecar {
-        Some("in-sync") => "in sync".into(),
-        Some("behind") => Cell::new(Tone::Warn, "behind"),
-        Some("missing") => Cell::new(Tone::Bad, "MISSING"),
+        Some(SidecarState::InSync) => "in sync".into(),
+        Some(SidecarState::Behind) => Cell::new(Tone::Warn, "behind"),
+        Some(SidecarState::Missing) => Cell::new(Tone::Bad, "MISSING"),
         _ => Cell::none(),
     }
 }
@@ -152,7 +155,7 @@ fn epoch_cell(epoch: Option<u32>) -> Cell {
 }
 
 fn budget_cell(standing: &KeyStanding) -> Cell {
-    if matches!(standing.key.state.as_str(), "closed" | "retired") {
+    if matches!(standing.key.state, KeyState::Closed | KeyState::Retired) {
         return "closed".into();
     }
     let tone = if standing.most_encryptions.0 >= ROTATION_NONCES { Tone::Warn } else { Tone::Plain };

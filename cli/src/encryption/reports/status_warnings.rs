@@ -2,7 +2,8 @@
 
 use elastickv_types::LocalEpoch;
 
-use super::status::{EncryptionMember, EncryptionStatusReport, ROTATION_NONCES};
+use super::KeyState;
+use super::status::{EncryptionMember, EncryptionStatusReport, Incapability, ROTATION_NONCES, SidecarState};
 use crate::cluster::reports::different_values;
 use crate::error::{Code, Warning};
 use crate::report::KekView;
@@ -17,7 +18,7 @@ impl EncryptionStatusReport {
         let all = || self.members.iter().filter_map(|member| member.kek.as_ref());
         let keks = all().filter_map(|kek| all().find(|first| first.is_same(kek))).map(KekView::to_string);
         found.extend(different_values(Code::KeksDiffer, "members use different KEKs", keks));
-        for standing in self.keys.iter().filter(|standing| standing.key.state == "active") {
+        for standing in self.keys.iter().filter(|standing| standing.key.state == KeyState::Active) {
             let (id, purpose) = (standing.key.key_id, &standing.key.purpose);
             if standing.most_encryptions.0 >= ROTATION_NONCES {
                 let text = format!("a node has used most of its nonces under {purpose} DEK {id}");
@@ -52,9 +53,8 @@ fn member_warnings(member: &EncryptionMember) -> Vec<(Code, String)> {
     let mut found = Vec::new();
     if let Some(because) = member.incapable_because {
         let reason = match because {
-            "off" => "it was started without encryption",
-            "no KEK" => "it has no KEK",
-            other => other,
+            Incapability::Off => "it was started without encryption",
+            Incapability::NoKek => "it has no KEK",
         };
         found.push((Code::NotCapable, format!("{name} cannot take part in encryption: {reason}")));
     }
@@ -62,8 +62,10 @@ fn member_warnings(member: &EncryptionMember) -> Vec<(Code, String)> {
         found.push((Code::KekSettingsRefused, format!("{name} cannot use its KEK settings: {error}")));
     }
     match member.sidecar {
-        Some("behind") => found.push((Code::SidecarBehind, format!("the sidecar of {name} is outdated"))),
-        Some("missing") => found.push((Code::SidecarMissing, format!("{name} has no sidecar"))),
+        Some(SidecarState::Behind) => {
+            found.push((Code::SidecarBehind, format!("the sidecar of {name} is outdated")))
+        }
+        Some(SidecarState::Missing) => found.push((Code::SidecarMissing, format!("{name} has no sidecar"))),
         _ => {}
     }
     for key in member.keys.iter().filter(|key| !key.unwrapped) {

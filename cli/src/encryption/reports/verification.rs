@@ -6,8 +6,8 @@ use elastickv_proto::v1;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::key_hex;
 use super::status::EncryptionStatusReport;
+use super::{KeyState, key_hex};
 use crate::error::{Blocker, CliError, Code, Warning};
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, Millis};
@@ -48,21 +48,21 @@ pub struct VerifiedKey {
     pub key_hex: String,
     pub rows: Decimal,
     /// The key's state in the cluster; null if the cluster does not have this key.
-    pub state: Option<String>,
+    pub state: Option<KeyState>,
 }
 
 /// The cluster's keys. The verification compares the row counts with these keys.
-struct ExpectedKeys<'a> {
+struct ExpectedKeys {
     /// The state and the creation index of each key.
-    keys: BTreeMap<u32, (&'a str, u64)>,
+    keys: BTreeMap<u32, (KeyState, u64)>,
     /// The key of the last rewrite, if it has finished.
     encrypted_under: Option<u32>,
 }
 
-impl<'a> ExpectedKeys<'a> {
+impl ExpectedKeys {
     /// The state of a key. `None` if the cluster does not have it.
-    fn state(&self, key: u32) -> Option<&'a str> {
-        self.keys.get(&key).map(|(state, _)| *state).filter(|state| *state != "retired")
+    fn state(&self, key: u32) -> Option<KeyState> {
+        self.keys.get(&key).map(|(state, _)| *state).filter(|state| *state != KeyState::Retired)
     }
 
     /// Whether this key is older than the key of the last rewrite. If so, no row should use this key.
@@ -70,14 +70,14 @@ impl<'a> ExpectedKeys<'a> {
         let created = |key: u32| self.keys.get(&key).map(|(_, created)| *created);
         let older =
             created(key).zip(self.encrypted_under.and_then(created)).is_some_and(|(key, new)| key < new);
-        older && matches!(self.state(key), Some("retiring" | "closed"))
+        older && matches!(self.state(key), Some(KeyState::Retiring | KeyState::Closed))
     }
 }
 
 impl Verification {
     pub fn of(status: &EncryptionStatusReport, counts: &MemberCounts, encrypted_under: Option<u32>) -> Self {
         let keys = status.keys.iter().map(|standing| &standing.key);
-        let keys = keys.map(|key| (key.key_id, (key.state.as_str(), key.created_index.0)));
+        let keys = keys.map(|key| (key.key_id, (key.state, key.created_index.0)));
         let expected = ExpectedKeys { keys: keys.collect(), encrypted_under };
         let members = counts.iter().map(|(name, count)| member(name, count, &expected));
         Self { encrypted_before: encrypted_under.is_some(), encrypted_under, members: members.collect() }
@@ -139,14 +139,14 @@ impl Verification {
     }
 }
 
-fn member(name: &str, count: &Result<v1::Count, String>, expected: &ExpectedKeys<'_>) -> VerifiedMember {
+fn member(name: &str, count: &Result<v1::Count, String>, expected: &ExpectedKeys) -> VerifiedMember {
     let error = count.as_ref().err().cloned();
     let count = count.clone().unwrap_or_default();
     let key = |key: &v1::KeyCount| VerifiedKey {
         key_id: key.key_id,
         key_hex: key_hex(key.key_id),
         rows: Decimal(key.rows),
-        state: expected.state(key.key_id).map(str::to_owned),
+        state: expected.state(key.key_id),
     };
     let keys: Vec<VerifiedKey> = count.keys.iter().map(key).collect();
     let mut findings = Vec::new();
@@ -184,8 +184,13 @@ mod tests {
 
     #[test]
     fn reports_plaintext_rows_and_rows_with_unexpected_keys() {
-        let held = |id: u32, state: &'static str| (id, (state, u64::from(id)));
-        let keys = [held(5, "retiring"), held(6, "closed"), held(7, "active"), held(8, "retired")];
+        let held = |id: u32, state: KeyState| (id, (state, u64::from(id)));
+        let keys = [
+            held(5, KeyState::Retiring),
+            held(6, KeyState::Closed),
+            held(7, KeyState::Active),
+            held(8, KeyState::Retired),
+        ];
         let expected = |encrypted_under| ExpectedKeys { keys: keys.into(), encrypted_under };
         let count = |clear_rows, keys: &[(u32, u64)], malformed_rows| {
             let keys = keys.iter().map(|(key_id, rows)| v1::KeyCount { key_id: *key_id, rows: *rows });

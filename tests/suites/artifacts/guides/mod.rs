@@ -7,10 +7,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use elastickv_admin::command_list::Cli;
 use elastickv_tests::process::{self, Process, ProcessConfig};
 use elastickv_tests::scratch::Scratch;
 use elastickv_tests::{ports, python, test_slots, workspace};
-use elastickv_admin::command_list::Cli;
 
 const TIME_LIMIT: Duration = Duration::from_secs(900);
 /// Replaces a word with a shell variable. It is valid as a name and as a time.

@@ -13,8 +13,14 @@ pub use warnings::{has_data_replica, placement_warnings};
 use crate::client::survey::natural_sort_key;
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
 use crate::output::amounts::{Decimal, Millis, bytes_text, counted, non_empty};
-use crate::output::{Cell, Grid, Table, Tone};
+use crate::output::{Cell, Grid, Table, Tone, states};
 use crate::report::Report;
+
+states! {
+    pub enum NodeState { Live, Draining, Unreachable, Dead, Unknown }
+    pub enum GroupHealth { Healthy, UnderReplicated, Unavailable, Unknown }
+    pub enum ReplicaState { Joining, Active, Leaving, Unknown }
+}
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct PlacementView {
@@ -47,7 +53,7 @@ pub struct NodePlacementView {
     pub name: String,
     pub zone: Option<String>,
     /// "live", "draining", "unreachable", "dead" or "unknown".
-    pub state: &'static str,
+    pub state: NodeState,
     pub bytes: Decimal,
     pub ranges: Decimal,
     /// The number of groups with a replica on this node. The control group counts only while it has ranges.
@@ -60,7 +66,7 @@ pub struct NodePlacementView {
 pub struct GroupPlacementView {
     pub group_id: Decimal,
     /// "healthy", "under-replicated", "unavailable" or "unknown".
-    pub health: &'static str,
+    pub health: GroupHealth,
     pub leader: Option<String>,
     pub ranges: Decimal,
     pub bytes: Option<Decimal>,
@@ -71,7 +77,7 @@ pub struct GroupPlacementView {
 pub struct ReplicaView {
     pub member: String,
     /// "joining", "active", "leaving" or "unknown".
-    pub state: &'static str,
+    pub state: ReplicaState,
     pub voter: bool,
     /// Why the replica does not work.
     pub problem: Option<String>,
@@ -105,11 +111,11 @@ impl From<&v1::NodePlacement> for NodePlacementView {
             name: node.node.clone(),
             zone: non_empty(&node.zone),
             state: match node.state() {
-                v1::NodeState::Live => "live",
-                v1::NodeState::Draining => "draining",
-                v1::NodeState::Unreachable => "unreachable",
-                v1::NodeState::Dead => "dead",
-                v1::NodeState::Unspecified => "unknown",
+                v1::NodeState::Live => NodeState::Live,
+                v1::NodeState::Draining => NodeState::Draining,
+                v1::NodeState::Unreachable => NodeState::Unreachable,
+                v1::NodeState::Dead => NodeState::Dead,
+                v1::NodeState::Unspecified => NodeState::Unknown,
             },
             bytes: Decimal(node.bytes),
             ranges: Decimal(node.ranges),
@@ -124,10 +130,10 @@ impl From<&v1::GroupPlacement> for GroupPlacementView {
         let replicas = group.replicas.iter().map(|replica| ReplicaView {
             member: replica.node.clone(),
             state: match replica.state() {
-                v1::ReplicaState::Joining => "joining",
-                v1::ReplicaState::Active => "active",
-                v1::ReplicaState::Leaving => "leaving",
-                v1::ReplicaState::Unspecified => "unknown",
+                v1::ReplicaState::Joining => ReplicaState::Joining,
+                v1::ReplicaState::Active => ReplicaState::Active,
+                v1::ReplicaState::Leaving => ReplicaState::Leaving,
+                v1::ReplicaState::Unspecified => ReplicaState::Unknown,
             },
             voter: replica.voter,
             problem: non_empty(&replica.problem),
@@ -137,10 +143,10 @@ impl From<&v1::GroupPlacement> for GroupPlacementView {
         Self {
             group_id: Decimal(group.group_id),
             health: match group.health() {
-                v1::GroupHealth::Healthy => "healthy",
-                v1::GroupHealth::UnderReplicated => "under-replicated",
-                v1::GroupHealth::Unavailable => "unavailable",
-                v1::GroupHealth::Unspecified => "unknown",
+                v1::GroupHealth::Healthy => GroupHealth::Healthy,
+                v1::GroupHealth::UnderReplicated => GroupHealth::UnderReplicated,
+                v1::GroupHealth::Unavailable => GroupHealth::Unavailable,
+                v1::GroupHealth::Unspecified => GroupHealth::Unknown,
             },
             leader: non_empty(&group.leader),
             ranges: Decimal(group.ranges),
@@ -161,7 +167,8 @@ impl PlacementView {
     /// Adds the summary, the data of each node, and the running work to a report.
     pub fn append_to(&self, table: Table) -> Table {
         let has_zones = self.nodes.iter().any(|node| node.zone.is_some());
-        let tone = |node: &NodePlacementView| if node.state == "live" { Tone::Plain } else { Tone::Warn };
+        let tone =
+            |node: &NodePlacementView| if node.state == NodeState::Live { Tone::Plain } else { Tone::Warn };
         let mut nodes: Vec<_> = self.nodes.iter().collect();
         nodes.sort_by_cached_key(|node| natural_sort_key(&node.name));
         let nodes = Grid::of(nodes)
