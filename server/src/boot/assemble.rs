@@ -169,14 +169,7 @@ pub(crate) async fn assemble(
     if let Some(StartedKeys { store, keks, members, control, rebuilds }) = started_keys {
         startup.set_start_info(StartInfo { token: store.load_token(), control, members: members.clone() });
         let rebuilds = rebuilds && !SafetyRule::MembersBeforeRebuild.is_disabled();
-        let keys = keys.insert(KeyManager::start(
-            store,
-            keks,
-            peers.clone(),
-            members,
-            random.clone(),
-            &startup.supervisor,
-        ));
+        let keys = keys.insert(KeyManager::start(store, keks, peers.clone(), members, &startup.supervisor));
         startup.set_keys(keys);
         startup.set_waiting(rebuilds.then_some(GroupWaitReason::Majority));
         keys.writers.register_before_start(group.last_log(), rebuilds).await?;

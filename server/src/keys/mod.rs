@@ -11,7 +11,6 @@ use std::sync::Arc;
 use elastickv_consensus::Membership;
 use elastickv_keyring::Keystore;
 use elastickv_lifecycle::Keks;
-use elastickv_sys::random::SharedRandom;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::KekLabel;
 
@@ -38,13 +37,12 @@ impl KeyManager {
         settings: Arc<KekSettings>,
         peers: Arc<Peers>,
         stored: Membership,
-        random: SharedRandom,
         supervisor: &Supervisor,
     ) -> Self {
         let key_peers = KeyPeers::new(peers, stored);
         settings.keystore.get_or_init(|| store.clone());
         let unwrapper = KeyUnwrapper::new(store.clone(), settings.keks.clone(), key_peers.clone());
-        supervisor.start("key unwrapping", unwrapper.clone().run(random));
+        supervisor.start("key unwrapping", unwrapper.clone().run());
         let writers = WriterRegistrar::new(store.clone(), key_peers);
         Self { store, settings, unwrapper, writers }
     }

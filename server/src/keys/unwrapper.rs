@@ -10,17 +10,13 @@ use std::time::Duration;
 use elastickv_crypto::WrapContext;
 use elastickv_keyring::{KeyringError, Keystore, PendingKey};
 use elastickv_lifecycle::SharedKeks;
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::failpoint;
-use elastickv_sys::random::SharedRandom;
 use elastickv_types::KeyId;
 use parking_lot::Mutex;
 
 use super::kek_name;
 use super::peers::KeyPeers;
-
-/// The backoff between attempts doubles from `MIN_RETRY_DELAY` up to `MAX_RETRY_DELAY`.
-const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct KeyUnwrapper {
@@ -48,22 +44,22 @@ impl KeyUnwrapper {
         self.failures.lock().get(&key).cloned()
     }
 
-    pub(crate) async fn run(self: Arc<Self>, random: SharedRandom) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut changes = self.store.changes();
-        let mut backoff = MIN_RETRY_DELAY;
+        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+        let mut delay = backoff.next_delay();
         loop {
             changes.mark_unchanged();
             let all_unwrapped = self.unwrap_pending_keys().await;
             if all_unwrapped {
-                backoff = MIN_RETRY_DELAY;
+                backoff.reset();
+                delay = backoff.next_delay();
             }
-            // Jitter keeps the nodes from calling a KMS at the same time after an outage.
-            let delay = backoff * (50 + (random.u64() % 51) as u32) / 100;
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() {
                     return;
                 },
-                () = tokio::time::sleep(delay), if !all_unwrapped => backoff = (backoff * 2).min(MAX_RETRY_DELAY),
+                () = tokio::time::sleep(delay), if !all_unwrapped => delay = backoff.next_delay(),
             }
         }
     }

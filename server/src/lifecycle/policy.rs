@@ -6,6 +6,7 @@ use std::time::Duration;
 use elastickv_lifecycle::Operations;
 use elastickv_lifecycle::policy::{PolicyStep, due_keys};
 use elastickv_store::{Call, Procedure, StoreError};
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
 use futures_util::future::join_all;
@@ -14,8 +15,6 @@ use super::count_rows;
 use crate::node::Node;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The checks of each attempt call the KMS on all members. The pause after a vain attempt doubles up to this time.
-const MAX_PAUSE: Duration = Duration::from_secs(60);
 const COUNT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 struct CountRows(Weak<Node>);
@@ -39,17 +38,24 @@ pub(super) fn start(node: &Arc<Node>, operations: &Arc<Operations>) {
 }
 
 async fn follow(node: Arc<Node>, operations: Arc<Operations>) {
-    let mut pause = INTERVAL;
+    // The delays are long, because the checks of each attempt call the KMS on all members.
+    let mut backoff = Backoff::new(2 * INTERVAL, Duration::from_secs(60));
+    let mut has_failed = false;
     loop {
-        periodic::sleep(pause).await;
+        if has_failed {
+            periodic::sleep(backoff.next_delay()).await;
+        } else {
+            backoff.reset();
+            periodic::sleep(INTERVAL).await;
+        }
         let is_due = !due_keys(&node.control_state(), node.wall_time()).is_empty()
             && !SafetyRule::KeyPolicy.is_disabled();
         let obstacle = if !is_due || !is_healthy(&node) {
-            pause = INTERVAL;
+            has_failed = false;
             is_due.then(|| "the cluster is not known to be healthy".to_owned())
         } else {
             let obstacle = step(&node, &operations).await.err();
-            pause = if obstacle.is_some() { MAX_PAUSE.min(2 * pause) } else { INTERVAL };
+            has_failed = obstacle.is_some();
             obstacle
         };
         *node.policy_obstacle.lock() = obstacle;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use elastickv_repository::{BackupError, ErrorKind, Result};
+use elastickv_sys::backoff::Backoff;
 use elastickv_types::GroupId;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 pub(crate) const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) const MAX_RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -23,12 +24,12 @@ pub(crate) struct Retries {
     /// How long the work may fail before its error is final.
     patience: Duration,
     failing_since: Option<Instant>,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Retries {
     pub fn new(patience: Duration) -> Self {
-        Self { patience, failing_since: None, pause: FIRST_RETRY_PAUSE }
+        Self { patience, failing_since: None, backoff: Backoff::new(FIRST_RETRY_PAUSE, MAX_RETRY_PAUSE) }
     }
 
     /// Returns the error if it is final. Otherwise, waits for the next attempt.
@@ -38,8 +39,7 @@ impl Retries {
             return Err(error);
         }
         tracing::debug!(%error, "repeating a step of a backup or a restore");
-        sleep(self.pause).await;
-        self.pause = MAX_RETRY_PAUSE.min(2 * self.pause);
+        self.backoff.sleep().await;
         Ok(())
     }
 }

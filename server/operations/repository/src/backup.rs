@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_kek::Kek;
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::random::SystemRandom;
 use elastickv_sys::task::in_place;
 use elastickv_types::{ClusterId, KekLabel, Purpose, SpanSet, Timestamp, WrappedKey};
@@ -30,7 +31,8 @@ use crate::{
 const KEK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The clock of a node is never further ahead of wall time than this, unless wall time was corrected.
 const MAX_CLOCK_LEAD_MS: u64 = 1000;
-const RETRY_PAUSES_MS: [u64; 3] = [100, 1000, 10_000];
+/// With their backoff, the retries outlast an outage of at least 11 seconds.
+const READ_RETRIES: u32 = 7;
 const CONCURRENT_EXTENTS: usize = 4;
 
 /// A backup whose key is unwrapped.
@@ -255,9 +257,10 @@ impl Backup {
 
     /// One failed request must not end a verification of many hours.
     async fn read_patiently(&self, extent: &Extent) -> Result<Vec<BackupRow>> {
-        for pause in RETRY_PAUSES_MS.map(Duration::from_millis) {
+        let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
+        for _ in 0..READ_RETRIES {
             match self.read_rows(extent).await {
-                Err(error) if error.is_transient() => tokio::time::sleep(pause).await,
+                Err(error) if error.is_transient() => backoff.sleep().await,
                 result => return result,
             }
         }

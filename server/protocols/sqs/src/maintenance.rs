@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{Group, UNRESTRICTED};
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::worker::{Worker, WorkerError, paced};
 use elastickv_types::GroupId;
 use elastickv_types::key_spaces::SQS_DIRECTORY;
@@ -35,7 +36,7 @@ const SWEEP_PAUSE_FACTOR: u32 = 4;
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// One queue is tidied for this long, and then has to wait for the next sweep.
 const TIDY_TIME: Duration = Duration::from_secs(5);
-/// The period of a move task's rate limit. It is also the shortest time between two searches for work.
+/// The period of a move task's rate limit. The backoff between idle searches also starts with it.
 const ROUND: Duration = Duration::from_secs(1);
 /// All changes of the directory within this time share one search for work.
 const SEARCH_DELAY: Duration = Duration::from_millis(100);
@@ -87,17 +88,16 @@ async fn follow_directory<F: Future<Output = Result<bool>>>(
     round: impl Fn() -> F,
 ) {
     let mut changes = calls.commands.directory_changes.subscribe();
-    let mut idle_pause = ROUND;
+    let mut backoff = Backoff::new(ROUND, MAX_PAUSE);
     loop {
         changes.mark_unchanged();
         let next_round = Instant::now() + ROUND;
         let has_work = worker.record_round(round().await).unwrap_or(false);
         if has_work {
-            idle_pause = ROUND;
+            backoff.reset();
             sleep_until(next_round).await;
         } else {
-            drop(timeout(idle_pause, changes.changed()).await);
-            idle_pause = MAX_PAUSE.min(2 * idle_pause);
+            drop(timeout(backoff.next_delay(), changes.changed()).await);
             sleep(SEARCH_DELAY).await;
         }
     }

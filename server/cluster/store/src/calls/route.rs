@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use elastickv_consensus::{GroupError, Member};
 use elastickv_fsm::Catalog;
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{MemoryExhausted, ReadFailure, WriteError};
 use elastickv_types::{FullNodeId, GroupId, LogIndex};
@@ -101,7 +102,8 @@ impl<'a> Route<'a> {
         request: &P::Request,
     ) -> Result<P::Response, StoreError> {
         // The first refusal from a data group usually names its leader.
-        let mut delay = if self.id == GroupId::CONTROL { RETRY_DELAY } else { SHORT_RETRY_DELAY };
+        let first_delay = if self.id == GroupId::CONTROL { RETRY_DELAY } else { SHORT_RETRY_DELAY };
+        let mut backoff = Backoff::new(first_delay, RETRY_DELAY);
         let mut remote_origin = CallOrigin::Forwarded;
         loop {
             let began = Instant::now();
@@ -136,8 +138,7 @@ impl<'a> Route<'a> {
                     error
                 });
             }
-            sleep(delay).await;
-            delay = RETRY_DELAY.min(delay * 2);
+            backoff.sleep().await;
             if self.catalog_version.is_some_and(|version| version != self.router.groups().catalog().version) {
                 return Err(WriteError::NotOwner.into());
             }

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_crypto::{KeyMaterial, WrapContext, WrappingKey};
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::task;
 use elastickv_types::{ClusterId, KekLabel, WrappedKey};
@@ -48,8 +49,7 @@ const CLIENT_LIFETIME: Duration = Duration::from_secs(60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time limit of `describe`. It is short, because a command should not wait long for optional information.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
-/// The maximum delay before each retry of a throttled call. The actual delay is random.
-const BACKOFF_MS: [u64; 4] = [50, 100, 200, 400];
+const MAX_THROTTLED_RETRIES: u32 = 4;
 
 type Plaintext = Zeroizing<Vec<u8>>;
 
@@ -148,7 +148,8 @@ impl KmsKek {
         T: Send + 'static,
         F: Future<Output = KmsResult<T>> + Send + 'static,
     {
-        let mut backoff = BACKOFF_MS.into_iter();
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(400));
+        let mut retries = 0;
         loop {
             let attempt = OVERRIDES.scope(self.variables.clone(), call(self.client()?));
             let error = match task::spawn(tokio::time::timeout(CALL_TIMEOUT, attempt)).await {
@@ -163,8 +164,11 @@ impl KmsKek {
                 // Drop the client, so that the next call reads the credentials again. They may have been replaced.
                 *self.cached.lock() = None;
             }
-            let delay_ms = backoff.next().filter(|_| error.problem == KmsProblem::Throttled).ok_or(error)?;
-            tokio::time::sleep(Duration::from_millis(self.random.u64() % delay_ms)).await;
+            if error.problem != KmsProblem::Throttled || retries == MAX_THROTTLED_RETRIES {
+                return Err(error);
+            }
+            retries += 1;
+            backoff.sleep().await;
         }
     }
 

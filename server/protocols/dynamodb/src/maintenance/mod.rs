@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_store::{Freshness, Group, Home, ReadPace, Transaction, Work};
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::worker::{Worker, WorkerError};
 use elastickv_types::key_spaces::DYNAMODB_DEFINITIONS;
 use futures_util::StreamExt;
@@ -31,7 +32,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SEARCH_DELAY: Duration = Duration::from_millis(100);
 /// While nothing changes, the pause between searches doubles up to this limit. A search wakes up idle groups.
 const MAX_SEARCH_PAUSE: Duration = Duration::from_secs(60);
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
 const MAX_CLEANUPS: usize = 100;
 
 /// The log must not contain the names of tables.
@@ -117,7 +117,8 @@ impl TaskRunner<'_> {
     async fn lead(&self) {
         let worker = self.home.group.handle().worker("DynamoDB tables");
         let (mut started, mut running) = (HashSet::new(), FuturesUnordered::new());
-        let (mut next_search, mut pause) = (Instant::now(), CHECK_INTERVAL);
+        let mut next_search = Instant::now();
+        let mut backoff = Backoff::new(CHECK_INTERVAL, MAX_SEARCH_PAUSE);
         // A stale read never writes to the Raft log, so a cluster without tables stays idle.
         let mut freshness = Freshness::Stale;
         loop {
@@ -128,7 +129,7 @@ impl TaskRunner<'_> {
                 let new = readable.filter(|task| started.insert(task.clone()));
                 running.extend(new.map(|task| self.perform(task)));
                 worker.end_round();
-                (next_search, pause) = (Instant::now() + pause, MAX_SEARCH_PAUSE.min(2 * pause));
+                next_search = Instant::now() + backoff.next_delay();
                 continue;
             }
             let delay = tokio::select! {
@@ -143,21 +144,21 @@ impl TaskRunner<'_> {
                     CHECK_INTERVAL
                 }
             };
-            (next_search, pause) = (next_search.min(Instant::now() + delay), CHECK_INTERVAL);
+            next_search = next_search.min(Instant::now() + delay);
+            backoff.reset();
         }
     }
 
     async fn perform(&self, task: Task) -> Task {
         let worker = self.home.group.handle().worker("DynamoDB tasks");
-        let mut pause = CHECK_INTERVAL;
+        let mut backoff = Backoff::new(CHECK_INTERVAL, Duration::from_secs(60));
         while let Err(error) = self.attempt(&task, &worker).await {
             let is_interrupted = error.is_temporary() || self.operations.store.is_stopping();
             worker.record_round::<()>(Err(WorkerError::from(error).context(format!("{task:?}"))));
             if is_interrupted {
                 break;
             }
-            sleep(pause).await;
-            pause = MAX_RETRY_PAUSE.min(2 * pause);
+            backoff.sleep().await;
         }
         task
     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_sys::backoff::Backoff;
 use elastickv_types::LogIndex;
 
 use super::GroupParts;
@@ -13,10 +14,6 @@ use crate::member::Member;
 use crate::replica::{GroupWaitReason, Replica};
 use crate::snapshots::{Download, SnapshotFile, Snapshots};
 use crate::stored_group::StoredGroup;
-
-/// The pause after all members have failed. Each attempt makes a member verify its snapshot.
-const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct LostStore {
@@ -51,7 +48,8 @@ impl LostStore {
         snapshots: &Arc<Snapshots>,
     ) -> SnapshotFile {
         let group = parts.group;
-        let mut delay = FIRST_RETRY_DELAY;
+        // The delays are long, because each attempt makes a member verify its snapshot.
+        let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
         loop {
             for source in &self.sources {
                 replica.set_waiting(Some(GroupWaitReason::Copy));
@@ -72,8 +70,7 @@ impl LostStore {
                     }
                 }
             }
-            tokio::time::sleep(delay).await;
-            delay = MAX_RETRY_DELAY.min(delay * 2);
+            backoff.sleep().await;
         }
     }
 }

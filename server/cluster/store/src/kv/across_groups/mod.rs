@@ -27,7 +27,8 @@ use elastickv_fsm::{
     TransactionPart,
 };
 use elastickv_mvcc::ValueExpiry;
-use elastickv_sys::{pause_point, random, task};
+use elastickv_sys::backoff::Backoff;
+use elastickv_sys::{pause_point, task};
 use elastickv_txn::{
     LimitError, RunningTransaction, TransactionStepError, ValidatedPart, WriteError, WriteRequest,
 };
@@ -43,10 +44,9 @@ use outcome_batches::OutcomeBatches;
 
 pub(crate) use split::{first_key, split_write};
 
-/// The limit of the random pause before a transaction is tried again. It doubles each time that the transaction gives
-/// way to another one, because every aborted attempt writes log entries and slows down the winner.
-const FIRST_BACKOFF: Duration = Duration::from_millis(20);
-const MAX_BACKOFF: Duration = Duration::from_millis(640);
+/// The delay grows each time that a transaction gives way to another one, because every aborted attempt writes log
+/// entries and slows down the winner.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(15), Duration::from_millis(480));
 
 /// What a transaction does in one group.
 #[derive(Clone, Serialize, Deserialize)]
@@ -219,19 +219,20 @@ impl CrossGroupCommitter {
         // An attempt must continue if the client goes away, because only the attempt knows its outcome.
         let attempts = task::spawn(async move {
             let mut parallel_deadline = committer.parallel_deadline(&group, &plan);
-            let mut backoff = FIRST_BACKOFF;
+            let mut backoff = BACKOFF;
+            let mut delay = backoff.next_delay();
             loop {
                 let result = match parallel_deadline.take() {
                     Some(before) => committer.attempt_in_parallel(&group, &plan, before).await,
                     None => committer.attempt(&group, &plan, deadline).await,
                 };
                 let may_retry = result.as_ref().is_err_and(|error| plan.may_retry_after(error));
-                if !may_retry || Instant::now() + backoff >= deadline {
+                if !may_retry || Instant::now() + delay >= deadline {
                     return result;
                 }
-                tokio::time::sleep(backoff * (random::fast_u64() % 100) as u32 / 100).await;
+                tokio::time::sleep(delay).await;
                 if matches!(result, Err(StoreError::Write(WriteError::Prepared(_)))) {
-                    backoff = MAX_BACKOFF.min(2 * backoff);
+                    delay = backoff.next_delay();
                 }
             }
         });
