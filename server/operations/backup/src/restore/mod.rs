@@ -85,7 +85,7 @@ impl Backups {
     pub async fn cancel_restore(&self) -> Result<Option<JobId>> {
         self.update(|state| {
             let Some(restore) =
-                state.restore.as_mut().filter(|running| running.phase != RestorePhase::Ending(None))
+                state.restore.as_mut().filter(|running| running.phase != RestorePhase::COMMITTED)
             else {
                 return Ok(None);
             };
@@ -151,7 +151,7 @@ impl Backups {
     async fn advance(self: &Arc<Self>, restore: RunningRestore, progress: &CopyProgress) -> Result<()> {
         let next = match restore.phase.clone() {
             RestorePhase::Writing => match self.write(&restore, progress).await {
-                Ok(()) => RestorePhase::Ending(None),
+                Ok(()) => RestorePhase::COMMITTED,
                 Err(error) => RestorePhase::Undoing(error),
             },
             RestorePhase::Undoing(error) => {

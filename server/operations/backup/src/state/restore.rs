@@ -101,6 +101,11 @@ pub(crate) enum RestorePhase {
     Ending(Option<BackupError>),
 }
 
+impl RestorePhase {
+    /// All rows are written, so it is too late to cancel the restore.
+    pub const COMMITTED: Self = Self::Ending(None);
+}
+
 /// Lets a client learn the outcome of its restore after a change of the leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct EndedRestore {
