@@ -151,6 +151,7 @@ impl Backups {
         loop {
             periodic::sleep(CLEANUP_INTERVAL).await;
             let Some(last_use) = *self.downloads.last_use.lock() else { continue };
+            // The restore in a state that cannot be decoded will never need its downloads.
             let state = self.state().unwrap_or_default();
             let is_idle = last_use.elapsed() > MAX_IDLE_TIME && !state.is_restoring();
             let ended = state.last_restore.filter(|_| state.restore.is_none()).map(|ended| ended.plan);

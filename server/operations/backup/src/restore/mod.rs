@@ -105,7 +105,10 @@ impl Backups {
             if let Some(restore) = ownership.restore
                 && Some(restore.id) != running
             {
-                self.undo_in(group, restore.id).await?;
+                self.call(&UndoRestore, group, &restore.id, STEP_TIMEOUT).await?;
+                // An operator discards a state that cannot be decoded only after this step, so the step must not fail.
+                let commit_ts = self.state().map_or(restore.id, |state| state.unblock_timestamp(restore.id));
+                self.unblock(group, restore.id, commit_ts).await?;
             }
         }
         Ok(())
@@ -311,7 +314,7 @@ impl Backups {
 
     async fn undo_in(&self, group: GroupId, id: Timestamp) -> Result<()> {
         self.call(&UndoRestore, group, &id, STEP_TIMEOUT).await?;
-        self.unblock(group, id).await
+        self.unblock(group, id, self.state()?.unblock_timestamp(id)).await
     }
 
     /// Makes the groups serve the restored keys.
@@ -330,7 +333,9 @@ impl Backups {
             }
             leader.release_stale_keys(Timestamp::ZERO).await.map_err(unavailable)?;
         }
-        join_all(groups.into_iter().map(|group| self.unblock(group, restore.id))).await.into_iter().collect()
+        let commit_ts = self.state()?.unblock_timestamp(restore.id);
+        let calls = groups.into_iter().map(|group| self.unblock(group, restore.id, commit_ts));
+        join_all(calls).await.into_iter().collect()
     }
 
     /// Makes all members use the restored secret for the hashes of names, before any group serves the keys.
@@ -349,12 +354,7 @@ impl Backups {
         }
     }
 
-    async fn unblock(&self, group: GroupId, id: Timestamp) -> Result<()> {
-        // A recovery must see that the group is newer than the increments that have deferred its keys.
-        let state = self.state().unwrap_or_default();
-        let restore = state.restore.filter(|restore| restore.id == id);
-        let until = state.current.map(|backup| backup.known.summary.until);
-        let commit_ts = restore.and_then(|restore| restore.outcome.commit_ts).max(until).unwrap_or(id);
+    async fn unblock(&self, group: GroupId, id: Timestamp, commit_ts: Timestamp) -> Result<()> {
         let command = OwnershipCommand::EndRestore { id, commit_ts };
         mover::propose(self.store(), group, &command).await.map_err(|error| group_unavailable(group, error))
     }

@@ -118,6 +118,15 @@ impl BackupState {
         self.restore.is_some()
     }
 
+    /// The timestamp that a group must reach before it serves the keys of the restore `id` again.
+    pub(crate) fn unblock_timestamp(&self, id: Timestamp) -> Timestamp {
+        let restore = self.restore.as_ref().filter(|restore| restore.id == id);
+        let commit_ts = restore.and_then(|restore| restore.outcome.commit_ts);
+        // A recovery must see that the group is newer than the increments that have deferred its keys.
+        let last_increment = self.current.as_ref().map(|backup| backup.known.summary.until);
+        commit_ts.max(last_increment).unwrap_or(id)
+    }
+
     /// Whether the last restore has blocked keys at this timestamp.
     pub(crate) fn was_restoring(&self, at: Timestamp) -> bool {
         self.last_restore.as_ref().is_some_and(|ended| {

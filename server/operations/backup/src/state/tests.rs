@@ -195,3 +195,23 @@ fn a_damaged_state_is_a_permanent_error_that_names_the_way_out() {
     assert!(reported.message.contains("`elastickv-admin backup schedule --off`"), "{reported:?}");
     assert!(!reported.message.contains("secret"), "{reported:?}");
 }
+
+#[test]
+fn a_group_is_unblocked_after_the_restore_and_after_the_last_increment() {
+    let [id, other_id, commit_ts] = [10, 11, 20].map(Timestamp::from_u64);
+    let mut state = BackupState::default();
+    assert_eq!(state.unblock_timestamp(id), id);
+
+    let mut restore = RunningRestore { id, ..running_restore().0 };
+    restore.outcome.commit_ts = Some(commit_ts);
+    state.restore = Some(restore);
+    assert_eq!(state.unblock_timestamp(id), commit_ts);
+    assert_eq!(state.unblock_timestamp(other_id), other_id);
+
+    for (last_increment, expected) in [(15, 20), (30, 30)] {
+        let mut backup = growing_backup().0;
+        backup.known.summary.until = Timestamp::from_u64(last_increment);
+        state.current = Some(backup);
+        assert_eq!(state.unblock_timestamp(id), Timestamp::from_u64(expected));
+    }
+}
