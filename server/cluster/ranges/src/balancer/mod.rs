@@ -178,16 +178,15 @@ impl BalancerParts {
 
 impl ControlLeader {
     fn new(parts: Arc<BalancerParts>, term: Term) -> Arc<Self> {
-        let (tasks, holds, progress, health, recovery) = Default::default();
         Arc::new(Self {
             observer: Observer::new(parts.clone()),
             parts,
             term,
-            tasks,
-            holds,
-            progress,
-            health,
-            recovery,
+            tasks: Default::default(),
+            holds: Default::default(),
+            progress: Default::default(),
+            health: Default::default(),
+            recovery: Default::default(),
         })
     }
 

@@ -101,13 +101,12 @@ struct LeaderMemory {
 impl Operations {
     pub fn new(parts: OperationsParts) -> Arc<Self> {
         let (progress, _) = watch::channel(Arc::default());
-        let (begun_here, judgements) = Default::default();
         Arc::new(Self {
             parts,
             begun: Notify::new(),
             progress,
-            begun_here,
-            judgements,
+            begun_here: Default::default(),
+            judgements: Default::default(),
             ended_job: Mutex::default(),
             proven_keks: Mutex::default(),
         })

@@ -142,14 +142,13 @@ impl LocalKeyState {
     fn read_control_group(dir: &DataDir) -> Result<Self, LocalKeyStateError> {
         let without_store = |engine, problem| {
             let (store_problem, used_epochs) = (Some(problem), UsedEpochs::read(dir, None)?);
-            let (replicated, contradiction, data_group_problems) = Default::default();
             Ok(Self {
                 engine,
-                replicated,
+                replicated: Default::default(),
                 store_problem,
                 used_epochs,
-                contradiction,
-                data_group_problems,
+                contradiction: Default::default(),
+                data_group_problems: Default::default(),
                 damaged_files: Vec::new(),
             })
         };

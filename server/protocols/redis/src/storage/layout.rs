@@ -244,14 +244,13 @@ impl RootValue {
 
 impl CollectionRoot {
     pub fn new(key_type: KeyType) -> Self {
-        let (id, expire_at, content_expires_at, metadata) = Default::default();
         Self {
             key_type,
-            id,
+            id: Default::default(),
             next_page: 0,
-            expire_at,
-            content_expires_at,
-            metadata,
+            expire_at: Default::default(),
+            content_expires_at: Default::default(),
+            metadata: Default::default(),
             trees: [Page::EMPTY; TREES],
         }
     }

@@ -88,21 +88,20 @@ impl<'a> ApplyBatch<'a> {
     pub fn new(store: GroupStore<'a>, applied: AppliedState, tables: GroupTables) -> Self {
         let rows = store.keyspaces.rows(applied.generation);
         let locks = store.keyspaces.locks(applied.generation);
-        let (batch, prewritten, pending_view, touched, keyring_updates) = Default::default();
         Self {
             store,
             rows,
             locks,
             applied,
             tables,
-            batch,
+            batch: Default::default(),
             row_keys: BytesMut::new(),
             row_values: BytesMut::new(),
-            prewritten,
-            pending_view,
+            prewritten: Default::default(),
+            pending_view: Default::default(),
             recent_changes: None,
-            touched,
-            keyring_updates,
+            touched: Default::default(),
+            keyring_updates: Default::default(),
         }
     }
 

@@ -110,15 +110,14 @@ const FIRST_RANGE: RangeId = RangeId::new(1);
 
 impl Default for Catalog {
     fn default() -> Self {
-        let (version, placement, groups, moves, ranges) = Default::default();
         let mut catalog = Self {
-            version,
-            placement,
-            groups,
-            moves,
+            version: Default::default(),
+            placement: Default::default(),
+            groups: Default::default(),
+            moves: Default::default(),
             last_range: FIRST_RANGE,
             is_distributed: false,
-            ranges,
+            ranges: Default::default(),
         };
         catalog.ranges.put(RangeDescriptor {
             id: FIRST_RANGE,

@@ -71,19 +71,17 @@ impl Default for Ownership {
 impl Ownership {
     pub fn initial(group: GroupId) -> Self {
         let owned = if group == GroupId::CONTROL { SpanSet::all() } else { SpanSet::default() };
-        let (garbage, import, export, last_move, changed) = Default::default();
-        let (last_adopted, frozen_after, restore, last_restore) = Default::default();
         Self {
             owned,
-            garbage,
-            import,
-            export,
-            last_move,
-            changed,
-            last_adopted,
-            frozen_after,
-            restore,
-            last_restore,
+            garbage: Default::default(),
+            import: Default::default(),
+            export: Default::default(),
+            last_move: Default::default(),
+            changed: Default::default(),
+            last_adopted: Default::default(),
+            frozen_after: Default::default(),
+            restore: Default::default(),
+            last_restore: Default::default(),
             stale: Vec::new(),
         }
     }
