@@ -14,7 +14,7 @@ use super::catalog::CommittedIndex;
 /// A replica has caught up if it reaches the commit index of its leader within this time.
 const MAX_LAG: Duration = Duration::from_secs(1);
 /// How long a group without a quorum delays a node whose replica is still opening. That replica may complete the quorum.
-const OPENING_PATIENCE: Duration = Duration::from_secs(30);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 impl Hosting {
@@ -44,7 +44,7 @@ impl Hosting {
             self.store.call_group(&CommittedIndex, group, &(), control.config().longest_election_timeout())
         };
         if self.opening().contains(&group) {
-            return began.elapsed() < OPENING_PATIENCE || committed().await.is_ok();
+            return began.elapsed() < OPENING_TIMEOUT || committed().await.is_ok();
         }
         let is_active = self
             .store

@@ -18,7 +18,7 @@ use super::sharing::may_see;
 use crate::quotas::containers;
 
 /// The group with the names may be down.
-const PATIENCE: Duration = Duration::from_millis(500);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_NAMES: usize = 2;
 const LAST_SLOT: u16 = 16383;
 const DEFINITIONS: [&[u8]; 4] = [S3_DIRECTORY, DYNAMODB_DEFINITIONS, SQS_DIRECTORY, REDIS_CODE];
@@ -41,7 +41,7 @@ fn has(keys: &SpanSet, prefix: &[u8]) -> bool {
 impl RangeNames {
     pub(super) async fn load(store: &Store, actor: &Identity) -> Self {
         let index = |kind| async move {
-            match tokio::time::timeout(PATIENCE, containers(store, kind)).await {
+            match tokio::time::timeout(LOOKUP_TIMEOUT, containers(store, kind)).await {
                 Ok(Ok(all)) => task::in_place(|| {
                     ContainerIndex::new(kind, all, |name| may_see(actor, &format!("{kind}:{name}")))
                 }),

@@ -130,8 +130,8 @@ async fn known_names(backups: &Backups) -> Vec<KnownNames> {
 
 /// The keys, databases, tables, queues or buckets that a restore must select to replace these rows.
 pub(super) async fn name_rows(backups: &Backups, keys: &[Bytes]) -> Vec<String> {
-    const PATIENCE: Duration = Duration::from_millis(500);
-    let containers = tokio::time::timeout(PATIENCE, known_names(backups)).await.unwrap_or_default();
+    const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+    let containers = tokio::time::timeout(LOOKUP_TIMEOUT, known_names(backups)).await.unwrap_or_default();
     let name = |key: &Bytes| {
         data_in(&Span::with_prefix(key), &containers)
             .pop()

@@ -17,7 +17,7 @@ use crate::export::{PAGE_BYTES, page_limits, read, row};
 use crate::retry::{group_unavailable, retry};
 use crate::service::Backups;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Rows, and the row key at which the next page begins.
 pub(crate) type RowPage = (Vec<BackupRow>, Option<Bytes>);
@@ -93,7 +93,7 @@ pub(crate) struct ClusterRows<'a> {
 
 impl ClusterRows<'_> {
     pub async fn has_rows(&self, spans: &SpanSet) -> Result<bool> {
-        Ok(!retry(PATIENCE, || self.try_read(spans.clone(), 1)).await?.is_empty())
+        Ok(!retry(READ_TIMEOUT, || self.try_read(spans.clone(), 1)).await?.is_empty())
     }
 
     /// Reads no further page once it has `enough` rows.
@@ -105,7 +105,7 @@ impl ClusterRows<'_> {
                 let page;
                 (page, next) = self
                     .backups
-                    .call(&ReadPage, group, &(spans.clone(), self.selection, from), PATIENCE)
+                    .call(&ReadPage, group, &(spans.clone(), self.selection, from), READ_TIMEOUT)
                     .await?;
                 rows.extend(row_map(page));
             }
@@ -117,7 +117,7 @@ impl ClusterRows<'_> {
 impl RowSource for ClusterRows<'_> {
     fn read(&self, span: Span) -> BoxFuture<'_, SelectResult<RowMap>> {
         Box::pin(async move {
-            retry(PATIENCE, || self.try_read(span.clone().into(), usize::MAX)).await.map_err(source_error)
+            retry(READ_TIMEOUT, || self.try_read(span.clone().into(), usize::MAX)).await.map_err(source_error)
         })
     }
 }

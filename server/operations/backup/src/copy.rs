@@ -40,7 +40,7 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// The data since the last checkpoint must be this many times larger than that checkpoint.
 const CHECKPOINT_FACTOR: u64 = 20;
 /// How long a backup by hand may fail without progress.
-const MANUAL_PATIENCE: Duration = Duration::from_secs(20);
+const MANUAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How one copy runs.
 #[derive(Clone, Copy)]
@@ -48,7 +48,7 @@ pub(crate) struct CopyOptions<'a> {
     pub progress: &'a CopyProgress,
     pub rate: Option<NonZeroU64>,
     /// How long the copy may fail without progress.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
 }
 
 /// The rate limit pauses between steps, so a step should take about one second.
@@ -74,7 +74,7 @@ impl Backups {
         let backups = self.clone();
         let its_target = target.clone();
         self.start_job(id, Some(&target), |job| async move {
-            let options = CopyOptions { progress: &job.progress, rate, patience: MANUAL_PATIENCE };
+            let options = CopyOptions { progress: &job.progress, rate, retry_timeout: MANUAL_TIMEOUT };
             let created = backups.create_now(id, &its_target, options).await?;
             // The backup is complete even if the cluster cannot remember it.
             if let Err(error) = backups.save(|state| state.remember(created.clone())).await {
@@ -91,7 +91,7 @@ impl Backups {
         options: CopyOptions<'_>,
     ) -> Result<KnownBackup> {
         let (repository, existing) = self.prepare_target(target).await?;
-        let now = retry(options.patience, || self.cluster_timestamp()).await?;
+        let now = retry(options.retry_timeout, || self.cluster_timestamp()).await?;
         // If the state cannot be decoded, a new backup by hand must still work.
         let is_own = |found: &&Description| {
             self.state().is_ok_and(|state| state.begun_by_hand.contains(&found.header_checksum))
@@ -177,7 +177,7 @@ impl Backups {
             (None, _) => None,
         };
         let cluster = self.cluster_id()?;
-        let from = retry(MANUAL_PATIENCE, || self.cluster_timestamp()).await?;
+        let from = retry(MANUAL_TIMEOUT, || self.cluster_timestamp()).await?;
         let backup = Backup::create(repository.clone(), (cluster, from, is_scheduled), kek.as_ref()).await?;
         let growing = self.growing_backup(target, backup.description());
         if self.has_leaked_kek(&growing) {
@@ -241,8 +241,8 @@ impl Backups {
         options: CopyOptions<'_>,
     ) -> Result<Summary> {
         let at = growing.known.from;
-        let backup = retry(options.patience, || self.open_to_extend(growing)).await?;
-        let checkpoint = retry(options.patience, || backup.read_checkpoint()).await?;
+        let backup = retry(options.retry_timeout, || self.open_to_extend(growing)).await?;
+        let checkpoint = retry(options.retry_timeout, || backup.read_checkpoint()).await?;
         let manifest = Manifest { up_to: at, ..Manifest::default() };
         let draft = Mutex::new(checkpoint.unwrap_or(DraftManifest { manifest, remaining: SpanSet::all() }));
         let part = CopyPart::values(at, at);
@@ -268,7 +268,7 @@ impl Backups {
         restored: &RestoredKeys,
         options: CopyOptions<'_>,
     ) -> Result<Summary> {
-        let backup = retry(options.patience, || self.open_to_extend(growing)).await?;
+        let backup = retry(options.retry_timeout, || self.open_to_extend(growing)).await?;
         let mut manifest = Manifest { after: growing.known.summary.until, up_to, ..Manifest::default() };
         for part in restored.parts(growing, up_to) {
             let draft = Mutex::new(DraftManifest { manifest, remaining: part.spans.clone() });
@@ -287,11 +287,11 @@ impl Backups {
     ) -> Result<Summary> {
         manifest.placement = self.store().groups().catalog().placement.map(placement);
         manifest.clock_leads = self.clock_leads(manifest.after.max(growing.known.from)).await;
-        retry(options.patience, || backup.write_manifest(growing.known.summary, &manifest)).await
+        retry(options.retry_timeout, || backup.write_manifest(growing.known.summary, &manifest)).await
     }
 
     pub(crate) async fn publish(&self, growing: &GrowingBackup, options: CopyOptions<'_>) -> Result<()> {
-        retry(options.patience, || async {
+        retry(options.retry_timeout, || async {
             self.open(&growing.reference).await?.publish(growing.known.summary).await
         })
         .await
@@ -322,7 +322,7 @@ impl Backups {
         let part = CopyPart::values(at, unexpired_at);
         let draft = Mutex::new(DraftManifest { manifest: Manifest::default(), remaining: SpanSet::all() });
         let options =
-            CopyOptions { progress: &CopyProgress::default(), rate: None, patience: MANUAL_PATIENCE };
+            CopyOptions { progress: &CopyProgress::default(), rate: None, retry_timeout: MANUAL_TIMEOUT };
         tokio::select! {
             read = self.copy(None, &part, &draft, options) => read?,
             never = self.store().kv().keep_readable(HoldId::from_bytes(id), || Some(at)) => match never {},
@@ -338,7 +338,7 @@ impl Backups {
         draft: &Mutex<DraftManifest>,
         options: CopyOptions<'_>,
     ) -> Result<()> {
-        let mut retries = Retries::new(options.patience);
+        let mut retries = Retries::new(options.retry_timeout);
         loop {
             let remaining = draft.lock().remaining.clone();
             let keys_by_group = self.store().groups().catalog().keys_by_group(&remaining);
@@ -358,7 +358,7 @@ impl Backups {
             // A permanent error takes precedence, because it ends the retries.
             let Some(error) = errors.min_by_key(|error| error.is_transient()) else { return Ok(()) };
             if draft.lock().remaining != remaining {
-                retries = Retries::new(options.patience);
+                retries = Retries::new(options.retry_timeout);
             }
             retries.after(error).await?;
         }

@@ -22,20 +22,20 @@ pub(crate) fn group_unavailable(group: GroupId, cause: impl std::fmt::Display) -
 /// The pauses between the attempts of some work.
 pub(crate) struct Retries {
     /// How long the work may fail before its error is final.
-    patience: Duration,
+    timeout: Duration,
     failing_since: Option<Instant>,
     backoff: Backoff,
 }
 
 impl Retries {
-    pub fn new(patience: Duration) -> Self {
-        Self { patience, failing_since: None, backoff: Backoff::new(FIRST_RETRY_PAUSE, MAX_RETRY_PAUSE) }
+    pub fn new(timeout: Duration) -> Self {
+        Self { timeout, failing_since: None, backoff: Backoff::new(FIRST_RETRY_PAUSE, MAX_RETRY_PAUSE) }
     }
 
     /// Returns the error if it is final. Otherwise, waits for the next attempt.
     pub async fn after(&mut self, error: BackupError) -> Result<()> {
         let failing_since = *self.failing_since.get_or_insert_with(Instant::now);
-        if !error.is_transient() || failing_since.elapsed() >= self.patience {
+        if !error.is_transient() || failing_since.elapsed() >= self.timeout {
             return Err(error);
         }
         tracing::debug!(%error, "repeating a step of a backup or a restore");
@@ -44,12 +44,12 @@ impl Retries {
     }
 }
 
-/// Repeats `attempt` after transient errors, for at most `patience`.
+/// Repeats `attempt` after transient errors, for at most `timeout`.
 pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(
-    patience: Duration,
+    timeout: Duration,
     attempt: impl Fn() -> F,
 ) -> Result<T> {
-    let mut retries = Retries::new(patience);
+    let mut retries = Retries::new(timeout);
     loop {
         match attempt().await {
             Ok(done) => return Ok(done),

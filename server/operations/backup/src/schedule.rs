@@ -41,7 +41,7 @@ const MAX_PERIOD: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 /// The replicated state lists all backups.
 const MAX_KEPT_BACKUPS: u32 = 200;
 /// A failure is reported after this time. The work continues.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(15);
 const UNDECODABLE_STATE_PAUSE: Duration = Duration::from_secs(1);
 const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
@@ -202,7 +202,7 @@ impl Backups {
             ScheduledWork::Increments => "backup increments",
             ScheduledWork::FullCopies => "full backups",
         });
-        let options = CopyOptions { progress, rate: None, patience: PATIENCE };
+        let options = CopyOptions { progress, rate: None, retry_timeout: RETRY_TIMEOUT };
         loop {
             changes.mark_unchanged();
             let result = match work {
@@ -258,7 +258,7 @@ impl Backups {
         if restored == RestoredKeys::Changing {
             return Ok(AFTER_NEXT_CHANGE);
         }
-        let up_to = retry(PATIENCE, || self.cluster_timestamp()).await?.max(growing.known.summary.until);
+        let up_to = retry(RETRY_TIMEOUT, || self.cluster_timestamp()).await?.max(growing.known.summary.until);
         let written = tokio::select! {
             written = self.write_increment(growing, up_to, &restored, options) => written,
             () = self.wait_for_state(|state| RestoredKeys::of(&state) != restored) => return Ok(AT_ONCE),

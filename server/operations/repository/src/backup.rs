@@ -256,7 +256,7 @@ impl Backup {
     }
 
     /// One failed request must not end a verification of many hours.
-    async fn read_patiently(&self, extent: &Extent) -> Result<Vec<BackupRow>> {
+    async fn read_with_retries(&self, extent: &Extent) -> Result<Vec<BackupRow>> {
         let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
         for _ in 0..READ_RETRIES {
             match self.read_rows(extent).await {
@@ -416,7 +416,7 @@ impl Backup {
         let mut digest = Digest::default();
         // No request is open during a pause, because it could time out.
         for extents in contents.extents(&SpanSet::all()).chunks(CONCURRENT_EXTENTS) {
-            let reads = Vec::from_iter(extents.iter().map(|extent| self.read_patiently(extent)));
+            let reads = Vec::from_iter(extents.iter().map(|extent| self.read_with_retries(extent)));
             for (found, extent) in futures_util::future::try_join_all(reads).await?.into_iter().zip(extents) {
                 rows += found.len() as u64;
                 if extent.is_full_copy() {

@@ -195,8 +195,8 @@ impl ControlLeader {
             return false;
         };
         let bytes = survey.bytes(survey.catalog.ranges().filter(|range| range.group == group));
-        let patience = STUCK_AFTER + Duration::from_secs(bytes / MIN_SNAPSHOT_BYTES_PER_SECOND);
-        survey.has_timed_out(since + patience) && !survey.voters(group).contains(&node)
+        let timeout = STUCK_AFTER + Duration::from_secs(bytes / MIN_SNAPSHOT_BYTES_PER_SECOND);
+        survey.has_timed_out(since + timeout) && !survey.voters(group).contains(&node)
     }
 
     pub fn running(&self, survey: &Survey) -> Vec<Activity> {

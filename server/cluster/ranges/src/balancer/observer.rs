@@ -55,21 +55,21 @@ impl Observer {
         Ok(survey)
     }
 
-    /// Asks all members. If a member did not answer the last time, the survey waits for it only for `patience`.
-    pub async fn collect(&self, patience: Duration) -> Result<Survey, RangesError> {
+    /// Asks all members. If a member did not answer the last time, the survey waits for it only for `retry_timeout`.
+    pub async fn collect(&self, retry_timeout: Duration) -> Result<Survey, RangesError> {
         let members = self.parts.control().status().membership.members;
         self.observations.lock().members.retain(|id, _| members.contains_key(id));
         for (id, member) in members {
             self.observations.lock().members.entry(id).or_insert_with(|| ObservedMember::new(member.name));
         }
         let members = self.observations.lock().members.clone();
-        join_all(members.iter().map(|(id, member)| self.poll(*id, member, patience))).await;
+        join_all(members.iter().map(|(id, member)| self.poll(*id, member, retry_timeout))).await;
         // The catalog must be newer than the reports. Otherwise, a new replica could look like an unlisted one.
         self.parts.control().wait_for_acknowledged_writes().await?;
         Ok(self.observations.lock().survey(self.parts.store.groups().catalog()))
     }
 
-    async fn poll(&self, node: FullNodeId, member: &ObservedMember, patience: Duration) {
+    async fn poll(&self, node: FullNodeId, member: &ObservedMember, retry_timeout: Duration) {
         let (parts, observations) = (self.parts.clone(), self.observations.clone());
         let known_hash = member.report.as_ref().map(|report| report.usage_hash);
         let polled = task::spawn(async move {
@@ -78,7 +78,7 @@ impl Observer {
             observations.lock().record(node, asked, answer, &parts.store.groups().catalog());
         });
         match member.silence {
-            Some(_) => drop(tokio::time::timeout(patience, polled).await),
+            Some(_) => drop(tokio::time::timeout(retry_timeout, polled).await),
             None => drop(polled.await),
         }
     }

@@ -61,11 +61,11 @@ pub(super) fn is_contention(error: &StoreError) -> bool {
 
 /// Limits the time of calls to other groups that change nothing.
 pub(super) async fn within<T>(
-    patience: Option<Duration>,
+    stall_timeout: Option<Duration>,
     calls: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
-    match patience {
-        Some(patience) => timeout(patience, calls).await.unwrap_or(Err(StoreError::DataGroupUnavailable)),
+    match stall_timeout {
+        Some(limit) => timeout(limit, calls).await.unwrap_or(Err(StoreError::DataGroupUnavailable)),
         None => calls.await,
     }
 }
@@ -119,7 +119,7 @@ impl Executors {
     pub(super) async fn commit_transaction(
         &self,
         finished: FinishedTransaction,
-        patience: Option<Duration>,
+        stall_timeout: Option<Duration>,
     ) -> Result<(), StoreError> {
         let FinishedTransaction { group, catalog, write, first_expiry } = finished;
         let limit = self.router.request_timeout();
@@ -127,11 +127,11 @@ impl Executors {
             None if write.mutations.is_empty() => return Ok(()),
             Some(catalog) if write.mutations.is_empty() => {
                 let validated = self.validate_reads(&catalog, &write, first_expiry.map(|expiry| expiry.at));
-                return within(patience, Box::pin(validated)).await;
+                return within(stall_timeout, Box::pin(validated)).await;
             }
             Some(catalog) if !group.serves_alone(&write) => {
                 let plan = CommitPlan::for_home(group.id(), &catalog, &write, first_expiry)?;
-                let prepare_time = patience.map_or(limit, |patience| patience.min(limit));
+                let prepare_time = stall_timeout.map_or(limit, |timeout| timeout.min(limit));
                 // If the participants miss their time, the transaction is certainly aborted.
                 timeout(2 * limit, Box::pin(self.committer.commit_within(group, plan, prepare_time))).await
             }

@@ -134,7 +134,7 @@ impl Lane {
     }
 
     /// A batch that takes longer counts as stalled.
-    fn patience(&self) -> Duration {
+    fn stall_timeout(&self) -> Duration {
         self.group.handle().config().election_timeout
     }
 
@@ -142,9 +142,10 @@ impl Lane {
     async fn run_batch_across_groups(&mut self, incoming: &mut mpsc::UnboundedReceiver<QueuedJob>) {
         let executor = Executor(self.executor.clone());
         let group = self.group.clone();
-        let (patience, is_shared) = (self.patience(), self.reach == Reach::Any);
+        let stall_timeout = self.stall_timeout();
+        let is_shared = self.reach == Reach::Any;
         let mut batch = std::pin::pin!(self.run_batch());
-        while timeout(patience, &mut batch).await.is_err() {
+        while timeout(stall_timeout, &mut batch).await.is_err() {
             *executor.0.last_stall.lock() = Some(Instant::now());
             while is_shared && let Ok(mut queued) = incoming.try_recv() {
                 queued.attempts.is_separate = true;
@@ -159,14 +160,15 @@ impl Lane {
     }
 
     async fn begin(&mut self, freshness: Freshness) -> Result<PendingTransaction, StoreError> {
-        let (shared, patience) = (&self.executor.shared, self.patience());
+        let shared = &self.executor.shared;
+        let stall_timeout = self.stall_timeout();
         if let Reach::Only(others) = &self.reach {
             return shared.begin_transaction(&self.group, others, freshness, self.turns.as_mut()).await;
         }
         let others = self.jobs.queue.values().flat_map(|queued| &queued.attempts.others).copied().collect();
         let begun = Box::pin(shared.begin_transaction(&self.group, &others, freshness, None));
-        let mut pending = within(Some(patience), begun).await?;
-        pending.patience = Some(patience);
+        let mut pending = within(Some(stall_timeout), begun).await?;
+        pending.stall_timeout = Some(stall_timeout);
         Ok(pending)
     }
 
@@ -186,7 +188,7 @@ impl Lane {
             Err(error) => return self.fail_all(&error),
         };
 
-        let patience = pending.patience;
+        let stall_timeout = pending.stall_timeout;
         // A job that reads from other groups may wait for one of them.
         let progress = Arc::new(BatchProgress::new(if is_local {
             Duration::ZERO
@@ -215,7 +217,7 @@ impl Lane {
                 if self.reach == Reach::Any && self.jobs.executed.len() == 1 {
                     mem::take(&mut self.jobs.queue).into_values().for_each(|queued| self.separate(queued));
                 }
-                let result = shared.commit_transaction(finished, patience).await;
+                let result = shared.commit_transaction(finished, stall_timeout).await;
                 self.answer_executed(result);
             }
             BatchEnd::NeedsSettledSnapshot => {

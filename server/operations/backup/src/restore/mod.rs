@@ -42,8 +42,8 @@ pub(crate) use source::PlanCache;
 use transfer::{KeysByGroup, RowTransfer};
 
 /// The keys are unavailable while a restore fails. After these times, it is undone.
-const BLOCK_PATIENCE: Duration = Duration::from_secs(30);
-const WRITE_PATIENCE: Duration = Duration::from_secs(120);
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -212,11 +212,11 @@ impl Backups {
         }
         let moment = Moment::Timestamp(restore.outcome.at);
         let source =
-            &retry(WRITE_PATIENCE, || self.open_source(restore.plan, &restore.source, moment)).await?;
+            &retry(WRITE_TIMEOUT, || self.open_source(restore.plan, &restore.source, moment)).await?;
         let scope = source.backup.cipher().decrypt_record(plan::SCOPE, restore.scope.to_vec());
         let scope =
             &scope.ok_or_else(|| ErrorKind::BackupFormat.with("cannot decode the record of the restore"))?;
-        let select = |at| retry(WRITE_PATIENCE, move || self.select(scope, source, restore.id, at));
+        let select = |at| retry(WRITE_TIMEOUT, move || self.select(scope, source, restore.id, at));
         let rate = restore.rate;
         if restore.groups.is_empty() {
             let selection = &select(Timestamp::MAX).await?.selection;
@@ -225,8 +225,8 @@ impl Backups {
                 .await?;
         }
 
-        let patience = if restore.outcome.commit_ts.is_some() { WRITE_PATIENCE } else { BLOCK_PATIENCE };
-        let (groups, writer) = retry(patience, || self.block(restore)).await?;
+        let block_timeout = if restore.outcome.commit_ts.is_some() { WRITE_TIMEOUT } else { BLOCK_TIMEOUT };
+        let (groups, writer) = retry(block_timeout, || self.block(restore)).await?;
         let selected = select(writer.commit_ts.previous()).await?;
         let selection = &selected.selection;
         if !selection.replaced.without(&restore.spans).is_empty()
@@ -252,7 +252,7 @@ impl Backups {
                 Err(_) => drop(checkpoint().await),
             }
         }
-        retry(WRITE_PATIENCE, checkpoint).await.map(drop)
+        retry(WRITE_TIMEOUT, checkpoint).await.map(drop)
     }
 
     /// The keys of a restore, according to the catalog.
@@ -301,7 +301,7 @@ impl Backups {
     async fn call_block(&self, restore: &RunningRestore) -> Result<BTreeMap<GroupId, BlockedKeys>> {
         let groups = self.hosted_groups(restore);
         let request = (restore.id, restore.spans.clone());
-        let calls = groups.iter().map(|group| self.call(&BlockKeys, *group, &request, BLOCK_PATIENCE));
+        let calls = groups.iter().map(|group| self.call(&BlockKeys, *group, &request, BLOCK_TIMEOUT));
         let answers = try_join_all(calls).await?;
         Ok(groups.into_iter().zip(answers).collect())
     }

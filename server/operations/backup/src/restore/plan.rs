@@ -32,7 +32,7 @@ const MAX_COUNTED_BYTES: u64 = 256 << 20;
 /// A cluster with fewer rows counts as new. Its keys are spread over the nodes before the data arrives.
 const MAX_ROWS_OF_NEW_CLUSTER: usize = 100;
 /// How long a step of the planning may fail before the restore is refused.
-const PLAN_PATIENCE: Duration = Duration::from_secs(30);
+const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
@@ -108,7 +108,7 @@ impl Backups {
         } else if !unowned.is_empty() {
             new_group = Some((leader.create_group_for_lost_keys().await.map_err(unavailable)?, unowned));
         } else if matches!(scope, RestoreScope::All) {
-            retry(PLAN_PATIENCE, || self.prepare_new_cluster(&leader, &source.cache.contents)).await?;
+            retry(PLAN_TIMEOUT, || self.prepare_new_cluster(&leader, &source.cache.contents)).await?;
         }
         let backup_id = source.reference.id.clone();
         let restore = RunningRestore {
@@ -150,7 +150,7 @@ impl Backups {
         let groups = || self.store().groups().catalog().keys_by_group(&transfer.selection.replaced);
         transfer.download(groups()).await?;
         let compared = Mutex::default();
-        retry(PLAN_PATIENCE, || transfer.compare(groups(), None, &compared)).await?;
+        retry(PLAN_TIMEOUT, || transfer.compare(groups(), None, &compared)).await?;
         let changes @ KeyChanges { added, changed, deleted, unchanged, .. } = compared.into_inner().changes;
         let has_definition = matches!(transfer.scope, RestoreScope::Container { .. });
         if added + changed + deleted + unchanged == 0 && transfer.scope.is_partial() && !has_definition {

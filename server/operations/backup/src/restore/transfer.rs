@@ -15,7 +15,7 @@ use super::compare::{CompareRequest, CompareRows, RowRules, below};
 use super::download::{DownloadId, DownloadRequest, DownloadRows};
 use super::select::RestoreScope;
 use super::source::RestoreSource;
-use super::{STEP_TIMEOUT, WRITE_PATIENCE};
+use super::{STEP_TIMEOUT, WRITE_TIMEOUT};
 use crate::copy::step_bytes;
 use crate::export::PAGE_BYTES;
 use crate::jobs::{Activity, CopyProgress};
@@ -122,8 +122,8 @@ impl RowTransfer<'_> {
                 extents: batch,
                 is_last,
             };
-            let next = retry(WRITE_PATIENCE, || self.backups.call(&procedure, group, &request, STEP_TIMEOUT))
-                .await?;
+            let next =
+                retry(WRITE_TIMEOUT, || self.backups.call(&procedure, group, &request, STEP_TIMEOUT)).await?;
             self.backups.downloads.mark_used();
             self.progress.add(bytes, self.rate.filter(|_| next.is_some())).await;
             let Some(next) = next else { return Ok(()) };
@@ -140,7 +140,7 @@ impl RowTransfer<'_> {
     ) -> Result<()> {
         let procedure = CompareRows(self.backups.clone());
         let download = self.download_id(&spans);
-        let mut retries = Retries::new(WRITE_PATIENCE);
+        let mut retries = Retries::new(WRITE_TIMEOUT);
         loop {
             let remaining = spans.without(&compared.lock().finished);
             if remaining.is_empty() {
@@ -159,7 +159,7 @@ impl RowTransfer<'_> {
             match self.backups.call(&procedure, group, &request, STEP_TIMEOUT).await {
                 Ok(Some(step)) => {
                     compared.lock().add(&step.finished, step.changes);
-                    retries = Retries::new(WRITE_PATIENCE);
+                    retries = Retries::new(WRITE_TIMEOUT);
                     self.progress.add(step.bytes, self.rate.filter(|_| writer.is_some())).await;
                 }
                 Ok(None) => self.download_group(group, &download).await?,

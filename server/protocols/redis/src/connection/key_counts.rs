@@ -26,7 +26,7 @@ const QUEUE_TIME: Duration = Duration::from_secs(10);
 /// A count is reused for this many times its duration.
 const REUSE_FACTOR: u32 = 50;
 /// How long `INFO` waits for a new count.
-const PATIENCE: Duration = Duration::from_millis(100);
+const COUNT_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
 pub struct KeyCount {
@@ -71,7 +71,7 @@ impl KeyCounter {
                 let factor = if counter.count(&store).await.is_ok() { REUSE_FACTOR } else { 2 };
                 *due = Instant::now() + began.elapsed() * factor;
             });
-            drop(timeout(PATIENCE, counting).await);
+            drop(timeout(COUNT_TIMEOUT, counting).await);
         }
         *self.last.borrow()
     }

@@ -22,7 +22,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A transfer survives an interruption of this length.
-const PATIENCE: Duration = Duration::from_secs(60);
+const INTERRUPTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 pub struct Download {
@@ -146,7 +146,7 @@ impl Download {
 
     /// Retries while the source is unreachable, unless another snapshot has begun to arrive.
     async fn ask(&self, id: SnapshotId, request: CopyRequest) -> Result<CopyResponse, SnapshotError> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + INTERRUPTION_TIMEOUT;
         while self.snapshots.is_receiving(id) && !self.replica.is_closed.load(Ordering::Relaxed) {
             match self.transport.copy(self.replica.group, &self.source, request.clone(), CALL_TIMEOUT).await {
                 Err(_) if tokio::time::Instant::now() < deadline => tokio::time::sleep(RETRY_DELAY).await,

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A shortage may end by itself, and a copy is expensive.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SHORTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// For this long after a refusal, even a small store is streamed. A file would not fit.
 const STREAMING_TIME: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ impl FullMembers {
     pub fn take_entry_to_purge(&self) -> Option<LogIndex> {
         self.refused_entries
             .lock()
-            .extract_if(.., |_, (_, since)| since.elapsed() >= PATIENCE)
+            .extract_if(.., |_, (_, since)| since.elapsed() >= SHORTAGE_TIMEOUT)
             .map(|(_, (index, _))| index)
             .max()
     }

@@ -124,7 +124,7 @@ pub(crate) struct PendingTransaction {
     wall_times: WallTimes,
     pub meter: Meter,
     /// How long a read may wait for another group, if that is less than usual.
-    pub patience: Option<Duration>,
+    pub stall_timeout: Option<Duration>,
 }
 
 /// If the ceiling of the clock cannot be raised, a snapshot is older than these times. A TTL must not start in the
@@ -165,15 +165,15 @@ impl PendingTransaction {
             others,
             point,
             wall_times,
-            patience: None,
+            stall_timeout: None,
         }
     }
 
     /// Opens the snapshot. May block the thread.
     pub fn open(self, records_reads: bool) -> Result<Transaction, StoreError> {
-        let Self { router, names, quotas, group, others, point, wall_times, meter, patience } = self;
+        let Self { router, names, quotas, group, others, point, wall_times, meter, stall_timeout } = self;
         let limits = *group.limits();
-        let snapshot = Snapshot::new(router, names, group, point.open()?, others, patience);
+        let snapshot = Snapshot::new(router, names, group, point.open()?, others, stall_timeout);
         let now_ms = snapshot.now().max(wall_times.current).unix_ms();
         Ok(Transaction {
             snapshot,

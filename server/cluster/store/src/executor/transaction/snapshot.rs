@@ -38,7 +38,7 @@ pub(crate) struct Snapshot {
     view: TimestampedView,
     /// The groups that may be asked. If there is one, the snapshot also waits for the prepared transactions at home.
     others: BTreeSet<GroupId>,
-    patience: Option<Duration>,
+    stall_timeout: Option<Duration>,
     at: Timestamp,
     catalog: OnceCell<Arc<Catalog>>,
     obstacles: RefCell<Obstacles>,
@@ -149,7 +149,7 @@ impl Snapshot {
         group: Arc<Group>,
         view: TimestampedView,
         others: BTreeSet<GroupId>,
-        patience: Option<Duration>,
+        stall_timeout: Option<Duration>,
     ) -> Self {
         // A transaction may have been settled after the timestamp of the view was chosen, and above it. Its client may
         // have had the answer long before.
@@ -161,7 +161,7 @@ impl Snapshot {
             group,
             view,
             others,
-            patience,
+            stall_timeout,
             at,
             catalog: OnceCell::new(),
             obstacles: RefCell::default(),
@@ -267,10 +267,11 @@ impl Snapshot {
     fn ask(&self, queries: Vec<(GroupId, RowQuery)>) -> Result<Vec<RowAnswer>, StoreError> {
         self.check_reads()?;
         let router = self.router.clone();
-        let (at, patience) = (self.at, self.patience);
+        let at = self.at;
+        let stall_timeout = self.stall_timeout;
         let answers = task::wait_for(async move {
             let ask = async |(group, query)| router.call_other_group(&ReadRows, group, &(at, query)).await;
-            within(patience, try_join_all(queries.into_iter().map(ask).collect::<Vec<_>>())).await
+            within(stall_timeout, try_join_all(queries.into_iter().map(ask).collect::<Vec<_>>())).await
         });
         answers.unwrap_or(Err(StoreError::Stopping)).inspect_err(|error| {
             if !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Damaged) {
