@@ -29,6 +29,10 @@ const SILENT_PER_SECOND: u32 = 700;
 /// The gRPC client spawns tasks. In one runtime, they would wait behind the attackers, even within a handshake.
 static ATTACKERS: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("a runtime"));
 
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster answers, but has not suspended the attacker's scripts")]
+struct NotSuspended;
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: measures time"]
 async fn all_attacks_at_once_stop_no_other_user() -> Result<()> {
@@ -77,7 +81,7 @@ async fn control_without_the_suspension_a_user_keeps_running_scripts() -> Result
     cluster.restart_with("--testing-without=script-suspension").await?;
     let user = cluster.add_user("attacker", "all=*")?;
     let result = check_suspension(&cluster, &user, &user).await;
-    ensure!(format!("{result:?}").contains("the suspension"), "{result:?}");
+    ensure!(result.as_ref().is_err_and(|error| error.is::<NotSuspended>()), "{result:?}");
     Ok(())
 }
 
@@ -86,7 +90,9 @@ async fn check_suspension(cluster: &SharedCluster, attacker: &Tenant<'_>, quiet:
     let mut stuck = attacker.redis(0).await?;
     stuck.send(&["EVAL", UNSTOPPABLE, "0"]).await?;
     wait::until("the suspension", TIMEOUT, async || {
-        ensure!(cluster.trial.run("user show attacker")?["user"]["scripts_suspended"] == true);
+        let shown = cluster.trial.run("user show attacker")?;
+        let is_suspended = shown["user"]["scripts_suspended"].as_bool().context("no state of the scripts")?;
+        ensure!(is_suspended, NotSuspended);
         Ok(())
     })
     .await?;
