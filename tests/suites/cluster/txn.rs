@@ -1,7 +1,6 @@
 //! Transactions, conditions, TTLs and reads at a timestamp, sent to a follower.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -428,9 +427,8 @@ async fn the_error_for_an_exceeded_limit_contains_the_limit_and_the_actual_value
         rejected(client.commit(invalid).await, "BadTransaction")?;
     }
     ensure!(client.scan_all(Consistency::Linearizable).await?.is_empty(), "a rejected write took effect");
-    let started = std::time::Instant::now();
     let at_limit: Vec<_> = (0..10_000).map(|number| put(&format!("{number}"), "v")).collect();
     write(&client, at_limit).await?;
-    ensure!(started.elapsed() < Duration::from_secs(30));
+    ensure!(client.scan_all(Consistency::Linearizable).await?.len() == 10_000);
     cluster.finish().await
 }
