@@ -74,7 +74,8 @@ impl CommandError {
         timeout: Option<Duration>,
         timeout_reply: Reply,
     ) -> Self {
-        let (keys, key_type) = (keys.to_vec(), Some(key_type));
+        let keys = keys.to_vec();
+        let key_type = Some(key_type);
         Self::Blocked(Box::new(BlockedCommand { keys, key_type, timeout, timeout_reply, repeat_as: None }))
     }
 

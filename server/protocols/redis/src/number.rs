@@ -59,7 +59,8 @@ fn parse_fixed_point(text: &[u8]) -> Option<i128> {
 /// Rounds to 17 decimal places. A tie is rounded to the even digit.
 fn format_fixed_point(units: i128) -> String {
     const ONE: u128 = 10_u128.pow(17);
-    let (truncated, last_digit) = (units.unsigned_abs() / 10, units.unsigned_abs() % 10);
+    let truncated = units.unsigned_abs() / 10;
+    let last_digit = units.unsigned_abs() % 10;
     let rounded = truncated + u128::from(last_digit + truncated % 2 > 5);
     let sign = if units < 0 && rounded > 0 { "-" } else { "" };
     let text = format!("{sign}{}.{:017}", rounded / ONE, rounded % ONE);

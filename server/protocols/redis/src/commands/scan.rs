@@ -78,7 +78,8 @@ pub fn scan_tree(
         ranks.start = ranks.start.max(tree.rank(&position)?);
     }
     let count = if tree.len()? <= SMALL_TREE_ENTRIES as u64 { SMALL_TREE_ENTRIES } else { options.count };
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for (visited, entry) in tree.entries(ranks)?.enumerate() {
         let entry = entry?;
         if visited == count || bytes >= STEP_BYTES {

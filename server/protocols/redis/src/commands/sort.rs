@@ -192,7 +192,8 @@ fn keys(arguments: &[Bytes]) -> Option<Vec<&Bytes>> {
 }
 
 fn sort(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, options) = (args.bytes()?, SortOptions::parse(args)?);
+    let key = args.bytes()?;
+    let options = SortOptions::parse(args)?;
     let values = options.run(context, key)?;
     let Some(destination) = options.destination else { return Ok(Reply::array(values)) };
     let values: Vec<_> = values.into_iter().map(Option::unwrap_or_default).collect();
@@ -202,7 +203,8 @@ fn sort(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn sort_ro(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, options) = (args.bytes()?, SortOptions::parse(args)?);
+    let key = args.bytes()?;
+    let options = SortOptions::parse(args)?;
     if options.destination.is_some() {
         return Err(SYNTAX);
     }

@@ -159,7 +159,8 @@ impl Clients {
 
     pub fn record_eviction(&self, client: &Client) {
         self.statistics.evicted_clients.fetch_add(1, Relaxed);
-        let (address, bytes) = (client.origin.address, client.memory.bytes());
+        let address = client.origin.address;
+        let bytes = client.memory.bytes();
         tracing::debug!(%address, bytes, "a Redis client is disconnected, because it uses too much memory");
     }
 

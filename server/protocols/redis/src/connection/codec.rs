@@ -237,8 +237,9 @@ fn decode_in_pieces(
     input: &[u8],
     piece_bytes: usize,
 ) -> impl Iterator<Item = Result<Vec<Bytes>, ProtocolError>> {
-    let (mut decoder, mut buffer, mut pieces) =
-        (Some(Decoder::default()), BytesMut::new(), input.chunks(piece_bytes));
+    let mut decoder = Some(Decoder::default());
+    let mut buffer = BytesMut::new();
+    let mut pieces = input.chunks(piece_bytes);
     std::iter::from_fn(move || {
         loop {
             match decoder.as_mut()?.decode(&mut buffer, true).transpose() {

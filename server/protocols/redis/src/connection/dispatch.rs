@@ -100,7 +100,8 @@ pub(super) async fn unless_disconnected<T>(
     next_probe: &mut Instant,
     read: impl Future<Output = T>,
 ) -> Result<T, Disconnect> {
-    let (mut read, began) = (std::pin::pin!(read), Instant::now());
+    let mut read = std::pin::pin!(read);
+    let began = Instant::now();
     loop {
         tokio::select! {
             biased;
@@ -290,7 +291,8 @@ impl<S: Transport> Connection<S> {
 
     /// Sends up to `count` commands of the pipeline to the leader. Returns the number of answered commands.
     async fn execute_request(&mut self, count: usize) -> Result<usize, Disconnect> {
-        let (kind, database) = (self.pipeline.call_kind(count), self.session.database.into());
+        let kind = self.pipeline.call_kind(count);
+        let database = self.session.database.into();
         let is_typical = !self.pipeline.commands.front().is_some_and(|(command, _)| runs_alone(command));
         let commands = self.pipeline.commands.iter().take(count);
         let commands = commands.map(|(_, words)| Invocation { database, words: words.clone() }).collect();

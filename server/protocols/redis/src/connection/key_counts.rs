@@ -65,7 +65,9 @@ impl KeyCounter {
 
     pub async fn recent(self: &Arc<Self>, store: &Store) -> Counts {
         if let Some(mut due) = self.due.clone().try_lock_owned().ok().filter(|due| **due <= Instant::now()) {
-            let (counter, store, began) = (self.clone(), store.clone(), Instant::now());
+            let counter = self.clone();
+            let store = store.clone();
+            let began = Instant::now();
             let counting = task::spawn(async move {
                 // A failed count may have waited for a timeout, so its duration is not its cost.
                 let factor = if counter.count(&store).await.is_ok() { REUSE_FACTOR } else { 2 };

@@ -22,7 +22,8 @@ impl RedisService {
         mut request: Request,
         kind: CallKind,
     ) -> Result<Response, StoreError> {
-        let (store, shared) = (&self.store, &self.executor.shared);
+        let store = &self.store;
+        let shared = &self.executor.shared;
         if let Some((command, _)) =
             request.only_command(shared.commands).filter(|(command, _)| command.kills_script())
         {
@@ -60,8 +61,10 @@ impl RedisService {
 
     /// `XREAD` with the option `BLOCK` only reads. So it runs like any read, and runs again after each change.
     async fn read_or_wait(&self, mut request: Arc<Request>) -> Result<Response, StoreError> {
-        let (waits, began) = (&self.executor.waits, Instant::now());
-        let (mut registration, mut deadline) = (waits.register(request.clone()), None);
+        let waits = &self.executor.waits;
+        let began = Instant::now();
+        let mut registration = waits.register(request.clone());
+        let mut deadline = None;
         loop {
             let unblocked = *registration.unblocked.borrow_and_update();
             if let Some(error) = unblocked.and_then(Unblock::error) {

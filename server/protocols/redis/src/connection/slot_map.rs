@@ -88,7 +88,8 @@ impl SlotDirectory {
     /// client back. So a new owner counts only from the second map on.
     pub fn redirection(&self, slot: u16) -> Option<String> {
         let [newest, earlier] = &*self.maps.read();
-        let (Endpoint { id, host, port, is_me }, before) = (newest.owner(slot)?, earlier.owner(slot)?);
+        let Endpoint { id, host, port, is_me } = newest.owner(slot)?;
+        let before = earlier.owner(slot)?;
         (!is_me && !newest.is_outdated && *id == before.id).then(|| format!("MOVED {slot} {host}:{port}"))
     }
 
@@ -107,7 +108,8 @@ impl SlotDirectory {
         let me = store.members().into_iter().find(|member| member.is_me).map(|member| member.name);
         let mut reports = BTreeMap::from_iter(store.call_members::<Self>(&()).await);
         reports.extend(me.clone().map(|name| (name, self.report(store))));
-        let (mut map, mut leaders) = (SlotMap::default(), BTreeMap::new());
+        let mut map = SlotMap::default();
+        let mut leaders = BTreeMap::new();
         let catalog = store.groups().catalog();
         for (name, (address, led, version)) in reports {
             map.is_outdated |= version > catalog.version;

@@ -95,7 +95,8 @@ impl KeyPositions {
 impl Command {
     /// A command that only reads. By default, its first argument is its only key.
     pub const fn read(name: &'static str, arity: i8, handler: DataHandler, summary: &'static str) -> Self {
-        let (access, scheduling) = (DataAccess::Read, Scheduling::Normal);
+        let access = DataAccess::Read;
+        let scheduling = Scheduling::Normal;
         let keys = KeyPositions::Range { first: 1, last: 1, step: 1 };
         Self {
             name,
@@ -122,7 +123,9 @@ impl Command {
         roles: Option<&'static [Role]>,
         summary: &'static str,
     ) -> Self {
-        let (access, scheduling, keys) = (DataAccess::None, Scheduling::Normal, KeyPositions::None);
+        let access = DataAccess::None;
+        let scheduling = Scheduling::Normal;
+        let keys = KeyPositions::None;
         Self { name, arity, summary, access, roles, scheduling, keys, data: None, is_local: true }
     }
 

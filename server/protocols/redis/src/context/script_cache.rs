@@ -79,7 +79,8 @@ impl ScriptCache {
 
     /// Like [`Self::kill`], on all nodes.
     pub async fn kill_everywhere(&self, store: &Store, command: &str) -> Result<Reply> {
-        let (here, kill) = (self.kill(command), Some(command.to_owned()));
+        let here = self.kill(command);
+        let kill = Some(command.to_owned());
         let elsewhere = store.call_members::<Self>(&CacheChanges { kill, ..CacheChanges::default() }).await;
         if elsewhere.iter().any(|(_, has_killed)| *has_killed) { Ok(Reply::OK) } else { here }
     }

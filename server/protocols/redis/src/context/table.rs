@@ -91,6 +91,7 @@ fn unknown_command(name: &[u8], rest: &[Bytes]) -> CommandError {
 }
 
 fn unknown_subcommand(name: &[u8], subcommand: &[u8]) -> CommandError {
-    let (name, subcommand) = (quote(name).to_uppercase(), quote(subcommand));
+    let name = quote(name).to_uppercase();
+    let subcommand = quote(subcommand);
     CommandError::new(format!("ERR unknown subcommand '{subcommand}'. Try {name} HELP."))
 }

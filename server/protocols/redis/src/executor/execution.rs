@@ -74,7 +74,8 @@ impl<'t> Execution<'t> {
     fn blocked_read(&self, command: BlockedCommand) -> Response {
         let BlockedCommand { keys, timeout, timeout_reply, repeat_as, .. } = command;
         let awaited = if keys.len() <= MAX_AWAITED_KEYS { &keys[..] } else { &[] };
-        let (rows, at) = (self.request.root_keys(self.rows, awaited).collect(), self.rows.timestamp());
+        let rows = self.request.root_keys(self.rows, awaited).collect();
+        let at = self.rows.timestamp();
         let blocked = Some(Box::new(BlockedRead { rows, at, timeout, repeat_as }));
         Response { blocked, ..self.request.single_reply(&timeout_reply) }
     }
@@ -104,7 +105,9 @@ impl<'t> Execution<'t> {
             audited: Default::default(),
             running_script: Default::default(),
         };
-        let (rows, answered, mut written_keys) = (self.rows, self.response.replies.len(), Vec::new());
+        let rows = self.rows;
+        let answered = self.response.replies.len();
+        let mut written_keys = Vec::new();
         let result = rows.savepoint(|| {
             rows.request(|| self.run(&context))?;
             rows.for_each_written_key(|key| written_keys.push(key.clone()));
@@ -137,14 +140,15 @@ impl<'t> Execution<'t> {
     }
 
     fn run(&mut self, context: &Context<'_>) -> Result<()> {
-        let (is_transaction, commands) =
-            (self.request.kind == RequestKind::Transaction, &self.request.commands);
+        let is_transaction = self.request.kind == RequestKind::Transaction;
+        let commands = &self.request.commands;
         if is_transaction && self.has_changed_watched_key()? {
             self.response.outcome = Outcome::WatchedKeyChanged;
             return Ok(());
         }
         let count = if is_transaction { commands.len() } else { 1 };
-        let (answered, mut bytes) = (self.response.replies.len(), 0);
+        let answered = self.response.replies.len();
+        let mut bytes = 0;
         for Invocation { database, words } in commands.iter().skip(answered).take(count) {
             context.database.set(database_index(*database));
             let reply = if is_transaction { context.run_nested(words) } else { context.run(words) }?;

@@ -38,7 +38,8 @@ pub async fn report_expiries(executor: Executor, shared: Arc<SharedState>, group
     let is_wanted = |flags: EventFlags| flags.is_on() && flags.has(b'x');
     // Unlike `ReadAt::Newest`, this needs no other group.
     let now = || ReadAt::Timestamp(group.clock().now());
-    let (mut setting, mut after) = (shared.notifications.subscribe(), now());
+    let mut setting = shared.notifications.subscribe();
+    let mut after = now();
     let worker = group.handle().worker("Redis expiries");
     loop {
         while !is_wanted(setting.borrow_and_update().0) {
@@ -103,8 +104,9 @@ impl Follower<'_> {
             .kv()
             .watch(Requester::INTERNAL, &self.span.start, &self.span.end, after)
             .await?;
-        let (mut timers, mut next_scan, mut interval) =
-            (Timers::default(), Instant::now(), MIN_SCAN_INTERVAL);
+        let mut timers = Timers::default();
+        let mut next_scan = Instant::now();
+        let mut interval = MIN_SCAN_INTERVAL;
         while let Some(batch) = batches.next().await.transpose()? {
             let began = Instant::now();
             if began >= next_scan {
@@ -126,8 +128,8 @@ impl Follower<'_> {
     async fn scan(&self, timers: &mut Timers) -> Result<(), StoreError> {
         let mut next = Some(self.span.start.clone());
         while let Some(start) = next {
-            let (home, end) =
-                (Home { group: self.group, partition: &self.span.start }, self.span.end.clone());
+            let home = Home { group: self.group, partition: &self.span.start };
+            let end = self.span.end.clone();
             let read = move |rows: &Transaction| rows.scan_unvalidated(&start, &end, ROWS_PER_PAGE);
             let page = self.executor.read(home, Freshness::Acknowledged, ReadPace::Unlimited, read).await??;
             for (key, row) in page.rows {
@@ -159,7 +161,8 @@ impl Timers {
             && let Ok((name, _)) = split_name(value)
         {
             // Slices would keep whole pages in memory.
-            let (row, name) = (Bytes::copy_from_slice(row), Bytes::copy_from_slice(&name));
+            let row = Bytes::copy_from_slice(row);
+            let name = Bytes::copy_from_slice(&name);
             self.bytes += TIMER_BYTES + name.len();
             self.by_time.insert((at, row.clone()));
             self.by_row.insert(row, (at, name));

@@ -92,7 +92,8 @@ impl RequestJob {
         if rows.is_incomplete() {
             return Ok(RunOutcome::Done(Response::default()));
         }
-        let (is_new, now) = (self.blocked.is_none(), Instant::now());
+        let is_new = self.blocked.is_none();
+        let now = Instant::now();
         // The command may have waited on other leaders.
         let waited = Duration::from_millis(
             rows.now_ms().saturating_sub(self.request.sent_ms + MAX_CLOCK_DIFFERENCE_MS),

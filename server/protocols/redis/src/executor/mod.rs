@@ -47,7 +47,8 @@ impl RunRequest {
         let executor = Executor::new(store.executors(), "redis-writer");
         let its_executor = executor.clone();
         store.while_leading("Redis orphans", move |group| collect_orphans(its_executor.clone(), group));
-        let (its_executor, its_state) = (executor.clone(), shared.clone());
+        let its_executor = executor.clone();
+        let its_state = shared.clone();
         store.while_leading("Redis expiries", move |group| {
             report_expiries(its_executor.clone(), its_state.clone(), group)
         });

@@ -84,12 +84,13 @@ impl ScriptThreads {
         freshness: Freshness,
         time_limit: Duration,
     ) -> Result<Option<Response>, StoreError> {
-        let (shared, is_wanted) = (self.shared.clone(), Arc::new(()));
+        let shared = self.shared.clone();
+        let is_wanted = Arc::new(());
         let caller = Arc::downgrade(&is_wanted);
         let read = move |rows: &Transaction| {
             let script_permit = ScriptPermit::new(time_limit).for_caller(&caller);
-            let (mut execution, began) =
-                (Execution::new(rows, &shared, Some(script_permit), &request), Instant::now());
+            let mut execution = Execution::new(rows, &shared, Some(script_permit), &request);
+            let began = Instant::now();
             // The rest of a long pipeline comes as a new request, after the requests of other clients.
             while execution.step().is_ok() && execution.has_next_step() && began.elapsed() < QUICK_SCRIPT_TIME
             {

@@ -74,7 +74,8 @@ impl Unblock {
 
 impl Waits {
     pub fn register(&self, request: Arc<Request>) -> Registration<'_> {
-        let (number, (unblock, unblocked)) = (request.number, watch::channel(None));
+        let number = request.number;
+        let (unblock, unblocked) = watch::channel(None);
         self.0.lock().insert(number.session, PossibleWait { request, is_blocked: false, unblock });
         Registration { waits: self, number, unblocked }
     }
@@ -91,7 +92,9 @@ impl Waits {
 
     /// Tells the node of the client that its command has begun to wait.
     pub(super) fn report_blocked(self: &Arc<Self>, store: &Store, request: &Request) {
-        let (waits, store, number) = (self.clone(), store.clone(), request.number);
+        let waits = self.clone();
+        let store = store.clone();
+        let number = request.number;
         match request.gateway {
             Some(node) if node != store.me() => {
                 task::spawn(async move {
@@ -115,7 +118,8 @@ impl Waits {
         });
         let Some(request) = request else { return Ok(false) };
         if request.may_write(shared.commands) {
-            let (key, value) = (Unblock::key(&request), vec![how as u8].into());
+            let key = Unblock::key(&request);
+            let value = vec![how as u8].into();
             let changes = &[KeyUpdate::Put { key, value, expiry: Expiry::After(UNBLOCK_LIFETIME) }];
             shared
                 .store

@@ -56,7 +56,8 @@ pub struct PubSub {
 
 impl PubSub {
     pub fn start(store: Store) -> Self {
-        let (subscribers, dropped_messages) = (Arc::<Subscribers>::default(), Arc::<AtomicU64>::default());
+        let subscribers = Arc::<Subscribers>::default();
+        let dropped_messages = Arc::<AtomicU64>::default();
         let (queue, queued) = mpsc::unbounded_channel();
         store.register(subscribers.clone());
         store

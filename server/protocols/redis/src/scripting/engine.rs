@@ -29,7 +29,8 @@ struct RetainedBytes(usize);
 
 impl RetainedBytes {
     fn reserve(bytes: usize) -> Option<Self> {
-        let (total, reserved) = (TOTAL_RETAINED_BYTES.fetch_add(bytes, Relaxed) + bytes, Self(bytes));
+        let total = TOTAL_RETAINED_BYTES.fetch_add(bytes, Relaxed) + bytes;
+        let reserved = Self(bytes);
         (bytes <= MAX_RETAINED_BYTES && total <= MAX_TOTAL_RETAINED_BYTES).then_some(reserved)
     }
 }

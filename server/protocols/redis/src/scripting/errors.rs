@@ -14,7 +14,8 @@ const SANDBOX_LEVELS: usize = 8;
 pub fn script_location(lua: &Lua) -> Option<String> {
     (1..=SANDBOX_LEVELS).find_map(|level| {
         lua.inspect_stack(level, |frame| {
-            let (source, line) = (frame.source(), frame.current_line()?);
+            let source = frame.source();
+            let line = frame.current_line()?;
             (source.source? != SANDBOX_CHUNK).then_some(format!("{}:{line}", source.short_src?))
         })?
     })

@@ -19,12 +19,14 @@ const NO_SCRIPT: CommandError = CommandError::fixed("NOSCRIPT No matching script
 const FLUSH_STEP: usize = 1_000;
 
 pub fn eval(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (script, key_count) = (args.bytes()?, args.integer()?);
+    let script = args.bytes()?;
+    let key_count = args.integer()?;
     run(context, Sha1::of(script), script, ScriptCall::parse(args, key_count)?)
 }
 
 pub fn evalsha(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (hash, key_count) = (Sha1::from_hex(args.bytes()?).ok_or(NO_SCRIPT)?, args.integer()?);
+    let hash = Sha1::from_hex(args.bytes()?).ok_or(NO_SCRIPT)?;
+    let key_count = args.integer()?;
     let call = ScriptCall::parse(args, key_count)?;
     run(context, hash, &find(context, hash)?.ok_or(NO_SCRIPT)?, call)
 }
@@ -41,9 +43,11 @@ fn run(context: &Context<'_>, hash: Sha1, script: &[u8], call: ScriptCall<'_>) -
 
 pub fn load(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let script = args.bytes()?;
-    let (hash, (_, code)) = (Sha1::of(script), shebang::parse_script(script)?);
+    let hash = Sha1::of(script);
+    let (_, code) = shebang::parse_script(script)?;
     ScriptRunner::of(context)?.run(|interpreter| interpreter.script(hash, code).map(drop))?;
-    let (rows, key) = (context.storage.rows, row_key(hash));
+    let rows = context.storage.rows;
+    let key = row_key(hash);
     if rows.get(&key)?.is_none() {
         rows.put(key, Row { value: script.clone(), expire_at: None })?;
     }

@@ -79,7 +79,8 @@ pub fn flush(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn list(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (mut with_code, mut pattern) = (false, None);
+    let mut with_code = false;
+    let mut pattern = None;
     while let Some(word) = args.peek() {
         if !with_code && args.keyword("withcode") {
             with_code = true;

@@ -77,7 +77,8 @@ impl<'a> ScriptCall<'a> {
 impl Interpreter {
     pub fn new(commands: &'static CommandTable) -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
-        let (library_state, native) = (LibraryState::default(), native_functions(&lua, commands)?);
+        let library_state = LibraryState::default();
+        let native = native_functions(&lua, commands)?;
         stdlib::register(&lua, &native, &library_state)?;
         let chunk = |code: &'static str| lua.load(code).set_name(SANDBOX_CHUNK);
         let sandbox: Table = chunk(include_str!("sandbox.lua")).call(&native)?;
@@ -133,11 +134,13 @@ impl Interpreter {
         name: impl Display,
         call: &ScriptCall<'_>,
     ) -> Result<Reply> {
-        let (lua, is_read_only) = (&self.lua, call.is_read_only);
-        let (keys, arguments) =
-            (convert::string_array(lua, call.keys)?, convert::string_array(lua, call.arguments)?);
+        let lua = &self.lua;
+        let is_read_only = call.is_read_only;
+        let keys = convert::string_array(lua, call.keys)?;
+        let arguments = convert::string_array(lua, call.arguments)?;
         self.library_state.reset();
-        let (database, protocol) = (context.database.get(), context.protocol.get());
+        let database = context.database.get();
+        let protocol = context.protocol.get();
         let outcome = lua.scope(|scope| {
             let execute =
                 scope.create_function(|lua, args| calls::execute(lua, context, is_read_only, args))?;

@@ -92,7 +92,8 @@ fn is_flush_mode(args: &mut Args<'_>) -> bool {
 
 /// Reads the rows of a range, until it has at least `limit` rows.
 fn scan_rows(context: &Context<'_>, range: Range<Bytes>, limit: usize) -> Result<Vec<(Bytes, Row)>> {
-    let (mut rows, mut next) = (Vec::new(), Some(range.start));
+    let mut rows = Vec::new();
+    let mut next = Some(range.start);
     while let Some(start) = next.filter(|_| rows.len() < limit) {
         let page = context.storage.rows.scan(&start, &range.end, SCAN_PAGE_ROWS)?;
         page.rows.iter().try_for_each(|(_, row)| context.storage.charge(row.value.len()))?;

@@ -51,7 +51,8 @@ pub struct LeafPosition {
 impl LeafPosition {
     /// Returns `None` if the rank belongs to another leaf.
     pub fn entry(&self, rank: u64) -> Option<Entry> {
-        let (leaf, index) = (&self.leaf, usize::try_from(rank.checked_sub(self.first_rank)?).ok()?);
+        let leaf = &self.leaf;
+        let index = usize::try_from(rank.checked_sub(self.first_rank)?).ok()?;
         let share = |part| leaf.bytes().slice_ref(part);
         (index < leaf.len()).then(|| Entry { key: share(leaf.key(index)), value: share(leaf.value(index)) })
     }
@@ -135,7 +136,8 @@ fn child(inner: &Page, index: usize) -> (u64, u64) {
 /// The index of the child that contains a rank, and the rank of the child's first entry. A rank after the last entry
 /// belongs to the last child.
 fn child_with_rank(inner: &Page, rank: u64) -> (usize, u64) {
-    let (mut index, mut first_rank) = (0, 0);
+    let mut index = 0;
+    let mut first_rank = 0;
     while index + 1 < inner.len() && rank - first_rank >= child(inner, index).1 {
         first_rank += child(inner, index).1;
         index += 1;
@@ -153,7 +155,9 @@ impl BTree<'_> {
 
     /// Also returns the separator of the next leaf.
     fn leaf_with_key(&self, root: &Page, key: &[u8]) -> Result<(LeafPosition, Option<Bytes>)> {
-        let (mut page, mut first_rank, mut next_separator) = (root.clone(), 0, None);
+        let mut page = root.clone();
+        let mut first_rank = 0;
+        let mut next_separator = None;
         while page.level() > 0 {
             let next = page.partition_point(1..page.len(), |separator| separator <= key);
             if next < page.len() {
@@ -166,7 +170,8 @@ impl BTree<'_> {
     }
 
     pub fn leaf_with_rank(&self, root: &Page, rank: u64) -> Result<LeafPosition> {
-        let (mut page, mut first_rank) = (root.clone(), 0);
+        let mut page = root.clone();
+        let mut first_rank = 0;
         while page.level() > 0 {
             let (index, before) = child_with_rank(&page, rank - first_rank);
             first_rank += before;
@@ -185,7 +190,8 @@ impl BTree<'_> {
     ) -> Result<Option<LeafEdit>> {
         let Some((first_key, _)) = items.peek() else { return Ok(None) };
         let (position, next_separator) = self.leaf_with_key(root, first_key)?;
-        let (mut edit, mut has_changes) = (LeafEdit::at(position.rank(first_key)), false);
+        let mut edit = LeafEdit::at(position.rank(first_key));
+        let mut has_changes = false;
         while !edit.is_full()
             && let Some((key, argument)) =
                 items.next_if(|(key, _)| next_separator.as_ref().is_none_or(|next| key < next))
@@ -291,7 +297,8 @@ impl BTree<'_> {
             0 => shortest_separator(page.key(index - 1), page.key(index)),
             _ => page.key(index),
         };
-        let (left, right) = (page.splice(index..page.len(), &[]), page.splice(0..index, &[]));
+        let left = page.splice(index..page.len(), &[]);
+        let right = page.splice(0..index, &[]);
         let mut children = self.save_split(number, separator, left, SplitPoint::Middle)?;
         children.extend(self.save_split(self.0.allocate()?, right_separator, right, SplitPoint::Middle)?);
         Ok(children)
@@ -303,7 +310,9 @@ impl BTree<'_> {
             return Ok(page.splice(index(ranks.start)..index(ranks.end), &[]));
         }
         let (first, mut first_rank) = child_with_rank(page, ranks.start);
-        let (mut index, mut kept, mut has_small_child) = (first, Vec::new(), false);
+        let mut index = first;
+        let mut kept = Vec::new();
+        let mut has_small_child = false;
         while index < page.len() && first_rank < ranks.end {
             let (number, entries) = child(page, index);
             let below = ranks.start.saturating_sub(first_rank)..entries.min(ranks.end - first_rank);
@@ -326,7 +335,8 @@ impl BTree<'_> {
 
     /// Merges a child with the next child, if both fit into one page. Returns the new parent.
     fn merge_children(&self, parent: &Page, index: usize) -> Result<Page> {
-        let (left, right) = (self.load_child(parent, index)?, self.load_child(parent, index + 1)?);
+        let left = self.load_child(parent, index)?;
+        let right = self.load_child(parent, index + 1)?;
         if left.bytes().len() + right.bytes().len() > MAX_PAGE_BYTES {
             return Ok(parent.clone());
         }

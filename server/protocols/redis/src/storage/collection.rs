@@ -217,7 +217,8 @@ impl<'t> Tree<'t> {
 
     /// Inserts entries before the entry with this rank, or at the end. The keys must stay sorted.
     pub fn insert_at(&self, rank: u64, entries: impl IntoIterator<Item = Result<Entry>>) -> Result<()> {
-        let (mut rank, mut entries) = (rank.min(self.len()?), entries.into_iter().peekable());
+        let mut rank = rank.min(self.len()?);
+        let mut entries = entries.into_iter().peekable();
         while entries.peek().is_some() {
             let mut edit = LeafEdit::at(rank);
             while let Some(entry) = entries.next_if(|_| !edit.is_full()) {
@@ -309,7 +310,8 @@ impl DoubleEndedIterator for Entries<'_> {
 
 impl<'t> PageRows<'t> {
     fn of(collection: &Collection<'t>, root: &CollectionRoot) -> Self {
-        let (storage, root_key) = (collection.storage, collection.root_key.row.clone());
+        let storage = collection.storage;
+        let root_key = collection.root_key.row.clone();
         Self { storage, root_key, id: Cell::new(root.id), next_page: Cell::new(root.next_page) }
     }
 

@@ -133,7 +133,8 @@ impl<'t> Database<'t> {
 
     /// Exchanges a key with the same key of another database.
     pub fn swap(&self, key: &Bytes, other: Database<'t>) -> Result<()> {
-        let (ours, theirs) = (self.row(key)?, other.row(key)?);
+        let ours = self.row(key)?;
+        let theirs = other.row(key)?;
         self.adopt(key, theirs, &other.root_key(key))?;
         other.adopt(key, ours, &self.root_key(key))
     }
@@ -167,8 +168,8 @@ impl<'t> Database<'t> {
         };
         (root.id, root.next_page, root.trees) = (None, 0, [super::page::Page::EMPTY; TREES]);
         save_root(self.storage, &target.root_key(target_key), &root)?;
-        let (source, copy) =
-            (self.collection(key, root.key_type)?, target.collection(target_key, root.key_type)?);
+        let source = self.collection(key, root.key_type)?;
+        let copy = target.collection(target_key, root.key_type)?;
         (0..TREES)
             .try_for_each(|index| copy.tree(index).insert_at(0, source.tree(index).entries(0..u64::MAX)?))
     }
@@ -179,7 +180,8 @@ impl<'t> Database<'t> {
         let Some(Span { start, end }) = self.next_span(from) else {
             return Ok(KeyPage { keys: Vec::new(), next: None });
         };
-        let (from, limit) = (&start, NonZeroUsize::new(limit).unwrap_or(NonZeroUsize::MIN));
+        let from = &start;
+        let limit = NonZeroUsize::new(limit).unwrap_or(NonZeroUsize::MIN);
         let page = match mode {
             ScanMode::Validated => self.storage.rows.scan(from, &end, limit),
             ScanMode::Unvalidated => self.storage.rows.scan_unvalidated(from, &end, limit),
@@ -187,8 +189,8 @@ impl<'t> Database<'t> {
         let roots = page.rows.into_iter().filter(|(key, _)| tag_of(key) == Some(ROOT_TAG));
         let keys = roots.map(|(row_key, Row { value, .. })| {
             // A slice would keep the whole value in memory.
-            let (key_type, name) =
-                (layout::key_type(&value), Bytes::copy_from_slice(&layout::split_name(value)?.0));
+            let key_type = layout::key_type(&value);
+            let name = Bytes::copy_from_slice(&layout::split_name(value)?.0);
             Ok(ScannedKey { name, key_type, row_key })
         });
         let next = page.next.map_or(end, |next| layout::skip_to(ROOT_TAG, next));

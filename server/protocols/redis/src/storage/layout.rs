@@ -279,7 +279,8 @@ impl CollectionRoot {
             Some(body.try_get_u128().ok()?).filter(|id| *id != 0).map(|id| CollectionId(id.to_be_bytes()));
         let next_page = body.try_get_u64().ok()?;
         let mut time = || body.try_get_u64().ok().map(|time| (time != 0).then_some(time));
-        let (expire_at, content_expires_at) = (time()?, time()?);
+        let expire_at = time()?;
+        let content_expires_at = time()?;
         let mut part = || {
             let len = body.try_get_u32().ok()? as usize;
             (len <= body.len()).then(|| body.split_to(len))

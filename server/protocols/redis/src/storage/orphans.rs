@@ -61,7 +61,8 @@ async fn find_owners(
 ) -> Result<(Vec<CollectionId>, Option<Bytes>), StoreError> {
     let start = span.start.clone();
     let find = move |rows: &Transaction| {
-        let (mut owners, mut next) = (Vec::new(), Some(span.start.clone()));
+        let mut owners = Vec::new();
+        let mut next = Some(span.start.clone());
         for _ in 0..SCANS_PER_CHECK {
             let Some(from) = next else { break };
             let page = rows.scan_unvalidated(&from, &span.end, NonZeroUsize::MIN)?;
@@ -92,7 +93,8 @@ async fn delete_orphans(
     let mut remaining: Vec<_> = candidates.iter().map(|id| (*id, id.page_key(0))).collect();
     while !remaining.is_empty() {
         let work = move |rows: &Transaction| {
-            let (mut remaining, limit) = (remaining.clone(), rows.write_size().rows + PAGES_PER_COMMIT.get());
+            let mut remaining = remaining.clone();
+            let limit = rows.write_size().rows + PAGES_PER_COMMIT.get();
             while rows.write_size().rows < limit
                 && let Some((id, start)) = remaining.pop()
             {

@@ -81,7 +81,8 @@ impl Page {
 
     /// Returns a copy in which `entries` replace the entries at `indexes`.
     pub fn splice(&self, indexes: Range<usize>, entries: &[EntrySlices<'_>]) -> Self {
-        let (start, end) = (2 * indexes.start, 2 * indexes.end);
+        let start = 2 * indexes.start;
+        let end = 2 * indexes.end;
         let len = self.len - indexes.len() + entries.len();
         let parts = entries.iter().flat_map(|&(key, value)| [key, value]);
         let added: usize = parts.clone().map(|part| part.len() + ENDS_BYTES / 2).sum();

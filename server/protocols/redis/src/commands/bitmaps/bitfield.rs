@@ -48,7 +48,8 @@ pub fn bitfield(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn bitfield_ro(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, operations) = (args.bytes()?, parse_operations(args)?);
+    let key = args.bytes()?;
+    let operations = parse_operations(args)?;
     if operations.iter().any(|operation| operation.change.is_some()) {
         return Err(CommandError::fixed("ERR BITFIELD_RO only supports the GET subcommand"));
     }
@@ -56,7 +57,8 @@ pub fn bitfield_ro(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> 
 }
 
 fn parse_operations(args: &mut Args<'_>) -> Result<Vec<FieldOperation>> {
-    let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
+    let mut operations = Vec::new();
+    let mut overflow = Overflow::Wrap;
     while let Some(name) = args.optional() {
         let (field, change) = match (name.to_ascii_lowercase().as_slice(), args.len()) {
             (b"get", 2..) => (Bitfield::parse(args)?, None),

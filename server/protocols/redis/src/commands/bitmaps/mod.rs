@@ -41,12 +41,14 @@ fn set_bit_at(value: &mut [u8], offset: u64, bit: bool) {
 }
 
 fn getbit(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, offset) = (args.bytes()?, checked_offset(parse_integer(args.bytes()?))?);
+    let key = args.bytes()?;
+    let offset = checked_offset(parse_integer(args.bytes()?))?;
     Ok(bit_at(&value_or_empty(context.db(), key)?, offset).into())
 }
 
 fn setbit(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, offset) = (args.bytes()?, checked_offset(parse_integer(args.bytes()?))?);
+    let key = args.bytes()?;
+    let offset = checked_offset(parse_integer(args.bytes()?))?;
     let bit = args.one_of(&[("0", false), ("1", true)]);
     let bit = bit.ok_or(CommandError::fixed("ERR bit is not an integer or out of range"))?;
     let string = StringUpdate::open(context.db(), key)?;
@@ -66,7 +68,8 @@ struct BitRange {
 impl BitRange {
     fn parse(args: &mut Args<'_>) -> Result<Self> {
         let mut index = || (!args.is_empty()).then(|| args.integer()).transpose();
-        let (start, end) = (index()?, index()?);
+        let start = index()?;
+        let end = index()?;
         let unit_bits = args.one_of(&[("byte", 8), ("bit", 1)]).unwrap_or(8);
         args.end().map(|()| Self { start, end, unit_bits })
     }
@@ -101,7 +104,8 @@ fn find_bit(value: &[u8], offsets: Range<u64>, bit: bool) -> Option<u64> {
 }
 
 fn bitcount(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, range) = (args.bytes()?, BitRange::parse(args)?);
+    let key = args.bytes()?;
+    let range = BitRange::parse(args)?;
     let is_empty = match (range.start, range.end) {
         (Some(_), None) => return Err(SYNTAX),
         (Some(start), Some(end)) => is_reversed(start, end),
@@ -135,7 +139,9 @@ enum BitOperator {
 fn bitop(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     use BitOperator::{And, Not, Or, Xor};
     let operator = args.one_of(&[("and", And), ("or", Or), ("xor", Xor), ("not", Not)]).ok_or(SYNTAX)?;
-    let (db, destination, first) = (context.db(), args.bytes()?, args.bytes()?);
+    let db = context.db();
+    let destination = args.bytes()?;
+    let first = args.bytes()?;
     if operator == Not && !args.is_empty() {
         return Err(CommandError::fixed("ERR BITOP NOT must be called with a single source key."));
     }

@@ -28,7 +28,10 @@ fn dump(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn restore(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (db, key, ttl, payload) = (context.db(), args.bytes()?, args.integer()?, args.bytes()?);
+    let db = context.db();
+    let key = args.bytes()?;
+    let ttl = args.integer()?;
+    let payload = args.bytes()?;
     let options = RestoreOptions::parse(args)?;
     if !options.replaces && db.info(key)?.is_some() {
         return Err(CommandError::fixed("BUSYKEY Target key name already exists."));
@@ -59,7 +62,8 @@ struct RestoreOptions {
 impl RestoreOptions {
     /// `IDLETIME` and `FREQ` are only checked, because keys are never evicted.
     fn parse(args: &mut Args<'_>) -> Result<Self> {
-        let (mut options, mut has_eviction_hint) = (Self::default(), false);
+        let mut options = Self::default();
+        let mut has_eviction_hint = false;
         while !args.is_empty() {
             if args.keyword("REPLACE") {
                 options.replaces = true;

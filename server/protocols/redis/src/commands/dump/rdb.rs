@@ -100,7 +100,8 @@ impl RdbReader<'_> {
             }
             STRING_LZF => {
                 self.skip(1)?;
-                let (compressed_len, len) = (self.length()?, self.length()?.try_into().ok()?);
+                let compressed_len = self.length()?;
+                let len = self.length()?.try_into().ok()?;
                 self.budget.charge(len)?;
                 decompress_lzf(&self.take(compressed_len)?, len).map(Bytes::from)
             }
@@ -123,7 +124,8 @@ impl RdbReader<'_> {
 fn decompress_lzf(mut input: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     while let Ok(control) = input.try_get_u8() {
-        let (kind, low_bits) = (control >> 5, control & 0x1f);
+        let kind = control >> 5;
+        let low_bits = control & 0x1f;
         if kind == 0 {
             out.extend_from_slice(input.split_off(..=usize::from(low_bits))?);
         } else {

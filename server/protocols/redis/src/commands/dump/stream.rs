@@ -39,7 +39,8 @@ pub enum StreamFormat {
 impl RdbReader<'_> {
     pub fn stream(&mut self, format: StreamFormat) -> Option<StreamContent> {
         let entries: Vec<_> = self.sequence(Self::node)?.into_iter().flatten().collect();
-        let (len, last_id) = (self.length()?, self.id()?);
+        let len = self.length()?;
+        let last_id = self.id()?;
         let mut state = StreamState { last_id, max_deleted_id: StreamId::MIN, entries_added: len };
         if format >= StreamFormat::WithCounters {
             let _first_id = self.id()?;
@@ -124,7 +125,8 @@ impl RdbReader<'_> {
     }
 
     fn consumer(&mut self, format: StreamFormat) -> Option<Consumer> {
-        let (name, seen_at) = (self.string()?, self.little_endian(8)?);
+        let name = self.string()?;
+        let seen_at = self.little_endian(8)?;
         let active_at = if format >= StreamFormat::WithActivity { self.little_endian(8)? } else { seen_at };
         Some(Consumer { name, seen_at, active_at: non_negative(active_at) })
     }
@@ -181,7 +183,8 @@ fn put_node(out: &mut Vec<u8>, entries: &[StreamEntry]) {
         listpack.integer(number);
     }
     for StreamEntry { id, fields } in entries {
-        let (ms, sequence) = (id.ms.wrapping_sub(base.ms), id.sequence.wrapping_sub(base.sequence));
+        let ms = id.ms.wrapping_sub(base.ms);
+        let sequence = id.sequence.wrapping_sub(base.sequence);
         let head = [0, ms.cast_signed(), sequence.cast_signed(), fields.len() as i64 / 2];
         head.into_iter().for_each(|number| listpack.integer(number));
         fields.iter().for_each(|field| listpack.string(field));

@@ -39,7 +39,8 @@ impl Area {
 
     /// Disjoint ranges of scores that include all points of the area. Each range is one of about nine cells.
     pub fn score_ranges(self) -> Vec<Range<f64>> {
-        let (Point { longitude, latitude }, (half_width, half_height)) = (self.center, self.half_extents());
+        let Point { longitude, latitude } = self.center;
+        let (half_width, half_height) = self.half_extents();
         let steps = LONGITUDE.steps(half_width).max(LATITUDE.steps(half_height));
         // Scores at longitude 180 are at least 2^53. There, an `f64` cannot represent the end of a cell of level 0.
         let level = (steps.log2().ceil() as u32).clamp(1, BITS_PER_AXIS);

@@ -31,7 +31,8 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 fn geoadd(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, mut options) = (args.bytes()?, AddOptions::default());
+    let key = args.bytes()?;
+    let mut options = AddOptions::default();
     while options.parse_basic_flag(args) {}
     if args.is_empty() || !args.len().is_multiple_of(3) || (options.only_new && options.only_existing) {
         return Err(SYNTAX);
@@ -55,7 +56,9 @@ fn geohash(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn geodist(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, from, to) = (args.bytes()?, args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let from = args.bytes()?;
+    let to = args.bytes()?;
     let unit = if args.len() == 1 { parse_unit(args)? } else { 1.0 };
     args.end()?;
     let set = SortedSet::open(context.db(), key)?;
@@ -74,7 +77,8 @@ fn position(set: &SortedSet<'_>, member: &[u8]) -> Result<Option<Point>> {
 }
 
 fn parse_point(args: &mut Args<'_>) -> Result<Point> {
-    let (longitude, latitude) = (args.float()?, args.float()?);
+    let longitude = args.float()?;
+    let latitude = args.float()?;
     let invalid =
         || CommandError::new(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"));
     Point::new(longitude, latitude).ok_or_else(invalid)

@@ -79,7 +79,8 @@ fn parse_fields<'a, const N: usize>(
 }
 
 pub fn expire(context: &Context<'_>, args: &mut Args<'_>, format: TimeFormat) -> Result<Reply> {
-    let (hash, time) = (Hash::open(context, args.bytes()?)?, parse_time(context, args, format)?);
+    let hash = Hash::open(context, args.bytes()?)?;
+    let time = parse_time(context, args, format)?;
     let condition = args.one_of(CONDITIONS).unwrap_or(|_, _| true);
     let names = parse_fields(args, "ERR Parameter `numFields` should be greater than 0")?;
     let expire_field = |hash: &HashWriter<'_>, name: &Bytes| match hash.get(name)? {
@@ -94,7 +95,8 @@ pub fn expire(context: &Context<'_>, args: &mut Args<'_>, format: TimeFormat) ->
 }
 
 pub fn hpersist(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (hash, names) = (Hash::open(context, args.bytes()?)?, parse_names(args)?);
+    let hash = Hash::open(context, args.bytes()?)?;
+    let names = parse_names(args)?;
     let persist_field = |hash: &HashWriter<'_>, name: &Bytes| match hash.get(name)? {
         None => Ok(NO_FIELD),
         Some(field) if field.expire_at.is_none() => Ok(NO_EXPIRY),
@@ -104,7 +106,8 @@ pub fn hpersist(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn show_expiry(context: &Context<'_>, args: &mut Args<'_>, format: TimeFormat) -> Result<Reply> {
-    let (hash, names) = (Hash::open(context, args.bytes()?)?, parse_names(args)?);
+    let hash = Hash::open(context, args.bytes()?)?;
+    let names = parse_names(args)?;
     Reply::try_array(names.iter().map(|name| match hash.get(name)?.map(|field| field.expire_at) {
         None => Ok(Reply::Integer(NO_FIELD)),
         Some(None) => Ok(Reply::Integer(NO_EXPIRY)),

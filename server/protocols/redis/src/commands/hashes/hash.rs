@@ -156,7 +156,8 @@ impl HashWriter<'_> {
             let insertion_number = if is_small { last.saturating_add(position) } else { 0 };
             (name, Field { value, insertion_number, expire_at })
         });
-        let (mut added, mut highest) = (0, last);
+        let mut added = 0;
+        let mut highest = last;
         self.fields.update_all(numbered, |name, stored, mut field| {
             let stored = stored.map(Field::parse).transpose()?;
             match stored.as_ref().filter(|stored| self.is_live(stored.expire_at)) {
@@ -221,7 +222,8 @@ impl HashWriter<'_> {
     }
 
     fn remove_expired(&self, limit: u64) -> Result<()> {
-        let (index, ranks) = (self.expiry_index(), 0..self.expired_count()?.min(limit));
+        let index = self.expiry_index();
+        let ranks = 0..self.expired_count()?.min(limit);
         for entry in index.entries(ranks.clone())?.collect::<Result<Vec<_>>>()? {
             self.fields.remove(parse_expiry_key(&entry.key)?.1)?;
         }

@@ -114,13 +114,16 @@ fn pairs(fields: Vec<(Bytes, Field)>) -> Vec<(Reply, Reply)> {
 }
 
 fn hset(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, pairs) = (args.bytes()?, args.pairs()?);
+    let key = args.bytes()?;
+    let pairs = args.pairs()?;
     let fields = pairs.iter().map(|[name, value]| (name.clone(), value.clone(), None));
     Ok(Hash::open(context, key)?.change(|hash| hash.set_all(fields))?.into())
 }
 
 fn hsetnx(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, name, value) = (args.bytes()?, args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let name = args.bytes()?;
+    let value = args.bytes()?;
     Hash::open(context, key)?
         .change(|hash| Ok((hash.get(name)?.is_none() && hash.set(name, value.clone(), None)?).into()))
 }
@@ -130,12 +133,15 @@ fn hdel(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn hgetdel(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (hash, names) = (Hash::open(context, args.bytes()?)?, expiry::parse_names(args)?);
+    let hash = Hash::open(context, args.bytes()?)?;
+    let names = expiry::parse_names(args)?;
     hash.change(|hash| Reply::try_array(names.iter().map(|name| hash.remove(name))))
 }
 
 fn hincrby(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, name, increment) = (args.bytes()?, args.bytes()?, args.integer()?);
+    let key = args.bytes()?;
+    let name = args.bytes()?;
+    let increment = args.integer()?;
     let add = |current: Option<&Bytes>| {
         let current = current.map_or(Some(0), |text| parse_integer(text));
         let sum =
@@ -147,7 +153,9 @@ fn hincrby(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn hincrbyfloat(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, name, increment) = (args.bytes()?, args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let name = args.bytes()?;
+    let increment = args.bytes()?;
     if parse_float(increment).ok_or(NOT_A_FLOAT)?.is_infinite() {
         return Err(CommandError::fixed("ERR value is NaN or Infinity"));
     }
@@ -199,7 +207,8 @@ fn hrandfield(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     if args.is_empty() {
         return Ok(names(choose(SampleSize::Distinct(1))?).pop().into());
     }
-    let (size, with_values) = (SampleSize::parse(args)?, args.keyword("withvalues"));
+    let size = SampleSize::parse(args)?;
+    let with_values = args.keyword("withvalues");
     args.end()?;
     match with_values {
         true if size.count() > i64::MAX as u64 / 2 => Err(CommandError::fixed("ERR value is out of range")),
@@ -209,7 +218,8 @@ fn hrandfield(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn hscan(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, mut only_names) = (args.bytes()?, false);
+    let key = args.bytes()?;
+    let mut only_names = false;
     let options = ScanOptions::parse(context, args, |args| {
         let found = args.keyword("novalues");
         only_names |= found;

@@ -20,7 +20,8 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 fn open<'a>(context: &Context<'a>, key: &'a Bytes) -> Result<(StringUpdate<'a>, Sketch)> {
-    let (string, mut sketch) = (StringUpdate::open(context.db(), key)?, Sketch::default());
+    let string = StringUpdate::open(context.db(), key)?;
+    let mut sketch = Sketch::default();
     string.old.iter().try_for_each(|encoded| sketch.merge(encoded))?;
     Ok((string, sketch))
 }
@@ -56,7 +57,8 @@ fn pfmerge(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn pfdebug(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (subcommand, (string, mut sketch)) = (args.bytes()?, open(context, args.bytes()?)?);
+    let subcommand = args.bytes()?;
+    let (string, mut sketch) = open(context, args.bytes()?)?;
     if string.old.is_none() {
         return Err(CommandError::fixed("ERR The specified key does not exist"));
     }

@@ -137,7 +137,8 @@ impl Sketch {
                 *count += 1;
             }
         }
-        let ([empty, between @ .., full], m) = (histogram.map(f64::from), REGISTERS as f64);
+        let [empty, between @ .., full] = histogram.map(f64::from);
+        let m = REGISTERS as f64;
         let z = between.iter().rev().fold(m * tau(1.0 - full / m), |z, count| (z + count) / 2.0);
         (0.5 / LN_2 * m * m / (z + m * sigma(empty / m))).round() as u64
     }

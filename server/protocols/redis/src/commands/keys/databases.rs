@@ -40,7 +40,8 @@ pub fn swapdb(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     const MAX_KEYS: usize = 100_000;
     let first = args.integer().map_err(|_| CommandError::fixed("ERR invalid first DB index"))?;
     let second = args.integer().map_err(|_| CommandError::fixed("ERR invalid second DB index"))?;
-    let (first, second) = (database(context, first)?, database(context, second)?);
+    let first = database(context, first)?;
+    let second = database(context, second)?;
     for db in [first, second] {
         grants::check_flush(context.storage.permissions, Some(db.index()))?;
     }

@@ -45,7 +45,9 @@ impl ExpiryConditions {
 }
 
 pub fn expire(context: &Context<'_>, args: &mut Args<'_>, format: TimeFormat) -> Result<Reply> {
-    let (db, key, time) = (context.db(), args.bytes()?, args.integer()?);
+    let db = context.db();
+    let key = args.bytes()?;
+    let time = args.integer()?;
     let conditions = ExpiryConditions::parse(args)?;
     let expire_at = format.to_unix_ms(time, context).ok_or_else(|| invalid_expire_time(args.name))?;
     let expire_at = u64::try_from(expire_at).unwrap_or(0);

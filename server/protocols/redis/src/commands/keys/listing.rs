@@ -45,7 +45,8 @@ pub fn for_each_key(
 
 /// Reads up to `count` keys. Unlike [`Database::scan`], it continues after a short page.
 fn scan_step(context: &Context<'_>, from: Bytes, count: usize) -> Result<KeyPage> {
-    let (mut step, mut limit) = (KeyPage { keys: Vec::new(), next: Some(from) }, count);
+    let mut step = KeyPage { keys: Vec::new(), next: Some(from) };
+    let mut limit = count;
     for _ in 0..PAGES_PER_STEP {
         let Some(from) = step.next.as_ref().filter(|_| step.keys.len() < count) else { break };
         let page = listed(context).scan(Some(from), limit, scan_mode(context))?;
@@ -67,7 +68,8 @@ pub fn dbsize(context: &Context<'_>, _: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn keys(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (pattern, mut found) = (Matcher::new(args.bytes()?.clone())?, Vec::new());
+    let pattern = Matcher::new(args.bytes()?.clone())?;
+    let mut found = Vec::new();
     for_each_key(listed(context), scan_mode(context), |key| {
         if pattern.matches(&key)? {
             context.storage.charge(key.len())?;

@@ -132,7 +132,9 @@ fn key_type(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn rename(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (db, key, new_key) = (context.db(), args.bytes()?, args.bytes()?);
+    let db = context.db();
+    let key = args.bytes()?;
+    let new_key = args.bytes()?;
     db.info(key)?.ok_or(NO_SUCH_KEY)?;
     if key != new_key {
         db.rename(key, db, new_key)?;
@@ -141,7 +143,9 @@ fn rename(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn renamenx(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (db, key, new_key) = (context.db(), args.bytes()?, args.bytes()?);
+    let db = context.db();
+    let key = args.bytes()?;
+    let new_key = args.bytes()?;
     db.info(key)?.ok_or(NO_SUCH_KEY)?;
     let is_unused = !contains(db, new_key)?;
     if is_unused {
@@ -151,7 +155,9 @@ fn renamenx(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn move_key(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (db, key, target) = (context.db(), args.bytes()?, database(context, args.integer()?)?);
+    let db = context.db();
+    let key = args.bytes()?;
+    let target = database(context, args.integer()?)?;
     if db.index() == target.index() {
         return Err(SAME_KEY);
     }
@@ -163,8 +169,11 @@ fn move_key(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn copy(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (db, key, target_key) = (context.db(), args.bytes()?, args.bytes()?);
-    let (mut target, mut replaces) = (db, false);
+    let db = context.db();
+    let key = args.bytes()?;
+    let target_key = args.bytes()?;
+    let mut target = db;
+    let mut replaces = false;
     while let Some(option) = args.optional() {
         match option.to_ascii_lowercase().as_slice() {
             b"db" => target = database(context, args.integer()?)?,

@@ -39,7 +39,8 @@ pub fn freq(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn encoding(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (db, key) = (context.db(), args.bytes()?);
+    let db = context.db();
+    let key = args.bytes()?;
     let Some(info) = db.info(key)? else { return Ok(Reply::Null) };
     let elements = || db.collection(key, info.key_type).map(|collection| collection.tree(0));
     let is_short = |entry: &Entry| entry.key.len() <= ELEMENT_BYTES;
@@ -99,7 +100,9 @@ fn hash_encoding(context: &Context<'_>, key: &Bytes, fields: &Tree<'_>) -> Resul
 }
 
 pub fn memory_usage(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (db, key, mut samples) = (context.db(), args.bytes()?, DEFAULT_SAMPLES);
+    let db = context.db();
+    let key = args.bytes()?;
+    let mut samples = DEFAULT_SAMPLES;
     while args.keyword("samples") {
         samples = match args.integer()? {
             ..0 => return Err(SYNTAX),
@@ -122,7 +125,8 @@ pub fn memory_usage(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply>
 /// Extrapolates from entries at evenly spaced ranks.
 fn estimate_size(tree: &Tree<'_>, samples: u64) -> Result<u64> {
     let len = tree.len()?;
-    let (samples, mut bytes) = (samples.min(len), 0);
+    let samples = samples.min(len);
+    let mut bytes = 0;
     for sample in 0..samples {
         let entry = tree.entry_at(len / samples * sample)?;
         bytes += entry.map_or(0, |entry| entry.key.len() + entry.value.len()) as u64 + ENTRY_OVERHEAD_BYTES;

@@ -174,13 +174,17 @@ fn lset(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn lrange(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, start, stop) = (args.bytes()?, args.integer()?, args.integer()?);
+    let key = args.bytes()?;
+    let start = args.integer()?;
+    let stop = args.integer()?;
     let list = open(context.db(), key)?;
     Ok(Reply::array(elements(&list, index_range(start, stop, list.len()?), End::Left)?))
 }
 
 fn ltrim(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, start, stop) = (args.bytes()?, args.integer()?, args.integer()?);
+    let key = args.bytes()?;
+    let start = args.integer()?;
+    let stop = args.integer()?;
     let list = open(context.db(), key)?;
     let kept = index_range(start, stop, list.len()?);
     if kept.is_empty() {

@@ -21,7 +21,8 @@ pub fn pop(context: &Context<'_>, args: &mut Args<'_>, end: End) -> Result<Reply
 }
 
 pub fn blocking_pop(context: &Context<'_>, args: &mut Args<'_>, end: End) -> Result<Reply> {
-    let (keys, timeout) = (args.take(args.len().saturating_sub(1))?, args.timeout()?);
+    let keys = args.take(args.len().saturating_sub(1))?;
+    let timeout = args.timeout()?;
     match (MultiPop { keys, end, count: 1 }).run(context.db())? {
         Some((key, elements)) => Ok(Reply::array([key].into_iter().chain(elements))),
         None => Err(CommandError::blocked(keys, KeyType::List, timeout, Reply::NullArray)),
@@ -33,7 +34,8 @@ pub fn lmpop(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn blmpop(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (timeout, pop) = (args.timeout()?, MultiPop::parse(args)?);
+    let timeout = args.timeout()?;
+    let pop = MultiPop::parse(args)?;
     let blocked = || CommandError::blocked(pop.keys, KeyType::List, timeout, Reply::NullArray);
     pop.reply(context.db())?.ok_or_else(blocked)
 }
@@ -72,7 +74,8 @@ struct MultiPop<'a> {
 impl<'a> MultiPop<'a> {
     fn parse(args: &mut Args<'a>) -> Result<Self> {
         let key_count = args.at_least(1, "ERR numkeys should be greater than 0")?;
-        let (keys, end) = (args.take(key_count as usize)?, End::parse(args)?);
+        let keys = args.take(key_count as usize)?;
+        let end = End::parse(args)?;
         let count =
             if args.keyword("count") { args.at_least(1, "ERR count should be greater than 0")? } else { 1 };
         args.end()?;

@@ -27,7 +27,8 @@ impl ElementSearch {
     /// Returns the ranks of the matches, in the order in which they were found.
     fn run(self, list: &Tree<'_>, element: &[u8]) -> Result<Vec<u64>> {
         let ranks = self.from.ranks(self.max_comparisons, list.len()?);
-        let (mut found, mut to_skip) = (Vec::new(), self.skipped_matches);
+        let mut found = Vec::new();
+        let mut to_skip = self.skipped_matches;
         for (entry, rank) in self.from.walk(list.entries(ranks.clone())?).zip(self.from.walk(ranks)) {
             match entry?.value == element {
                 true if to_skip > 0 => to_skip -= 1,
@@ -51,8 +52,10 @@ fn zero_as_unlimited(limit: u64) -> u64 {
 }
 
 pub fn lpos(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, element) = (args.bytes()?, args.bytes()?);
-    let (mut search, mut has_count) = (ElementSearch::FIRST_MATCH, false);
+    let key = args.bytes()?;
+    let element = args.bytes()?;
+    let mut search = ElementSearch::FIRST_MATCH;
+    let mut has_count = false;
     while !args.is_empty() {
         if args.keyword("rank") {
             let rank = args.symmetric_integer()?;
@@ -72,8 +75,11 @@ pub fn lpos(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn linsert(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, offset) = (args.bytes()?, args.one_of(&[("before", 0), ("after", 1)]).ok_or(SYNTAX)?);
-    let (list, pivot, element) = (open(context.db(), key)?, args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let offset = args.one_of(&[("before", 0), ("after", 1)]).ok_or(SYNTAX)?;
+    let list = open(context.db(), key)?;
+    let pivot = args.bytes()?;
+    let element = args.bytes()?;
     match ElementSearch::FIRST_MATCH.run(&list, pivot)?.pop() {
         Some(rank) => list.insert_at(rank + offset, [Ok(entry_of(element))])?,
         None if list.len()? > 0 => return Ok(Reply::Integer(-1)),
@@ -83,8 +89,11 @@ pub fn linsert(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn lrem(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, count, element) = (args.bytes()?, args.symmetric_integer()?, args.bytes()?);
-    let (from, max_matches) = (start_for_sign(count), zero_as_unlimited(count.unsigned_abs()));
+    let key = args.bytes()?;
+    let count = args.symmetric_integer()?;
+    let element = args.bytes()?;
+    let from = start_for_sign(count);
+    let max_matches = zero_as_unlimited(count.unsigned_abs());
     let list = open(context.db(), key)?;
     let mut ranks = ElementSearch { from, max_matches, ..ElementSearch::FIRST_MATCH }.run(&list, element)?;
     // A removal changes all higher ranks, so the highest rank is removed first.

@@ -137,7 +137,9 @@ fn smembers(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn smove(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (source_key, destination_key, member) = (args.bytes()?, args.bytes()?, args.bytes()?);
+    let source_key = args.bytes()?;
+    let destination_key = args.bytes()?;
+    let member = args.bytes()?;
     let source = open(context.db(), source_key)?;
     // Redis does not check the type of the destination if the source is missing.
     if source_key == destination_key || source.len()? == 0 {

@@ -64,7 +64,8 @@ pub fn zdiffstore(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn zintercard(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (mut inputs, mut limit) = (parse_inputs(context.db(), args)?, 0);
+    let mut inputs = parse_inputs(context.db(), args)?;
+    let mut limit = 0;
     while args.keyword("LIMIT") {
         limit = args.at_least(0, "ERR LIMIT can't be negative")?;
     }
@@ -83,7 +84,8 @@ fn read(context: &Context<'_>, args: &mut Args<'_>, operation: SetOperation) -> 
 }
 
 fn write(context: &Context<'_>, args: &mut Args<'_>, operation: SetOperation) -> Result<Reply> {
-    let (destination, mut combination) = (args.bytes()?, Combination::parse(context.db(), args, operation)?);
+    let destination = args.bytes()?;
+    let mut combination = Combination::parse(context.db(), args, operation)?;
     if combination.with_scores {
         return Err(SYNTAX);
     }

@@ -51,7 +51,8 @@ impl AddOptions {
     }
 
     pub fn add(self, set: &SortedSet<'_>, elements: &[Element]) -> Result<Reply> {
-        let (mut count, mut new) = (0_u64, None);
+        let mut count = 0_u64;
+        let mut new = None;
         set.update(elements.iter().cloned(), |previous, argument| {
             new = self.new_score(previous, argument);
             let is_changed = new.is_some() && new != previous;
@@ -76,7 +77,8 @@ fn set_flag(args: &mut Args<'_>, flags: [(&str, &mut bool); 3]) -> bool {
 }
 
 pub fn zadd(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, mut options) = (args.bytes()?, AddOptions::default());
+    let key = args.bytes()?;
+    let mut options = AddOptions::default();
     while options.parse_basic_flag(args) || options.parse_score_flag(args) {}
     let pairs = args.pairs().ok().filter(|pairs| !pairs.is_empty()).ok_or(SYNTAX)?;
     options.check(pairs.len())?;
@@ -86,7 +88,9 @@ pub fn zadd(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn zincrby(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, increment, member) = (args.bytes()?, args.float()?, args.bytes()?);
+    let key = args.bytes()?;
+    let increment = args.float()?;
+    let member = args.bytes()?;
     let options = AddOptions { increment: true, ..AddOptions::default() };
     // Adding zero turns -0 into 0, so that the reply matches the stored score.
     options.add(&SortedSet::open(context.db(), key)?, &[(member.clone(), increment + 0.0)])
@@ -119,7 +123,8 @@ pub fn zrevrank(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn rank(context: &Context<'_>, args: &mut Args<'_>, direction: Direction) -> Result<Reply> {
-    let (key, member) = (args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let member = args.bytes()?;
     if args.len() > 1 {
         return Err(CommandError::wrong_arity(args.name));
     }
@@ -145,7 +150,8 @@ pub fn zrandmember(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> 
     if args.is_empty() {
         return Ok(choose(SampleSize::Distinct(1))?.pop().map(|(member, _)| member).into());
     }
-    let (size, with_scores) = (SampleSize::parse(args)?, args.keyword("WITHSCORES"));
+    let size = SampleSize::parse(args)?;
+    let with_scores = args.keyword("WITHSCORES");
     args.end()?;
     if with_scores && size.count() > i64::MAX as u64 / 2 {
         return Err(CommandError::fixed("ERR value is out of range"));
@@ -154,7 +160,8 @@ pub fn zrandmember(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> 
 }
 
 pub fn zscan(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, options) = (args.bytes()?, ScanOptions::parse(context, args, |_| Ok(false))?);
+    let key = args.bytes()?;
+    let options = ScanOptions::parse(context, args, |_| Ok(false))?;
     let (cursor, entries) =
         scan_tree(context, key, SortedSet::open(context.db(), key)?.by_member(), &options)?;
     let mut elements = entries.into_iter().map(member_entry).collect::<Result<Vec<_>>>()?;

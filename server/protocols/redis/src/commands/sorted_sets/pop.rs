@@ -31,7 +31,8 @@ pub fn zmpop(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn bzmpop(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (timeout, request) = (args.timeout()?, PopRequest::parse(args)?);
+    let timeout = args.timeout()?;
+    let request = PopRequest::parse(args)?;
     let blocked = || CommandError::blocked(request.keys, KeyType::SortedSet, timeout, Reply::NullArray);
     request.run(context)?.map(nested_reply).ok_or_else(blocked)
 }
@@ -47,7 +48,8 @@ fn zpop(context: &Context<'_>, args: &mut Args<'_>, direction: Direction) -> Res
 }
 
 fn bzpop(context: &Context<'_>, args: &mut Args<'_>, direction: Direction) -> Result<Reply> {
-    let (keys, timeout) = (args.take(args.len().saturating_sub(1))?, args.timeout()?);
+    let keys = args.take(args.len().saturating_sub(1))?;
+    let timeout = args.timeout()?;
     let blocked = || CommandError::blocked(keys, KeyType::SortedSet, timeout, Reply::NullArray);
     let (key, elements) = PopRequest { keys, direction, count: 1 }.run(context)?.ok_or_else(blocked)?;
     Ok(Reply::array([key.into()].into_iter().chain(flatten(elements))))

@@ -76,7 +76,8 @@ pub fn zrevrangebylex(context: &Context<'_>, args: &mut Args<'_>) -> Result<Repl
 }
 
 pub fn zrangestore(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (destination, source) = (args.bytes()?, args.bytes()?);
+    let destination = args.bytes()?;
+    let source = args.bytes()?;
     let query = RangeQuery::parse(args, None, None)?;
     if query.with_scores {
         return Err(SYNTAX);
@@ -110,18 +111,21 @@ fn read(
     kind: Option<RangeKind>,
     direction: Option<Direction>,
 ) -> Result<Reply> {
-    let (key, query) = (args.bytes()?, RangeQuery::parse(args, kind, direction)?);
+    let key = args.bytes()?;
+    let query = RangeQuery::parse(args, kind, direction)?;
     Ok(elements_reply(query.run(context, key)?, query.with_scores))
 }
 
 fn count(context: &Context<'_>, args: &mut Args<'_>, kind: RangeKind) -> Result<Reply> {
-    let (key, interval) = (args.bytes()?, Interval::parse(kind, args.bytes()?, args.bytes()?)?);
+    let key = args.bytes()?;
+    let interval = Interval::parse(kind, args.bytes()?, args.bytes()?)?;
     let ranks = interval.ranks(&SortedSet::open(context.db(), key)?, Ascending)?;
     Ok((ranks.end - ranks.start).into())
 }
 
 fn remove(context: &Context<'_>, args: &mut Args<'_>, kind: RangeKind) -> Result<Reply> {
-    let (key, interval) = (args.bytes()?, Interval::parse(kind, args.bytes()?, args.bytes()?)?);
+    let key = args.bytes()?;
+    let interval = Interval::parse(kind, args.bytes()?, args.bytes()?)?;
     let set = SortedSet::open(context.db(), key)?;
     let ranks = interval.ranks(&set, Ascending)?;
     set.remove_ranks(ranks.clone())?;
@@ -135,8 +139,11 @@ impl<'a> RangeQuery<'a> {
         mut kind: Option<RangeKind>,
         mut direction: Option<Direction>,
     ) -> Result<Self> {
-        let (first, last) = (args.bytes()?, args.bytes()?);
-        let (mut with_scores, mut offset, mut count) = (false, 0, -1);
+        let first = args.bytes()?;
+        let last = args.bytes()?;
+        let mut with_scores = false;
+        let mut offset = 0;
+        let mut count = -1;
         while !args.is_empty() {
             if args.keyword("WITHSCORES") {
                 with_scores = true;
@@ -149,7 +156,8 @@ impl<'a> RangeQuery<'a> {
                 kind = Some(named.filter(|_| kind.is_none()).ok_or(SYNTAX)?);
             }
         }
-        let (kind, direction) = (kind.unwrap_or(RangeKind::Rank), direction.unwrap_or(Ascending));
+        let kind = kind.unwrap_or(RangeKind::Rank);
+        let direction = direction.unwrap_or(Ascending);
         if kind == RangeKind::Rank && count != -1 {
             return Err(CommandError::fixed(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",

@@ -30,7 +30,8 @@ impl Direction {
     /// Selects a part of `ranks`. The positions count from the end at which this direction starts.
     pub fn select(self, ranks: Range<u64>, positions: Range<u64>) -> Range<u64> {
         let len = ranks.end.saturating_sub(ranks.start);
-        let (start, end) = (positions.start.min(len), positions.end.min(len));
+        let start = positions.start.min(len);
+        let end = positions.end.min(len);
         match self {
             Self::Ascending => ranks.start + start..ranks.start + end,
             Self::Descending => ranks.end - end..ranks.end - start,

@@ -33,7 +33,8 @@ impl StreamContent {
         let stream = Stream::open(db, key)?;
         let load_group = |group: &ConsumerGroup<'_>| {
             let pending = group.pending_entries(None, ALL_IDS)?.collect::<Result<_>>()?;
-            let (name, position) = (group.name.clone(), group.position);
+            let name = group.name.clone();
+            let position = group.position;
             Ok(GroupContent { name, position, consumers: group.consumers()?, pending })
         };
         let groups = stream.groups()?.iter().map(load_group).collect::<Result<_>>()?;

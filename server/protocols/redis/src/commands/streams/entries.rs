@@ -48,7 +48,8 @@ impl NewId {
 
 pub fn xadd(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let key = args.bytes()?;
-    let (mut trim, mut creates_stream) = (TrimOptions::default(), true);
+    let mut trim = TrimOptions::default();
+    let mut creates_stream = true;
     loop {
         if args.keyword("NOMKSTREAM") {
             creates_stream = false;
@@ -78,7 +79,8 @@ pub fn xadd(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn xtrim(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, mut trim) = (args.bytes()?, TrimOptions::default());
+    let key = args.bytes()?;
+    let mut trim = TrimOptions::default();
     while trim.parse_next(args)? {}
     args.end()?;
     trim.validate()?;
@@ -87,7 +89,8 @@ pub fn xtrim(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 
 pub fn xdel(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let Some(stream) = Stream::existing(context.db(), args.bytes()?)? else { return Ok(Reply::Integer(0)) };
-    let (mut state, mut deleted) = (stream.state()?, 0);
+    let mut state = stream.state()?;
+    let mut deleted = 0;
     for id in args.rest() {
         let id = StreamId::parse(id)?;
         if stream.entries.remove(id)?.is_some() {
@@ -105,8 +108,10 @@ pub fn xsetid(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let too_small = |what: &str, than: &str| {
         Err(CommandError::new(format!("ERR The {what} specified in XSETID is smaller than {than}")))
     };
-    let (key, last_id) = (args.bytes()?, StreamId::parse(args.bytes()?)?);
-    let (mut entries_added, mut max_deleted_id) = (None, StreamId::MIN);
+    let key = args.bytes()?;
+    let last_id = StreamId::parse(args.bytes()?)?;
+    let mut entries_added = None;
+    let mut max_deleted_id = StreamId::MIN;
     while !args.is_empty() {
         if args.keyword("ENTRIESADDED") {
             entries_added = Some(non_negative(args, "ERR entries_added must be positive")?);
@@ -149,7 +154,9 @@ pub fn xrevrange(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn range(context: &Context<'_>, args: &mut Args<'_>, is_reversed: bool) -> Result<Reply> {
-    let (key, first, second) = (args.bytes()?, args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let first = args.bytes()?;
+    let second = args.bytes()?;
     let (start, end) = if is_reversed { (second, first) } else { (first, second) };
     let ids = StreamId::parse_start(start)?..=StreamId::parse_end(end)?;
     let mut count = usize::MAX;

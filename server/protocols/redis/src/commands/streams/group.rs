@@ -112,7 +112,8 @@ impl<'t> ConsumerGroup<'t> {
     }
 
     pub fn consumers(&self) -> Result<Vec<Consumer>> {
-        let (tree, prefix) = (self.tree(CONSUMERS_TREE), self.key(&[]));
+        let tree = self.tree(CONSUMERS_TREE);
+        let prefix = self.key(&[]);
         let consumer = |Entry { key, value }| {
             Consumer::decode(key.slice_ref(key.strip_prefix(prefix.as_slice()).ok_or(DAMAGED)?), value)
         };
@@ -219,7 +220,8 @@ impl PendingEntry {
 
     fn decode(id: StreamId, value: Bytes) -> Result<Self> {
         decode(value, |bytes| {
-            let (delivered_at, deliveries) = (bytes.try_get_u64()?, bytes.try_get_u64()?);
+            let delivered_at = bytes.try_get_u64()?;
+            let deliveries = bytes.try_get_u64()?;
             Ok(Self { id, delivered_at, deliveries, consumer: bytes.clone() })
         })
     }

@@ -16,7 +16,9 @@ const MISSING_KEY: CommandError = CommandError::fixed(
 );
 
 pub fn create(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, name, id) = (args.bytes()?, args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let name = args.bytes()?;
+    let id = args.bytes()?;
     let mut creates_stream = args.keyword("MKSTREAM");
     let entries_read = parse_entries_read(args)?;
     creates_stream |= args.keyword("MKSTREAM");
@@ -35,7 +37,8 @@ pub fn create(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn set_id(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (group, id) = (open_group(context, args)?, args.bytes()?);
+    let group = open_group(context, args)?;
+    let id = args.bytes()?;
     let entries_read = parse_entries_read(args)?;
     args.end()?;
     let last_delivered_id =
@@ -50,7 +53,8 @@ pub fn destroy(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn create_consumer(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (group, name) = (open_group(context, args)?, args.bytes()?);
+    let group = open_group(context, args)?;
+    let name = args.bytes()?;
     let is_new = group.consumer(name)?.is_none();
     if is_new {
         group.touch_consumer(name, context.now_ms(), false)?;

@@ -24,15 +24,20 @@ pub fn xack(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn xpending(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, name) = (args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let name = args.bytes()?;
     if args.is_empty() {
         return summary(&open_group(context, key, name)?);
     }
     let min_idle = if args.keyword("IDLE") { args.integer()?.try_into().unwrap_or(0) } else { 0 };
-    let (start, end, count) = (args.bytes()?, args.bytes()?, args.integer()?.try_into().unwrap_or(0));
-    let (ids, consumer) = (StreamId::parse_start(start)?..=StreamId::parse_end(end)?, args.optional());
+    let start = args.bytes()?;
+    let end = args.bytes()?;
+    let count = args.integer()?.try_into().unwrap_or(0);
+    let ids = StreamId::parse_start(start)?..=StreamId::parse_end(end)?;
+    let consumer = args.optional();
     args.end()?;
-    let (group, now) = (open_group(context, key, name)?, context.now_ms());
+    let group = open_group(context, key, name)?;
+    let now = context.now_ms();
     let describe = |entry: PendingEntry| {
         let idle = entry.idle_ms(now);
         Reply::Array(vec![entry.id.into(), entry.consumer.into(), idle.into(), entry.deliveries.into()])
@@ -136,7 +141,8 @@ pub fn xclaim(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 
 /// Returns the options `FORCE` and `LASTID`.
 fn parse_claim_options(args: &mut Args<'_>, claim: &mut ClaimOptions<'_>) -> Result<(bool, StreamId)> {
-    let (mut is_forced, mut last_id) = (false, StreamId::MIN);
+    let mut is_forced = false;
+    let mut last_id = StreamId::MIN;
     while let Some(option) = args.peek() {
         if args.keyword("FORCE") {
             is_forced = true;
@@ -158,9 +164,11 @@ fn parse_claim_options(args: &mut Args<'_>, claim: &mut ClaimOptions<'_>) -> Res
 }
 
 pub fn xautoclaim(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, name) = (args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let name = args.bytes()?;
     let mut claim = ClaimOptions::parse(args, context.now_ms())?;
-    let (mut start, mut count) = (Some(StreamId::parse_start(args.bytes()?)?), DEFAULT_AUTOCLAIM_COUNT);
+    let mut start = Some(StreamId::parse_start(args.bytes()?)?);
+    let mut count = DEFAULT_AUTOCLAIM_COUNT;
     while !args.is_empty() {
         if args.keyword("JUSTID") {
             claim.just_id = true;
@@ -171,7 +179,8 @@ pub fn xautoclaim(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
         }
     }
     let group = open_group(context, key, name)?;
-    let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
+    let mut claimed = Vec::new();
+    let mut deleted = Vec::new();
     let mut attempts = 0..count.saturating_mul(AUTOCLAIM_SCAN_FACTOR);
     let cursor = loop {
         let Some(pending) = first_pending(&group, start)? else { break StreamId::MIN };

@@ -30,7 +30,8 @@ struct ReadOptions<'a> {
 
 impl<'a> ReadOptions<'a> {
     fn parse(args: &mut Args<'a>, has_group: bool) -> Result<Self> {
-        let (mut options, mut all) = (Self::default(), args.clone());
+        let mut options = Self::default();
+        let mut all = args.clone();
         while !args.keyword("STREAMS") {
             if args.keyword("COUNT") {
                 options.count = args.integer()?.try_into().ok().filter(|count| *count > 0);
@@ -45,7 +46,8 @@ impl<'a> ReadOptions<'a> {
             }
         }
         if args.is_empty() || !args.len().is_multiple_of(2) {
-            let (name, symbol) = (args.name, if has_group { '>' } else { '$' });
+            let name = args.name;
+            let symbol = if has_group { '>' } else { '$' };
             return Err(CommandError::new(format!(
                 "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{symbol}' must be specified."
             )));
@@ -59,7 +61,8 @@ impl<'a> ReadOptions<'a> {
     }
 
     fn blocked(&self, key_type: Option<KeyType>, repeat_as: Option<Vec<Bytes>>) -> CommandError {
-        let (keys, timeout) = (self.keys.to_vec(), self.block.filter(|timeout| !timeout.is_zero()));
+        let keys = self.keys.to_vec();
+        let timeout = self.block.filter(|timeout| !timeout.is_zero());
         let timeout_reply = Reply::NullArray;
         CommandError::Blocked(Box::new(BlockedCommand { keys, key_type, timeout, timeout_reply, repeat_as }))
     }
@@ -73,7 +76,8 @@ fn parse_timeout(text: &[u8]) -> Result<Duration> {
 
 pub fn xread(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let options = ReadOptions::parse(args, false)?;
-    let (mut found, mut resolved_ids) = (Vec::new(), Vec::<Bytes>::new());
+    let mut found = Vec::new();
+    let mut resolved_ids = Vec::<Bytes>::new();
     for (key, id) in options.keys.iter().zip(options.ids) {
         // A command that has already waited ignores a key of another type.
         if context.resume_at.is_some()
@@ -113,7 +117,8 @@ pub fn xreadgroup(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let options = ReadOptions::parse(args, true)?;
     let (name, consumer) =
         options.group.ok_or(CommandError::fixed("ERR Missing GROUP option for XREADGROUP"))?;
-    let (now, mut found) = (context.now_ms(), Vec::new());
+    let now = context.now_ms();
+    let mut found = Vec::new();
     for (key, id) in options.keys.iter().zip(options.ids) {
         let group = open_group(context, key, name, &options)?;
         let reader = GroupReader { group: &group, consumer, now, options: &options };

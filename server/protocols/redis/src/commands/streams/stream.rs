@@ -61,7 +61,8 @@ impl<'t> Stream<'t> {
             return Ok(StreamState::default());
         }
         decode(metadata, |bytes| {
-            let (last_id, max_deleted_id) = (bytes.try_get_u128()?.into(), bytes.try_get_u128()?.into());
+            let last_id = bytes.try_get_u128()?.into();
+            let max_deleted_id = bytes.try_get_u128()?.into();
             Ok(StreamState { last_id, max_deleted_id, entries_added: bytes.try_get_u64()? })
         })
     }

@@ -23,8 +23,12 @@ struct CommonRun {
 }
 
 pub fn lcs(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (first, second) = (operand(context, args.bytes()?)?, operand(context, args.bytes()?)?);
-    let (mut wants_len, mut wants_indexes, mut with_run_len, mut min_run_len) = (false, false, false, 0);
+    let first = operand(context, args.bytes()?)?;
+    let second = operand(context, args.bytes()?)?;
+    let mut wants_len = false;
+    let mut wants_indexes = false;
+    let mut with_run_len = false;
+    let mut min_run_len = 0;
     while let Some(option) = args.optional() {
         match option.to_ascii_lowercase().as_slice() {
             b"len" => wants_len = true,
@@ -70,10 +74,13 @@ impl CommonRun {
 
 /// The runs of a longest common subsequence, from the last to the first.
 fn common_runs(first: &[u8], second: &[u8], check_time: impl Fn() -> Result<()>) -> Result<Vec<CommonRun>> {
-    let (table, mut runs) = (shortening_table(first, second, check_time)?, Vec::<CommonRun>::new());
-    let (mut first_rest, mut second_rest) = (first, second);
+    let table = shortening_table(first, second, check_time)?;
+    let mut runs = Vec::<CommonRun>::new();
+    let mut first_rest = first;
+    let mut second_rest = second;
     while let ([first_init @ .., first_byte], [second_init @ .., second_byte]) = (first_rest, second_rest) {
-        let (first_start, second_start) = (first_init.len(), second_init.len());
+        let first_start = first_init.len();
+        let second_start = second_init.len();
         if first_byte == second_byte {
             let adjacent =
                 runs.pop_if(|run| (run.first_start, run.second_start) == (first_start + 1, second_start + 1));
@@ -91,10 +98,11 @@ fn common_runs(first: &[u8], second: &[u8], check_time: impl Fn() -> Result<()>)
 /// Has one entry for each pair of prefixes. The entry is true if dropping the last byte of the first prefix leaves a
 /// longer common subsequence than dropping the last byte of the second prefix.
 fn shortening_table(first: &[u8], second: &[u8], check_time: impl Fn() -> Result<()>) -> Result<Vec<bool>> {
-    let (mut table, mut lengths) =
-        (Vec::with_capacity(first.len() * second.len()), vec![0_u16; second.len()]);
+    let mut table = Vec::with_capacity(first.len() * second.len());
+    let mut lengths = vec![0_u16; second.len()];
     for first_byte in first {
-        let (mut diagonal, mut left) = (0, 0);
+        let mut diagonal = 0;
+        let mut left = 0;
         for (second_byte, length) in second.iter().zip(&mut lengths) {
             if table.len().is_multiple_of(CELLS_PER_CHECK) {
                 check_time()?;

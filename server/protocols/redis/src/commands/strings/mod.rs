@@ -141,7 +141,9 @@ fn strlen(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn getrange(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, start, end) = (args.bytes()?, args.integer()?, args.integer()?);
+    let key = args.bytes()?;
+    let start = args.integer()?;
+    let end = args.integer()?;
     let value = value_or_empty(context.db(), key)?;
     let range = if is_reversed(start, end) { 0..0 } else { clamped_range(start, end, value.len() as u64) };
     Ok(value.slice(range.start as usize..range.end as usize).into())
@@ -153,7 +155,9 @@ fn append(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn setrange(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, offset, part) = (args.bytes()?, args.integer()?, args.bytes()?);
+    let key = args.bytes()?;
+    let offset = args.integer()?;
+    let part = args.bytes()?;
     let offset = u64::try_from(offset).map_err(|_| CommandError::fixed("ERR offset is out of range"))?;
     let string = StringUpdate::open(context.db(), key)?;
     if part.is_empty() { Ok(string.old_bytes().len().into()) } else { overwrite(&string, offset, part) }
@@ -173,7 +177,8 @@ fn incrby(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn decrby(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, increment) = (args.bytes()?, args.integer()?.checked_neg());
+    let key = args.bytes()?;
+    let increment = args.integer()?.checked_neg();
     add(context, key, increment.ok_or(CommandError::fixed("ERR decrement would overflow"))?)
 }
 
@@ -188,7 +193,8 @@ fn add(context: &Context<'_>, key: &Bytes, increment: i64) -> Result<Reply> {
 
 fn incrbyfloat(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let string = StringUpdate::open(context.db(), args.bytes()?)?;
-    let (current, increment) = (string.old.as_deref().unwrap_or(b"0"), args.bytes()?);
+    let current = string.old.as_deref().unwrap_or(b"0");
+    let increment = args.bytes()?;
     parse_float(current).and(parse_float(increment)).ok_or(NOT_A_FLOAT)?;
     let not_finite = CommandError::fixed("ERR increment would produce NaN or Infinity");
     let sum = Bytes::from(add_floats(current, increment).ok_or(not_finite)?);

@@ -59,8 +59,12 @@ fn put(context: &Context<'_>, key: &Bytes, value: &Bytes, expire_at: Option<u64>
 }
 
 pub fn set(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (db, key, value) = (context.db(), args.bytes()?, args.bytes()?);
-    let (mut must_exist, mut returns_old, mut expiry) = (None, false, Expiry::default());
+    let db = context.db();
+    let key = args.bytes()?;
+    let value = args.bytes()?;
+    let mut must_exist = None;
+    let mut returns_old = false;
+    let mut expiry = Expiry::default();
     while !args.is_empty() {
         if let Some(condition) = args.one_of(&[("nx", false), ("xx", true)]) {
             choose(&mut must_exist, condition)?;
@@ -85,13 +89,16 @@ pub fn set(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn setex(context: &Context<'_>, args: &mut Args<'_>, format: TimeFormat) -> Result<Reply> {
-    let (key, time, value) = (args.bytes()?, args.integer()?, args.bytes()?);
+    let key = args.bytes()?;
+    let time = args.integer()?;
+    let value = args.bytes()?;
     put(context, key, value, Some(expire_at(context, args.name, format, time)?))?;
     Ok(Reply::OK)
 }
 
 pub fn getset(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, value) = (args.bytes()?, args.bytes()?);
+    let key = args.bytes()?;
+    let value = args.bytes()?;
     let old = context.db().string(key)?;
     put(context, key, value, None)?;
     Ok(old.map(|string| string.value).into())
@@ -112,7 +119,8 @@ pub fn msetnx(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn getex(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let (key, mut expiry) = (args.bytes()?, Expiry::default());
+    let key = args.bytes()?;
+    let mut expiry = Expiry::default();
     while !args.is_empty() {
         expiry.parse(args, ("persist", ExpiryOption::Persist))?;
     }

@@ -78,7 +78,8 @@ async fn hello(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
             return Err(CommandError::fixed("ERR Protocol version is not an integer or out of range"));
         }
     };
-    let (mut credentials, mut name) = (None, None);
+    let mut credentials = None;
+    let mut name = None;
     while let Some(option) = args.peek() {
         if args.len() > 2 && args.keyword("AUTH") {
             credentials = Some((args.bytes()?, args.bytes()?));

@@ -154,7 +154,9 @@ fn get(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
 
 /// Changes all parameters or none.
 async fn set(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
-    let (mut changes, mut seen, mut events) = (Vec::new(), BTreeSet::new(), None);
+    let mut changes = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut events = None;
     for [name, value] in args.pairs()? {
         let is_named = |names: &[&str]| names.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()));
         let (names, kind) = PARAMETERS.iter().find(|(names, _)| is_named(names)).ok_or_else(|| {

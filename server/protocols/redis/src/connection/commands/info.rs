@@ -73,8 +73,8 @@ impl InfoText {
 async fn info(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     let names = args.rest();
     let is_named = |title: &str| names.iter().any(|name| name.eq_ignore_ascii_case(title.as_bytes()));
-    let (wants_default, wants_all) =
-        (names.is_empty() || is_named("default"), is_named("all") || is_named("everything"));
+    let wants_default = names.is_empty() || is_named("default");
+    let wants_all = is_named("all") || is_named("everything");
     let mut report = InfoText::default();
     for (title, is_default, section) in SECTIONS {
         if wants_all || (wants_default && *is_default) || is_named(title) {
@@ -143,8 +143,8 @@ fn persistence(_: &RedisService, report: &mut InfoText) {
 }
 
 fn stats(service: &RedisService, report: &mut InfoText) {
-    let (statistics, subscribers) =
-        (&service.settings.statistics, &service.executor.shared.pubsub.subscribers);
+    let statistics = &service.settings.statistics;
+    let subscribers = &service.executor.shared.pubsub.subscribers;
     report.field("total_connections_received", statistics.accepted_connections.load(Relaxed));
     report.field(
         "total_commands_processed",
@@ -168,7 +168,8 @@ fn replication(service: &RedisService, report: &mut InfoText) {
 
 fn command_stats(service: &RedisService, report: &mut InfoText) {
     for CommandTotals { name, calls, time, rejected, failed } in service.settings.statistics.commands() {
-        let (micros, average) = (time.as_micros(), time.as_micros() as f64 / calls.max(1) as f64);
+        let micros = time.as_micros();
+        let average = time.as_micros() as f64 / calls.max(1) as f64;
         let errors = format!("rejected_calls={rejected},failed_calls={failed}");
         let totals = format!("calls={calls},usec={micros},usec_per_call={average:.2},{errors}");
         report.field(format_args!("cmdstat_{name}"), totals);

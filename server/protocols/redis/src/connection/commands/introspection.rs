@@ -120,7 +120,8 @@ fn info_of(name: &str) -> Option<Reply> {
         _ => (0, 0, 0),
     };
     let categories = command.iter().flat_map(|command| categories((family, command)));
-    let (tips, key_specifications) = (Reply::Set(Vec::new()), Reply::Set(Vec::new()));
+    let tips = Reply::Set(Vec::new());
+    let key_specifications = Reply::Set(Vec::new());
     Some(Reply::Array(vec![
         (*name).into(),
         Reply::Integer(command.map_or(-2, |command| command.arity.into())),

@@ -110,7 +110,8 @@ fn subscribers(session: &Session) -> &Subscribers {
 }
 
 fn parse_message(permissions: &Permissions, args: &mut Args<'_>) -> Result<PublishedMessage> {
-    let (channel, payload) = (args.bytes()?.clone(), args.bytes()?.clone());
+    let channel = args.bytes()?.clone();
+    let payload = args.bytes()?.clone();
     if channel.len() > MAX_CHANNEL_BYTES {
         return Err(CommandError::fixed("ERR the channel name is longer than 1 KiB"));
     }
@@ -162,7 +163,8 @@ async fn subscribe(session: &mut Session, mut args: Args<'_>, kind: Subscription
 }
 
 fn check_patterns(subscribed: &BTreeSet<Bytes>, requested: &[Bytes]) -> Result<()> {
-    let (mut added, mut bytes) = (BTreeSet::new(), subscribed.iter().map(Bytes::len).sum::<usize>());
+    let mut added = BTreeSet::new();
+    let mut bytes = subscribed.iter().map(Bytes::len).sum::<usize>();
     for pattern in requested {
         glob::check_length(pattern.len())?;
         if !subscribed.contains(pattern) && added.insert(pattern) {

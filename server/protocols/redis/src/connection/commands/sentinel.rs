@@ -84,7 +84,8 @@ fn primary(topology: &Topology, name: &str) -> Reply {
 }
 
 fn replicas(topology: &Topology, _: &str) -> Reply {
-    let (host, port) = (&topology.primary.host, topology.primary.port.to_string());
+    let host = &topology.primary.host;
+    let port = topology.primary.port.to_string();
     let details = [("master-link-status", "ok"), ("master-host", host), ("master-port", &port)];
     let describe =
         |node: &Endpoint| instance(node, &format!("{}:{}", node.host, node.port), "slave", &details);

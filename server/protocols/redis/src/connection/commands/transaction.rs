@@ -146,7 +146,8 @@ async fn execute_on_leader(
     if request.commands.is_empty() && request.watched.is_empty() {
         return Ok(Response::default());
     }
-    let (kind, began) = (call_kind(queued.data_commands().map(|(command, _)| *command)), Instant::now());
+    let kind = call_kind(queued.data_commands().map(|(command, _)| *command));
+    let began = Instant::now();
     let response = session.service.call_leader(request, kind).await;
     for (position, audit) in audits {
         match &response {
@@ -181,7 +182,8 @@ async fn collect_replies(
     took: Duration,
 ) -> Result<Bytes> {
     let share = took / u32::try_from(replies.len().max(1)).unwrap_or(u32::MAX);
-    let (mut replies, mut out) = (replies.into_iter(), BytesMut::new());
+    let mut replies = replies.into_iter();
+    let mut out = BytesMut::new();
     put_line(&mut out, '*', queued.len());
     for (command, words) in queued.commands {
         let reply = match session_handler(command).filter(|_| command.data.is_none()) {

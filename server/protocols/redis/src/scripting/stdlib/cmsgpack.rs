@@ -129,7 +129,8 @@ fn unpack(lua: &Lua, input: &[u8], limit: i64, offset: i64) -> Result<MultiValue
     let too_far =
         || Error::runtime(format!("Start offset {offset} greater than input length {}.", input.len()));
     let mut decoder = Decoder { input: input.get(offset..).ok_or_else(too_far)?, meter: Meter::new(lua) };
-    let (mut results, wants_all) = (MultiValue::new(), limit == 0 && offset == 0);
+    let mut results = MultiValue::new();
+    let wants_all = limit == 0 && offset == 0;
     while !decoder.input.is_empty() && (wants_all || results.len() < limit) {
         push_result(&mut results, decoder.value(0)?)?;
     }

@@ -69,7 +69,8 @@ fn push_result(results: &mut MultiValue, value: Value) -> Result<()> {
 
 /// The number of entries and the highest key, if all keys of the table are positive integers.
 fn array_shape(meter: &mut Meter<'_>, table: &Table) -> Result<Option<(usize, usize)>> {
-    let (mut count, mut highest) = (0, 0);
+    let mut count = 0;
+    let mut highest = 0;
     for pair in table.pairs::<Value, Value>() {
         meter.work(16)?;
         let Some(index) = pair?.0.as_usize().filter(|index| *index > 0) else { return Ok(None) };

@@ -56,7 +56,8 @@ impl<'a> Matcher<'a> {
     /// Unless `may_anchor` is set, `^` is an ordinary byte.
     pub fn new(lua: &'a Lua, text: &'a [u8], pattern: &'a [u8], may_anchor: bool) -> Self {
         let anchored = pattern.strip_prefix(b"^").filter(|_| may_anchor);
-        let (pattern, is_anchored) = (anchored.unwrap_or(pattern), anchored.is_some());
+        let pattern = anchored.unwrap_or(pattern);
+        let is_anchored = anchored.is_some();
         Self { text, pattern, is_anchored, captures: Vec::new(), depth: 0, meter: Meter::new(lua) }
     }
 

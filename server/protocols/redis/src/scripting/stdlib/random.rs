@@ -37,7 +37,8 @@ impl Generator {
 }
 
 pub fn register(lua: &Lua, native: &Table, generator: &Rc<Generator>) -> Result<()> {
-    let (for_random, for_seed) = (generator.clone(), generator.clone());
+    let for_random = generator.clone();
+    let for_seed = generator.clone();
     define(lua, native, "random", move |_, bounds: Variadic<f64>| for_random.random(&bounds))?;
     define(lua, native, "randomseed", move |_, seed: f64| {
         for_seed.seed(seed as i64 as u32);

@@ -64,13 +64,16 @@ fn substitute(
     lua: &Lua,
     (text, pattern, template, limit): (BorrowedBytes, BorrowedBytes, BorrowedBytes, Option<f64>),
 ) -> Result<(LuaString, usize)> {
-    let (mut matcher, mut output) = (Matcher::new(lua, &text, &pattern, true), Output::new(lua));
+    let mut matcher = Matcher::new(lua, &text, &pattern, true);
+    let mut output = Output::new(lua);
     let limit = limit.map_or(usize::MAX, |limit| limit as usize).min(if matcher.is_anchored {
         1
     } else {
         usize::MAX
     });
-    let (mut count, mut copied, mut from) = (0, 0, 0);
+    let mut count = 0;
+    let mut copied = 0;
+    let mut from = 0;
     while count < limit
         && let Some(found) = matcher.find(from)?
     {

@@ -47,8 +47,9 @@ pub fn module(lua: &Lua) -> Result<Table> {
 }
 
 fn pack(lua: &Lua, (format, values): (BorrowedBytes, MultiValue)) -> Result<LuaString> {
-    let (mut format, mut output, mut values) =
-        (Format::new(lua, &format), Output::new(lua), values.into_iter());
+    let mut format = Format::new(lua, &format);
+    let mut output = Output::new(lua);
+    let mut values = values.into_iter();
     let mut position = 1;
     while let Some(field) = format.next_field()? {
         output.put_repeated(&[0], format.padding(field, output.len()))?;
@@ -57,8 +58,8 @@ fn pack(lua: &Lua, (format, values): (BorrowedBytes, MultiValue)) -> Result<LuaS
             continue;
         }
         position += 1;
-        let (value, invalid) =
-            (values.next().unwrap_or_default(), |problem| bad_argument(position, "pack", problem));
+        let value = values.next().unwrap_or_default();
+        let invalid = |problem| bad_argument(position, "pack", problem);
         if let StructField::Number { kind, size } = field {
             let number = lua.coerce_number(value)?.ok_or_else(|| invalid("number expected"))?;
             output.put(&format.reorder(encode_number(number, kind, size)))?;
@@ -81,7 +82,8 @@ fn unpack(
     lua: &Lua,
     (format, data, position): (BorrowedBytes, BorrowedBytes, Option<f64>),
 ) -> Result<MultiValue> {
-    let (mut format, mut results) = (Format::new(lua, &format), MultiValue::new());
+    let mut format = Format::new(lua, &format);
+    let mut results = MultiValue::new();
     let offset = (position.unwrap_or(1.0) as u32 as usize).checked_sub(1);
     let mut offset = offset.ok_or_else(|| bad_argument(3, "unpack", "offset must be 1 or greater"))?;
     let too_short = || bad_argument(2, "unpack", "data string too short");
@@ -117,7 +119,8 @@ fn unpack(
 }
 
 fn size(lua: &Lua, format: BorrowedBytes) -> Result<usize> {
-    let (mut format, mut total) = (Format::new(lua, &format), 0);
+    let mut format = Format::new(lua, &format);
+    let mut total = 0;
     while let Some(field) = format.next_field()? {
         total += format.padding(field, total);
         total += match field {

@@ -6,7 +6,8 @@ use super::{CjsonSettings, ESCAPES, MAX_DEPTH, Switch};
 use crate::scripting::watchdog::{Meter, create_string};
 
 pub fn decode(lua: &Lua, settings: CjsonSettings, text: &[u8]) -> Result<Value> {
-    let (meter, open) = (Meter::new(lua), Vec::new());
+    let meter = Meter::new(lua);
+    let open = Vec::new();
     let mut parser = Parser { length: text.len(), remaining: text, token_start: 0, open, settings, meter };
     let mut token = parser.token()?;
     loop {
