@@ -451,9 +451,10 @@ impl Operations {
 
     fn key_error(&self, error: DekError) -> Halt {
         let (name, now_ms) = (error.reason().name(), self.now_ms());
-        match error.is_transient() {
-            true => Halt::Retry(vec![WaitReason::new(name, error, now_ms)]),
-            false => Halt::Refuse(steps::refusal(name, error)),
+        if error.is_transient() {
+            Halt::Retry(vec![WaitReason::new(name, error, now_ms)])
+        } else {
+            Halt::Refuse(steps::refusal(name, error))
         }
     }
 

@@ -56,9 +56,10 @@ impl CommandTable {
             (Some(_), _) => return Err(CommandError::wrong_arity(&quote(name).to_lowercase())),
         };
         let expected = usize::from(command.arity.unsigned_abs());
-        match words.len() == expected || (command.arity < 0 && words.len() > expected) {
-            true => Ok((command, Args::new(command.name, rest))),
-            false => Err(CommandError::wrong_arity(command.name)),
+        if words.len() == expected || (command.arity < 0 && words.len() > expected) {
+            Ok((command, Args::new(command.name, rest)))
+        } else {
+            Err(CommandError::wrong_arity(command.name))
         }
     }
 

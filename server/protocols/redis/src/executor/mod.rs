@@ -84,14 +84,14 @@ impl RunRequest {
     }
 
     async fn read(&self, home: Home<'_>, request: Arc<Request>) -> Result<Response, StoreError> {
-        let (freshness, time_limit) = match request
-            .has_command(self.shared.commands, |command| command.scheduling == Scheduling::Slow)
-        {
-            true => (Freshness::Settled, self.shared.script_time().max(DATABASE_READ_TIME)),
-            false if self.shared.store.is_distributed() && request.names_all_keys(self.shared.commands) => {
-                (Freshness::Validated, self.shared.script_time())
-            }
-            false => (Freshness::Acknowledged, self.shared.script_time()),
+        let commands = self.shared.commands;
+        let is_slow = request.has_command(commands, |command| command.scheduling == Scheduling::Slow);
+        let (freshness, time_limit) = if is_slow {
+            (Freshness::Settled, self.shared.script_time().max(DATABASE_READ_TIME))
+        } else if self.shared.store.is_distributed() && request.names_all_keys(commands) {
+            (Freshness::Validated, self.shared.script_time())
+        } else {
+            (Freshness::Acknowledged, self.shared.script_time())
         };
         let shared = self.shared.clone();
         let read = move |rows: &_| Execution::new(rows, &shared, None, &request).read();

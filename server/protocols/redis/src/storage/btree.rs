@@ -217,10 +217,12 @@ impl BTree<'_> {
 
     /// Replaces a range of ranks in one leaf with at least one entry. The keys must stay sorted. Returns the new root.
     pub fn put(&self, root: &Page, ranks: Range<u64>, entries: &[EntrySlices<'_>]) -> Result<Page> {
-        let split_point = match ranks.is_empty() {
-            true if ranks.start == 0 => SplitPoint::AfterFirst(entries.len()),
-            true if ranks.start == count(root) => SplitPoint::BeforeLast(entries.len()),
-            _ => SplitPoint::Middle,
+        let split_point = if ranks.is_empty() && ranks.start == 0 {
+            SplitPoint::AfterFirst(entries.len())
+        } else if ranks.is_empty() && ranks.start == count(root) {
+            SplitPoint::BeforeLast(entries.len())
+        } else {
+            SplitPoint::Middle
         };
         let mut root = self.put_below(root, ranks, entries, split_point)?;
         while is_too_large(&root) {
@@ -327,9 +329,10 @@ impl BTree<'_> {
             index += 1;
         }
         let page = page.splice(first..index, &slices(&kept));
-        match has_small_child && page.len() > 1 {
-            true => self.merge_children(&page, first.min(page.len() - 2)),
-            false => Ok(page),
+        if has_small_child && page.len() > 1 {
+            self.merge_children(&page, first.min(page.len() - 2))
+        } else {
+            Ok(page)
         }
     }
 

@@ -79,10 +79,10 @@ impl<'t> Collection<'t> {
     /// Makes the key disappear at this time, because all its elements have expired by then.
     pub fn set_content_expiry(&self, content_expires_at: Option<u64>) -> Result<()> {
         let root = self.root()?;
-        match root.content_expires_at == content_expires_at {
-            true => Ok(()),
-            false => self.save(&CollectionRoot { content_expires_at, ..root }),
+        if root.content_expires_at == content_expires_at {
+            return Ok(());
         }
+        self.save(&CollectionRoot { content_expires_at, ..root })
     }
 
     fn root(&self) -> Result<CollectionRoot> {

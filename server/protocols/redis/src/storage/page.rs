@@ -71,9 +71,10 @@ impl Page {
     pub fn partition_point(&self, mut indexes: Range<usize>, is_before: impl Fn(&[u8]) -> bool) -> usize {
         while !indexes.is_empty() {
             let middle = indexes.start.midpoint(indexes.end);
-            match is_before(self.key(middle)) {
-                true => indexes.start = middle + 1,
-                false => indexes.end = middle,
+            if is_before(self.key(middle)) {
+                indexes.start = middle + 1;
+            } else {
+                indexes.end = middle;
             }
         }
         indexes.start

@@ -210,11 +210,11 @@ fn hrandfield(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let size = SampleSize::parse(args)?;
     let with_values = args.keyword("withvalues");
     args.end()?;
-    match with_values {
-        true if size.count() > i64::MAX as u64 / 2 => Err(CommandError::fixed("ERR value is out of range")),
-        true => Ok(Reply::Pairs(pairs(choose(size)?))),
-        false => Ok(Reply::Array(names(choose(size)?))),
+    if with_values && size.count() > i64::MAX as u64 / 2 {
+        return Err(CommandError::fixed("ERR value is out of range"));
     }
+    let fields = choose(size)?;
+    Ok(if with_values { Reply::Pairs(pairs(fields)) } else { Reply::Array(names(fields)) })
 }
 
 fn hscan(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
@@ -228,9 +228,10 @@ fn hscan(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let hash = Hash::open(context, key)?;
     let (cursor, entries) = scan_tree(context, key, &hash.fields, &options)?;
     let fields = hash.live_fields(entries.into_iter().map(Ok))?;
-    let items = match only_names {
-        true => names(fields),
-        false => pairs(fields).into_iter().flat_map(<[Reply; 2]>::from).collect(),
+    let items = if only_names {
+        names(fields)
+    } else {
+        pairs(fields).into_iter().flat_map(<[Reply; 2]>::from).collect()
     };
     Ok(scan_reply(cursor, items))
 }

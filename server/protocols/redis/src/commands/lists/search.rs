@@ -30,10 +30,12 @@ impl ElementSearch {
         let mut found = Vec::new();
         let mut to_skip = self.skipped_matches;
         for (entry, rank) in self.from.walk(list.entries(ranks.clone())?).zip(self.from.walk(ranks)) {
-            match entry?.value == element {
-                true if to_skip > 0 => to_skip -= 1,
-                true => found.push(rank),
-                false => {}
+            if entry?.value == element {
+                if to_skip > 0 {
+                    to_skip -= 1;
+                } else {
+                    found.push(rank);
+                }
             }
             if found.len() as u64 == self.max_matches {
                 break;

@@ -169,9 +169,10 @@ fn difference(inputs: &[Input<'_>]) -> Result<Vec<Element>> {
     let mut remaining = first.iter()?.collect::<Result<HashMap<_, _>>>()?;
     for other in others {
         // Iterate over the smaller side, so that neither a huge input nor many small inputs are slow.
-        let candidates: Vec<_> = match other.len < remaining.len() as u64 {
-            true => other.iter()?.map(|element| Ok(element?.0)).collect::<Result<_>>()?,
-            false => remaining.keys().cloned().collect(),
+        let candidates: Vec<_> = if other.len < remaining.len() as u64 {
+            other.iter()?.map(|element| Ok(element?.0)).collect::<Result<_>>()?
+        } else {
+            remaining.keys().cloned().collect()
         };
         for member in candidates {
             if remaining.contains_key(&member) && other.score(&member)?.is_some() {

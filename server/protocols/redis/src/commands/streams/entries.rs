@@ -168,9 +168,10 @@ fn range(context: &Context<'_>, args: &mut Args<'_>, is_reversed: bool) -> Resul
     if count == 0 && stream.collection.exists()? {
         return Ok(Reply::NullArray);
     }
-    let entries: Result<Vec<_>> = match is_reversed {
-        true => stream.range(ids)?.rev().take(count).collect(),
-        false => stream.range(ids)?.take(count).collect(),
+    let entries: Result<Vec<_>> = if is_reversed {
+        stream.range(ids)?.rev().take(count).collect()
+    } else {
+        stream.range(ids)?.take(count).collect()
     };
     entries.map(Reply::array)
 }

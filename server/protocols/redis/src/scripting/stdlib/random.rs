@@ -29,9 +29,10 @@ impl Generator {
             [low, high] => (low.trunc(), high.trunc()),
             _ => return Err(Error::runtime("wrong number of arguments")),
         };
-        match low <= high {
-            true => Ok((self.fraction() * (high - low + 1.0)).floor() + low),
-            false => Err(bad_argument(bounds.len(), "random", "interval is empty")),
+        if low <= high {
+            Ok((self.fraction() * (high - low + 1.0)).floor() + low)
+        } else {
+            Err(bad_argument(bounds.len(), "random", "interval is empty"))
         }
     }
 }

@@ -192,12 +192,11 @@ impl<'a> Format<'a> {
             b'i' | b'I' => (integer, self.number(4)?),
             _ => return Err(Error::runtime(format!("invalid format option '{}'", char::from(option)))),
         };
-        match size <= MAX_INTEGER_BYTES {
-            true => Ok(StructField::Number { kind, size }),
-            false => Err(Error::runtime(format!(
-                "integral size {size} is larger than limit of {MAX_INTEGER_BYTES}"
-            ))),
+        if size > MAX_INTEGER_BYTES {
+            let message = format!("integral size {size} is larger than limit of {MAX_INTEGER_BYTES}");
+            return Err(Error::runtime(message));
         }
+        Ok(StructField::Number { kind, size })
     }
 
     fn number(&mut self, default: usize) -> Result<usize> {
