@@ -75,8 +75,7 @@ impl<'t> Execution<'t> {
         let BlockedCommand { keys, timeout, timeout_reply, repeat_as, .. } = command;
         let awaited = if keys.len() <= MAX_AWAITED_KEYS { &keys[..] } else { &[] };
         let rows = self.request.root_keys(self.rows, awaited).collect();
-        let at = self.rows.timestamp();
-        let blocked = Some(Box::new(BlockedRead { rows, at, timeout, repeat_as }));
+        let blocked = Some(Box::new(BlockedRead { rows, at: self.rows.timestamp(), timeout, repeat_as }));
         Response { blocked, ..self.request.single_reply(&timeout_reply) }
     }
 

@@ -180,11 +180,10 @@ impl<'t> Database<'t> {
         let Some(Span { start, end }) = self.next_span(from) else {
             return Ok(KeyPage { keys: Vec::new(), next: None });
         };
-        let from = &start;
         let limit = NonZeroUsize::new(limit).unwrap_or(NonZeroUsize::MIN);
         let page = match mode {
-            ScanMode::Validated => self.storage.rows.scan(from, &end, limit),
-            ScanMode::Unvalidated => self.storage.rows.scan_unvalidated(from, &end, limit),
+            ScanMode::Validated => self.storage.rows.scan(&start, &end, limit),
+            ScanMode::Unvalidated => self.storage.rows.scan_unvalidated(&start, &end, limit),
         }?;
         let roots = page.rows.into_iter().filter(|(key, _)| tag_of(key) == Some(ROOT_TAG));
         let keys = roots.map(|(row_key, Row { value, .. })| {

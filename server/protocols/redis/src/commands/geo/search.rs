@@ -68,9 +68,8 @@ pub fn geosearch(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 pub fn geosearchstore(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let destination = Some(args.bytes()?);
+    let options = SearchOptions { destination: Some(args.bytes()?), ..SearchOptions::default() };
     let key = args.bytes()?;
-    let options = SearchOptions { destination, ..SearchOptions::default() };
     options.parse(args, SearchSyntax::SearchStore)?.run(context, key, args.name)
 }
 

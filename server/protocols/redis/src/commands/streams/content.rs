@@ -33,9 +33,8 @@ impl StreamContent {
         let stream = Stream::open(db, key)?;
         let load_group = |group: &ConsumerGroup<'_>| {
             let pending = group.pending_entries(None, ALL_IDS)?.collect::<Result<_>>()?;
-            let name = group.name.clone();
-            let position = group.position;
-            Ok(GroupContent { name, position, consumers: group.consumers()?, pending })
+            let consumers = group.consumers()?;
+            Ok(GroupContent { name: group.name.clone(), position: group.position, consumers, pending })
         };
         let groups = stream.groups()?.iter().map(load_group).collect::<Result<_>>()?;
         Ok(Self { state: stream.state()?, entries: stream.range(ALL_IDS)?.collect::<Result<_>>()?, groups })

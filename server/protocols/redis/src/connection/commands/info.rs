@@ -169,7 +169,7 @@ fn replication(service: &RedisService, report: &mut InfoText) {
 fn command_stats(service: &RedisService, report: &mut InfoText) {
     for CommandTotals { name, calls, time, rejected, failed } in service.settings.statistics.commands() {
         let micros = time.as_micros();
-        let average = time.as_micros() as f64 / calls.max(1) as f64;
+        let average = micros as f64 / calls.max(1) as f64;
         let errors = format!("rejected_calls={rejected},failed_calls={failed}");
         let totals = format!("calls={calls},usec={micros},usec_per_call={average:.2},{errors}");
         report.field(format_args!("cmdstat_{name}"), totals);
