@@ -70,7 +70,7 @@ pub fn cluster_access(settings: &ContextSettings) -> Result<ClusterAccess, CliEr
             source => source.to_string(),
         },
         credentials: ClientCredentials::load(&settings.credential_args())?,
-        pin: pin.map(|(cluster_id, context)| ClusterPin { cluster_id, context: context.clone() }),
+        pin: pin.map(|(cluster_id, context)| ClusterPin { cluster_id, source: format!("context {context}") }),
         ..ClusterAccess::default()
     })
 }

@@ -165,7 +165,7 @@ impl<'a> LeaderJob<'a> {
     ) -> Result<T, CliError> {
         self.session.begin_step();
         let plan = CallPlan { time_limit: TimeLimit::Write, ..CallPlan::read(self.leader.borrow().clone()) };
-        let response = self.session.call_through_outages(plan, request, rpc).await?;
+        let response = self.session.call(plan.through_outages(), request, rpc).await?;
         self.leader.replace(CallTarget::Leader(response.from));
         Ok(response.message)
     }

@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use elastickv_client::Credentials;
 use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_tls::{Dialer, TlsError};
 use elastickv_types::PeerAddress;
-use tonic::Request;
-use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::args::credentials::CredentialArgs;
 use crate::error::{CliError, Code};
@@ -15,11 +14,8 @@ const MAX_TOKEN_BYTES: u64 = 4096;
 
 #[derive(Clone, Debug, Default)]
 pub struct ClientCredentials {
-    /// `None` if connections are not encrypted.
-    pub dialer: Option<Dialer>,
+    pub loaded: Credentials,
     certificate: Option<PathBuf>,
-    /// The token. It is marked as sensitive, so that `Debug` does not print it.
-    bearer: Option<MetadataValue<Ascii>>,
 }
 
 impl ClientCredentials {
@@ -49,8 +45,15 @@ impl ClientCredentials {
                     _ => CliError::new(Code::BadCredentials, error.to_string()),
                 },
             )?;
-        let bearer = args.token_file.as_deref().map(bearer).transpose()?;
-        Ok(Self { dialer: Some(dialer), certificate: args.tls_cert.clone(), bearer })
+        let invalid = |path: &Path, cause: String| {
+            CliError::new(Code::BadCredentials, format!("{}: {cause}", path.display()))
+        };
+        let path = args.token_file.as_deref();
+        let token = path.map(|path| read_token(path).map_err(|cause| invalid(path, cause))).transpose()?;
+        let loaded = Credentials::new(dialer, token.as_deref()).map_err(|_| {
+            invalid(path.unwrap_or(authority), "it does not contain a valid token".to_owned())
+        })?;
+        Ok(Self { loaded, certificate: args.tls_cert.clone() })
     }
 
     /// Builds the error for an expired client certificate.
@@ -61,36 +64,20 @@ impl ClientCredentials {
             .hint("elastickv-admin certs client NAME --dir DIR   # creates a new one; first move the old files away")
     }
 
-    pub fn token(&self) -> Option<&str> {
-        self.bearer.as_ref()?.to_str().ok()?.strip_prefix("Bearer ")
-    }
-
     pub fn redact_token(&self, text: &str) -> String {
-        match self.token() {
+        match self.loaded.bearer_token() {
             Some(token) => text.replace(token, "[left out]"),
             None => text.to_owned(),
         }
     }
-
-    pub fn sign<M>(&self, request: &mut Request<M>) {
-        if let Some(bearer) = &self.bearer {
-            request.metadata_mut().insert("authorization", bearer.clone());
-        }
-    }
 }
 
-fn bearer(path: &Path) -> Result<MetadataValue<Ascii>, CliError> {
-    let invalid = |cause: String| CliError::new(Code::BadCredentials, format!("{}: {cause}", path.display()));
+fn read_token(path: &Path) -> Result<String, String> {
     let bytes = private_files::read(path, OthersAccess::Nothing, MAX_TOKEN_BYTES)
-        .map_err(|error| invalid(error.to_string()))?;
-    let text = String::from_utf8(bytes).map_err(|_| invalid("it is not a text file".to_owned()))?;
-    let token = text.trim();
-    if token.is_empty() || token.contains(char::is_whitespace) {
-        return Err(invalid("it contains no token, or more than one".to_owned()));
+        .map_err(|error| error.to_string())?;
+    let text = String::from_utf8(bytes).map_err(|_| "it is not a text file")?;
+    if text.split_whitespace().count() != 1 {
+        return Err("it contains no token, or more than one".to_owned());
     }
-    let mut value: MetadataValue<Ascii> = format!("Bearer {token}")
-        .parse()
-        .map_err(|_| invalid("it does not contain a valid token".to_owned()))?;
-    value.set_sensitive(true);
-    Ok(value)
+    Ok(text)
 }

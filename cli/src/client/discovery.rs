@@ -1,24 +1,14 @@
-//! Finds and queries all members. The endpoints are queried first, and their answers list the other members.
-//!
-//! All queries run concurrently, each with its own time limit, so a hanging endpoint does not delay the others.
+//! Queries all members, and checks that their answers come from one cluster.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use elastickv_proto::v1;
-use elastickv_types::PeerAddress;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use elastickv_client::raw::DescribedNode;
+use elastickv_sys::backoff::Backoff;
+use futures_util::FutureExt;
 
-use super::call::TimeLimit;
-use super::{
-    CallKind, CallPlan, CallTarget, NodeDescription, NodeReply, RpcFailure, Session, Survey, SurveyedMember,
-    rpc,
-};
+use super::call::with_flag_hint;
+use super::{CallKind, NodeDescription, NodeReply, RpcFailure, Session, Survey, SurveyedMember};
 use crate::error::{CliError, Code};
-
-/// If the first answer is "not ready", wait this long for an answer from a ready node.
-const READY_NODE_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum StopCondition {
@@ -30,9 +20,7 @@ enum StopCondition {
 impl Session {
     /// Queries all members. Fails if no member answers, or if the endpoints belong to different clusters.
     pub(crate) async fn survey(&self) -> Result<Survey, CliError> {
-        let survey = self.discover(StopCondition::AllAnswered).boxed_local().await;
-        self.check_answers(&survey)?;
-        Ok(survey)
+        self.discover(StopCondition::AllAnswered).boxed_local().await
     }
 
     /// Queries members until a leader with a quorum answers. Retries until the deadline. Members that are slower than the
@@ -47,111 +35,40 @@ impl Session {
     }
 
     async fn wait_for_leader(&self, until: StopCondition) -> Result<Survey, CliError> {
-        let mut backoff = Duration::from_millis(50);
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
         loop {
-            let survey = self.discover(until).boxed_local().await;
-            self.check_answers(&survey)?;
+            let survey = self.discover(until).boxed_local().await?;
             if survey.working_leader().is_some() {
                 return Ok(survey);
             }
-            self.wait_to_retry(no_leader(&survey), backoff).await?;
-            backoff = (backoff * 2).min(Duration::from_millis(500));
+            self.wait_to_retry(no_leader(&survey), backoff.next_delay()).await?;
         }
     }
 
-    /// Chooses the endpoint to call first. If a node has already answered, this method returns that node. Otherwise,
-    /// this method queries all endpoints concurrently and returns the first one that is ready. A hanging endpoint thus
-    /// causes no delay.
-    pub(super) async fn live_endpoint(&self) -> Option<PeerAddress> {
-        if self.access.endpoints.len() < 2 && !self.endpoints_are_down.get() {
-            return None;
+    async fn discover(&self, until: StopCondition) -> Result<Survey, CliError> {
+        let survey_of = |nodes: &[DescribedNode]| Survey::of(nodes.iter().map(NodeReply::from).collect());
+        let is_enough = |nodes: &[DescribedNode]| {
+            until == StopCondition::LeaderAnswered && survey_of(nodes).working_leader().is_some()
+        };
+        let nodes = self.client().discover(is_enough).await;
+        let mut failures = nodes.iter().filter_map(|node| node.answer.as_ref().err());
+        if let Some(foreign) = failures.find(|failure| matches!(failure, RpcFailure::Foreign { .. })) {
+            return Err(self.error_of(CallKind::Read, foreign));
         }
-        let preferred = self.preferred.borrow().clone();
-        if preferred.is_some() {
-            return preferred;
-        }
-        let mut in_flight: FuturesUnordered<_> =
-            self.access.endpoints.iter().map(|address| self.describe(address.clone(), true)).collect();
-        let mut unready = None;
-        loop {
-            let time_limit = if unready.is_some() { READY_NODE_WAIT } else { Duration::MAX };
-            let Ok(Some(reply)) = tokio::time::timeout(time_limit, in_flight.next()).await else {
-                return unready;
-            };
-            match reply.answer {
-                Ok(facts) if facts.ready => return Some(reply.address),
-                Ok(_) => unready = unready.or(Some(reply.address)),
-                Err(_) => {}
-            }
-        }
-    }
-
-    async fn discover(&self, until: StopCondition) -> Survey {
-        let mut queried: BTreeSet<PeerAddress> = self.access.endpoints.iter().cloned().collect();
-        if self.endpoints_are_down.get() {
-            queried.extend(self.remembered_members());
-        }
-        let mut in_flight: FuturesUnordered<_> =
-            queried.iter().map(|address| self.describe(address.clone(), true)).collect();
-        let mut answered = BTreeSet::new();
-        let mut replies = Vec::new();
-        while let Some(reply) = in_flight.next().await {
-            if let Ok(facts) = &reply.answer {
-                answered.insert(facts.name.clone());
-                let members = facts.control().into_iter().flat_map(|control| &control.members);
-                let pending = members.filter(|member| !answered.contains(&member.name));
-                let addresses = pending.filter_map(|member| member.address.parse::<PeerAddress>().ok());
-                let unqueried: Vec<_> = addresses.filter(|address| !queried.contains(address)).collect();
-                for address in unqueried {
-                    queried.insert(address.clone());
-                    in_flight.push(self.describe(address, false));
-                }
-            }
-            replies.push(reply);
-            if answered.is_empty() && in_flight.is_empty() {
-                self.endpoints_are_down.set(true);
-                let mut remembered = self.remembered_members();
-                remembered.retain(|address| queried.insert(address.clone()));
-                in_flight.extend(remembered.into_iter().map(|address| self.describe(address, true)));
-            }
-            if until == StopCondition::LeaderAnswered
-                && Survey::of(replies.clone()).working_leader().is_some()
-            {
-                break;
-            }
-        }
-        // `Survey::of` takes the cluster id from the first successful reply. So put the endpoints first, in order.
-        replies.sort_by_key(|reply| {
-            self.access.endpoints.iter().position(|given| *given == reply.address).unwrap_or(usize::MAX)
-        });
-        let mut survey = Survey::of(replies);
+        let mut survey = survey_of(&nodes);
         if !survey.members.is_empty() {
             survey.silent_endpoints.retain(|reply| self.access.endpoints.contains(&reply.address));
-        }
-        survey
-    }
-
-    pub(super) async fn describe(&self, address: PeerAddress, given: bool) -> NodeReply {
-        let started = self.clock.now();
-        let time_limit = self.time_limit(TimeLimit::Probe);
-        let request = v1::DescribeRequest {};
-        let response = self.exchange(CallKind::Read, &address, time_limit, &request, &rpc::describe).await;
-        let took = self.clock.now().since(started);
-        let received_ms = self.unix_ms();
-        let answer = response.map(|response| NodeDescription::from(response.message)).and_then(|facts| {
-            if given && !self.access.endpoints.contains(&address) {
-                self.check_remembered_member(&address, &facts)?;
+            // A client stays with its cluster. A command follows its endpoints, even if the cache names another cluster.
+            if self.client.cluster_id() != survey.cluster_id.parse().ok() {
+                self.client.set_members(None);
+                self.client.learn(&nodes);
             }
-            self.check_pin(&address, &facts, given)?;
-            Ok(facts)
-        });
-        NodeReply { address, given, took, received_ms, answer }
+        }
+        self.check_answers(&survey)?;
+        Ok(survey)
     }
 
     fn check_answers(&self, survey: &Survey) -> Result<(), CliError> {
-        if let Some(pin_mismatch) = &*self.pin_mismatch.borrow() {
-            return Err(self.error_of(&CallPlan::read(CallTarget::Anyone), pin_mismatch, &[]));
-        }
         self.learn(survey);
         self.adopt_clock(survey);
         if let [(first, cluster), others @ ..] = survey.clusters.as_slice()
@@ -185,11 +102,24 @@ impl Session {
             let hint = format!("{command}   # if it was started with --join");
             return CliError::new(Code::NotReady, text).hint(hint);
         }
-        let failures: Vec<&RpcFailure> =
-            survey.silent_endpoints.iter().filter_map(|reply| reply.answer.as_ref().err()).collect();
+        let failures: Vec<RpcFailure> =
+            survey.silent_endpoints.iter().filter_map(|reply| reply.answer.as_ref().err().cloned()).collect();
         match failures.iter().find(|failure| !matches!(failure, RpcFailure::Unconnected { .. })) {
-            Some(failure) => self.error_of(&CallPlan::read(CallTarget::Anyone), failure, &[]),
-            None => self.cannot_connect(&failures),
+            Some(failure) => self.error_of(CallKind::Read, failure),
+            None => self.access.cannot_connect(&failures),
+        }
+    }
+}
+
+impl From<&DescribedNode> for NodeReply {
+    fn from(node: &DescribedNode) -> Self {
+        let DescribedNode { address, given, took, received_ms, answer } = node.clone();
+        Self {
+            address,
+            given,
+            took,
+            received_ms,
+            answer: answer.map(NodeDescription::from).map_err(with_flag_hint),
         }
     }
 }

@@ -1,51 +1,37 @@
 //! Failover: if no endpoint answers, the client tries the member addresses that earlier commands have cached.
 
-use elastickv_types::PeerAddress;
+use elastickv_types::{ErrorReason, PeerAddress};
 
-use super::{NodeDescription, RpcFailure, Session, Survey, SurveyedMember};
+use super::{NodeReply, RpcFailure, Session, Survey, SurveyedMember};
 use crate::error::{Code, Warning};
 
 impl Session {
-    /// Returns the cached member addresses that are not also configured as endpoints.
-    pub(super) fn remembered_members(&self) -> Vec<PeerAddress> {
-        let known = self.known.borrow();
-        let addresses = known.iter().flat_map(|known| known.addresses());
-        addresses.filter(|address| !self.access.endpoints.contains(address)).collect()
-    }
-
-    /// Fails if the node at a cached address now belongs to another cluster.
-    pub(super) fn check_remembered_member(
-        &self,
-        address: &PeerAddress,
-        facts: &NodeDescription,
-    ) -> Result<(), RpcFailure> {
-        match &*self.known.borrow() {
-            Some(known) if known.cluster_id != facts.cluster_id => {
-                let cause = format!("it no longer belongs to cluster {}", known.cluster_id);
-                Err(RpcFailure::Unconnected { address: address.clone(), cause })
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Warns that a cached address was used instead of an endpoint. The cache may have led to the wrong cluster.
     pub(super) fn warn_of_remembered_member(&self, member: &PeerAddress) {
         let cluster = self.known.borrow().as_ref().map(|known| known.cluster_id.clone()).unwrap_or_default();
         let endpoints: Vec<&str> = self.access.endpoints.iter().map(PeerAddress::as_str).collect();
         let endpoints = endpoints.join(", ");
         let source =
-            self.access.endpoints.first().map(|endpoint| self.source_of(endpoint)).unwrap_or_default();
+            self.access.endpoints.first().map(|endpoint| self.access.source_of(endpoint)).unwrap_or_default();
         let text = format!(
             "endpoint {endpoints} does not answer{source}; used member {member} of cluster {cluster}, known from an earlier command"
         );
         self.warn(Warning::new(Code::EndpointSilent, text).about(endpoints));
     }
 
-    /// Asks the endpoint for its current cluster, and updates the cache.
-    pub(super) async fn refresh_known_cluster(&self, endpoint: &PeerAddress) {
-        *self.known.borrow_mut() = None;
-        let reply = self.describe(endpoint.clone(), true).await;
-        self.remember(&Survey::of(vec![reply]));
+    /// Updates the cache if an endpoint has rejected the cached cluster id. For example, a restored cluster now runs at
+    /// the same addresses. Returns whether the call should be repeated.
+    pub(super) async fn refresh_outdated_cache(&self, failure: &RpcFailure) -> bool {
+        let is_from_cache = self.access.pin.is_none() && self.facts.borrow().cluster_id.is_none();
+        let is_outdated = is_from_cache
+            && failure.reason() == Some(ErrorReason::ForeignCluster)
+            && self.access.endpoints.contains(failure.address());
+        if is_outdated {
+            self.client.set_members(None);
+            let nodes = self.client().discover(|nodes| nodes.iter().any(|node| node.answer.is_ok())).await;
+            self.remember(&Survey::of(nodes.iter().map(NodeReply::from).collect()));
+        }
+        is_outdated
     }
 
     /// Stores the member addresses in the session and in the cache file.
@@ -67,10 +53,7 @@ impl Session {
         if before.as_ref() != Some(&updated) {
             self.access.members_file.remember(&updated);
         }
+        self.client.set_members(updated.members());
         *self.known.borrow_mut() = Some(updated);
-        // If the context has a cluster id, `check_pin` has already marked the connections as verified.
-        if self.access.pin.is_none() {
-            answered.iter().for_each(|address| self.connections.verified(address));
-        }
     }
 }

@@ -1,37 +1,32 @@
-//! Connects a command to a cluster, starting from the endpoints that the operator gave.
+//! Connects a command to a cluster, through the library `elastickv-client`.
 
-pub mod call;
-mod connect;
+mod call;
 pub mod contexts;
 mod credentials;
 mod describe;
 mod discovery;
 mod facts;
 mod failover;
-pub mod failure;
-mod pin;
 mod resolve;
-pub mod retry;
-mod route;
-pub mod rpc;
 pub mod survey;
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use elastickv_client::raw::request_id_at;
+use elastickv_client::{Client, Config};
 use elastickv_sys::clock::{MonotonicTime, SharedClock, SystemClock};
-use elastickv_sys::random::SystemRandom;
-use elastickv_types::{PeerAddress, RequestId, Timestamp};
+use elastickv_types::{PeerAddress, RequestId};
 
-pub use call::{CallPlan, CallTarget, NodeResponse, TimeLimit};
 pub use credentials::ClientCredentials;
 pub use describe::{BuildView, DiskView, FailingWorker, LogView, ReasonView};
 pub use discovery::no_leader;
+pub use elastickv_client::raw::rpc::{backup_rpc, encryption_rpc, jobs_rpc, ranges_rpc};
+pub use elastickv_client::raw::{CallKind, CallPlan, CallTarget, NodeResponse, TimeLimit, rpc};
+pub use elastickv_client::{ClusterPin, RpcFailure};
 pub use facts::{CommandFacts, MemberRole, MemberRow, member_role};
-pub use failure::RpcFailure;
-pub use pin::ClusterPin;
-pub use retry::CallKind;
-pub use rpc::{backup_rpc, encryption_rpc, jobs_rpc, ranges_rpc};
 pub use survey::{GroupDescription, MembershipEntry, NodeDescription, NodeReply, Survey, SurveyedMember};
 
 use self::contexts::{KnownCluster, MembersFile};
@@ -52,10 +47,6 @@ pub struct ClusterAccess {
     pub pin: Option<ClusterPin>,
 }
 
-/// A request id contains its creation time. This constant limits how far that time may be ahead of the servers' clocks.
-/// The servers' own limit is two hours.
-const MAX_WRITE_ID_LEAD_MS: i64 = 60 * 60 * 1000;
-
 #[derive(Clone, Copy, Debug)]
 pub struct Deadlines {
     /// The time limit of one call, from `--timeout`.
@@ -72,15 +63,11 @@ pub struct Session {
     access: ClusterAccess,
     /// The cluster of the endpoints. The value is first loaded from the cache, and is updated when members answer.
     known: RefCell<Option<KnownCluster>>,
-    /// True if no endpoint answered the last query. The next query then includes the cached addresses from the start.
-    endpoints_are_down: Cell<bool>,
     deadlines: Deadlines,
     started: Cell<MonotonicTime>,
     step_deadline: Cell<MonotonicTime>,
     clock: SharedClock,
-    connections: connect::NodeConnections,
-    /// Set if an endpoint has reported a cluster id that differs from the id in the context.
-    pin_mismatch: RefCell<Option<RpcFailure>>,
+    client: Client,
     op_id: Cell<RequestId>,
     /// True once `op_id` must not change, because the operator chose it or it has been sent.
     op_id_is_fixed: Cell<bool>,
@@ -96,15 +83,13 @@ pub struct Session {
     /// What the command would have done after the end of its dry run.
     preview: RefCell<Option<Vec<String>>>,
     /// A write was sent and has not been answered.
-    in_flight: Cell<bool>,
+    in_flight: Arc<AtomicBool>,
     /// A custom hint for the error `OutcomeUnknown`. The default hint suggests a retry with `--op-id`.
     unknown_outcome_hint: RefCell<Option<String>>,
     facts: RefCell<CommandFacts>,
     /// The error to report if the command is interrupted now.
     interruption_error: RefCell<Option<CliError>>,
     resume_hint: RefCell<Option<String>>,
-    /// The node that answered most recently. The next call tries it first.
-    preferred: RefCell<Option<PeerAddress>>,
     progress: CommandProgress,
 }
 
@@ -113,31 +98,40 @@ impl Session {
         let pinned = access.pin.as_ref().map(|pin| pin.cluster_id.to_string());
         let known = access.members_file.find(&access.endpoints, pinned, access.expects_cluster);
         let clock = SystemClock::shared();
+        let progress = CommandProgress::default();
+        let in_flight = Arc::<AtomicBool>::default();
+        let client = Client::unconnected(Config {
+            endpoints: access.endpoints.clone(),
+            credentials: access.credentials.loaded.clone(),
+            pin: access.pin.clone(),
+            timeout: deadlines.command,
+            attempt_timeout: deadlines.call,
+            observer: call::observer(access.clone(), progress.text.clone(), in_flight.clone()),
+            ..Config::default()
+        });
+        client.set_members(known.as_ref().and_then(KnownCluster::members));
         Self {
-            connections: connect::NodeConnections::new(access.credentials.dialer.clone()),
+            client,
             access,
             known: RefCell::new(known),
-            endpoints_are_down: Cell::new(false),
             deadlines,
             started: Cell::new(clock.now()),
             step_deadline: Cell::new(clock.now().after(deadlines.command)),
-            op_id: Cell::new(op_id.unwrap_or_else(|| new_op_id(clock.unix_ms()))),
+            op_id: Cell::new(op_id.unwrap_or_else(|| request_id_at(clock.unix_ms()))),
             op_id_is_fixed: Cell::new(op_id.is_some()),
             clock,
-            pin_mismatch: RefCell::new(None),
             clock_offset: Cell::new(0),
             writes_keys: Cell::new(false),
             hides_names: Cell::new(false),
             reason: String::new(),
             consent: ConsentArgs::default(),
             preview: RefCell::default(),
-            in_flight: Cell::new(false),
+            in_flight,
             unknown_outcome_hint: RefCell::new(None),
             facts: RefCell::new(CommandFacts::default()),
             interruption_error: RefCell::new(None),
             resume_hint: RefCell::new(None),
-            preferred: RefCell::new(None),
-            progress: CommandProgress::default(),
+            progress,
         }
     }
 
@@ -201,23 +195,11 @@ impl Session {
         self.writes_keys.set(true);
     }
 
-    /// Returns the offset from the local clock to the time in the request id of a write, in milliseconds. The servers
-    /// reject ids that are too old, and the leader's clock may be behind. So this method takes the latest of three
-    /// times: the leader's clock, the last commit and the local clock. It limits the result to one hour after the later
-    /// of the first two times.
-    fn offset_of_writes(&self, survey: &Survey, leader: i64) -> i64 {
-        let replicas = survey.members.iter().filter_map(SurveyedMember::facts).flat_map(|node| &node.groups);
-        let last = replicas.map(|replica| Timestamp::from_u64(replica.last_commit_ts).unix_ms()).max();
-        let committed = last.and_then(|ms| ms.checked_signed_diff(self.unix_ms())).unwrap_or(leader);
-        let servers = leader.max(committed);
-        servers.saturating_add(MAX_WRITE_ID_LEAD_MS).min(0).max(servers)
-    }
-
-    /// Makes new ids use the leader's clock. For writes, see `offset_of_writes`.
+    /// Makes new ids use the leader's clock. For writes, the client also considers the last commit.
     fn adopt_clock(&self, survey: &Survey) {
         let leader = survey.leader().and_then(|member| member.reply.as_ref());
         let Some((offset, _)) = leader.and_then(NodeReply::clock_offset) else { return };
-        let offset = if self.writes_keys.get() { self.offset_of_writes(survey, offset) } else { offset };
+        let offset = if self.writes_keys.get() { self.client.clock_offset_ms() } else { offset };
         self.clock_offset.set(offset);
         if !self.op_id_is_fixed.get() {
             self.op_id.set(self.new_request_id());
@@ -257,7 +239,8 @@ impl Session {
     /// Runs optional work with the short time limit of a single call. If the leader has lost its quorum, the work then
     /// fails quickly, instead of delaying the command until its deadline.
     pub(crate) async fn with_call_time_limit<T>(&self, work: impl Future<Output = T>) -> T {
-        let deadline = self.step_deadline.replace(self.clock.now().after(self.time_limit(TimeLimit::Write)));
+        let deadline =
+            self.step_deadline.replace(self.clock.now().after(self.client().time_limit(TimeLimit::Write)));
         let result = work.await;
         self.step_deadline.set(deadline);
         result
@@ -286,7 +269,7 @@ impl Session {
 
     /// Creates a request id. Commands that send several writes need one id for each write.
     pub fn new_request_id(&self) -> RequestId {
-        new_op_id(self.cluster_unix_ms())
+        request_id_at(self.cluster_unix_ms())
     }
 
     pub fn set_unknown_outcome_hint(&self, hint: impl Into<String>) {
@@ -338,7 +321,7 @@ impl Session {
 
     /// The error of a command that was stopped by a signal.
     pub fn interrupted(&self, code: Code) -> CliError {
-        if self.in_flight.get() {
+        if self.in_flight.load(Ordering::Relaxed) {
             return self.unknown_outcome("interrupted after the change was sent".to_owned());
         }
         if let Some(error) = self.interruption_error.borrow().as_ref() {
@@ -374,12 +357,12 @@ impl Session {
     /// Call this before sending a change to several members. An interruption is then reported as an unknown outcome.
     pub fn begin_concurrent_changes(&self, hint: &str) {
         self.set_unknown_outcome_hint(hint);
-        self.in_flight.set(true);
+        self.in_flight.store(true, Ordering::Relaxed);
     }
 
     pub fn end_concurrent_changes(&self) {
         *self.unknown_outcome_hint.borrow_mut() = None;
-        self.in_flight.set(false);
+        self.in_flight.store(false, Ordering::Relaxed);
     }
 
     fn unknown_outcome(&self, message: String) -> CliError {
@@ -387,14 +370,6 @@ impl Session {
         let hint = self.unknown_outcome_hint.borrow().clone().unwrap_or_else(rerun);
         CliError::new(Code::OutcomeUnknown, message).hint(hint)
     }
-}
-
-/// Creates a UUIDv7. These ids sort by time in logs and in the history.
-fn new_op_id(unix_ms: u64) -> RequestId {
-    let mut random = [0; 10];
-    SystemRandom::shared().fill(&mut random);
-    let id = uuid::Builder::from_unix_timestamp_millis(unix_ms, &random).into_uuid();
-    RequestId::from_bytes(*id.as_bytes())
 }
 
 #[cfg(test)]
@@ -414,23 +389,6 @@ mod tests {
         assert_eq!(uuid.get_version_num(), 7);
         let (seconds, nanos) = uuid.get_timestamp().unwrap().to_unix();
         seconds * 1000 + u64::from(nanos) / 1_000_000
-    }
-
-    #[test]
-    fn the_time_in_a_request_id_is_not_before_the_last_commit() {
-        const HOUR_MS: u64 = 3_600_000;
-        // All three numbers are hours before the local time.
-        for (leader, committed, expected) in [(9, 3, 2), (3, 9, 2), (9, 1, 0), (1, 9, 0), (0, 0, 0)] {
-            let session = session();
-            let now = session.unix_ms();
-            let [mut node, ..] = three_voters();
-            node.unix_ms = now - leader * HOUR_MS;
-            node.groups[0].last_commit_ts = Timestamp::from_unix_ms(now - committed * HOUR_MS).get();
-            session.begin_writes();
-            session.adopt_clock(&Survey::of(vec![NodeReply { received_ms: now, ..reply("a:1", node) }]));
-            let created = created_ms(session.change_id());
-            assert!(created.abs_diff(now - expected * HOUR_MS) < 60_000, "{leader} {committed}");
-        }
     }
 
     #[test]
@@ -454,7 +412,7 @@ mod tests {
     fn an_interrupted_write_has_an_unknown_outcome() {
         let session = session();
         assert_eq!(session.interrupted(Code::Interrupted).code(), Code::Interrupted);
-        session.in_flight.set(true);
+        session.in_flight.store(true, Ordering::Relaxed);
         let error = session.interrupted(Code::Interrupted);
         assert_eq!(error.code(), Code::OutcomeUnknown);
         let op_id = session.facts().op_id.unwrap().to_string();

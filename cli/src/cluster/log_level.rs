@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 
 use super::args::LogLevelArgs;
 use super::reports::{LogLevelReport, LogLevelRow};
-use crate::client::{CallPlan, CallTarget, LogView, NodeResponse, Session, SurveyedMember, TimeLimit, rpc};
+use crate::client::{CallKind, LogView, NodeResponse, Session, SurveyedMember, TimeLimit, rpc};
 use crate::error::CliError;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
@@ -84,7 +84,7 @@ async fn set(
             Ok(LogLevelRow::changed(&member.entry.name, before.map(LogView::from), now.map(LogView::from)))
         }
         Err(failure) if matches!(failure.reason(), Some(BadLogLevel | NotPermitted | Unauthenticated)) => {
-            Err(session.error_of(&CallPlan::write(CallTarget::Only(address)), &failure, &[]))
+            Err(session.error_of(CallKind::Write, &failure))
         }
         Err(failure) => Ok(failed(member, failure.brief())),
     }

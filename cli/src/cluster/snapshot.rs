@@ -7,9 +7,7 @@ use futures_util::future::join_all;
 use super::args::SnapshotArgs;
 use super::reports::{SnapshotReport, SnapshotRow};
 use crate::client::survey::member_names;
-use crate::client::{
-    CallPlan, CallTarget, NodeResponse, RpcFailure, Session, Survey, SurveyedMember, TimeLimit, rpc,
-};
+use crate::client::{CallKind, NodeResponse, RpcFailure, Session, Survey, SurveyedMember, TimeLimit, rpc};
 use crate::error::CliError;
 use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
@@ -43,8 +41,7 @@ pub(crate) async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult
     let results: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
     if let [(_, _, Err(failure))] = results.as_slice() {
         // The operator named a single member, so its failure is the failure of the command.
-        let plan = CallPlan::write(CallTarget::Only(failure.address().clone()));
-        return Err(session.error_of(&plan, failure, &[]));
+        return Err(session.error_of(CallKind::Write, failure));
     }
     session.end_concurrent_changes();
     let report = SnapshotReport {

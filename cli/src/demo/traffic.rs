@@ -8,15 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use elastickv_proto::{RawGetRequest, v1};
+use elastickv_client::{Client, Config, Error};
 use elastickv_sys::random::SystemRandom;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::reports::WritesView;
 use super::sandbox::{ensure, stage_error};
-use crate::client::{CallPlan, CallTarget, ClusterAccess, Deadlines, Session, rpc};
-use crate::error::{CliError, ExitStatus};
+use crate::error::CliError;
 use crate::output::amounts::Decimal;
 
 pub const PREFIX: &str = "live/";
@@ -26,7 +25,6 @@ const WRITES_PER_READ: u64 = 8;
 const CANARIES: usize = 4;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-const DEADLINES: Deadlines = Deadlines { call: None, command: WRITE_TIMEOUT, all_data: WRITE_TIMEOUT };
 
 #[derive(Debug, Default)]
 pub struct DemoTraffic {
@@ -75,33 +73,23 @@ impl DemoTraffic {
         }
         let endpoints =
             self.endpoints.borrow().iter().filter_map(|one| one.to_string().parse().ok()).collect();
-        let session = Session::new(ClusterAccess { endpoints, ..ClusterAccess::default() }, DEADLINES, None);
+        let client = Client::unconnected(Config { endpoints, timeout: WRITE_TIMEOUT, ..Config::default() });
         self.active_writers.set(self.active_writers.get() + 1);
         while !self.stopping.get() {
             let number = self.next.replace(self.next.get() + 1);
-            session.begin_again();
-            self.write(&session, number).await;
+            self.write(&client, number).await;
             if number.is_multiple_of(WRITES_PER_READ) {
-                self.read_last_write(&session).await;
+                self.read_last_write(&client).await;
             }
             tokio::time::sleep(PAUSE).await;
         }
         self.active_writers.set(self.active_writers.get() - 1);
     }
 
-    async fn write(&self, session: &Session, number: u64) {
-        let put = v1::mutation::Change::Put(self.value(number).into());
-        let mutation = v1::Mutation { key: key(number).into(), change: Some(put), ttl_ms: 0, expire_at: 0 };
-        let request = v1::CommitRequest {
-            mutations: vec![mutation],
-            request_id: session.new_request_id().as_bytes().to_vec().into(),
-            ..v1::CommitRequest::default()
-        };
-        match session.call(CallPlan::idempotent_write(CallTarget::Anyone), &request, rpc::commit).await {
+    async fn write(&self, client: &Client, number: u64) {
+        match client.put(key(number), self.value(number)).await {
             Ok(_) => self.acknowledge(number),
-            Err(error) if error.exit() == ExitStatus::OutcomeUnknown => {
-                self.unknown.update(|count| count + 1)
-            }
+            Err(Error::OutcomeUnknown { .. }) => self.unknown.update(|count| count + 1),
             Err(_) => self.refused.update(|count| count + 1),
         }
     }
@@ -114,14 +102,12 @@ impl DemoTraffic {
     }
 
     /// Reads the last acknowledged write, which must be visible.
-    async fn read_last_write(&self, session: &Session) {
+    async fn read_last_write(&self, client: &Client) {
         let Some(number) = self.acknowledged.borrow().last().copied() else { return };
-        let request = RawGetRequest { key: key(number).into(), ..RawGetRequest::default() };
-        let result = session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::raw_get).await;
         // A failed read does not show that the write was lost.
-        let Ok(response) = result else { return };
+        let Ok(entry) = client.get(key(number)).await else { return };
         self.read.update(|count| count + 1);
-        if !response.message.exists || response.message.value[..] != *self.value(number).as_bytes() {
+        if entry.is_none_or(|entry| entry.value != self.value(number)) {
             self.missed.set(Some(number));
         }
     }

@@ -6,9 +6,11 @@
 mod pane;
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle as BarStyle};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::json;
 
@@ -41,11 +43,20 @@ impl MemberProgressBar {
     }
 }
 
+/// The text and the bars of a progress. Clones share them, so that the events of the client can change the text.
+#[derive(Clone, Debug, Default)]
+pub struct ProgressText(Arc<Mutex<(String, Vec<MemberProgressBar>)>>);
+
+impl ProgressText {
+    pub fn set(&self, text: String) {
+        *self.0.lock() = (text, Vec::new());
+    }
+}
+
 /// What a command is waiting for.
 #[derive(Debug, Default)]
 pub struct CommandProgress {
-    text: RefCell<String>,
-    bars: RefCell<Vec<MemberProgressBar>>,
+    pub text: ProgressText,
     hidden: Cell<bool>,
     /// What is currently drawn on the terminal.
     drawing: RefCell<Option<Drawing>>,
@@ -58,16 +69,16 @@ impl CommandProgress {
 
     /// Like [`CommandProgress::say`], with a progress bar for each member.
     pub fn show(&self, text: impl Into<String>, bars: Vec<MemberProgressBar>) {
-        *self.text.borrow_mut() = text.into();
-        *self.bars.borrow_mut() = bars;
-        if self.text.borrow().is_empty() {
+        let text = text.into();
+        if text.is_empty() {
             self.clear();
         }
+        *self.text.0.lock() = (text, bars);
     }
 
     /// The current text and bars.
     pub fn current(&self) -> (String, Vec<MemberProgressBar>) {
-        (self.text.borrow().clone(), self.bars.borrow().clone())
+        self.text.0.lock().clone()
     }
 
     /// Hides the progress while the operator answers a prompt.
@@ -102,11 +113,10 @@ impl<'a> ProgressDisplay<'a> {
     /// Call this at regular intervals. It redraws the animated line, or returns lines to print. `elapsed` is the time
     /// since the command started.
     pub fn tick(&mut self, elapsed: Duration) -> Option<String> {
-        let text = self.progress.text.borrow().clone();
+        let (text, bars) = self.progress.current();
         if text.is_empty() || self.progress.hidden.get() {
             return None;
         }
-        let bars = self.progress.bars.borrow();
         let lines = match self.style {
             ProgressStyle::Off => return None,
             ProgressStyle::Auto => {

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use elastickv_client::raw::KnownMembers;
 use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_types::PeerAddress;
 use serde::{Deserialize, Serialize};
@@ -34,8 +35,9 @@ impl KnownCluster {
         self.endpoints.contains(address) || self.members.contains(address)
     }
 
-    pub fn addresses(&self) -> impl Iterator<Item = PeerAddress> {
-        self.members.union(&self.endpoints).filter_map(|address| address.parse().ok())
+    pub fn members(&self) -> Option<KnownMembers> {
+        let addresses = self.members.union(&self.endpoints).filter_map(|address| address.parse().ok());
+        Some(KnownMembers { cluster_id: self.cluster_id.parse().ok()?, addresses: addresses.collect() })
     }
 }
 

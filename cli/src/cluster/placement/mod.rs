@@ -105,7 +105,7 @@ pub(crate) async fn follow(
     let mut last = None;
     loop {
         let (plan, request) = (CallPlan::read(target), v1::GetPlacementRequest::default());
-        let response = match session.call_through_outages(plan, &request, ranges_rpc::get_placement).await {
+        let response = match session.call(plan.through_outages(), &request, ranges_rpc::get_placement).await {
             Ok(response) => response,
             Err(error) => return last.ok_or(error),
         };

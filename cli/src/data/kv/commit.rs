@@ -39,14 +39,14 @@ pub(crate) async fn write_key(
         request_id: session.change_id().as_bytes().to_vec().into(),
         ..v1::CommitRequest::default()
     };
-    session.preview(effects(&request))?;
+    session.preview(effects(&request.mutations, &request.conditions))?;
     let result = session.call(plan, &request, rpc::commit).await;
     Ok(unavailable::explain(session, &key, result).await?.message)
 }
 
 /// The preview of a commit. It has no values.
-pub fn effects(request: &v1::CommitRequest) -> impl Iterator<Item = String> {
-    let writes = request.mutations.iter().map(|mutation| {
+pub fn effects(mutations: &[v1::Mutation], conditions: &[v1::Condition]) -> impl Iterator<Item = String> {
+    let writes = mutations.iter().map(|mutation| {
         let key = Notation::Text.show(&mutation.key);
         match &mutation.change {
             Some(v1::mutation::Change::Put(value)) => {
@@ -55,7 +55,7 @@ pub fn effects(request: &v1::CommitRequest) -> impl Iterator<Item = String> {
             _ => format!("{key} is deleted"),
         }
     });
-    writes.chain(request.conditions.iter().map(|condition| {
+    writes.chain(conditions.iter().map(|condition| {
         let state = match condition.expected {
             Some(Expected::Absent(_)) => "has no value",
             Some(Expected::Exists(_)) => "has a value",
@@ -87,36 +87,9 @@ pub fn partial_write_error(error: CliError, done: &str, again: &str) -> CliError
     CliError::new(Code::WrittenInPart, text).hint(again).blocked_by(error.blocking().to_vec())
 }
 
-pub fn put(key: Vec<u8>, value: Vec<u8>, ttl: Option<Duration>) -> Result<v1::Mutation, CliError> {
-    Ok(v1::Mutation {
-        key: key.into(),
-        change: Some(v1::mutation::Change::Put(value.into())),
-        ttl_ms: ttl_ms(ttl)?,
-        expire_at: 0,
-    })
-}
-
-pub fn delete(key: Vec<u8>) -> v1::Mutation {
-    let change = Some(v1::mutation::Change::Delete(v1::Delete {}));
-    v1::Mutation { key: key.into(), change, ttl_ms: 0, expire_at: 0 }
-}
-
-/// Rounds up to whole milliseconds, because a TTL of zero would mean "never expires".
-fn ttl_ms(ttl: Option<Duration>) -> Result<u64, CliError> {
-    let Some(ttl) = ttl else { return Ok(0) };
-    let ms = ttl.as_nanos().div_ceil(1_000_000);
-    u64::try_from(ms).map_err(|_| CliError::new(Code::BadExpiry, "the time to live is too long"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_short_ttl_is_not_rounded_to_unlimited() {
-        assert_eq!(ttl_ms(None), Ok(0));
-        assert_eq!(ttl_ms(Some(Duration::from_nanos(1))), Ok(1));
-        assert_eq!(ttl_ms(Some(Duration::from_secs(600))), Ok(600_000));
-        assert_eq!(ttl_ms(Some(Duration::MAX)).unwrap_err().code(), Code::BadExpiry);
+pub fn check_ttl(ttl: Option<Duration>) -> Result<(), CliError> {
+    if ttl > Some(Duration::from_millis(u64::MAX)) {
+        return Err(CliError::new(Code::BadExpiry, "the time to live is too long"));
     }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! `kv delete`
 
-use elastickv_proto::v1::condition::Expected;
+use elastickv_client::{Expected, raw};
 use elastickv_proto::v1::{CommitResponse, Exists};
 
 use super::args::DeleteArgs;
@@ -18,7 +18,7 @@ pub(crate) async fn run(session: &Session, args: &DeleteArgs) -> CommandResult<D
     let given = commit::expected(&args.condition);
     // The default condition is "the key exists". The response then shows whether the key had a value.
     let expected = given.unwrap_or(Expected::Exists(Exists {}));
-    let done = commit::write_key(session, &args.change, Some(expected), commit::delete(key.clone())).await;
+    let done = commit::write_key(session, &args.change, Some(expected), raw::delete(&key)).await;
     let (existed, told) = match done {
         Err(error) if error.code() == Code::ConditionFailed && given.is_none() => {
             (false, CommitResponse::default())

@@ -1,10 +1,11 @@
 //! `kv delete-range`: deletes the keys page by page. Each page is one write request.
 
+use elastickv_client::KeyRange;
 use elastickv_proto::v1;
 
 use super::args::DeleteRangeArgs;
 use super::commit;
-use super::range::KeyBounds;
+use super::range::key_range;
 use super::reports::DeleteRangeReport;
 use crate::client::{CallPlan, Session, rpc};
 use crate::error::{CliError, Code};
@@ -21,8 +22,8 @@ pub(crate) async fn run(
     args: &DeleteRangeArgs,
 ) -> CommandResult<DeleteRangeReport> {
     let session = runner.session;
-    let range = KeyBounds::of(&args.range, args.keys)?;
-    if range.is_everything() && !args.all {
+    let range = key_range(&args.range, args.keys)?;
+    if range == KeyRange::default() && !args.all {
         let text = "no range given";
         let hint = "use --prefix, --start or --end; to delete all keys, use --all";
         return Err(CliError::new(Code::Usage, text).hint(hint));
@@ -49,7 +50,7 @@ pub(crate) async fn run(
     }
 }
 
-async fn agree(runner: CommandRunner<'_>, args: &DeleteRangeArgs, range: &KeyBounds) -> Result<(), CliError> {
+async fn agree(runner: CommandRunner<'_>, args: &DeleteRangeArgs, range: &KeyRange) -> Result<(), CliError> {
     let survey = runner.session.survey_with_leader().await?;
     let shown = |bytes: &[u8]| DisplayBytes::new(bytes, args.keys).shown();
     let what = match (range.start.as_slice(), range.end.as_slice()) {
@@ -71,7 +72,7 @@ async fn agree(runner: CommandRunner<'_>, args: &DeleteRangeArgs, range: &KeyBou
 async fn delete(
     session: &Session,
     plan: CallPlan,
-    range: KeyBounds,
+    range: KeyRange,
     report: &mut DeleteRangeReport,
 ) -> Result<(), CliError> {
     let mut rest = v1::KeyRange::from(range);

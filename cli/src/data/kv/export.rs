@@ -2,27 +2,25 @@
 
 use std::path::Path;
 
-use elastickv_proto::v1;
+use elastickv_client::{Entry, Error, KeyRange, Page, Timestamp};
+use futures_util::TryStreamExt;
+use futures_util::stream::BoxStream;
 
 use super::args::ExportArgs;
 use super::exchange::{
     DecimalString, ExportFooter, ExportHeader, ExportLine, ExportOutput, ExportedPair, FooterKind,
     HeaderKind, PartialExport, SCHEMA, TextOrBase64, already_exists_error,
 };
-use super::range::KeyBounds;
+use super::range::key_range;
 use super::reports::ExportReport;
 use crate::args::PointInTime;
-use crate::client::{CallPlan, CallTarget, Session, rpc};
+use crate::client::Session;
 use crate::error::{CliError, Code};
 use crate::local_files;
 use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
 use crate::runner::leader::find_leader;
 use crate::runner::{CommandResult, CommandRunner};
-
-/// The server keeps the snapshot of an export readable for a limited time (a "hold"). Each request for a page renews
-/// the hold. Pages are small, so the hold is renewed in time even if the output is slow.
-const PAGE_PAIRS: u32 = 1000;
 
 pub(crate) async fn run(runner: CommandRunner<'_>, args: &ExportArgs) -> CommandResult<ExportReport> {
     match &args.file {
@@ -41,23 +39,23 @@ async fn begin<'a>(
     open: impl FnOnce() -> Result<ExportOutput<'a>, CliError>,
 ) -> CommandResult<ExportReport> {
     let session = runner.session;
-    let range = KeyBounds::of(&args.range, args.keys)?;
+    let range = key_range(&args.range, args.keys)?;
     let cluster_id = find_leader(session, None).await?.cluster_id;
     let mut pages = Pages::new(session, range.clone(), session.timestamp_of(args.at));
-    let first = pages.next(0).await?;
+    let first = pages.next(0).await?.unwrap_or_default();
     let begin = ExportHeader {
         schema: SCHEMA.to_owned(),
         kind: HeaderKind::Begin,
         cluster_id,
-        read_ts: DecimalString(pages.ts),
+        read_ts: DecimalString(first.read_ts.get()),
         start: TextOrBase64(range.start),
         end: TextOrBase64(range.end),
     };
     // Create the file only after the first page has arrived.
     let mut output = open()?;
     let read_on = output.write(&ExportLine::Begin(begin))?;
-    let mut export = RunningExport { report: report(args.file.as_deref(), pages.ts, 0), output };
-    if read_on && export.take(first)? {
+    let mut export = RunningExport { report: report(args.file.as_deref(), first.read_ts.get(), 0), output };
+    if read_on && export.take(first.entries)? {
         export.rest(pages).await?;
     }
     Ok(CommandOutput::read(export.report))
@@ -65,7 +63,7 @@ async fn begin<'a>(
 
 /// Continues after the last complete line of a file, at the same timestamp.
 async fn resume(session: &Session, path: &Path, args: &ExportArgs) -> CommandResult<ExportReport> {
-    let mut range = KeyBounds::of(&args.range, args.keys)?;
+    let mut range = key_range(&args.range, args.keys)?;
     let is_same = |begin: &ExportHeader| {
         let is_same_time = matches!(args.at, None | Some(PointInTime::Ago(_)))
             || session.timestamp_of(args.at) == begin.read_ts.0;
@@ -85,7 +83,7 @@ async fn resume(session: &Session, path: &Path, args: &ExportArgs) -> CommandRes
     }
 
     if let Some(last) = &partial.last {
-        range = range.rest(last.clone(), false);
+        range = range.after(last);
     }
     let pages = Pages::new(session, range, partial.begin.read_ts.0);
     let mut export = RunningExport { report, output: ExportOutput::append(path, &partial)? };
@@ -109,10 +107,11 @@ struct RunningExport<'a> {
 
 impl RunningExport<'_> {
     /// Writes a page. Returns false if the output is closed.
-    fn take(&mut self, page: Vec<v1::Pair>) -> Result<bool, CliError> {
+    fn take(&mut self, page: Vec<Entry>) -> Result<bool, CliError> {
         for pair in page {
-            let expire_at = (pair.expire_at > 0).then_some(DecimalString(pair.expire_at));
-            let (key, value) = (TextOrBase64(pair.key.into()), TextOrBase64(pair.value.into()));
+            let expire_at = pair.expires_ms.map(DecimalString);
+            let key = TextOrBase64(pair.key.into());
+            let value = TextOrBase64(pair.value.into());
             if !self.output.write(&ExportLine::Pair(ExportedPair { key, value, expire_at }))? {
                 return Ok(false);
             }
@@ -123,9 +122,8 @@ impl RunningExport<'_> {
     }
 
     async fn rest(&mut self, mut pages: Pages<'_>) -> Result<(), CliError> {
-        while !pages.is_over {
-            let page = pages.next(self.report.pairs.0).await?;
-            if !self.take(page)? {
+        while let Some(page) = pages.next(self.report.pairs.0).await? {
+            if !self.take(page.entries)? {
                 return Ok(());
             }
         }
@@ -138,36 +136,16 @@ impl RunningExport<'_> {
 /// The pages of a range, all at the same timestamp.
 struct Pages<'a> {
     session: &'a Session,
-    range: v1::KeyRange,
-    /// Zero until the first response contains the timestamp.
-    ts: u64,
-    token: bytes::Bytes,
-    /// Identifies the hold that keeps the timestamp readable between pages.
-    hold: bytes::Bytes,
-    is_over: bool,
+    stream: BoxStream<'static, Result<Page, Error>>,
 }
 
 impl<'a> Pages<'a> {
-    fn new(session: &'a Session, range: KeyBounds, ts: u64) -> Self {
-        let hold = session.new_request_id().as_bytes().to_vec().into();
-        Self { session, range: range.into(), ts, token: bytes::Bytes::new(), hold, is_over: false }
+    fn new(session: &'a Session, range: KeyRange, ts: u64) -> Self {
+        Self { session, stream: session.client_for_steps().scan_pages(range, Timestamp::from_u64(ts)) }
     }
 
-    async fn next(&mut self, so_far: u64) -> Result<Vec<v1::Pair>, CliError> {
-        self.session.begin_step();
+    async fn next(&mut self, so_far: u64) -> Result<Option<Page>, CliError> {
         self.session.progress().say(format!("{so_far} pairs so far"));
-        let request = v1::ScanRequest {
-            ts: self.ts,
-            range: Some(self.range.clone()),
-            limit: PAGE_PAIRS,
-            token: self.token.clone(),
-            hold: self.hold.clone(),
-            ..v1::ScanRequest::default()
-        };
-        let told = self.session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::scan).await?.message;
-        self.ts = told.ts;
-        self.is_over = told.next_token.is_empty();
-        self.token = told.next_token;
-        Ok(told.pairs)
+        self.stream.try_next().await.map_err(|error| self.session.error(error))
     }
 }

@@ -1,7 +1,7 @@
 //! `kv show`
 
+use elastickv_client::Change;
 use elastickv_proto::v1;
-use elastickv_types::Timestamp;
 
 use super::args::KeyHistoryArgs;
 use super::key;
@@ -27,7 +27,8 @@ pub(crate) async fn run(session: &Session, args: &KeyHistoryArgs) -> CommandResu
         let request = v1::HistoryRequest { key: key.clone().into(), from, limit: page };
         let result = session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::history).await;
         let told = super::unavailable::explain(session, &request.key, result).await?.message;
-        versions.extend(told.versions.into_iter().map(|version| version_row(version, args.notation.values)));
+        let changes = told.versions.into_iter().map(|version| Change::new(request.key.clone(), version));
+        versions.extend(changes.map(|change| version_row(change, args.notation.values)));
         if told.next_from == 0 || versions.len() as u64 >= limit {
             break told.next_from != 0;
         }
@@ -40,12 +41,12 @@ pub(crate) async fn run(session: &Session, args: &KeyHistoryArgs) -> CommandResu
     }))
 }
 
-pub fn version_row(version: v1::Version, values: Notation) -> VersionRow {
+pub fn version_row(change: Change, values: Notation) -> VersionRow {
     VersionRow {
-        commit_ts: Decimal(version.commit_ts),
-        committed: utc(Timestamp::from_u64(version.commit_ts).unix_ms()),
-        deleted: version.deleted,
-        expires: (version.expire_at > 0).then(|| utc(version.expire_at)),
-        value: (!version.deleted).then(|| DisplayBytes::new(version.value, values)),
+        commit_ts: Decimal(change.commit_ts.get()),
+        committed: utc(change.commit_ts.unix_ms()),
+        deleted: change.value.is_none(),
+        expires: change.expires_ms.map(utc),
+        value: change.value.map(|value| DisplayBytes::new(value, values)),
     }
 }

@@ -2,15 +2,14 @@
 
 use std::io;
 use std::os::unix::process::ExitStatusExt;
-use std::pin::pin;
 
+use elastickv_client::{Error, Lock};
 use elastickv_sys::process;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::SignalKind;
 
 use super::args::LockArgs;
 use super::commit;
-use super::lease_lock::{Lease, LeaseLock};
 use super::reports::LockReport;
 use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::output::amounts::Decimal;
@@ -30,17 +29,22 @@ pub(crate) async fn run(runner: CommandRunner<'_>, args: &LockArgs) -> ExitStatu
 
 async fn run_with_lock(runner: CommandRunner<'_>, args: &LockArgs) -> CommandResult<LockReport> {
     let session = runner.session;
-    let lock = LeaseLock { session, name: &args.name, ttl: args.ttl };
     session.set_unknown_outcome_hint("run it again; a lock that was acquired expires after its --ttl");
     let acquire = async {
         commit::begin(session, args.expect.expect_cluster.as_deref()).await?;
         session.preview([format!("the command runs while it holds the lock {}", args.name)])?;
-        lock.acquire(args.max_wait).await
+        session
+            .client_for_steps()
+            .lock(&args.name, args.ttl, args.max_wait)
+            .await
+            .map_err(|error| session.error(error))
     };
-    let lease = runner.perform(LockReport::KIND, acquire).await?;
-    let outcome = supervise(&lock, lease, args).await;
-    let released = lock.release(lease).await;
-    let (command_exit_code, mut lost) = outcome?;
+    let lock = runner.perform(LockReport::KIND, acquire).await?;
+    let outcome = supervise(&lock, args).await;
+    let token = Decimal(lock.token().get());
+    let released = lock.release().await.map_err(|error| session.error(error));
+    let (command_exit_code, lost) = outcome?;
+    let mut lost = lost.map(|error| session.error(error));
     match released {
         Ok(()) => {}
         Err(error) if error.code() == Code::LockLost => lost = lost.or(Some(error)),
@@ -49,18 +53,14 @@ async fn run_with_lock(runner: CommandRunner<'_>, args: &LockArgs) -> CommandRes
             session.warn(Warning::new(error.code(), text));
         }
     }
-    let report = LockReport { name: args.name.clone(), token: Decimal(lease.token), command_exit_code };
+    let report = LockReport { name: args.name.clone(), token, command_exit_code };
     Ok(CommandOutput::changed(report, true).with_problem(lost))
 }
 
 /// Runs the command until it ends. Returns its exit code, and an error if the lock was lost meanwhile.
 ///
 /// SIGTERM is passed on to the command. SIGINT is ignored, because the terminal sends it to the command too.
-async fn supervise(
-    lock: &LeaseLock<'_>,
-    lease: Lease,
-    args: &LockArgs,
-) -> Result<(u8, Option<CliError>), CliError> {
+async fn supervise(lock: &Lock, args: &LockArgs) -> Result<(u8, Option<Error>), CliError> {
     let (program, arguments) =
         args.command.split_first().ok_or(CliError::new(Code::Usage, "no command given"))?;
     let cannot_run = |error: io::Error| {
@@ -71,18 +71,17 @@ async fn supervise(
     let mut command = Command::new(program);
     command.args(arguments).env("ELASTICKV_LOCK_KEY", lock.holder_key());
     let mut child =
-        command.env("ELASTICKV_LOCK_TOKEN", lease.token.to_string()).spawn().map_err(cannot_run)?;
-    let mut keep_alive = pin!(lock.keep_alive(lease));
+        command.env("ELASTICKV_LOCK_TOKEN", lock.token().to_string()).spawn().map_err(cannot_run)?;
     let lost = loop {
         tokio::select! {
             biased;
             _ = child.wait() => break None,
             _ = sigterm.recv() => terminate(&child),
-            lost = &mut keep_alive => break Some(lost),
+            lost = lock.lost() => break Some(lost),
         }
     };
     terminate(&child);
-    if tokio::time::timeout(lock.ttl, child.wait()).await.is_err() {
+    if tokio::time::timeout(args.ttl, child.wait()).await.is_err() {
         drop(child.start_kill());
     }
     let status = child.wait().await.map_err(cannot_run)?;

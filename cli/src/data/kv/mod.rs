@@ -1,7 +1,6 @@
 //! `kv …`
 
 pub mod args;
-mod change_stream;
 mod commit;
 mod delete;
 mod delete_range;
@@ -10,7 +9,6 @@ mod export;
 mod get;
 mod history;
 mod import;
-mod lease_lock;
 mod lock;
 mod put;
 mod range;

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
+use elastickv_client::raw;
 use elastickv_sys::task;
 
 use super::args::PutArgs;
@@ -24,7 +25,8 @@ pub(crate) async fn run(session: &Session, args: &PutArgs) -> CommandResult<PutR
         (None, None) => piped_value().await?,
     };
     let value_bytes = Decimal(value.len() as u64);
-    let mutation = commit::put(key.clone(), value, args.ttl)?;
+    commit::check_ttl(args.ttl)?;
+    let mutation = raw::put(&key, value, args.ttl);
     let told = commit::write_key(session, &args.change, commit::expected(&args.condition), mutation).await?;
     let report = PutReport {
         key: DisplayBytes::new(key, args.notation.keys),

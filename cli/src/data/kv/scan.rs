@@ -3,7 +3,7 @@
 use elastickv_proto::{RawKvPair, RawScanAtRequest};
 
 use super::args::ScanArgs;
-use super::range::KeyBounds;
+use super::range::key_range;
 use super::reports::{KeyValuePair, ScanReport};
 use super::{consistency, target};
 use crate::args::OutputFormat;
@@ -18,7 +18,7 @@ use crate::runner::{CommandResult, CommandRunner};
 const USUAL_LIMIT: u64 = 1000;
 
 pub(crate) async fn run(runner: CommandRunner<'_>, args: &ScanArgs) -> CommandResult<ScanReport> {
-    let range = KeyBounds::of(&args.range.or_prefix(args.key_prefix.as_ref()), args.notation.keys)?;
+    let range = key_range(&args.range.or_prefix(args.key_prefix.as_ref()), args.notation.keys)?;
     let mut report = ScanReport {
         pairs: Vec::new(),
         count: Decimal(0),

@@ -1,11 +1,11 @@
 //! `kv watch`
 
-use elastickv_proto::v1;
+use elastickv_types::Timestamp;
+use futures_util::StreamExt;
 
 use super::args::KeyWatchArgs;
-use super::change_stream::ChangeStream;
 use super::history::version_row;
-use super::range::KeyBounds;
+use super::range::key_range;
 use super::reports::{KeyWatchReport, WatchedChange};
 use crate::args::OutputFormat;
 use crate::error::{CliError, Code, ExitStatus};
@@ -47,16 +47,17 @@ async fn follow(
             CliError::new(Code::Usage, "json and yaml are a single document, so the watch needs a --limit");
         return Err(error.hint("use -o ndjson, which prints one document per line"));
     }
-    let range = KeyBounds::of(&args.range.or_prefix(args.key_prefix.as_ref()), args.notation.keys)?;
+    let range = key_range(&args.range.or_prefix(args.key_prefix.as_ref()), args.notation.keys)?;
     // Discover the other members now, so that the stream can fail over to them.
     find_leader(runner.session, None).await?;
-    let mut stream = ChangeStream::new(runner.session, range, runner.session.timestamp_of(args.after));
-    loop {
-        let response = stream.next().await.map_err(with_watch_hint)?;
+    let after = Timestamp::from_u64(runner.session.timestamp_of(args.after));
+    let mut batches = runner.session.client_for_steps().watch_after(range, after);
+    while let Some(batch) = batches.next().await {
+        let batch = batch.map_err(|error| with_watch_hint(runner.session.error(error)))?;
         runner.session.progress().say("");
-        let changes = response.changes.into_iter().map(|v1::KeyChange { key, version }| WatchedChange {
-            key: DisplayBytes::new(key, args.notation.keys),
-            version: version_row(version.unwrap_or_default(), args.notation.values),
+        let changes = batch.changes.into_iter().map(|change| WatchedChange {
+            key: DisplayBytes::new(change.key.clone(), args.notation.keys),
+            version: version_row(change, args.notation.values),
         });
         let changes: Vec<_> = changes.collect();
         for transaction in changes.chunk_by(|one, other| one.version.commit_ts == other.version.commit_ts) {
@@ -70,8 +71,9 @@ async fn follow(
                 return Ok(());
             }
         }
-        report.resolved_ts = Some(Decimal(response.resolved_ts));
+        report.resolved_ts = Some(Decimal(batch.resolved_ts.get()));
     }
+    Ok(())
 }
 
 /// Returns false if the output is closed.

@@ -103,11 +103,11 @@ fn source(session: &Session, args: &RedisImportArgs) -> Result<RedisEndpoint, Cl
 }
 
 fn target(session: &Session, args: &RedisImportArgs) -> RedisEndpoint {
-    let credentials = session.credentials();
+    let credentials = &session.credentials().loaded;
     RedisEndpoint {
         address: args.to.clone(),
-        dialer: credentials.dialer.clone(),
-        login: credentials.token().map(Vec::from).into_iter().collect(),
+        dialer: credentials.dialer().cloned(),
+        login: credentials.bearer_token().map(Vec::from).into_iter().collect(),
         login_hint: "use --tls-cert and --tls-key, or --token-file; you need the roles read and write",
         time_limit: session.allowed(),
     }

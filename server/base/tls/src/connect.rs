@@ -61,13 +61,16 @@ impl RejectionAlert for TlsStream<TcpStream> {
     }
 }
 
+/// The rejection of a client that connects without TLS.
+pub const TLS_REQUIRED: &str = "the server requires TLS";
+
 /// The first byte of a TLS alert. An HTTP/2 response cannot be mistaken for an alert, because its first byte is 0.
 const ALERT: u8 = 21;
 
 /// A server that expects TLS answers a plaintext request with a TLS alert, and does not process the request.
 impl RejectionAlert for TcpStream {
     fn rejection(_: &io::Result<()>, first: Option<u8>) -> Option<String> {
-        (first == Some(ALERT)).then(|| "the server requires TLS: use --tls-ca".to_owned())
+        (first == Some(ALERT)).then(|| TLS_REQUIRED.to_owned())
     }
 }
 

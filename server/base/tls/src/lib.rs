@@ -20,7 +20,8 @@ mod presented_certificate;
 mod reload;
 
 pub use connect::{
-    Dialer, HandshakeRejection, NodeDialer, RejectionAwareStream, dial_plaintext, is_handshake_error,
+    Dialer, HandshakeRejection, NodeDialer, RejectionAwareStream, TLS_REQUIRED, dial_plaintext,
+    is_handshake_error,
 };
 pub use error::TlsError;
 pub use names::{CertificateNames, NodeUri};

@@ -26,4 +26,4 @@ pub use names::{ClusterName, NameError, NodeName, PeerAddress};
 pub use raft::{LogId, LogIndex, Term};
 pub use rate::ByteRate;
 pub use span::{KeySpan, Span, SpanSet};
-pub use time::{Timestamp, millis};
+pub use time::{Timestamp, duration_text, millis};

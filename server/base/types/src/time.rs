@@ -1,4 +1,4 @@
-//! Commit timestamps.
+//! Commit timestamps and durations.
 
 use std::time::Duration;
 
@@ -7,6 +7,18 @@ const LOGICAL_BITS: u32 = 16;
 /// Converts a duration to whole milliseconds. Saturates at `u64::MAX`.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// A short duration for people: `2.0s`, `45s`, `12m`, `3h`, `9d`.
+pub fn duration_text(time: Duration) -> String {
+    let seconds = time.as_secs();
+    match seconds {
+        0..=9 => format!("{}.{}s", seconds, time.subsec_millis() / 100),
+        10..=119 => format!("{seconds}s"),
+        120..=7_199 => format!("{}m", seconds / 60),
+        7_200..=172_799 => format!("{}h", seconds / 3_600),
+        _ => format!("{}d", seconds / 86_400),
+    }
 }
 
 /// A hybrid timestamp: Unix time in milliseconds (48 bits) and a logical counter (16 bits).

@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueHint};
+use elastickv_client::Lock;
 
 use crate::args::{ExpectArgs, duration};
-
-const MIN_TTL: Duration = Duration::from_secs(1);
-const MAX_TTL: Duration = Duration::from_secs(86_400);
 
 pub const HELP: &str = "\
 `kv lock` waits for the lock, runs your command, and releases the lock. It exits
@@ -55,8 +53,5 @@ pub struct LockArgs {
 
 fn ttl(text: &str) -> Result<Duration, String> {
     let ttl = duration(text)?;
-    match (MIN_TTL..=MAX_TTL).contains(&ttl) {
-        true => Ok(ttl),
-        false => Err("a lease must last between 1s and 24h".to_owned()),
-    }
+    if Lock::TTL.contains(&ttl) { Ok(ttl) } else { Err("a lease must last between 1s and 24h".to_owned()) }
 }

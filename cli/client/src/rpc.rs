@@ -1,4 +1,4 @@
-//! One function for each RPC that this program calls.
+//! One function for each RPC that clients call.
 
 use elastickv_proto::encryption_admin_client::EncryptionAdminClient;
 use elastickv_proto::raft_admin_client::RaftAdminClient;
@@ -27,7 +27,7 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 macro_rules! calls {
     ($($name:ident: $client:ident($request:ty) -> $response:ty;)+) => {
-        $(pub(crate) async fn $name(channel: Channel, request: Request<$request>) -> Result<Response<$response>, Status> {
+        $(pub async fn $name(channel: Channel, request: Request<$request>) -> Result<Response<$response>, Status> {
             $client::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).$name(request).await
         })+
     };

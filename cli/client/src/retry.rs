@@ -2,15 +2,14 @@
 //!
 //! A read can always be retried. A write can be retried if it never reached Raft: either the client could not connect,
 //! or the server rejected the write first. If a response is lost, only an idempotent write is retried. Any other write
-//! fails with an unknown outcome. The operator can then repeat the command with the same operation id.
+//! fails with an unknown outcome. `docs/grpc.md` has these rules for other languages.
 
 use std::time::Duration;
 
 use elastickv_types::{ErrorReason, PeerAddress};
 use tonic::Code as Grpc;
 
-use super::RpcFailure;
-use super::failure::RejectionDetails;
+use crate::{RejectionDetails, RpcFailure};
 
 /// Whether a call changes anything, and whether it can be repeated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,7 +43,7 @@ pub fn decide_retry(kind: CallKind, failure: &RpcFailure) -> RetryDecision {
         | RpcFailure::Untrusted { .. }
         | RpcFailure::TimedOut { .. }
         | RpcFailure::Broken { .. } => RetryDecision::Elsewhere,
-        // The endpoint belongs to another cluster. Stop, so that the operator notices the wrong endpoint.
+        // The endpoint belongs to another cluster. Stop, so that the user notices the wrong endpoint.
         RpcFailure::Foreign { .. } => RetryDecision::Stop,
         RpcFailure::Refused { reason, details, .. } => after_rejection(*reason, details),
         RpcFailure::Unnamed { status, .. } if is_rejection(*status) => RetryDecision::Stop,
@@ -99,7 +98,7 @@ mod tests {
     use super::ErrorReason::*;
     use super::RetryDecision::{Elsewhere, Follow, Pause, Stop};
     use super::*;
-    use crate::client::survey::tests::{address, refused, timed_out, unconnected};
+    use crate::samples::{address, refused, timed_out, unconnected};
 
     /// This policy prevents duplicate writes.
     #[test]

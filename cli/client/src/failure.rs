@@ -4,39 +4,39 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use elastickv_types::{ErrorReason, PeerAddress};
+use elastickv_types::{ErrorReason, PeerAddress, duration_text};
 use tonic::{Code as Grpc, ConnectError, Status, TimeoutExpired};
 use tonic_types::StatusExt;
-
-use crate::output::amounts::duration_text;
 
 const ERROR_DOMAIN: &str = "elastickv";
 const CONNECTION_REFUSED: &str = "connection refused";
 
 /// Why one call to one node failed.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, derive_more::Display)]
+#[display("{}: {}", self.address(), self.brief())]
 pub enum RpcFailure {
     /// There was no connection, so nothing was sent.
     Unconnected { address: PeerAddress, cause: String },
     /// The TLS handshake failed, so the node has not read the request.
     Untrusted { address: PeerAddress, cause: String },
-    /// The node does not have the cluster id that is saved in the context. The request was not sent.
+    /// The node does not have the pinned cluster id. The request was not sent.
     Foreign { address: PeerAddress, cause: String },
     /// The request was sent, but no response came in time.
     TimedOut { address: PeerAddress, after: Duration },
     /// The request was sent, but the connection ended before a response.
     Broken { address: PeerAddress, cause: String },
-    /// The node rejected the request for a reason that this program knows.
+    /// The node rejected the request for a reason that this library knows.
     Refused { address: PeerAddress, reason: ErrorReason, message: String, details: RejectionDetails },
     /// The node rejected the request for an unknown reason.
     Unnamed { address: PeerAddress, status: Grpc, message: String },
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, Default)]
 pub struct RejectionDetails {
     pub leader_address: Option<PeerAddress>,
     pub retry_after: Option<Duration>,
     /// The user's key that the rejection is about.
+    #[debug(skip)]
     pub key: Option<Vec<u8>>,
 }
 
@@ -65,7 +65,7 @@ impl RpcFailure {
         }
     }
 
-    pub fn of_connecting(address: &PeerAddress, error: &(dyn Error + 'static)) -> Self {
+    pub(crate) fn of_connecting(address: &PeerAddress, error: &(dyn Error + 'static)) -> Self {
         let (address, cause) = (address.clone(), deepest_cause(error));
         let handshake =
             causes(error).filter_map(|cause| cause.downcast_ref()).any(elastickv_tls::is_handshake_error);
@@ -151,7 +151,7 @@ mod tests {
     use tonic_types::ErrorDetails;
 
     use super::*;
-    use crate::client::survey::tests::{address, unconnected};
+    use crate::samples::{address, unconnected};
 
     fn classify(status: &Status) -> RpcFailure {
         RpcFailure::of_status(&address("n1:1"), status, Duration::from_secs(2))

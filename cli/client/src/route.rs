@@ -3,26 +3,27 @@
 
 use std::time::Duration;
 
+use elastickv_sys::backoff::Backoff;
 use elastickv_types::PeerAddress;
 
-use super::RpcFailure;
+use crate::RpcFailure;
 
 const MAX_ROUNDS_WITHOUT_CONNECTION: u32 = 3;
 /// Maximum number of redirects per round. Without a limit, two nodes could redirect to each other forever.
 const MAX_REDIRECTS: u32 = 4;
-pub(super) const MIN_BACKOFF: Duration = Duration::from_millis(50);
+pub const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The nodes to call, and what has failed so far.
-#[derive(Debug, Default)]
-pub(super) struct CallRoute {
+#[derive(Debug)]
+pub struct CallRoute {
     candidates: Vec<PeerAddress>,
     position: usize,
     /// The node to call before the next candidate.
-    pub(super) preferred: Option<PeerAddress>,
+    pub preferred: Option<PeerAddress>,
     redirects: u32,
     rounds: u32,
-    backoffs: u32,
+    pub backoff: Backoff,
     /// The failures of the current round.
     failures: Vec<RpcFailure>,
     /// The most informative failure of all rounds.
@@ -30,54 +31,69 @@ pub(super) struct CallRoute {
 }
 
 impl CallRoute {
-    pub(super) fn new(preferred: Option<PeerAddress>, candidates: Vec<PeerAddress>) -> Self {
-        Self { candidates, preferred, ..Self::default() }
+    pub fn new(preferred: Option<PeerAddress>, candidates: Vec<PeerAddress>) -> Self {
+        Self {
+            candidates,
+            position: 0,
+            preferred,
+            redirects: 0,
+            rounds: 0,
+            backoff: Backoff::new(MIN_BACKOFF, MAX_BACKOFF),
+            failures: Vec::new(),
+            best_failure: None,
+        }
     }
 
-    pub(super) fn next(&mut self) -> Option<PeerAddress> {
+    pub fn next(&mut self) -> Option<PeerAddress> {
         self.preferred.take().or_else(|| {
-            self.position += 1;
-            self.candidates.get(self.position - 1).cloned()
+            loop {
+                let candidate = self.candidates.get(self.position)?;
+                self.position += 1;
+                // A hanging node gets only one attempt per round, so that time is left for the others.
+                let hangs =
+                    |failure: &RpcFailure| matches!(failure, RpcFailure::TimedOut { address, .. } if address == candidate);
+                if !self.failures.iter().any(hangs) {
+                    return Some(candidate.clone());
+                }
+            }
         })
     }
 
-    pub(super) fn follow(&mut self, leader: PeerAddress) {
+    pub fn follow(&mut self, leader: PeerAddress) {
         self.redirects += 1;
         if self.redirects <= MAX_REDIRECTS {
             self.preferred = Some(leader);
         }
     }
 
-    pub(super) fn failed(&mut self, failure: RpcFailure) {
+    pub fn failed(&mut self, failure: RpcFailure) {
         if weight(&failure) > 0 && weight(&failure) >= self.best_failure.as_ref().map_or(0, weight) {
             self.best_failure = Some(failure.clone());
         }
         self.failures.push(failure);
     }
 
-    pub(super) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         self.position = 0;
         self.redirects = 0;
         self.rounds += 1;
         self.failures.clear();
     }
 
-    pub(super) fn backoff(&mut self) -> Duration {
-        let backoff = MIN_BACKOFF.saturating_mul(1 << self.backoffs.min(10)).min(MAX_BACKOFF);
-        self.backoffs += 1;
-        backoff
-    }
-
-    pub(super) fn unconnected(&self) -> Vec<&RpcFailure> {
-        self.failures.iter().filter(|failure| matches!(failure, RpcFailure::Unconnected { .. })).collect()
+    pub fn unconnected(&self) -> Vec<RpcFailure> {
+        self.failures
+            .iter()
+            .filter(|failure| matches!(failure, RpcFailure::Unconnected { .. }))
+            .cloned()
+            .collect()
     }
 
     /// Returns the failure to show to the user. See `weight` for the ranking.
-    pub(super) fn most_informative_failure(&self) -> Option<&RpcFailure> {
+    pub fn most_informative_failure(&self) -> Option<&RpcFailure> {
         self.best_failure.as_ref().or_else(|| self.failures.last())
     }
 
-    pub(super) fn should_give_up(&self) -> bool {
+    pub fn should_give_up(&self) -> bool {
         self.best_failure.is_none() && self.rounds + 1 >= MAX_ROUNDS_WITHOUT_CONNECTION
     }
 }
@@ -96,7 +112,7 @@ fn weight(failure: &RpcFailure) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::survey::tests::{address, refused, timed_out, unconnected};
+    use crate::samples::{address, refused, timed_out, unconnected};
     use elastickv_types::ErrorReason::{NoLeader, NoQuorum};
 
     #[test]
@@ -151,11 +167,12 @@ mod tests {
     }
 
     #[test]
-    fn backoff_grows_up_to_a_limit() {
-        let mut route = CallRoute::new(None, vec![]);
-        let backoffs: Vec<Duration> = std::iter::repeat_with(|| route.backoff()).take(20).collect();
-        assert!(backoffs.is_sorted());
-        assert_eq!(backoffs.first(), Some(&MIN_BACKOFF));
-        assert_eq!(backoffs.last(), Some(&MAX_BACKOFF));
+    fn calls_a_hanging_node_once_per_round() {
+        let mut route = CallRoute::new(Some(address("a:1")), vec![address("a:1"), address("b:1")]);
+        assert_eq!(route.next(), Some(address("a:1")));
+        route.failed(timed_out("a:1"));
+        assert_eq!(route.next(), Some(address("b:1")));
+        route.restart();
+        assert_eq!(route.next(), Some(address("a:1")));
     }
 }

@@ -1,0 +1,16 @@
+use elastickv_client::{Client, Config, Error};
+
+#[tokio::main]
+async fn main() -> Result<(), Error> {
+    let client = Client::connect(Config::new(["127.0.0.1:50051"])?).await?;
+    client.put("greeting", "hello").await?;
+
+    // Adds one mark to the value, even if other clients do the same or a node fails.
+    client
+        .transaction(async |txn| {
+            let marks = txn.get("visits").await?.map(|entry| entry.value).unwrap_or_default();
+            txn.put("visits", [&marks[..], b"|"].concat());
+            Ok(())
+        })
+        .await
+}
