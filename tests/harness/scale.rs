@@ -8,7 +8,7 @@ pub fn pick<T>(short: T, full: T) -> T {
     if is_full() { full } else { short }
 }
 
-/// True in the release tier.
+/// True under `tests/tier release --full`.
 pub fn is_full() -> bool {
     std::env::var(SCALE_VARIABLE).is_ok_and(|scale| scale == "full")
 }

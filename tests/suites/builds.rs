@@ -22,13 +22,13 @@ done
 "#;
 
 #[test]
-#[ignore = "release: calls cargo"]
+#[ignore = "release: only compiles"]
 fn the_programs_and_the_tests_compile_for_macos() -> Result<()> {
     run(cross_check("aarch64-apple-darwin")?.args(["--workspace", "--tests"]))
 }
 
 #[test]
-#[ignore = "release: calls cargo"]
+#[ignore = "release: only compiles"]
 fn the_programs_compile_for_linux_on_arm() -> Result<()> {
     // conda-forge has no recent standard library for this platform, so cargo checks it from its source.
     let mut cargo = cross_check("aarch64-unknown-linux-gnu")?;
@@ -36,7 +36,7 @@ fn the_programs_compile_for_linux_on_arm() -> Result<()> {
 }
 
 #[test]
-#[ignore = "release: calls cargo"]
+#[ignore = "release: only compiles"]
 fn the_programs_pass_the_lints_without_the_feature_testing() -> Result<()> {
     run(Command::new("cargo").args(["clippy", "--locked"]).args(PROGRAMS).args(["--", "-D", "warnings"]))
 }
@@ -48,7 +48,7 @@ fn the_benchmark_program_passes_its_tests() -> Result<()> {
 }
 
 #[test]
-#[ignore = "release: calls cargo"]
+#[ignore = "full: calls cargo"]
 fn the_packages_install_and_run() -> Result<()> {
     let tools = conda::install("docker-compose etcd kubernetes-client kubernetes-helm kubernetes-server")?;
     let path = format!("{}:{}", tools.display(), std::env::var("PATH")?);

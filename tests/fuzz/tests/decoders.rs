@@ -1,4 +1,4 @@
-//! Runs each decoder with 10,000 inputs, or 100,000 in the release tier.
+//! Runs each decoder with 10,000 inputs, or 100,000 in the long version.
 
 use elastickv_fuzz::drive::{PeakUsage, drive};
 use elastickv_fuzz::meter::{self, Allocator};

@@ -11,6 +11,11 @@ use parking_lot::Mutex;
 /// A control run normally needs only a few seeds.
 const MAX_CONTROL_SEEDS: u64 = 100;
 
+/// Sixteen seeds in a row have every kind of client.
+fn seed_count() -> &'static str {
+    elastickv_tests::scale::pick("32", "100")
+}
+
 struct Output {
     has_passed: bool,
     text: String,
@@ -58,8 +63,8 @@ fn more_seeds_find_no_problem() -> Result<()> {
 
 #[test]
 #[ignore = "release: slow"]
-fn a_hundred_seeds_find_no_problem() -> Result<()> {
-    ensure!(simulate(&["many", "--first=2", "--seeds=100"])?.has_passed);
+fn many_seeds_find_no_problem() -> Result<()> {
+    ensure!(simulate(&["many", "--first=2", "--seeds", seed_count()])?.has_passed);
     Ok(())
 }
 
@@ -67,7 +72,7 @@ fn a_hundred_seeds_find_no_problem() -> Result<()> {
 #[ignore = "release: slow"]
 fn new_seeds_find_no_problem() -> Result<()> {
     let first = format!("--first={}", elastickv_sys::random::fast_u64() >> 32);
-    ensure!(simulate(&["many", &first, "--seeds=100"])?.has_passed);
+    ensure!(simulate(&["many", &first, "--seeds", seed_count()])?.has_passed);
     Ok(())
 }
 

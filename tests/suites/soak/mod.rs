@@ -65,7 +65,7 @@ async fn a_cluster_heals_from_each_fault_without_an_operator() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "release: measures time"]
+#[ignore = "full: measures time"]
 async fn a_cluster_heals_and_stays_level_without_an_operator() -> Result<()> {
     let _slots = test_slots::acquire_all().await?;
     let mut trial = Trial::new("soak")?;
