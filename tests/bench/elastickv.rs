@@ -3,14 +3,12 @@
 use anyhow::Result;
 use bytes::Bytes;
 use elastickv_proto::{RawGetRequest, RawGetResponse, RawPutRequest, RawPutResponse, v1};
-use elastickv_tests::client::{Client, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
-use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workspace;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
-use v1::txn_client::TxnClient;
 
 use crate::grpc::GrpcConnection;
 use crate::medium::Medium;
@@ -39,24 +37,18 @@ pub fn random_put(key: Bytes, value_bytes: usize, random: &mut StdRng) -> v1::Mu
 }
 
 /// Write the rows `0..rows` as fast as possible, in large transactions and in ascending order.
-pub async fn fill(client: &Client, rows: u64, value_bytes: usize, key: fn(u64) -> Bytes) -> Result<()> {
+pub async fn fill(cluster: &Cluster, rows: u64, value_bytes: usize, key: fn(u64) -> Bytes) -> Result<()> {
     let batch = (BATCH_BYTES / value_bytes.max(1)).clamp(1, BATCH_ROWS) as u64;
+    let client = leader(cluster).await?.retrying_client()?;
     let mut running = JoinSet::new();
     for writer in 0..FILL_WRITERS {
-        let channel = client.channel();
+        let client = client.clone();
         running.spawn(async move {
             let mut random = StdRng::seed_from_u64(writer);
-            let service = TxnClient::new(channel);
             for first in (writer * batch..rows).step_by((FILL_WRITERS * batch) as usize) {
                 let put = |row| random_put(key(row), value_bytes, &mut random);
                 let mutations = (first..rows.min(first + batch)).map(put).collect();
-                let request = v1::CommitRequest { mutations, request_id: request_id(), ..Default::default() };
-                // On few cores, this load can cause a leader change, so retry.
-                wait::until("rows to be written", TIMEOUT, || {
-                    let (mut service, request) = (service.clone(), request.clone());
-                    async move { Ok(service.commit(request).await.map(drop)?) }
-                })
-                .await?;
+                client.write(mutations).await?;
             }
             anyhow::Ok(())
         });

@@ -9,9 +9,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use elastickv_tests::process::cpu_seconds;
 use serde::Serialize;
 
-const TICKS_PER_SECOND: f64 = 100.0;
 const SECTOR: u64 = 512;
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -50,18 +50,6 @@ impl ResourceUsage {
             context_switches: self.context_switches - before.context_switches,
         }
     }
-}
-
-pub fn cpu_seconds(processes: &[u32]) -> Result<f64> {
-    let mut ticks = 0.0;
-    for id in processes {
-        let text =
-            fs::read_to_string(format!("/proc/{id}/stat")).with_context(|| format!("no process {id}"))?;
-        // The process name is in parentheses and may contain spaces.
-        let fields = text.rsplit_once(')').context("no process name")?.1.split_whitespace();
-        ticks += fields.skip(11).take(2).filter_map(|tick| tick.parse::<f64>().ok()).sum::<f64>();
-    }
-    Ok(ticks / TICKS_PER_SECOND)
 }
 
 /// The system calls with which a process has read from files.

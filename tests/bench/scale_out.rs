@@ -12,6 +12,7 @@ use elastickv_proto::v1;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::dynamodb::{DynamoClient, simple_table};
 use elastickv_tests::links::NodeIndex;
+use elastickv_tests::process::cpu_seconds;
 use elastickv_tests::redis::{Connection, own_keys};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{ports, test_slots, workspace};
@@ -23,7 +24,6 @@ use serde_json::json;
 use crate::load::{Caller, run_clients};
 use crate::medium::Medium;
 use crate::report;
-use crate::resource_usage::cpu_seconds;
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 100;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use elastickv_tests::cluster::Cluster;
+use elastickv_tests::process::cpu_seconds;
 use elastickv_tests::redis::{Connection, Reply};
 use elastickv_tests::sqs::{Message, SqsClient};
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -22,7 +23,6 @@ use crate::comparison::{self, Contender, TurnSeries};
 use crate::load::{Caller, random_value};
 use crate::medium::Medium;
 use crate::redis::server::RedisServer;
-use crate::resource_usage::cpu_seconds;
 use crate::turns::Turn;
 use crate::{elastickv, report};
 

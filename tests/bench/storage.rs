@@ -131,7 +131,7 @@ async fn write(kind: StoreKind, leader: &str, shape: LoadShape, duration: Durati
 
 /// Returns the bytes per PUT, and the highest disk use of a node without its log.
 async fn overwrite(cluster: &Cluster, shape: LoadShape, duration: Duration) -> Result<(f64, u64)> {
-    elastickv::fill(&elastickv::leader(cluster).await?.client(), shape.keys, VALUE_BYTES, key).await?;
+    elastickv::fill(cluster, shape.keys, VALUE_BYTES, key).await?;
     let leader = elastickv::leader(cluster).await?.address.to_string();
     let (mut most, mut most_in_log) = (0, 0);
     let watch = async {
@@ -195,7 +195,7 @@ impl StorageResults {
         let cluster = start(config(GIB)?, None).await?;
         // In ascending order, the keys would form only one sorted run.
         let scattered = |row| key(row * 2_654_435_761 % MANY_KEYS);
-        elastickv::fill(&elastickv::leader(&cluster).await?.client(), MANY_KEYS, 100, scattered).await?;
+        elastickv::fill(&cluster, MANY_KEYS, 100, scattered).await?;
         probe::wait_for_idle(TIMEOUT).await?;
         let leader = elastickv::leader(&cluster).await?;
         let process = leader.process.id().context("the leader has ended")?;

@@ -6,11 +6,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use elastickv_tests::process::cpu_seconds;
 use serde::Serialize;
 
 use crate::load::{Caller, run_clients};
 use crate::report;
-use crate::resource_usage::cpu_seconds;
 
 /// Warm-up time before each turn. All clients start together, so their first calls are not representative.
 const WARM_UP: Duration = Duration::from_millis(100);

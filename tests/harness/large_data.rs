@@ -8,7 +8,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::client::{Client, KeyValue};
+use crate::client::KeyValue;
+use crate::cluster::Node;
 
 const PREFIX: &str = "bulk/";
 const VALUE_BYTES: usize = 32 << 10;
@@ -30,10 +31,11 @@ impl LargeData {
     }
 
     /// Write all pairs through one node.
-    pub async fn write(&self, client: &Client) -> Result<()> {
+    pub async fn write(&self, node: &Node) -> Result<()> {
+        let client = &node.retrying_client()?;
         stream::iter(0..self.pairs)
             .map(|number| async move {
-                let put = client.put(key(number), value(number), Bytes::new()).await;
+                let put = client.put(key(number), value(number)).await;
                 put.with_context(|| format!("pair {number} of {}", self.pairs)).map(|_| ())
             })
             .buffer_unordered(CONCURRENT_PUTS)

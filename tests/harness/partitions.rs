@@ -7,7 +7,7 @@ use bytes::Bytes;
 use elastickv_proto::RawScanAtRequest;
 use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, S3_CHUNKS, S3_SHARDS, SQS_SHARDS};
 
-use crate::client::{CallResult, Client, RangeAdmin};
+use crate::client::{CallResult, NodeClient, RangeAdmin};
 use crate::redis::Connection;
 
 const SLOTS: usize = 16384;
@@ -39,12 +39,12 @@ pub fn dataset_parts(dataset: &[u8], parts: usize) -> Vec<Bytes> {
 }
 
 /// The prefixes of all tables and global indexes. `leader` must lead the only group.
-pub async fn datasets(leader: &Client) -> CallResult<BTreeSet<Bytes>> {
+pub async fn datasets(leader: &NodeClient) -> CallResult<BTreeSet<Bytes>> {
     prefixes(leader, DYNAMODB_DATASETS).await
 }
 
 /// Like [`datasets`], for SQS queues.
-pub async fn queues(leader: &Client) -> CallResult<BTreeSet<Bytes>> {
+pub async fn queues(leader: &NodeClient) -> CallResult<BTreeSet<Bytes>> {
     prefixes(leader, SQS_SHARDS).await
 }
 
@@ -55,7 +55,7 @@ pub fn queue_parts(queues: &BTreeSet<Bytes>, parts: usize) -> Vec<Bytes> {
 }
 
 /// Like [`datasets`], for S3 buckets.
-pub async fn buckets(leader: &Client) -> CallResult<BTreeSet<Bytes>> {
+pub async fn buckets(leader: &NodeClient) -> CallResult<BTreeSet<Bytes>> {
     prefixes(leader, S3_SHARDS).await
 }
 
@@ -70,7 +70,7 @@ pub fn bucket_parts(buckets: &BTreeSet<Bytes>, parts: usize) -> Vec<Bytes> {
         .collect()
 }
 
-async fn prefixes(leader: &Client, space: &'static [u8]) -> CallResult<BTreeSet<Bytes>> {
+async fn prefixes(leader: &NodeClient, space: &'static [u8]) -> CallResult<BTreeSet<Bytes>> {
     let (mut found, mut start_key) = (BTreeSet::new(), Bytes::from_static(space));
     loop {
         let scan = RawScanAtRequest { start_key, limit: 1, ..Default::default() };

@@ -173,6 +173,20 @@ pub fn memory_status(id: u32, field: &str) -> Result<u64> {
     Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? << 10)
 }
 
+/// The CPU time that the processes have used.
+pub fn cpu_seconds(processes: &[u32]) -> Result<f64> {
+    const TICKS_PER_SECOND: f64 = 100.0;
+    let mut ticks = 0.0;
+    for id in processes {
+        let text =
+            fs::read_to_string(format!("/proc/{id}/stat")).with_context(|| format!("no process {id}"))?;
+        // The process name is in parentheses and may contain spaces.
+        let fields = text.rsplit_once(')').context("no process name")?.1.split_whitespace();
+        ticks += fields.skip(11).take(2).filter_map(|tick| tick.parse::<f64>().ok()).sum::<f64>();
+    }
+    Ok(ticks / TICKS_PER_SECOND)
+}
+
 pub fn describe_exit(status: ExitStatus) -> String {
     match status.code() {
         Some(code) => format!("exit code {code}"),

@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use crate::client::{Client, Consistency};
+use crate::client::{Consistency, NodeClient};
 use crate::process::locked;
 
 const KEY: &str = "witness/count";
@@ -54,7 +54,7 @@ pub struct ReadReport {
 
 impl ReadMonitor {
     /// Start a linearizable and a stale reader for every node.
-    pub fn start(clients: &[Client]) -> Self {
+    pub fn start(clients: &[NodeClient]) -> Self {
         let shared = Arc::new(MonitorState::default());
         let clients: Vec<_> = clients.iter().map(|client| client.with_deadline(DEADLINE)).collect();
         let mut tasks = JoinSet::new();
@@ -98,7 +98,7 @@ impl ReadStats {
     }
 }
 
-async fn read(shared: Arc<MonitorState>, client: Client, consistency: Consistency) {
+async fn read(shared: Arc<MonitorState>, client: NodeClient, consistency: Consistency) {
     let stats = if consistency == Consistency::Stale { &shared.stale } else { &shared.linearizable };
     let mut last_response = Instant::now();
     let mut reason = String::new();
@@ -120,7 +120,7 @@ async fn read(shared: Arc<MonitorState>, client: Client, consistency: Consistenc
     locked(stats).gap(last_response.elapsed(), &reason);
 }
 
-async fn increment(shared: Arc<MonitorState>, clients: Vec<Client>) {
+async fn increment(shared: Arc<MonitorState>, clients: Vec<NodeClient>) {
     // Every write uses a new, higher number, because a failed write may still take effect.
     for (number, client) in (1..).zip(clients.iter().cycle()) {
         if shared.stop.load(Ordering::Relaxed) {

@@ -9,7 +9,7 @@ use elastickv_proto::v1;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::canaries::{BYTES, Canary};
-use crate::client::{CallResult, Client, KeyValue, request_id};
+use crate::client::{CallResult, KeyValue, NodeClient, request_id};
 use crate::scale;
 use crate::wait::{self, TIMEOUT};
 
@@ -50,7 +50,7 @@ impl WrittenCanaries {
     }
 
     /// Write more canaries, alternating between all write methods. Returns when all of them are acknowledged.
-    pub async fn write(&mut self, clients: &[Client], more: usize) -> Result<()> {
+    pub async fn write(&mut self, clients: &[NodeClient], more: usize) -> Result<()> {
         let first = self.canaries.len();
         let fresh: Vec<Canary> = (0..more).map(|_| rand::random()).collect();
         let written: Vec<_> = stream::iter(fresh.iter().zip(first..))
@@ -75,7 +75,7 @@ impl WrittenCanaries {
 }
 
 async fn write_one(
-    clients: &[Client],
+    clients: &[NodeClient],
     prefix: &str,
     canary: &Canary,
     number: usize,
@@ -110,18 +110,18 @@ async fn write_one(
     Ok((key, expected))
 }
 
-async fn put(clients: &[Client], key: &Bytes, value: &Bytes) -> Result<()> {
+async fn put(clients: &[NodeClient], key: &Bytes, value: &Bytes) -> Result<()> {
     let id = request_id();
-    let put = async |client: &Client| client.put(key.clone(), value.clone(), id.clone()).await;
+    let put = async |client: &NodeClient| client.put(key.clone(), value.clone(), id.clone()).await;
     retry_until_acknowledged(clients, put).await
 }
 
-async fn delete(clients: &[Client], key: &Bytes) -> Result<()> {
+async fn delete(clients: &[NodeClient], key: &Bytes) -> Result<()> {
     let id = request_id();
     retry_until_acknowledged(clients, async |client| client.delete(key.clone(), id.clone()).await).await
 }
 
-async fn commit(clients: &[Client], key: &Bytes, value: &Bytes) -> Result<()> {
+async fn commit(clients: &[NodeClient], key: &Bytes, value: &Bytes) -> Result<()> {
     let change = Some(v1::mutation::Change::Put(value.clone()));
     let mutations = vec![v1::Mutation { key: key.clone(), change, ..Default::default() }];
     let request = v1::CommitRequest { mutations, request_id: request_id(), ..Default::default() };
@@ -130,8 +130,8 @@ async fn commit(clients: &[Client], key: &Bytes, value: &Bytes) -> Result<()> {
 
 /// Send the same write to each node in turn until the write is acknowledged.
 async fn retry_until_acknowledged<T>(
-    clients: &[Client],
-    write: impl AsyncFn(&Client) -> CallResult<T>,
+    clients: &[NodeClient],
+    write: impl AsyncFn(&NodeClient) -> CallResult<T>,
 ) -> Result<()> {
     let attempt = AtomicUsize::new(0);
     wait::until("a canary to be written", TIMEOUT, || async {

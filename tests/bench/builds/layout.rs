@@ -74,7 +74,7 @@ async fn distribute(cluster: &Cluster) -> Result<()> {
 }
 
 pub async fn fill(cluster: &Cluster, keys: u64) -> Result<()> {
-    elastickv::fill(&elastickv::leader(cluster).await?.client(), keys, VALUE_BYTES, key).await
+    elastickv::fill(cluster, keys, VALUE_BYTES, key).await
 }
 
 pub fn processes(cluster: &Cluster) -> Vec<u32> {

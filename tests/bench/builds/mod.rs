@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::process::cpu_seconds;
 use elastickv_tests::{test_slots, workspace};
 use serde_json::json;
 
@@ -15,7 +16,6 @@ use self::layout::Layout;
 use self::throughput::{Entry, ThroughputCell};
 use crate::load::LoadOperation;
 use crate::medium::Medium;
-use crate::resource_usage::cpu_seconds;
 use crate::{elastickv, failover, report};
 
 const ONE_GROUP: Layout = Layout { ranges: 1, is_distributed: false };

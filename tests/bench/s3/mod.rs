@@ -14,6 +14,7 @@ use clap::ValueEnum;
 use elastickv_proto::v1;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::dynamodb::Credentials;
+use elastickv_tests::process::cpu_seconds;
 use elastickv_tests::s3::S3Client;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{partitions, test_slots, workspace};
@@ -27,7 +28,7 @@ use tokio::io::AsyncReadExt;
 
 use crate::comparison::{self, Contender, TurnSeries};
 use crate::medium::Medium;
-use crate::resource_usage::{cpu_seconds, disk_usage, mib};
+use crate::resource_usage::{disk_usage, mib};
 use crate::turns::Turn;
 use crate::{elastickv, report};
 use peers::Peer;

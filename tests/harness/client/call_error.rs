@@ -5,33 +5,18 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
-use tonic::{Code, ConnectError, Status};
+use elastickv_client::RpcFailure;
+use elastickv_client::raw::{CallKind, outcome_is_unknown};
+use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
 const DOMAIN: &str = "elastickv";
 
-/// Each of these error reasons proves that a write was not proposed.
-const REJECTIONS: [&str; 13] = [
-    "NotLeader",
-    "NoLeader",
-    "NoQuorum",
-    "Busy",
-    "StorageFull",
-    "KeyTooLarge",
-    "ValueTooLarge",
-    "EmptyKey",
-    "ReservedKey",
-    "BadRequestId",
-    "NotReady",
-    "Draining",
-    "RangeMoved",
-];
-
 /// The outcome of a write that was not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ErrorOutcome {
-    /// The write was not proposed and can never take effect.
-    NotProposed,
+    /// The write was rejected and can never take effect.
+    NoEffect,
     /// The write may have taken effect, or may take effect later.
     Unknown,
 }
@@ -44,7 +29,8 @@ pub struct CallError {
     pub reason: String,
     pub message: String,
     pub metadata: HashMap<String, String>,
-    never_connected: bool,
+    /// The view of the client library. The checkers of histories rely on it, and so test its rules.
+    failure: Box<RpcFailure>,
 }
 
 impl CallError {
@@ -52,11 +38,13 @@ impl CallError {
         Status::deadline_exceeded(format!("no answer within {timeout:?}")).into()
     }
 
-    /// Returns what a client can conclude about a write. If the client could not connect, the write was not proposed.
-    /// After any other error without a reason, the outcome is unknown.
+    /// Returns what a client can conclude about a write.
     pub fn outcome(&self) -> ErrorOutcome {
-        let is_rejection = REJECTIONS.contains(&self.reason.as_str());
-        if is_rejection || self.never_connected { ErrorOutcome::NotProposed } else { ErrorOutcome::Unknown }
+        if outcome_is_unknown(CallKind::Write, &self.failure) {
+            ErrorOutcome::Unknown
+        } else {
+            ErrorOutcome::NoEffect
+        }
     }
 
     pub fn is(&self, reason: &str) -> bool {
@@ -65,7 +53,7 @@ impl CallError {
 
     /// Returns the reason, or the status code if the error has no reason. Tests group errors by this text.
     pub fn kind(&self) -> String {
-        match (self.reason.as_str(), self.never_connected) {
+        match (self.reason.as_str(), matches!(*self.failure, RpcFailure::Unconnected { .. })) {
             ("", true) => "cannot connect".to_owned(),
             ("", false) => format!("{:?}", self.code),
             (reason, _) => reason.to_owned(),
@@ -77,18 +65,15 @@ impl From<Status> for CallError {
     fn from(status: Status) -> Self {
         let info = status.get_details_error_info().filter(|info| info.domain == DOMAIN);
         let (reason, metadata) = info.map(|info| (info.reason, info.metadata)).unwrap_or_default();
+        let address = "node:1".parse().expect("the address is valid");
         Self {
             code: status.code(),
             reason,
             message: status.message().to_owned(),
             metadata,
-            never_connected: never_connected(&status),
+            failure: Box::new(RpcFailure::of_status(&address, &status, Duration::ZERO)),
         }
     }
-}
-
-fn never_connected(status: &Status) -> bool {
-    std::iter::successors(status.source(), |&error| error.source()).any(|error| error.is::<ConnectError>())
 }
 
 impl fmt::Display for CallError {
@@ -104,7 +89,7 @@ mod tests {
     use tonic_types::ErrorDetails;
 
     use super::*;
-    use crate::client::Client;
+    use crate::client::NodeClient;
     use crate::ports;
 
     fn error_with_reason(reason: &str, domain: &str) -> CallError {
@@ -113,8 +98,8 @@ mod tests {
     }
 
     #[test]
-    fn only_certain_reasons_prove_that_a_write_was_not_proposed() {
-        assert_eq!(error_with_reason("NoQuorum", "elastickv").outcome(), ErrorOutcome::NotProposed);
+    fn only_certain_reasons_prove_that_a_write_has_no_effect() {
+        assert_eq!(error_with_reason("NoQuorum", "elastickv").outcome(), ErrorOutcome::NoEffect);
         assert_eq!(error_with_reason("NoQuorum", "elsewhere").outcome(), ErrorOutcome::Unknown);
         assert_eq!(error_with_reason("OutcomeUnknown", "elastickv").outcome(), ErrorOutcome::Unknown);
         assert_eq!(error_with_reason("", "elastickv").outcome(), ErrorOutcome::Unknown);
@@ -122,10 +107,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_connection_proves_that_a_write_was_not_proposed() {
+    async fn a_failed_connection_proves_that_a_write_has_no_effect() {
         let unused_address = ports::free().expect("a port");
-        let client = Client::new(&unused_address.to_string()).expect("a client");
+        let client = NodeClient::new(&unused_address.to_string()).expect("a client");
         let error = client.put("k".into(), "v".into(), "".into()).await.err().expect("the connection fails");
-        assert_eq!((error.outcome(), error.kind().as_str()), (ErrorOutcome::NotProposed, "cannot connect"));
+        assert_eq!((error.outcome(), error.kind().as_str()), (ErrorOutcome::NoEffect, "cannot connect"));
     }
 }

@@ -6,9 +6,9 @@ use futures_util::FutureExt;
 use pb::encryption_admin_client::EncryptionAdminClient;
 use v1::encryption_client::EncryptionClient;
 
-use super::{CallResult, Channel, Client};
+use super::{CallResult, Channel, NodeClient};
 
-impl Client {
+impl NodeClient {
     pub fn encryption_admin(&self) -> EncryptionAdminClient<Channel> {
         EncryptionAdminClient::new(self.channel())
     }

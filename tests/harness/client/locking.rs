@@ -5,9 +5,9 @@ use elastickv_proto as pb;
 use futures_util::FutureExt;
 use pb::transactional_kv_client::TransactionalKvClient;
 
-use super::{CallResult, Channel, Client, MAX_MESSAGE_BYTES};
+use super::{CallResult, Channel, MAX_MESSAGE_BYTES, NodeClient};
 
-impl Client {
+impl NodeClient {
     pub fn transactional_kv(&self) -> TransactionalKvClient<Channel> {
         TransactionalKvClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }

@@ -1,7 +1,6 @@
-//! A gRPC client of one node.
+//! A gRPC client of one node, for tests of the raw protocol. It sends each request once, to a real or a simulated node.
 //!
-//! The client does not follow the leader and does not retry. Errors keep their type, so that a test can distinguish a
-//! rejected write from a write with an unknown outcome.
+//! A test that only needs its data written uses the client library, through `Cluster::client`.
 
 mod call_error;
 mod encryption;
@@ -59,13 +58,13 @@ pub fn request_id() -> Bytes {
 
 /// A client with one connection, which is opened on demand and reopened after an error.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub struct NodeClient {
     channel: Channel,
     deadline: Duration,
     is_internal: bool,
 }
 
-impl Client {
+impl NodeClient {
     /// Create a client for the node at `address` (`host:port`). Must be called inside a Tokio runtime.
     pub fn new(address: &str) -> Result<Self> {
         Ok(Self::over(endpoint(address)?.connect_lazy()))

@@ -8,7 +8,7 @@ use elastickv_proto::v1;
 use tonic::{Response, Status};
 use v1::ranges_client::RangesClient;
 
-use super::{CallError, Channel, Client};
+use super::{CallError, Channel, NodeClient};
 use crate::wait::{self, PermanentError};
 
 /// A move answers only when it has finished.
@@ -18,20 +18,20 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 const PERMANENT_REASONS: [&str; 5] =
     ["UnknownRange", "UnknownGroup", "UnknownMember", "InvalidPlacement", "NotAdjacent"];
 
-impl Client {
+impl NodeClient {
     pub fn ranges(&self) -> RangesClient<Channel> {
         RangesClient::new(self.channel())
     }
 }
 
-/// Calls the leader of the control group. Unlike [`Client`], it finds the leader and retries after temporary errors.
+/// Calls the leader of the control group. Unlike [`NodeClient`], it finds the leader and retries after temporary errors.
 #[derive(Clone, Debug)]
 pub struct RangeAdmin {
-    nodes: Vec<Client>,
+    nodes: Vec<NodeClient>,
 }
 
 impl RangeAdmin {
-    pub fn new(nodes: Vec<Client>) -> Self {
+    pub fn new(nodes: Vec<NodeClient>) -> Self {
         Self { nodes }
     }
 

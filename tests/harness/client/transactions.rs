@@ -8,9 +8,9 @@ use pb::distribution_client::DistributionClient;
 use tonic::Streaming;
 use v1::txn_client::TxnClient;
 
-use super::{CallResult, Channel, Client, MAX_MESSAGE_BYTES};
+use super::{CallResult, Channel, MAX_MESSAGE_BYTES, NodeClient};
 
-impl Client {
+impl NodeClient {
     fn txn(&self) -> TxnClient<Channel> {
         TxnClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }

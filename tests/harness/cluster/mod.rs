@@ -12,6 +12,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use elastickv_client::{Client, Config, Credentials};
 use elastickv_proto::v1::ChangeSharingRequest;
 use elastickv_proto::v1::change_sharing_request::Change;
 use elastickv_proto::v1::sharing_client::SharingClient;
@@ -23,7 +24,7 @@ pub use elastickv_proto::v1::DigestResponse as ReplicaDigest;
 pub use node::Node;
 
 use crate::certificates::{CertificateSpec, TestCa, replace_file};
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::fault_points::FaultPoints;
 use crate::links::{Links, NodeIndex};
 use crate::nonces::{self, NonceReport};
@@ -143,11 +144,11 @@ impl Cluster {
             arguments.push(file_argument("testing-nonces-file", nonces::SUFFIX));
             arguments.push(file_argument("testing-kek-fault-file", "kek-faults"));
         }
-        let mut client = Client::new(&address.to_string())?;
+        let mut client = NodeClient::new(&address.to_string())?;
         if let Some(authority) = &self.authority {
             let identity = authority.issue(&name, &CertificateSpec::node(&name))?;
             arguments.extend(authority.arguments(&identity));
-            client = Client::with_tls(&address.to_string(), &authority.dialer(Some(authority.owner()))?)?;
+            client = NodeClient::with_tls(&address.to_string(), &authority.dialer(Some(authority.owner()))?)?;
         }
         let process = Process::new(ProcessConfig {
             name: name.clone(),
@@ -217,6 +218,16 @@ impl Cluster {
     pub fn set_clock_offset(&self, index: NodeIndex, offset_ms: i64) -> Result<()> {
         ensure!(self.config.adjustable_clocks, "this cluster has no adjustable clocks");
         replace_file(&self.node_file(&self.node(index).name, "clock"), offset_ms.to_string().as_bytes())
+    }
+
+    /// A client of the library, with the current nodes as its endpoints. It bypasses the relays.
+    pub fn client(&self) -> Result<Client> {
+        let mut config = Config::new(self.nodes.iter().map(|node| node.address.to_string()))?;
+        config.timeout = TIMEOUT;
+        if let Some(authority) = &self.authority {
+            config.credentials = Credentials::new(authority.dialer(Some(authority.owner()))?, None)?;
+        }
+        Ok(Client::unconnected(config))
     }
 
     pub fn nodes(&self) -> &[Node] {

@@ -3,9 +3,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use elastickv_client::{Client, Config};
 
 use crate::canaries::CanarySearch;
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::dynamodb::DynamoClient;
 use crate::fault_points::FaultPoints;
 use crate::http;
@@ -14,6 +15,7 @@ use crate::process::Process;
 use crate::redis::Connection;
 use crate::s3::S3Client;
 use crate::sqs::SqsClient;
+use crate::wait::TIMEOUT;
 
 /// A node of a test cluster. Its process may be running or not.
 #[derive(Debug)]
@@ -41,18 +43,23 @@ pub struct Node {
     /// Fault injection points. They require
     /// [`ClusterConfig::with_fault_points`](super::ClusterConfig::with_fault_points).
     pub fault_points: FaultPoints,
-    pub(super) client: Client,
+    pub(super) client: NodeClient,
 }
 
 impl Node {
     /// A client that connects directly to this node, not through a relay.
-    pub fn client(&self) -> Client {
+    pub fn client(&self) -> NodeClient {
         self.client.clone()
     }
 
+    /// A client of the library that knows only this node, without TLS.
+    pub fn retrying_client(&self) -> Result<Client> {
+        Ok(Client::unconnected(Config { timeout: TIMEOUT, ..Config::new([self.address.to_string()])? }))
+    }
+
     /// A client with a new connection.
-    pub fn new_client(&self) -> Result<Client> {
-        Client::new(&self.address.to_string())
+    pub fn new_client(&self) -> Result<NodeClient> {
+        NodeClient::new(&self.address.to_string())
     }
 
     /// A new Redis connection without TLS.

@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use super::HistoryRecord;
 use super::lists::SLOTS;
 use super::retry::{CallFailure, RetryingClient};
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::process::locked;
 use crate::workload::{RequestOutcome, TimedCall, WorkloadProgress};
 
@@ -40,7 +40,7 @@ pub(super) struct HistoryClient {
 impl HistoryClient {
     pub fn new(
         id: u32,
-        nodes: &[Client],
+        nodes: &[NodeClient],
         seed: u64,
         origin: Instant,
         shared: Arc<SharedHistoryState>,

@@ -11,7 +11,7 @@ use elastickv_proto as pb;
 use super::bank::Transfer;
 use super::history_client::HistoryClient;
 use super::retry::CallFailure;
-use crate::client::Client;
+use crate::client::NodeClient;
 
 /// The TTL is short, so that the locks of a running transaction expire during a leader change.
 const LOCK_TTL_MS: u64 = 1_500;
@@ -90,7 +90,8 @@ impl HistoryClient {
     }
 
     async fn lock(&mut self, start_ts: u64, mutations: &[pb::Kv]) -> Result<(), CallFailure> {
-        let lock = |node: Client| async move { node.lock(start_ts, LOCK_TTL_MS, mutations.to_vec()).await };
+        let lock =
+            |node: NodeClient| async move { node.lock(start_ts, LOCK_TTL_MS, mutations.to_vec()).await };
         let errors = self.caller.write(lock).await?;
         let Some(error) = errors.first() else { return Ok(()) };
         match error.reason.as_str() {
@@ -109,7 +110,8 @@ impl HistoryClient {
         start_ts: u64,
         transfer: Transfer,
     ) -> Result<pb::CommitResponse, CallFailure> {
-        let commit = move |node: Client| async move { node.commit_locked(start_ts, transfer.keys()).await };
+        let commit =
+            move |node: NodeClient| async move { node.commit_locked(start_ts, transfer.keys()).await };
         let response = self.caller.write(commit).await?;
         let Some(error) = response.errors.first() else { return Ok(response) };
         match error.reason.as_str() {

@@ -26,7 +26,7 @@ use std::time::Instant;
 use anyhow::Result;
 use tokio::task::JoinSet;
 
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::process::locked;
 use crate::workload::WorkloadProgress;
 use history_client::{HistoryClient, SharedHistoryState};
@@ -57,7 +57,7 @@ pub struct HistoryClients {
 impl HistoryClients {
     /// Create the accounts and start the clients. Each client uses one node and switches to the next node after an
     /// error.
-    pub async fn start(nodes: Vec<Client>, config: HistoryConfig) -> Result<Self> {
+    pub async fn start(nodes: Vec<NodeClient>, config: HistoryConfig) -> Result<Self> {
         let shared = Arc::new(SharedHistoryState::default());
         let origin = Instant::now();
         let client = |id| HistoryClient::new(id, &nodes, config.seed, origin, Arc::clone(&shared));

@@ -8,7 +8,7 @@ use rand::RngExt;
 
 use super::history_client::HistoryClient;
 use super::retry::CallFailure;
-use crate::client::{Client, Consistency, request_id};
+use crate::client::{Consistency, NodeClient, request_id};
 
 /// There are only a few keys, so that calls for the same key overlap.
 const KEYS: u64 = 8;
@@ -39,12 +39,14 @@ impl HistoryClient {
         let result = match action {
             RegisterAction::Put(Value(value)) => {
                 let value = &Bytes::copy_from_slice(&value.to_be_bytes());
-                let put =
-                    |node: Client| async move { node.put(key_of(register), value.clone(), id.clone()).await };
+                let put = |node: NodeClient| async move {
+                    node.put(key_of(register), value.clone(), id.clone()).await
+                };
                 self.caller.write(put).await.map(|response| (response.commit_ts, response.already_applied))
             }
             RegisterAction::Delete | RegisterAction::Get(_) => {
-                let delete = |node: Client| async move { node.delete(key_of(register), id.clone()).await };
+                let delete =
+                    |node: NodeClient| async move { node.delete(key_of(register), id.clone()).await };
                 self.caller.write(delete).await.map(|response| (response.commit_ts, response.already_applied))
             }
         };
@@ -57,7 +59,8 @@ impl HistoryClient {
 
     async fn get(&mut self, register: u64) -> Result<(), CallFailure> {
         let begun = Instant::now();
-        let get = |node: Client| async move { node.get(key_of(register), Consistency::Linearizable).await };
+        let get =
+            |node: NodeClient| async move { node.get(key_of(register), Consistency::Linearizable).await };
         let result = self.caller.read(get).await;
         let call = self.record_call(begun, &result);
         let action = RegisterAction::Get(decode(result?));

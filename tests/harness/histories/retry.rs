@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use crate::client::{CallError, CallResult, Client, ErrorOutcome};
+use crate::client::{CallError, CallResult, ErrorOutcome, NodeClient};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of a call, including retries.
@@ -40,12 +40,12 @@ pub(super) enum CallFailure {
 #[derive(Debug)]
 pub(super) struct RetryingClient {
     /// The next attempt goes to the first node in this list.
-    nodes: Vec<Client>,
+    nodes: Vec<NodeClient>,
     pub random: StdRng,
 }
 
 impl RetryingClient {
-    pub fn new(nodes: &[Client], first: usize, random: StdRng) -> Self {
+    pub fn new(nodes: &[NodeClient], first: usize, random: StdRng) -> Self {
         let mut nodes: Vec<_> = nodes.iter().map(|node| node.with_deadline(ATTEMPT_TIMEOUT)).collect();
         let first = first % nodes.len();
         nodes.rotate_left(first);
@@ -53,7 +53,7 @@ impl RetryingClient {
     }
 
     /// Call a method that only reads.
-    pub async fn read<T, F>(&mut self, call: impl Fn(Client) -> F) -> Result<T, CallFailure>
+    pub async fn read<T, F>(&mut self, call: impl Fn(NodeClient) -> F) -> Result<T, CallFailure>
     where
         F: Future<Output = CallResult<T>>,
     {
@@ -64,7 +64,7 @@ impl RetryingClient {
     }
 
     /// Call a method that writes. All attempts have the same request id.
-    pub async fn write<T, F>(&mut self, call: impl Fn(Client) -> F) -> Result<T, CallFailure>
+    pub async fn write<T, F>(&mut self, call: impl Fn(NodeClient) -> F) -> Result<T, CallFailure>
     where
         F: Future<Output = CallResult<T>>,
     {
@@ -76,7 +76,7 @@ impl RetryingClient {
     async fn call<T, F: Future<Output = CallResult<T>>>(
         &mut self,
         first_timeout: Option<Duration>,
-        call: impl Fn(Client) -> F,
+        call: impl Fn(NodeClient) -> F,
     ) -> Result<T, CallFailure> {
         let begun = Instant::now();
         let mut unknown_reason = None;
@@ -112,7 +112,7 @@ impl RetryingClient {
         }
     }
 
-    pub fn current_node(&self) -> Client {
+    pub fn current_node(&self) -> NodeClient {
         self.nodes.first().expect("a cluster has nodes").clone()
     }
 

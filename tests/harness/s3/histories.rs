@@ -18,7 +18,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 use super::{CHUNK_BYTES, S3Client, elements, rows};
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::endpoint::Endpoint;
 use crate::histories::recorder::{Conflict, Recorder, SLOTS};
 use crate::process::locked;
@@ -297,7 +297,7 @@ fn split_listings(transactions: &mut Vec<Transaction>) -> usize {
 }
 
 /// Waits until each chunk belongs to an object, and checks that it is not newer than that object. Returns their number.
-pub async fn check_chunks(node: &Client, limit: Duration) -> Result<usize> {
+pub async fn check_chunks(node: &NodeClient, limit: Duration) -> Result<usize> {
     let id = |key: &[u8], after: usize| {
         key.get(key.len().checked_sub(16 + after)?..)?.first_chunk::<16>().copied()
     };

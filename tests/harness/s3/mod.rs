@@ -19,7 +19,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::dynamodb::Credentials;
 use crate::endpoint::{Endpoint, Stream};
 use crate::wait::TIMEOUT;
@@ -226,7 +226,7 @@ impl Response {
 }
 
 /// The keys and the timestamps of the rows with a prefix.
-pub async fn rows(node: &Client, prefix: &[u8]) -> Result<Vec<(Bytes, u64)>> {
+pub async fn rows(node: &NodeClient, prefix: &[u8]) -> Result<Vec<(Bytes, u64)>> {
     let Span { start, end } = Span::with_prefix(prefix);
     let range = Some(v1::KeyRange { start, end });
     let mut request = v1::ScanRequest { range, keys_only: true, ..Default::default() };

@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use tokio::task::JoinSet;
 
-use crate::client::Client;
+use crate::client::NodeClient;
 use crate::wait;
 pub use history::{RequestOutcome, TimedCall, WriteHistory, WriteOperation};
 pub use value::{WriteKind, WriterId, fresh_key, is_workload_key};
@@ -97,7 +97,7 @@ pub struct WorkloadWriters {
 
 impl WorkloadWriters {
     /// Start the writers. Each writer uses one node and switches to the next node after an error.
-    pub fn start(clients: &[Client], config: WriterConfig) -> Self {
+    pub fn start(clients: &[NodeClient], config: WriterConfig) -> Self {
         let progress = Arc::new(WorkloadProgress::default());
         let mut running = JoinSet::new();
         for id in 0..config.writers {

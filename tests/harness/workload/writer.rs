@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::value::{fresh_key, hot_key};
 use super::{RequestOutcome, TimedCall, WorkloadProgress, WriteKind, WriteOperation, WriterConfig, WriterId};
-use crate::client::{Client, ErrorOutcome, request_id};
+use crate::client::{ErrorOutcome, NodeClient, request_id};
 
 /// The delay before the first retry. The delay doubles with each consecutive error, as in real clients. This backoff
 /// limits the number of rejected writes while a slow machine restarts nodes.
@@ -18,7 +18,7 @@ const DELETE_ONE_IN: u64 = 8;
 /// Write until the workload is stopped. After an error, continue with the next client.
 pub(super) async fn run(
     writer: WriterId,
-    mut clients: Vec<Client>,
+    mut clients: Vec<NodeClient>,
     config: WriterConfig,
     progress: Arc<WorkloadProgress>,
 ) -> Vec<WriteOperation> {
@@ -55,7 +55,7 @@ fn plan(writer: WriterId, number: u64, hot_keys: u64) -> (Bytes, WriteKind) {
     }
 }
 
-async fn write(client: &Client, key: Bytes, value: Option<Bytes>) -> RequestOutcome {
+async fn write(client: &NodeClient, key: Bytes, value: Option<Bytes>) -> RequestOutcome {
     let response = match value {
         Some(value) => client.put(key, value, request_id()).await.map(|response| response.success),
         None => client.delete(key, request_id()).await.map(|response| response.success),
@@ -63,7 +63,7 @@ async fn write(client: &Client, key: Bytes, value: Option<Bytes>) -> RequestOutc
     match response {
         Ok(true) => RequestOutcome::Acknowledged,
         Ok(false) => RequestOutcome::Unknown("answered without success".to_owned()),
-        Err(error) if error.outcome() == ErrorOutcome::NotProposed => RequestOutcome::Refused(error.kind()),
+        Err(error) if error.outcome() == ErrorOutcome::NoEffect => RequestOutcome::Refused(error.kind()),
         Err(error) => RequestOutcome::Unknown(error.kind()),
     }
 }

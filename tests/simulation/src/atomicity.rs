@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_tests::client::{Client, Consistency, request_id};
+use elastickv_tests::client::{Consistency, NodeClient, request_id};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ pub struct Write {
 /// Each write creates two new keys.
 pub async fn write_pairs(
     writer: usize,
-    clients: Vec<Client>,
+    clients: Vec<NodeClient>,
     mut random: StdRng,
     stopped: watch::Receiver<bool>,
 ) -> Vec<Write> {
@@ -49,7 +49,7 @@ pub async fn write_pairs(
 }
 
 pub async fn check(cluster: &Cluster, writes: &[Write]) -> Result<()> {
-    let scan = |client: Client| async move { client.scan_all(Consistency::Linearizable).await };
+    let scan = |client: NodeClient| async move { client.scan_all(Consistency::Linearizable).await };
     let stored: BTreeSet<_> =
         cluster.call_leader("all keys", scan).await?.into_iter().map(|(key, _)| key).collect();
     for Write { keys, is_acknowledged } in writes {

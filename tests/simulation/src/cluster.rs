@@ -18,7 +18,7 @@ use elastickv_proto as pb;
 use elastickv_repository::{BackupError, Location, Repository};
 use elastickv_sys::clock::{Clock, MonotonicTime};
 use elastickv_test_support::random::SeededRandom;
-use elastickv_tests::client::{CallError, CallResult, Client, RangeAdmin};
+use elastickv_tests::client::{CallError, CallResult, NodeClient, RangeAdmin};
 use elastickv_tests::endpoint::Endpoint;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tls::NodeDialer;
@@ -131,7 +131,7 @@ impl Cluster {
                 address: address(node.host),
                 previous_index: 0,
             };
-            let add = |client: Client| async move {
+            let add = |client: NodeClient| async move {
                 client.raft_admin().add_learner(request.clone()).await.map_err(CallError::from)
             };
             self.call_leader("a new learner", add).await?;
@@ -205,11 +205,11 @@ impl Cluster {
         self.nodes.iter().find(|node| node.host.to_string() == name)
     }
 
-    pub fn client(&self, host: Host) -> Client {
-        Client::over(self.network.channel(Link { from: Host::CLIENTS, to: host }))
+    pub fn client(&self, host: Host) -> NodeClient {
+        NodeClient::over(self.network.channel(Link { from: Host::CLIENTS, to: host }))
     }
 
-    pub fn clients(&self) -> Vec<Client> {
+    pub fn clients(&self) -> Vec<NodeClient> {
         self.remaining_nodes().iter().map(|node| self.client(node.host)).collect()
     }
 
@@ -228,7 +228,7 @@ impl Cluster {
     }
 
     /// Calls one voter after the other, until a call succeeds.
-    pub async fn call_leader<T, F>(&self, what: &str, call: impl Fn(Client) -> F) -> Result<T>
+    pub async fn call_leader<T, F>(&self, what: &str, call: impl Fn(NodeClient) -> F) -> Result<T>
     where
         F: Future<Output = CallResult<T>>,
     {

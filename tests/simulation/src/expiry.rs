@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_tests::client::{Client, Consistency, request_id};
+use elastickv_tests::client::{Consistency, NodeClient, request_id};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -34,7 +34,7 @@ impl fmt::Display for EarlyExpiry {
 /// missing too early.
 pub async fn watch_values(
     prefix: &'static str,
-    clients: Vec<Client>,
+    clients: Vec<NodeClient>,
     mut random: StdRng,
     stopped: watch::Receiver<bool>,
 ) -> Option<EarlyExpiry> {

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use elastickv_proto::DekPurpose;
 use elastickv_proto::v1::jobs_client::JobsClient;
 use elastickv_proto::v1::{self, JobState, KeyState};
-use elastickv_tests::client::{CallError, CallResult, Client, request_id};
+use elastickv_tests::client::{CallError, CallResult, NodeClient, request_id};
 use futures_util::future::join_all;
 use tokio::sync::watch;
 use tonic::Status;
@@ -65,7 +65,7 @@ async fn replace(cluster: &Cluster) -> Result<u64> {
 }
 
 /// Succeeds only if the job has finished.
-async fn rewrite(client: Client, request: v1::StartRewriteRequest) -> CallResult<()> {
+async fn rewrite(client: NodeClient, request: v1::StartRewriteRequest) -> CallResult<()> {
     let job =
         JobsClient::new(client.channel()).start_rewrite(request).await?.into_inner().job.unwrap_or_default();
     if job.state() == JobState::Finished {
@@ -75,7 +75,7 @@ async fn rewrite(client: Client, request: v1::StartRewriteRequest) -> CallResult
     }
 }
 
-async fn count_values(client: Client) -> CallResult<()> {
+async fn count_values(client: NodeClient) -> CallResult<()> {
     let mut progress =
         JobsClient::new(client.channel()).verify(v1::VerifyRequest::default()).await?.into_inner();
     while progress.message().await?.is_some() {}
@@ -83,7 +83,7 @@ async fn count_values(client: Client) -> CallResult<()> {
 }
 
 /// Closes the key. Returns the refusal if a member may still need it.
-async fn retire(client: Client, key_id: u32) -> CallResult<Option<CallError>> {
+async fn retire(client: NodeClient, key_id: u32) -> CallResult<Option<CallError>> {
     let request = v1::RetireRequest { key_id, ..Default::default() };
     match client.encryption().retire(request).await.map_err(CallError::from) {
         Err(error) if error.is("GateRefused") => Ok(Some(error)),

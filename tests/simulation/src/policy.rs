@@ -10,7 +10,7 @@ use bytes::Bytes;
 use elastickv_crypto::nonce_hooks;
 use elastickv_proto::v1::key_upkeep_client::KeyUpkeepClient;
 use elastickv_proto::v1::{self, KeyState};
-use elastickv_tests::client::{Client, Consistency};
+use elastickv_tests::client::{Consistency, NodeClient};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -39,7 +39,7 @@ pub async fn exercise(cluster: Arc<Cluster>, mut plan: Plan, mut random: StdRng)
     plan.starts_encrypted = true;
     prepare(&cluster, &plan).await?;
     let policy = Some(v1::KeyPolicy { max_age_ms: Some(MAX_AGE.as_secs() * 1000), ..Default::default() });
-    let set = |client: Client| async move {
+    let set = |client: NodeClient| async move {
         Ok(KeyUpkeepClient::new(client.channel())
             .set_policy(v1::SetKeyPolicyRequest { policy, ..Default::default() })
             .await?)

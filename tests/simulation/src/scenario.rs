@@ -13,7 +13,7 @@ use elastickv_check::registers::RegisterAction;
 use elastickv_check::{ClientCall, ElapsedNanos};
 use elastickv_proto::v1;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::histories::{HistoryClients, HistoryConfig, HistoryRecord};
 use elastickv_tests::nemesis::{Churn, ChurnConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -277,7 +277,7 @@ pub async fn check_replicas(cluster: &Cluster) -> Result<()> {
 }
 
 /// The first replica chooses the log index.
-async fn digests(group_id: u64, replicas: &[Client]) -> Result<Vec<Bytes>> {
+async fn digests(group_id: u64, replicas: &[NodeClient]) -> Result<Vec<Bytes>> {
     let mut request = v1::DigestRequest { group_id, ..Default::default() };
     let mut digests = Vec::new();
     for replica in replicas {

@@ -71,7 +71,7 @@ async fn a_move_loses_no_restored_values() -> Result<()> {
     cluster.encrypt().await?;
     run_on(&cluster, &format!("cluster rebalance --replicas 1 --pause {YES}")).await?;
     cluster.ranges().spread(&["bulk/".into()], &[["n1"]]).await?;
-    LargeData::of_mib(2).write(&cluster.nodes()[0].client()).await?;
+    LargeData::of_mib(2).write(&cluster.nodes()[0]).await?;
     let target = format!("file://{}", cluster.scratch().join("backups").display());
     put(&cluster, "z", "backed up").await?;
     run_on(&cluster, &format!("backup create {target}")).await?;

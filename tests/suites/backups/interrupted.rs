@@ -47,7 +47,7 @@ async fn backups_and_restores_survive_the_loss_of_their_command_and_of_the_leade
     let _slot = test_slots::acquire().await?;
     let cluster = start_with_data_group(ClusterConfig::for_ranges("interrupted-backup")).await?;
     cluster.ranges().spread(&["bulk/00000064".into()], &[ALL_THREE]).await?;
-    LargeData::of_mib(4).write(&cluster.nodes()[0].client()).await?;
+    LargeData::of_mib(4).write(&cluster.nodes()[0]).await?;
     let dir = cluster.scratch().join("backups");
     let (create, restore) =
         (format!("backup create {}", dir.display()), format!("backup restore {} {YES}", dir.display()));

@@ -22,7 +22,7 @@ async fn three_times_the_size_of_a_disk_is_restored_onto_new_nodes() -> Result<(
     let source = ClusterConfig::on_tmpfs("large-source").nodes(1).encrypted().start().await?;
     source.encrypt().await?;
     run_on(&source, &format!("cluster rebalance --replicas 1 --range-size 8MiB --pause {YES}")).await?;
-    data.write(&source.nodes()[0].client()).await?;
+    data.write(&source.nodes()[0]).await?;
     let target = format!("file://{}", source.scratch().join("backups").display());
     let created = run_on(&source, &format!("backup create {target}")).await?;
     ensure!(number(&created["full_bytes"])? >= data.bytes(), "{created}");

@@ -50,13 +50,10 @@ pub async fn encrypted_cluster(label: &str) -> Result<(Cluster, NodeIndex)> {
 }
 
 pub async fn write(cluster: &Cluster, round: usize) -> Result<()> {
+    let client = cluster.client()?;
     for number in 0..KEYS {
-        let key = Bytes::from(format!("{round}-{number}"));
-        wait::until("a write to be accepted", TIMEOUT, || async {
-            let client = cluster.node(cluster.leader(TIMEOUT).await?).client();
-            Ok(client.put(key.clone(), key.clone(), Bytes::new()).await?)
-        })
-        .await?;
+        let key = format!("{round}-{number}");
+        client.put(&key, &key).await?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::RawPutResponse;
 use elastickv_tests::certificates::CertificateFiles;
-use elastickv_tests::client::{CallError, CallResult, Client, Consistency};
+use elastickv_tests::client::{CallError, CallResult, Consistency, NodeClient};
 use elastickv_tests::cluster::{Cluster, Node};
 use elastickv_tests::process::Process;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -17,15 +17,19 @@ pub async fn follower(cluster: &Cluster) -> Result<&Node> {
 }
 
 /// A client with a new connection, which uses the current content of the certificate files.
-pub fn tls_client(cluster: &Cluster, node: &Node, certificate: Option<&CertificateFiles>) -> Result<Client> {
-    Client::with_tls(&node.address.to_string(), &cluster.authority()?.dialer(certificate)?)
+pub fn tls_client(
+    cluster: &Cluster,
+    node: &Node,
+    certificate: Option<&CertificateFiles>,
+) -> Result<NodeClient> {
+    NodeClient::with_tls(&node.address.to_string(), &cluster.authority()?.dialer(certificate)?)
 }
 
-pub async fn put(client: &Client, key: &str, value: &str) -> CallResult<RawPutResponse> {
+pub async fn put(client: &NodeClient, key: &str, value: &str) -> CallResult<RawPutResponse> {
     client.put(key.to_owned().into(), value.to_owned().into(), Bytes::new()).await
 }
 
-pub async fn get(client: &Client, key: &str) -> CallResult<Option<Bytes>> {
+pub async fn get(client: &NodeClient, key: &str) -> CallResult<Option<Bytes>> {
     client.get(key.to_owned().into(), Consistency::Linearizable).await
 }
 

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use elastickv_tests::client::{Client, request_id};
+use elastickv_tests::client::{NodeClient, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::{LinkState, Links, NodeIndex};
 use elastickv_tests::test_slots;
@@ -108,12 +108,12 @@ async fn measure_failover(cluster: &Cluster, failure: LeaderFailure) -> Result<D
     Ok(took)
 }
 
-async fn write_until_acknowledged(client: &Client) {
+async fn write_until_acknowledged(client: &NodeClient) {
     while !put(client).await {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-async fn put(client: &Client) -> bool {
+async fn put(client: &NodeClient) -> bool {
     client.with_deadline(CLIENT_TIMEOUT).put("key".into(), "value".into(), request_id()).await.is_ok()
 }

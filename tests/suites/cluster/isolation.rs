@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::{ResyncSidecarRequest, v1};
 use elastickv_tests::client::Consistency::Stale;
-use elastickv_tests::client::{CallError, Client, ErrorOutcome};
+use elastickv_tests::client::{CallError, ErrorOutcome, NodeClient};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::{LinkState, NodeIndex};
 use elastickv_tests::test_slots;
@@ -66,7 +66,7 @@ async fn drop_incoming_messages() -> Result<Duration> {
 
 /// Request the data for a new sidecar, with both RPCs that return this data. An old leader must not answer. Its data
 /// may be outdated, and the caller could then reuse an epoch and repeat nonces.
-async fn sidecar_state_errors(client: &Client) -> Result<[Option<CallError>; 2]> {
+async fn sidecar_state_errors(client: &NodeClient) -> Result<[Option<CallError>; 2]> {
     let facts =
         client.encryption_status().await?.facts.context("the status contains no facts about the node")?;
     let caller = ResyncSidecarRequest { caller_full_node_id: facts.full_node_id };
@@ -136,7 +136,7 @@ async fn check_rejects(cluster: &Cluster, leader: NodeIndex) -> Result<Duration>
 
     let retried_at = Instant::now();
     let error = put(&client, "again", "").await.err().context("a later write was accepted")?;
-    ensure!(error.outcome() == ErrorOutcome::NotProposed, "a later write: {error}");
+    ensure!(error.outcome() == ErrorOutcome::NoEffect, "a later write: {error}");
     Ok(took.max(retried_at.elapsed()))
 }
 

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use elastickv_proto as pb;
 use elastickv_proto::v1;
-use elastickv_tests::client::{CallError, Client};
+use elastickv_tests::client::{CallError, NodeClient};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 use tonic::Code;
@@ -28,7 +28,7 @@ fn keys(keys: &[&str]) -> Vec<Bytes> {
     keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes())).collect()
 }
 
-async fn begin(client: &Client) -> Result<u64, CallError> {
+async fn begin(client: &NodeClient) -> Result<u64, CallError> {
     Ok(client.timestamps(1).await?.0)
 }
 
@@ -105,7 +105,7 @@ struct PublishedPreWrite {
     lock_ttl: u64,
 }
 
-async fn check_published_field_numbers(client: &Client) -> Result<()> {
+async fn check_published_field_numbers(client: &NodeClient) -> Result<()> {
     let start_ts = begin(client).await?;
     // Field 2 is the key, and field 3 is the value.
     let mutations = vec![b"\x12\x03old\x1a\x06client".to_vec()];

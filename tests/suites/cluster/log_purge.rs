@@ -15,7 +15,7 @@ async fn a_log_of_large_entries_is_purged_by_its_size() -> Result<()> {
     let config = ClusterConfig::new("log-size").nodes(1).setting("snapshot-log-size", "1MiB");
     let cluster = config.start().await?;
     let node = cluster.node(cluster.leader(TIMEOUT).await?);
-    LargeData::of_mib(DATA_MIB).write(&node.client()).await?;
+    LargeData::of_mib(DATA_MIB).write(node).await?;
     wait::until("an automatic snapshot", TIMEOUT, || async {
         let description = node.client().describe().await?;
         let group = control_group(&description)?;

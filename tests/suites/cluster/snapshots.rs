@@ -26,7 +26,7 @@ async fn concurrent_snapshots_leave_no_gap_between_snapshot_and_log() -> Result<
 async fn check_rounds_in_a_new_cluster() -> Result<()> {
     let cluster = ClusterConfig::new("snapshots").nodes(1).setting("snapshot-entries", 0).start().await?;
     let node = cluster.node(cluster.leader(TIMEOUT).await?);
-    LargeData::of_mib(DATA_MIB).write(&node.client()).await?;
+    LargeData::of_mib(DATA_MIB).write(node).await?;
     let writers =
         WorkloadWriters::start(&[node.new_client()?], WriterConfig { writers: 8, ..WriterConfig::default() });
     let clients = (0..CONCURRENT_REQUESTS).map(|_| node.new_client()).collect::<Result<Vec<_>>>()?;

@@ -8,19 +8,19 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::condition::Expected;
 use elastickv_proto::v1::mutation::Change;
 use elastickv_proto::v1::txn_client::TxnClient;
-use elastickv_tests::client::{CallResult, Client, Consistency, request_id};
+use elastickv_tests::client::{CallResult, Consistency, NodeClient, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::wait::{self, TIMEOUT};
 use tonic::Code;
 
 use crate::cluster::common::{follower, get, rejected, rejected_as};
 
-async fn write(client: &Client, mutations: Vec<v1::Mutation>) -> CallResult<v1::CommitResponse> {
+async fn write(client: &NodeClient, mutations: Vec<v1::Mutation>) -> CallResult<v1::CommitResponse> {
     client.commit(commit_request(mutations)).await
 }
 
 /// Read keys at `ts`, or at the current time if `ts` is zero. A missing key is returned as `-`.
-async fn read(client: &Client, ts: u64, keys: &[&str]) -> CallResult<Vec<Bytes>> {
+async fn read(client: &NodeClient, ts: u64, keys: &[&str]) -> CallResult<Vec<Bytes>> {
     let keys = keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes())).collect();
     let results = client.read(ts, keys).await?.results.into_iter();
     Ok(results.map(|result| if result.found { result.value } else { "-".into() }).collect())
@@ -89,7 +89,7 @@ async fn write_skew_is_a_conflict(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-async fn a_phantom_in_a_scanned_range_is_a_conflict(client: &Client) -> Result<()> {
+async fn a_phantom_in_a_scanned_range_is_a_conflict(client: &NodeClient) -> Result<()> {
     write(client, vec![put("room/1", "ada"), put("table", "x")]).await?;
     let range = v1::KeyRange { start: "room/".into(), end: "room0".into() };
     let booking = |start_ts, mutation| v1::CommitRequest {
@@ -113,7 +113,7 @@ async fn a_phantom_in_a_scanned_range_is_a_conflict(client: &Client) -> Result<(
     Ok(())
 }
 
-async fn conditional_writes_are_atomic(cluster: &Cluster, client: &Client) -> Result<()> {
+async fn conditional_writes_are_atomic(cluster: &Cluster, client: &NodeClient) -> Result<()> {
     let absent = || Expected::Absent(v1::Absent {});
     let exists = || Expected::Exists(v1::Exists {});
     let put_if = |expected, key, value| client.commit(conditional("k", expected, vec![put(key, value)]));
@@ -144,7 +144,7 @@ async fn conditional_writes_are_atomic(cluster: &Cluster, client: &Client) -> Re
     Ok(())
 }
 
-async fn an_expired_value_is_readable_only_at_earlier_timestamps(client: &Client) -> Result<()> {
+async fn an_expired_value_is_readable_only_at_earlier_timestamps(client: &NodeClient) -> Result<()> {
     let mut expiring = put("short", "life");
     expiring.ttl_ms = 1_500;
     let committed = write(client, vec![expiring.clone(), put("long", "life")]).await?;
@@ -245,7 +245,7 @@ async fn reads_below_the_oldest_readable_timestamp_are_rejected() -> Result<()> 
     cluster.finish().await
 }
 
-async fn all_pages_of_a_scan_have_the_same_timestamp(client: &Client) -> Result<()> {
+async fn all_pages_of_a_scan_have_the_same_timestamp(client: &NodeClient) -> Result<()> {
     const PAIRS: usize = 24;
     let value = "x".repeat(1 << 20);
     for number in 0..PAIRS {
@@ -349,7 +349,7 @@ async fn requests_with_the_same_id_are_idempotent() -> Result<()> {
     cluster.finish().await
 }
 
-async fn a_large_range_is_deleted_in_pages(client: &Client) -> Result<()> {
+async fn a_large_range_is_deleted_in_pages(client: &NodeClient) -> Result<()> {
     for batch in 0..3 {
         let keys = (0..5_000).map(|number| put(&format!("gone/{batch}/{number:04}"), "x"));
         write(client, keys.collect()).await?;

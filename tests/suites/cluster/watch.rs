@@ -7,7 +7,7 @@ use std::process::Stdio;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_tests::client::{CallError, Client, Consistency, request_id};
+use elastickv_tests::client::{CallError, Consistency, NodeClient};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::{LinkState, NodeIndex};
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -90,12 +90,13 @@ async fn inject_fault(cluster: &Cluster, round: usize) -> Result<()> {
     }
 }
 
-/// Commits the transactions, and retries each one until it is acknowledged. For each change, this function returns the
+/// Commits the transactions. For each change, this function returns the
 /// commit timestamp, the key and the expected output line.
 async fn write(
     cluster: &Cluster,
     transactions: impl Iterator<Item = usize>,
 ) -> Result<Vec<(u64, String, String)>> {
+    let client = cluster.client()?;
     let mut lines = Vec::new();
     for transaction in transactions {
         let numbers = (0..CHANGES_PER_COMMIT).map(|offset| transaction * CHANGES_PER_COMMIT + offset);
@@ -106,13 +107,7 @@ async fn write(
             .collect();
         let mut mutations: Vec<_> = changes.iter().map(|(key, value)| mutation(key, value.clone())).collect();
         mutations.push(mutation("other", Some("not watched".to_owned())));
-        let request = v1::CommitRequest { mutations, request_id: request_id(), ..Default::default() };
-        let mut nodes = cluster.nodes().iter().cycle().skip(transaction % 3);
-        let commit = || {
-            let (client, request) = (nodes.next().map(|node| node.client()), request.clone());
-            async move { Ok(client.context("no node")?.commit(request).await?.commit_ts) }
-        };
-        let commit_ts = wait::until("a commit", TIMEOUT, commit).await?;
+        let commit_ts = client.write(mutations).await?.commit_ts.get();
         lines.extend(changes.into_iter().map(|(key, value)| match value {
             Some(value) => (commit_ts, key.clone(), format!("{commit_ts}\tput\t{key}\t{value}")),
             None => (commit_ts, key.clone(), format!("{commit_ts}\tdelete\t{key}")),
@@ -258,7 +253,7 @@ async fn a_watch_on_a_follower_ends_during_a_partition_and_resumes_across_a_snap
     cluster.finish().await
 }
 
-async fn watch_all(client: &Client, after_ts: u64) -> Result<Streaming<v1::WatchResponse>, CallError> {
+async fn watch_all(client: &NodeClient, after_ts: u64) -> Result<Streaming<v1::WatchResponse>, CallError> {
     client.watch(v1::WatchRequest { range: None, after_ts }).await
 }
 

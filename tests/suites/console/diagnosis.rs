@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::links::LinkState;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::{debian, test_slots};
@@ -64,7 +64,7 @@ async fn the_overview_shows_each_planted_problem_and_its_cause() -> Result<()> {
 }
 
 /// Writes 80 KB per second. The planted problems make some writes fail.
-async fn write_steadily(client: Client) {
+async fn write_steadily(client: NodeClient) {
     let mut ticks = tokio::time::interval(Duration::from_millis(100));
     loop {
         ticks.tick().await;

@@ -28,7 +28,7 @@ async fn damaged_snapshots_are_neither_sent_nor_installed() -> Result<()> {
     let config = ClusterConfig::new("damaged-transfer").nodes(1).with_fault_points();
     let mut cluster = config.setting("snapshot-entries", 0).start().await?;
     let (founders, leader) = (cluster.node_indexes(), cluster.leader(TIMEOUT).await?);
-    large_data.write(&cluster.node(leader).client()).await?;
+    large_data.write(cluster.node(leader)).await?;
     purge_all_logs(&cluster).await?;
     let sender_file = snapshot_file(&cluster, leader)?.context("no snapshot")?;
     flip_bit(&sender_file.path, sender_file.bytes / 2)?;

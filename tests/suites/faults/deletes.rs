@@ -20,7 +20,7 @@ const BELOW_FLOOR: u64 = 36 * MIB;
 
 pub async fn free_a_full_disk(node: &Node, disk: &Tmpfs) -> Result<()> {
     let client = node.client();
-    LargeData::of_mib(CONTENT_MIB).write(&client).await?;
+    LargeData::of_mib(CONTENT_MIB).write(node).await?;
     // Take the snapshot now, because there is no space for it later.
     client.snapshot(false).await?;
     let start_ts = client.timestamps(1).await?.0;

@@ -5,7 +5,7 @@
 //! While a disk is full, only writes are rejected. All nodes must keep running and serve reads, and no acknowledged
 //! write may be lost. After the large file is deleted, writes must succeed again without a restart.
 //!
-//! The release tier fills the disks eighty times instead of ten times.
+//! The long version fills the disks eighty times instead of ten times.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -72,7 +72,7 @@ async fn round() -> Result<()> {
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;
     let founders = cluster.node_indexes();
-    LargeData::of_mib(8).write(&cluster.node(founders[0]).client()).await?;
+    LargeData::of_mib(8).write(cluster.node(founders[0])).await?;
 
     let clients: Vec<_> = cluster.nodes().iter().map(|node| node.client()).collect();
     let writers = WorkloadWriters::start(

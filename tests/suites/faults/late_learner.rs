@@ -2,7 +2,7 @@
 //! twice: it kills first the sender and then the receiver. Then the new node becomes a voter and the leader, and
 //! another member is permanently removed.
 //!
-//! The release tier transfers 256 MiB. `ELASTICKV_SNAPSHOT_MIB` sets any other size.
+//! The long version transfers 256 MiB. `ELASTICKV_SNAPSHOT_MIB` sets any other size.
 
 use std::fs;
 use std::time::Instant;
@@ -40,7 +40,7 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() -> Result<(
     let mut cluster = config.setting("snapshot-entries", 0).start().await?;
     let founders = cluster.node_indexes();
     let leader = cluster.leader(TIMEOUT).await?;
-    large_data.write(&cluster.node(leader).client()).await?;
+    large_data.write(cluster.node(leader)).await?;
     purge_all_logs(&cluster).await?;
 
     let clients: Vec<_> = cluster.nodes().iter().map(|node| node.client()).collect();
@@ -101,7 +101,7 @@ async fn a_streamed_copy_survives_kills_of_receiver_and_sender() -> Result<()> {
     let large_data = LargeData::of_mib(SNAPSHOT_MIB.1);
     let mut cluster = ClusterConfig::new("killed-stream").start().await?;
     let founders = cluster.node_indexes();
-    large_data.write(&cluster.node(cluster.leader(TIMEOUT).await?).client()).await?;
+    large_data.write(cluster.node(cluster.leader(TIMEOUT).await?)).await?;
     purge_all_logs(&cluster).await?;
     let learner = cluster.add_joining_node().await?;
     cluster.start(learner)?;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use elastickv_check::timestamps::{TimestampBatch, check};
 use elastickv_check::{Anomaly, ClientCall, CommitOutcome, ElapsedNanos, Findings};
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::nemesis::CLOCK_JUMP;
@@ -50,7 +50,7 @@ async fn a_leader_hands_out_200_000_timestamps_per_second() -> Result<()> {
     cluster.finish().await
 }
 
-async fn request_batches(client: Client, id: u32, origin: Instant) -> Result<Vec<TimestampBatch>> {
+async fn request_batches(client: NodeClient, id: u32, origin: Instant) -> Result<Vec<TimestampBatch>> {
     let mut batches = Vec::new();
     for _ in 0..TIMESTAMPS_PER_SECOND / CLIENTS / TIMESTAMPS_PER_CALL {
         let sent_at = origin.elapsed();
@@ -127,7 +127,7 @@ async fn request_from_leader(cluster: &Cluster, origin: Instant) -> Result<Times
 
 /// Request timestamps, and switch to the next node after each call.
 async fn request_until_stopped(
-    nodes: Vec<Client>,
+    nodes: Vec<NodeClient>,
     id: u32,
     stop: Arc<AtomicBool>,
     origin: Instant,

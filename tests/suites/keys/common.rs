@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::{Linearizable, Stale};
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::{Cluster, Node, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::process::{Process, describe_exit};
@@ -16,7 +16,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 pub const EXIT_START_REFUSED: i32 = 3;
 pub const ENCRYPTION_FLAGS: &[&str] = &["--encryption-enabled", "--kek"];
 
-pub async fn leader_client(cluster: &Cluster) -> Result<Client> {
+pub async fn leader_client(cluster: &Cluster) -> Result<NodeClient> {
     Ok(cluster.node(cluster.leader(TIMEOUT).await?).client())
 }
 
@@ -25,7 +25,7 @@ pub async fn any_follower(cluster: &Cluster) -> Result<NodeIndex> {
     others.into_iter().find(|index| cluster.node(*index).is_running()).context("there is no follower")
 }
 
-pub fn all_clients(cluster: &Cluster) -> Vec<Client> {
+pub fn all_clients(cluster: &Cluster) -> Vec<NodeClient> {
     cluster.nodes().iter().map(Node::client).collect()
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::DekPurpose;
 use elastickv_tests::client::Consistency::Linearizable;
-use elastickv_tests::client::{CallError, Client};
+use elastickv_tests::client::{CallError, NodeClient};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::verify::verify;
@@ -46,7 +46,7 @@ enum EncryptionOperation {
 }
 
 impl EncryptionOperation {
-    async fn run(self, client: &Client) -> Result<(), CallError> {
+    async fn run(self, client: &NodeClient) -> Result<(), CallError> {
         let client = client.with_deadline(CALL_TIMEOUT);
         match self {
             EncryptionOperation::EncryptRows => client.enable_storage().await.map(drop),

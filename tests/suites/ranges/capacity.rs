@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use elastickv_proto::v1;
 use elastickv_sys::dir_tree;
-use elastickv_tests::client::{CONTROL_GROUP, Client, Consistency, KeyValue, request_id};
+use elastickv_tests::client::{CONTROL_GROUP, Consistency, KeyValue, NodeClient, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::large_data::LargeData;
 use elastickv_tests::links::NodeIndex;
@@ -78,12 +78,12 @@ impl SmallDisks {
         self.cluster.settle(TIMEOUT).await.map(drop)
     }
 
-    fn clients(&self) -> Vec<Client> {
+    fn clients(&self) -> Vec<NodeClient> {
         self.cluster.nodes().iter().filter(|node| node.is_running()).map(|node| node.client()).collect()
     }
 
     async fn write(&self, pairs: impl Iterator<Item = KeyValue>) -> Result<()> {
-        let put = |((key, value), client): (KeyValue, Client)| async move {
+        let put = |((key, value), client): (KeyValue, NodeClient)| async move {
             let id = request_id();
             let attempt = || async { Ok(client.put(key.clone(), value.clone(), id.clone()).await?) };
             wait::until("a write", TIMEOUT, attempt).await.map(drop)

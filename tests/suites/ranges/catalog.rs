@@ -5,7 +5,7 @@ use bytes::Bytes;
 use elastickv_proto as pb;
 use elastickv_proto::v1;
 use elastickv_tests::certificates::CertificateSpec;
-use elastickv_tests::client::{CallError, Client};
+use elastickv_tests::client::{CallError, NodeClient};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::TIMEOUT;
@@ -75,7 +75,7 @@ async fn check_boundaries_are_hidden_from_writers(cluster: &Cluster, leader: Nod
     let authority = cluster.authority()?;
     authority.allow("  - { name: app, roles: [write, admin] }\n")?;
     let dialer = authority.dialer(Some(&authority.issue("app", &CertificateSpec::client("app"))?))?;
-    let client = Client::with_tls(&cluster.node(leader).address.to_string(), &dialer)?;
+    let client = NodeClient::with_tls(&cluster.node(leader).address.to_string(), &dialer)?;
     let is_admitted =
         || async { client.ranges().get_placement(v1::GetPlacementRequest::default()).await.is_ok() };
     elastickv_tests::wait::until_true("the new access file", TIMEOUT, is_admitted).await?;

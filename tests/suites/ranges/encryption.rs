@@ -11,8 +11,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
 use elastickv_tests::canaries::{CanarySearch, FoundCanaries};
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Linearizable;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
 use elastickv_tests::nemesis::{Churn, ChurnConfig};
 use elastickv_tests::operator::admin_on_cluster;
@@ -91,7 +91,7 @@ async fn the_lifecycle_leaves_no_plaintext_while_ranges_split_and_move() -> Resu
     cluster.finish().await
 }
 
-fn clients(cluster: &Cluster) -> Vec<Client> {
+fn clients(cluster: &Cluster) -> Vec<NodeClient> {
     cluster.nodes().iter().map(Node::client).collect()
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_tests::client::{Consistency, KeyValue, request_id};
+use elastickv_tests::client::{Consistency, KeyValue};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::test_slots;
@@ -42,10 +42,9 @@ impl HostedGroup {
     }
 
     async fn write_and_check(&mut self) -> Result<()> {
-        let (key, request) = (Bytes::from(format!("key {}", self.written.len())), request_id());
+        let key = Bytes::from(format!("key {}", self.written.len()));
         let client = self.cluster.node(FIRST).client();
-        let put = || async { Ok(client.put(key.clone(), key.clone(), request.clone()).await?) };
-        wait::until("a write", TIMEOUT, put).await?;
+        self.cluster.node(FIRST).retrying_client()?.put(&key, &key).await?;
         self.written.push((key.clone(), key));
         let scan = || async { Ok(client.scan_all(Consistency::Linearizable).await?) };
         ensure!(wait::until("a scan", TIMEOUT, scan).await? == self.written, "keys were lost");

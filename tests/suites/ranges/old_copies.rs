@@ -7,7 +7,6 @@ use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
 use elastickv_sys::dir_tree;
-use elastickv_tests::client::{Consistency, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::test_slots;
@@ -37,15 +36,13 @@ impl CopiedGroup {
     }
 
     async fn write(&self, node: NodeIndex, value: &'static str) -> Result<()> {
-        let (client, request) = (self.cluster.node(node).client(), request_id());
-        let put = async || Ok(client.put(KEY, value.into(), request.clone()).await?);
-        wait::until("a write", TIMEOUT, put).await.map(drop)
+        self.cluster.node(node).retrying_client()?.put(KEY, value).await?;
+        Ok(())
     }
 
     async fn read(&self, node: NodeIndex) -> Result<Bytes> {
-        let client = self.cluster.node(node).client();
-        let get = async || Ok(client.get(KEY, Consistency::Linearizable).await?);
-        wait::until("a read", TIMEOUT, get).await?.context("the key is missing")
+        let entry = self.cluster.node(node).retrying_client()?.get(KEY).await?;
+        Ok(entry.context("the key is missing")?.value)
     }
 
     /// Two nodes acknowledge the value "new". Then one of them stops, and the other gets a copy from its earlier start.

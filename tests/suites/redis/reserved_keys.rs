@@ -4,8 +4,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1::{self, condition, mutation};
 use elastickv_proto::{Kv, RawScanAtRequest};
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::{Linearizable, Stale};
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::redis::{Connection, Reply};
 
 use crate::redis::common::{config, expect};
@@ -28,7 +28,7 @@ async fn control_without_reserved_keys_a_scan_returns_the_rows_of_an_adapter() -
 }
 
 /// Deletes all gRPC keys.
-pub async fn check(grpc: &Client, redis: &mut Connection) -> Result<()> {
+pub async fn check(grpc: &NodeClient, redis: &mut Connection) -> Result<()> {
     let start_ts = grpc.begin().await?;
     redis.run("SELECT 1").await?;
     redis.run("SET secret value").await?;
@@ -42,7 +42,7 @@ fn put(key: Bytes) -> Vec<v1::Mutation> {
     vec![v1::Mutation { key, change: Some(mutation::Change::Put("x".into())), ..Default::default() }]
 }
 
-async fn check_ranges_end_early(grpc: &Client, start_ts: u64) -> Result<()> {
+async fn check_ranges_end_early(grpc: &NodeClient, start_ts: u64) -> Result<()> {
     let all = v1::KeyRange::default();
     grpc.put("first".into(), "x".into(), Bytes::new()).await?;
     grpc.put(LAST, "x".into(), Bytes::new()).await?;
@@ -69,7 +69,7 @@ async fn check_ranges_end_early(grpc: &Client, start_ts: u64) -> Result<()> {
     Ok(())
 }
 
-async fn check_keys_are_refused(grpc: &Client, start_ts: u64) -> Result<()> {
+async fn check_keys_are_refused(grpc: &NodeClient, start_ts: u64) -> Result<()> {
     let range = v1::KeyRange { start: ROW, end: Bytes::new() };
     let commit = v1::CommitRequest { start_ts, mutations: put(LAST), ..Default::default() };
     let condition = v1::Condition { key: ROW, expected: Some(condition::Expected::Version(1)) };

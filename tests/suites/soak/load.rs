@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use elastickv_tests::client::{Client, Consistency, request_id};
+use elastickv_tests::client::{Consistency, NodeClient, request_id};
 use elastickv_tests::dynamodb::{DynamoClient, simple_table};
 use elastickv_tests::redis::Connection;
 use elastickv_tests::s3::{CHUNK_BYTES, S3Client};
@@ -130,7 +130,7 @@ enum Request {
 }
 
 enum AnyClient {
-    Grpc(Client),
+    Grpc(NodeClient),
     Redis(Connection),
     Dynamodb(DynamoClient),
     Sqs(SqsClient),

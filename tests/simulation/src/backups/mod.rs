@@ -18,7 +18,7 @@ use bytes::Bytes;
 use elastickv_proto::v1::restore_request::Scope;
 use elastickv_proto::{RaftAdminRemoveServerRequest, v1};
 use elastickv_repository::{Backup, Moment};
-use elastickv_tests::client::{CallError, Client, Consistency, request_id};
+use elastickv_tests::client::{CallError, Consistency, NodeClient, request_id};
 use elastickv_types::{Span, SpanSet, Timestamp};
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
@@ -300,7 +300,7 @@ impl Run {
 
     async fn sometimes_cancel(&self) -> Result<()> {
         if self.one_in(5) && self.pause(200..=2000).await {
-            let cancel = |client: Client| async move {
+            let cancel = |client: NodeClient| async move {
                 Ok(client.backup().cancel_restore(v1::CancelRestoreRequest {}).await?)
             };
             self.cluster.call_leader("the cancellation of a restore", cancel).await?;
@@ -310,7 +310,7 @@ impl Run {
 
     /// The keys of the cluster with a prefix, after replacing that prefix.
     async fn keys(&self, prefix: &[u8], replacement: &str) -> Result<BTreeSet<Bytes>> {
-        let scan = |client: Client| async move { client.scan_all(Consistency::Linearizable).await };
+        let scan = |client: NodeClient| async move { client.scan_all(Consistency::Linearizable).await };
         let all = self.cluster.call_leader("a scan", scan).await?;
         Ok(all
             .iter()
@@ -335,7 +335,7 @@ impl Run {
     /// The leader refuses a removal that would cost a group its majority.
     async fn remove(&self, node: &Node) -> Result<()> {
         let request = &RaftAdminRemoveServerRequest { id: node.host.to_string(), previous_index: 0 };
-        let remove = |client: Client| async move {
+        let remove = |client: NodeClient| async move {
             match client.raft_admin().remove_server(request.clone()).await.map_err(CallError::from) {
                 Ok(_) => Ok(true),
                 Err(error) if REMOVAL_REFUSALS.iter().any(|reason| error.is(reason)) => Ok(false),

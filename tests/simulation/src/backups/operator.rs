@@ -5,7 +5,7 @@ use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::recovery_client::RecoveryClient;
 use elastickv_proto::v1::restore_request::{LostRanges, Moment, Scope};
 use elastickv_proto::v1::{self, backup_target};
-use elastickv_tests::client::{CallError, CallResult, Client, request_id};
+use elastickv_tests::client::{CallError, CallResult, NodeClient, request_id};
 use elastickv_tests::wait::{self, TIMEOUT};
 
 use crate::cluster::Cluster;
@@ -15,14 +15,16 @@ pub async fn schedule(cluster: &Cluster, schedule: v1::BackupSchedule) -> Result
     let request = &v1::ScheduleBackupsRequest {
         schedule: Some(v1::BackupSchedule { url: URL.to_owned(), ..schedule }),
     };
-    let call = |client: Client| async move { Ok(client.backup().schedule_backups(request.clone()).await?) };
+    let call =
+        |client: NodeClient| async move { Ok(client.backup().schedule_backups(request.clone()).await?) };
     cluster.call_leader("the schedule", call).await?;
     wait_until_covered(cluster).await.map(drop)
 }
 
 pub async fn list(cluster: &Cluster) -> Result<v1::KnownBackups> {
-    let call =
-        |client: Client| async move { Ok(client.backup().list_backups(v1::ListBackupsRequest {}).await?) };
+    let call = |client: NodeClient| async move {
+        Ok(client.backup().list_backups(v1::ListBackupsRequest {}).await?)
+    };
     Ok(cluster.call_leader("the list of backups", call).await?.into_inner())
 }
 
@@ -62,13 +64,13 @@ pub async fn restore(cluster: &Cluster, request: v1::RestoreRequest) -> Result<C
     }
 }
 
-pub async fn follow(client: &Client, request: &v1::RestoreRequest) -> CallResult<v1::FollowJobResponse> {
+pub async fn follow(client: &NodeClient, request: &v1::RestoreRequest) -> CallResult<v1::FollowJobResponse> {
     let follow = v1::FollowJobRequest { job_id: request.job_id.clone(), replies: Vec::new() };
     Ok(client.backup().follow_job(follow).await?.into_inner())
 }
 
 async fn run_job(cluster: &Cluster, request: &v1::RestoreRequest) -> Result<CallResult<v1::Restored>> {
-    let poll = |client: Client| async move {
+    let poll = |client: NodeClient| async move {
         let polled = async {
             let status = follow(&client, request).await?;
             if status.unknown {
@@ -98,7 +100,7 @@ async fn run_job(cluster: &Cluster, request: &v1::RestoreRequest) -> Result<Call
 }
 
 async fn call_recover(cluster: &Cluster, request: &v1::RecoverRequest) -> Result<v1::RecoverResponse> {
-    let call = |client: Client| async move {
+    let call = |client: NodeClient| async move {
         Ok(RecoveryClient::new(client.with_deadline(TIMEOUT).channel()).recover(request.clone()).await?)
     };
     Ok(cluster.call_leader("the recovery", call).await?.into_inner())

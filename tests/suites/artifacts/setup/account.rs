@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use elastickv_tests::certificates::http_client_config;
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::dynamodb::{Credentials, DynamoClient};
 use elastickv_tests::http;
 use elastickv_tests::redis::Connection;
@@ -95,8 +95,8 @@ impl Account {
             .with_tls(self.client_port_tls.clone())
     }
 
-    pub fn grpc(&self, node: usize) -> Result<Client> {
-        Client::with_tls(&address(node, self.grpc_port).to_string(), &self.dialer)
+    pub fn grpc(&self, node: usize) -> Result<NodeClient> {
+        NodeClient::with_tls(&address(node, self.grpc_port).to_string(), &self.dialer)
     }
 
     pub async fn http(&self, node: usize, path: &str) -> Result<http::HttpResponse> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::certificates::{CertificateSpec, OWNER, replace_file};
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::future::try_join_all;
@@ -29,10 +29,10 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 async fn write(cluster: &Cluster, node: &Node, stop: &AtomicBool) -> Result<u64> {
     let authority = cluster.authority()?;
     let (address, dialer) = (node.address.to_string(), authority.dialer(Some(authority.owner()))?);
-    let reused = Client::with_tls(&address, &dialer)?;
+    let reused = NodeClient::with_tls(&address, &dialer)?;
     let mut written = 0;
     while !stop.load(Ordering::SeqCst) {
-        for client in [&Client::with_tls(&address, &dialer)?, &reused, &reused] {
+        for client in [&NodeClient::with_tls(&address, &dialer)?, &reused, &reused] {
             let key = format!("{}/{written}", node.name);
             put(client, &key, "value").await.with_context(|| format!("the write of {key}"))?;
             written += 1;

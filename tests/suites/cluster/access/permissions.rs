@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail, ensure};
 use elastickv_proto::v1;
 use elastickv_tests::certificates::CertificateSpec;
-use elastickv_tests::client::{CallError, Client};
+use elastickv_tests::client::{CallError, NodeClient};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
@@ -83,7 +83,7 @@ struct TestCaller {
     grants: Vec<&'static str>,
     /// If the caller is a node, this is the name in its certificate.
     node: Option<&'static str>,
-    client: Client,
+    client: NodeClient,
 }
 
 impl TestCaller {

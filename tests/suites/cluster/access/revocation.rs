@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1;
 use elastickv_tests::certificates::CertificateSpec;
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, TIMEOUT};
 use tonic::{Code, Streaming};
@@ -20,7 +20,7 @@ pub async fn revoked_roles_end_running_calls(cluster: &Cluster) -> Result<()> {
     authority.allow("  - { name: keeper, roles: [operate, read] }\n")?;
     let connections = Arc::new(AtomicUsize::new(0));
     let operator =
-        Client::with_tls_counting_connections(&node.address.to_string(), &dialer, connections.clone())?;
+        NodeClient::with_tls_counting_connections(&node.address.to_string(), &dialer, connections.clone())?;
     let inspect = async || operator.cluster().inspect(v1::InspectRequest {}).await;
     wait::until("the new role to take effect", TIMEOUT, async || Ok(inspect().await?)).await?;
     let range = Some(v1::KeyRange { start: "watched".into(), end: "watchee".into() });

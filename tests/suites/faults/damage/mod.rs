@@ -3,7 +3,7 @@
 //! A random file in the data directory is modified. Then the node must start with all its data, or refuse to
 //! start and name the damaged file. It must never return wrong data, panic or hang.
 //!
-//! The release tier runs a thousand cases instead of fifty. A failed case is printed with its
+//! The long version runs a thousand cases instead of fifty. A failed case is printed with its
 //! seed. `ELASTICKV_SEED` repeats a run. `ELASTICKV_DAMAGE=<number>` repeats a single case of that run.
 
 mod corruption;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::{Client, Consistency, KeyValue};
+use elastickv_tests::client::{Consistency, KeyValue, NodeClient};
 use elastickv_tests::process::{Process, ProcessConfig, describe_exit};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{ports, workspace};
@@ -62,9 +62,9 @@ impl TestNode {
         Ok(Self { dir, process: Process::new(config), address })
     }
 
-    pub async fn start_and_wait(&self) -> Result<Client> {
+    pub async fn start_and_wait(&self) -> Result<NodeClient> {
         self.process.start()?;
-        let client = Client::new(&self.address)?;
+        let client = NodeClient::new(&self.address)?;
         wait::until("the node to serve", TIMEOUT, || async {
             if let Some(status) = self.process.ended() {
                 let text = format!("the node exited with {status}\n{}", self.process.log_tail());
@@ -94,7 +94,7 @@ impl TestNode {
     /// Start the node and check its data. If the node has all data, also check that a new write survives a restart.
     pub async fn check_start(&self, content: &[KeyValue], damaged: &[&Path]) -> Result<DamageOutcome> {
         self.process.start()?;
-        let client = Client::new(&self.address)?;
+        let client = NodeClient::new(&self.address)?;
         let outcome = self.check_data(&client, content, damaged).await?;
         if outcome != DamageOutcome::Correct {
             return Ok(outcome);
@@ -116,7 +116,7 @@ impl TestNode {
     /// Scan all data. The node must return `expected`, or report one of the damaged files.
     pub async fn check_data(
         &self,
-        client: &Client,
+        client: &NodeClient,
         expected: &[KeyValue],
         damaged: &[&Path],
     ) -> Result<DamageOutcome> {

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::{Client, Consistency, KeyValue};
+use elastickv_tests::client::{Consistency, KeyValue, NodeClient};
 use elastickv_tests::wait::TIMEOUT;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rand::rngs::StdRng;
@@ -84,7 +84,7 @@ pub fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// Write the first `keys` keys, but delete every ninth key instead of writing it.
-async fn write(client: &Client, round: u64, keys: u64) -> Result<()> {
+async fn write(client: &NodeClient, round: u64, keys: u64) -> Result<()> {
     let client = client.with_deadline(TIMEOUT);
     let write_key = async |number: u64| {
         let mut random = StdRng::seed_from_u64(round << 32 | number);

@@ -3,7 +3,7 @@
 //! The node's memory and log must stay within their limits, and the node must serve other callers. A control run
 //! disables the node's protections and must exceed the limits for memory and latency.
 //!
-//! The release tier runs for ten minutes with TLS and ten minutes without. It needs an idle
+//! The long version runs for ten minutes with TLS and ten minutes without. It needs an idle
 //! machine, because it also checks the latency of other callers.
 
 mod attacks;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::{Client, Consistency};
+use elastickv_tests::client::{Consistency, NodeClient};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{process, scale, test_slots};
@@ -210,7 +210,7 @@ fn start_attackers(
 }
 
 /// The p99 latency of a write followed by a read, until `workload` has finished.
-async fn p99_during(client: &Client, workload: impl Future<Output = ()>) -> Result<Duration> {
+async fn p99_during(client: &NodeClient, workload: impl Future<Output = ()>) -> Result<Duration> {
     let mut latencies = Histogram::<u64>::new(3)?;
     let calls = async {
         for number in 0_u64.. {

@@ -6,7 +6,7 @@
 //! strings). When the nodes have stopped, no file may contain a canary. The control run repeats the test without
 //! encryption, and must find the canaries.
 //!
-//! The release tier writes ten thousand canaries.
+//! The long version writes ten thousand canaries.
 
 use std::fs;
 use std::path::Path;

@@ -7,7 +7,7 @@ use elastickv_proto::{
     BootstrapEncryptionRequest, DekPurpose, EnableRaftEnvelopeRequest, EnableStorageEnvelopeRequest,
     RegisterEncryptionWriterRequest, RotateDekRequest, WriterRegistryEntry,
 };
-use elastickv_tests::client::{Client, request_id};
+use elastickv_tests::client::{NodeClient, request_id};
 use elastickv_tests::cluster::{Cluster, kek};
 use elastickv_types::Purpose;
 use tonic::Code::{FailedPrecondition, InvalidArgument, NotFound};
@@ -52,10 +52,11 @@ fn id_from_future(ms: u64) -> Vec<u8> {
 
 /// `member` is the id of a node that was never restarted.
 pub async fn before_keys(cluster: &Cluster, member: u64) -> Result<()> {
-    check_rejected(cluster, Client::rotate_dek, &[("rotation", rotate(), NOT_BOOTSTRAPPED)]).await?;
+    check_rejected(cluster, NodeClient::rotate_dek, &[("rotation", rotate(), NOT_BOOTSTRAPPED)]).await?;
     let cutover = ("raft cutover", Default::default(), NOT_BOOTSTRAPPED);
-    check_rejected(cluster, Client::enable_raft_with, &[cutover]).await?;
-    check_rejected(cluster, Client::rewrap_with, &[("rewrap", Default::default(), NOT_BOOTSTRAPPED)]).await?;
+    check_rejected(cluster, NodeClient::enable_raft_with, &[cutover]).await?;
+    check_rejected(cluster, NodeClient::rewrap_with, &[("rewrap", Default::default(), NOT_BOOTSTRAPPED)])
+        .await?;
 
     let foreign_kek = cluster.scratch().join("foreign.bin");
     kek::create(&foreign_kek)?;
@@ -82,7 +83,7 @@ pub async fn before_keys(cluster: &Cluster, member: u64) -> Result<()> {
         ("writer with an epoch out of range", by_writer(member, 70_000), EPOCH_OUT_OF_RANGE),
         ("writer without a node id", by_writer(0, 0), MALFORMED),
     ];
-    check_rejected(cluster, Client::bootstrap_encryption, &cases).await
+    check_rejected(cluster, NodeClient::bootstrap_encryption, &cases).await
 }
 
 pub async fn after_the_cutovers(cluster: &Cluster, member: u64) -> Result<()> {
@@ -135,7 +136,7 @@ async fn rotations(cluster: &Cluster, active: u32, member: u64, restarted: u64) 
         ("reason with two lines", with_reason("one\ntwo"), MALFORMED),
         ("rotation sent to a follower", rotate(), NOT_LEADER),
     ];
-    check_rejected(cluster, Client::rotate_dek, &cases).await
+    check_rejected(cluster, NodeClient::rotate_dek, &cases).await
 }
 
 async fn registrations(cluster: &Cluster, active: u32, member: u64, restarted: u64) -> Result<()> {
@@ -153,21 +154,21 @@ async fn registrations(cluster: &Cluster, active: u32, member: u64, restarted: u
         ("unknown key", register(0x7fff_ffff, member, 0), NOT_CAPABLE),
         ("registration sent to a follower", register(active, member, 0), NOT_LEADER),
     ];
-    check_rejected(cluster, Client::register_writer, &cases).await
+    check_rejected(cluster, NodeClient::register_writer, &cases).await
 }
 
 async fn other_requests(cluster: &Cluster, member: u64) -> Result<()> {
     let case = ("other keys", bootstrap_with_keys(cluster, 9, 10).await?, BOOTSTRAPPED_OTHERWISE);
-    check_rejected(cluster, Client::bootstrap_encryption, &[case]).await?;
+    check_rejected(cluster, NodeClient::bootstrap_encryption, &[case]).await?;
 
     let request = EnableStorageEnvelopeRequest { proposer_node_id: UNKNOWN_NODE, ..Default::default() };
     let case = ("storage cutover by a node that is not a member", request, UNKNOWN_MEMBER);
-    check_rejected(cluster, Client::enable_storage_with, &[case]).await?;
+    check_rejected(cluster, NodeClient::enable_storage_with, &[case]).await?;
 
     let request =
         EnableRaftEnvelopeRequest { proposer_node_id: member, proposer_local_epoch: 9, ..Default::default() };
     let case = ("raft cutover with another epoch", request, EPOCH_ROLLBACK);
-    check_rejected(cluster, Client::enable_raft_with, &[case]).await?;
+    check_rejected(cluster, NodeClient::enable_raft_with, &[case]).await?;
 
     let operations = leader_client(cluster).await?.operations().await?;
     let cutover = operations.into_iter().find(|operation| operation.kind() == OperationKind::EnableStorage);
@@ -178,17 +179,17 @@ async fn other_requests(cluster: &Cluster, member: u64) -> Result<()> {
         ("id of another operation", reused, (FailedPrecondition, "OperationIdReused")),
         ("cluster id of three bytes", foreign, FOREIGN_CLUSTER),
     ];
-    check_rejected(cluster, Client::rewrap_with, &cases).await?;
+    check_rejected(cluster, NodeClient::rewrap_with, &cases).await?;
 
     let cases = [
         ("unknown operation", request_id(), (NotFound, "UnknownOperation")),
         ("operation without an id", Bytes::new(), INVALID_ID),
     ];
-    check_rejected(cluster, Client::operation, &cases).await?;
+    check_rejected(cluster, NodeClient::operation, &cases).await?;
 
     let cases = [
         ("check without an operation", OperationKind::Unspecified, MALFORMED),
         ("check of a rotation without a purpose", OperationKind::Rotate, MALFORMED),
     ];
-    check_rejected(cluster, Client::check_gate, &cases).await
+    check_rejected(cluster, NodeClient::check_gate, &cases).await
 }

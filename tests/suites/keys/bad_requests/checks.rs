@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::{CallResult, Client, request_id};
+use elastickv_tests::client::{CallResult, NodeClient, request_id};
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, TIMEOUT};
 use tonic::Code;
@@ -17,7 +17,7 @@ pub const NOT_LEADER: ExpectedError = (Code::FailedPrecondition, "NotLeader");
 /// Send the request of each case to the leader. If the case expects [`NOT_LEADER`], send it to a follower instead.
 pub async fn check_rejected<R: Clone, T>(
     cluster: &Cluster,
-    send: impl AsyncFn(&Client, R) -> CallResult<T>,
+    send: impl AsyncFn(&NodeClient, R) -> CallResult<T>,
     cases: &[(&str, R, ExpectedError)],
 ) -> Result<()> {
     for (what, request, expected) in cases {

@@ -13,7 +13,7 @@ use elastickv_crypto::KeyMaterial;
 use elastickv_kek::{Kek, KekUri};
 use elastickv_proto as pb;
 use elastickv_sys::random::SystemRandom;
-use elastickv_tests::client::{Client, request_id};
+use elastickv_tests::client::{NodeClient, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{scale, test_slots};
@@ -172,7 +172,7 @@ async fn ids_of_forgotten_operations_are_rejected() -> Result<()> {
     let rewrap = || pb::v1::RewrapRequest { operation_id: request_id(), ..Default::default() };
     let oldest = rewrap();
     let case = ("rewrap without keys", oldest.clone(), (Code::FailedPrecondition, "NotBootstrapped"));
-    check_rejected(&cluster, Client::rewrap_with, &[case]).await?;
+    check_rejected(&cluster, NodeClient::rewrap_with, &[case]).await?;
     let mut finished = 0;
     // Leader changes can make operations fail, so allow twice as many rounds as the test normally needs.
     for _ in 0..2 * operations / CONCURRENCY {
@@ -185,7 +185,7 @@ async fn ids_of_forgotten_operations_are_rejected() -> Result<()> {
             results.into_iter().filter_map(Result::err).filter(|error| error.is("NotBootstrapped")).count();
     }
     let case = ("id of a forgotten operation", oldest, (Code::FailedPrecondition, "OperationIdExpired"));
-    check_rejected(&cluster, Client::rewrap_with, &[case]).await?;
+    check_rejected(&cluster, NodeClient::rewrap_with, &[case]).await?;
     cluster.check_digests().await?;
     cluster.finish().await
 }

@@ -7,7 +7,7 @@ use elastickv_proto::{
     BootstrapEncryptionRequest, DekPurpose, EnableRaftEnvelopeRequest, EnableStorageEnvelopeRequest,
     RegisterEncryptionWriterRequest, RotateDekRequest, WriterRegistryEntry,
 };
-use elastickv_tests::client::{CallResult, Client};
+use elastickv_tests::client::{CallResult, NodeClient};
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use uuid::Uuid;
@@ -78,7 +78,7 @@ impl KeyCommand {
     }
 
     /// Send the request to a node. `id` is the optional operation id, which most operators omit.
-    pub async fn send(self, client: &Client, id: Option<Uuid>) -> CallResult<KeyCommandOutcome> {
+    pub async fn send(self, client: &NodeClient, id: Option<Uuid>) -> CallResult<KeyCommandOutcome> {
         let operation_id = id.map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default();
         let operation = match self {
             Bootstrap => {

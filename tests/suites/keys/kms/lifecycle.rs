@@ -9,8 +9,8 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use elastickv_kek::kms::KmsService::{self, Aws, Azure, Gcp, Pkcs11, Vault};
 use elastickv_proto::DekPurpose;
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Linearizable;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::verify::verify;
@@ -112,7 +112,7 @@ async fn check_provider(cluster: &Cluster, provider: &str) -> Result<()> {
     Ok(())
 }
 
-async fn check_writes(client: &Client, history: &WriteHistory) -> Result<()> {
+async fn check_writes(client: &NodeClient, history: &WriteHistory) -> Result<()> {
     let content =
         wait::until("a scan", TIMEOUT, || async { Ok(client.scan_all(Linearizable).await?) }).await?;
     let findings = verify(history, &content);
@@ -121,7 +121,7 @@ async fn check_writes(client: &Client, history: &WriteHistory) -> Result<()> {
 }
 
 /// Start a new cluster of one node, and restore the backup into it.
-async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(Process, Client)> {
+async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(Process, NodeClient)> {
     let (dir, address) = (cluster.scratch().display(), ports::free()?);
     expect_status(servers.admin(&format!("backup verify {dir}/backup --kek {kek}"))?, 0).await?;
     let flags = format!(
@@ -135,7 +135,7 @@ async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(
         ..cluster.nodes()[0].process.config()
     });
     restored.start()?;
-    let client = Client::new(&address.to_string())?;
+    let client = NodeClient::new(&address.to_string())?;
     wait::until_true("the new node", TIMEOUT, || async {
         client.describe().await.is_ok_and(|node| node.ready)
     })

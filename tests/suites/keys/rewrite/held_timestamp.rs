@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use elastickv_proto::v1;
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 
@@ -18,7 +18,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 pub struct HoldRenewer(JoinHandle<()>);
 
 impl HoldRenewer {
-    pub fn at(ts: u64, clients: &[Client]) -> Self {
+    pub fn at(ts: u64, clients: &[NodeClient]) -> Self {
         let clients: Vec<_> = clients.iter().map(|client| client.with_deadline(DEADLINE)).collect();
         let hold = rand::random::<[u8; 16]>().to_vec().into();
         let request = v1::ScanRequest { ts, limit: 1, keys_only: true, hold, ..Default::default() };

@@ -166,7 +166,7 @@ impl RewriteTest {
         let start_report =
             encryption(&self.cluster, &format!("rewrite --rate {rate} --no-wait --reason old"), 8).await?;
         ensure!(start_report["data"]["job"]["state"] == "running", "{start_report}");
-        let overwriter = Overwriter::start(self.clients(), SAMPLE.end..self.size.keys);
+        let overwriter = Overwriter::start(self.cluster.client()?, SAMPLE.end..self.size.keys);
         let mut failures = self.run_failures(&writers.progress()).await?;
         let halfway = self.rows_done().await?;
         failures.extend(self.kill_while_erasing().await?);

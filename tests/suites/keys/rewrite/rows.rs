@@ -3,14 +3,14 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use elastickv_client::Client;
 use elastickv_proto::v1;
-use elastickv_tests::client::{Client, request_id};
-use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_tests::client::NodeClient;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -25,11 +25,11 @@ const CONCURRENCY: usize = 4;
 const BATCH_PAUSE: Duration = Duration::from_millis(200);
 
 /// Write all versions of these keys.
-pub async fn write(clients: &[Client], keys: Range<u64>) -> Result<()> {
+pub async fn write(client: &Client, keys: Range<u64>) -> Result<()> {
     for version in 0..VERSIONS {
         let batches = keys.clone().step_by(BATCH_KEYS as usize);
         let batches = batches.map(|first| first..keys.end.min(first + BATCH_KEYS));
-        stream::iter(batches.map(|batch| commit(clients, batch, version)))
+        stream::iter(batches.map(|batch| commit(client, batch, version)))
             .buffer_unordered(CONCURRENCY)
             .try_collect::<()>()
             .await?;
@@ -45,14 +45,14 @@ pub struct Overwriter {
 }
 
 impl Overwriter {
-    pub fn start(clients: Vec<Client>, keys: Range<u64>) -> Self {
+    pub fn start(client: Client, keys: Range<u64>) -> Self {
         let stop = Arc::<AtomicBool>::default();
         let stop_requested = Arc::clone(&stop);
         let task = tokio::spawn(async move {
             for version in VERSIONS.. {
                 for first in keys.clone().step_by(BATCH_KEYS as usize) {
                     let batch = first..keys.end.min(first + BATCH_KEYS);
-                    commit(&clients, batch, version).await?;
+                    commit(&client, batch, version).await?;
                     tokio::time::sleep(BATCH_PAUSE).await;
                 }
                 if stop_requested.load(Ordering::Relaxed) {
@@ -72,7 +72,7 @@ impl Overwriter {
 }
 
 /// The number of readable versions of these keys.
-pub async fn versions(client: &Client, keys: Range<u64>) -> Result<usize> {
+pub async fn versions(client: &NodeClient, keys: Range<u64>) -> Result<usize> {
     let mut found = 0;
     for number in keys {
         found += client.history(key(number)).await?.versions.len();
@@ -80,15 +80,9 @@ pub async fn versions(client: &Client, keys: Range<u64>) -> Result<usize> {
     Ok(found)
 }
 
-async fn commit(clients: &[Client], keys: Range<u64>, version: u64) -> Result<()> {
-    let mutations = keys.map(|number| mutation(number, version)).collect();
-    let request = v1::CommitRequest { mutations, request_id: request_id(), ..Default::default() };
-    let attempt = AtomicUsize::new(0);
-    wait::until("a batch of rows to be acknowledged", TIMEOUT, || async {
-        let client = &clients[attempt.fetch_add(1, Ordering::Relaxed) % clients.len()];
-        Ok(client.commit(request.clone()).await.map(|_| ())?)
-    })
-    .await
+async fn commit(client: &Client, keys: Range<u64>, version: u64) -> Result<()> {
+    client.write(keys.map(|number| mutation(number, version)).collect()).await?;
+    Ok(())
 }
 
 fn mutation(number: u64, version: u64) -> v1::Mutation {

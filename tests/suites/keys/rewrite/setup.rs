@@ -1,8 +1,8 @@
 //! A cluster with plaintext rows, rows encrypted with a replaced key, and canaries from all stages.
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Linearizable;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::TIMEOUT;
@@ -46,20 +46,20 @@ impl RewriteTest {
         let cluster = config.encrypted().start().await?;
         let (operations, written) = (Vec::new(), WrittenCanaries::of("early"));
         let mut test = Self { cluster, size, operations, written, plaintext_canaries: 0, old_key: 0 };
-        rows::write(&test.clients(), 0..size.keys / 2).await?;
+        rows::write(&test.cluster.client()?, 0..size.keys / 2).await?;
         test.write_canaries().await?;
         test.run(&format!("enable-storage-envelope {CONFIRM_FLAGS}")).await?;
         test.write_canaries().await?;
         test.plaintext_canaries = test.written.canaries.len();
         test.old_key = test.active_key().await?;
         test.run(&format!("enable-raft-envelope {CONFIRM_FLAGS}")).await?;
-        rows::write(&test.clients(), size.keys / 2..size.keys).await?;
+        rows::write(&test.cluster.client()?, size.keys / 2..size.keys).await?;
         test.write_canaries().await?;
         test.run("rotate-dek --purpose storage").await?;
         Ok(test)
     }
 
-    pub fn clients(&self) -> Vec<Client> {
+    pub fn clients(&self) -> Vec<NodeClient> {
         all_clients(&self.cluster)
     }
 

@@ -14,8 +14,8 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Linearizable;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::process::{Process, ProcessConfig};
@@ -57,7 +57,7 @@ async fn runbooks_succeed_and_can_be_repeated_after_a_failure() -> Result<()> {
     cluster.finish().await
 }
 
-async fn check_all_pairs(client: &Client) -> Result<()> {
+async fn check_all_pairs(client: &NodeClient) -> Result<()> {
     let pairs = client.scan_all(Linearizable).await?.len();
     ensure!(pairs == KEYS, "{pairs} pairs are left");
     Ok(())
@@ -120,7 +120,7 @@ async fn recover_sidecar_offline(control: &NodeControl<'_>, data_dir: &Path) -> 
     }
     ensure!(*control.requests.borrow() == requests, "the runbook has changed a node");
     control.run("lost-sidecar.sh", &["--offline", "copy", "r1", text(data_dir)], 0).await?;
-    let client = Client::new(&control.endpoints)?;
+    let client = NodeClient::new(&control.endpoints)?;
     wait::until("the node to serve", TIMEOUT, || check_all_pairs(&client)).await
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_tests::client::{CallResult, Client, request_id};
+use elastickv_tests::client::{CallResult, NodeClient, request_id};
 
 pub const ACCOUNTS: usize = 24;
 const INITIAL_BALANCE: i64 = 100;
@@ -28,13 +28,13 @@ fn balance(value: &[u8]) -> Result<i64> {
 }
 
 /// Returns the commit timestamp.
-pub async fn open(client: &Client) -> Result<u64> {
+pub async fn open(client: &NodeClient) -> Result<u64> {
     let mutations = (0..ACCOUNTS).map(|account| put(account, INITIAL_BALANCE)).collect();
     Ok(client.commit(v1::CommitRequest { mutations, ..Default::default() }).await?.commit_ts)
 }
 
 /// Returns the commit timestamp, or `None` after a conflict.
-pub async fn transfer(client: &Client, [from, to]: [usize; 2], amount: i64) -> Result<Option<u64>> {
+pub async fn transfer(client: &NodeClient, [from, to]: [usize; 2], amount: i64) -> Result<Option<u64>> {
     let (start_ts, read_keys) = (client.begin().await?, vec![key_of(from), key_of(to)]);
     let found = client.read(start_ts, read_keys.clone()).await?.results;
     let mutations =
@@ -49,14 +49,14 @@ pub async fn transfer(client: &Client, [from, to]: [usize; 2], amount: i64) -> R
 }
 
 /// Reads all accounts at a timestamp, or at the current one if `ts` is zero. Fails if the total has changed.
-pub async fn audit(client: &Client, ts: u64) -> Result<Vec<v1::Pair>> {
+pub async fn audit(client: &NodeClient, ts: u64) -> Result<Vec<v1::Pair>> {
     let pairs = scan(client, ts).await?;
     let total = pairs.iter().map(|pair| balance(&pair.value)).sum::<Result<i64>>()?;
     ensure!((pairs.len(), total) == (ACCOUNTS, TOTAL), "at {ts}, {} accounts have {total}", pairs.len());
     Ok(pairs)
 }
 
-async fn scan(client: &Client, ts: u64) -> CallResult<Vec<v1::Pair>> {
+async fn scan(client: &NodeClient, ts: u64) -> CallResult<Vec<v1::Pair>> {
     let range = Some(v1::KeyRange { start: "bank/".into(), end: "bank0".into() });
     let (mut pairs, mut request) =
         (Vec::new(), v1::ScanRequest { ts, range, limit: PAGE_SIZE, ..Default::default() });
@@ -71,7 +71,7 @@ async fn scan(client: &Client, ts: u64) -> CallResult<Vec<v1::Pair>> {
 }
 
 /// The commit timestamps of all stored versions.
-pub async fn commit_timestamps(client: &Client) -> Result<BTreeSet<u64>> {
+pub async fn commit_timestamps(client: &NodeClient) -> Result<BTreeSet<u64>> {
     let mut timestamps = BTreeSet::new();
     for account in 0..ACCOUNTS {
         let history = client.history(key_of(account)).await?;

@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use elastickv_tests::client::{Client, RangeAdmin};
+use elastickv_tests::client::{NodeClient, RangeAdmin};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::operator::admin;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -74,7 +74,7 @@ impl Bank {
         Self { ranges: cluster.ranges(), is_open: Cell::new(true), acknowledged, crossings, moves, audits }
     }
 
-    async fn transfer(&self, client: Client, seed: u64) -> Result<()> {
+    async fn transfer(&self, client: NodeClient, seed: u64) -> Result<()> {
         let mut random = StdRng::seed_from_u64(seed);
         while self.is_open.get() {
             let from = random.random_range(0..ACCOUNTS);
@@ -109,7 +109,7 @@ impl Bank {
         Ok(())
     }
 
-    async fn audit(&self, client: &Client) -> Result<()> {
+    async fn audit(&self, client: &NodeClient) -> Result<()> {
         while self.is_open.get() {
             accounts::audit(client, 0).await?;
             self.audits.update(|audits| audits + 1);

@@ -6,7 +6,7 @@ mod writes;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::{CONTROL_GROUP, CallResult, Client, RangeAdmin};
+use elastickv_tests::client::{CONTROL_GROUP, CallResult, NodeClient, RangeAdmin};
 use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::{partitions, test_slots};
 
@@ -18,7 +18,7 @@ const GATEWAY: &str = "n5";
 const RANGES: [(&[u8], usize); 4] = [(b"", 0), (b"b", 1), (b"c", 2), (b"d", 0)];
 
 struct Gateway {
-    client: Client,
+    client: NodeClient,
     admin: RangeAdmin,
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -34,7 +34,7 @@ fn commits() -> Vec<v1::CommitRequest> {
     transactions.map(idempotent_commit).into()
 }
 
-async fn histories(client: &Client) -> Result<Vec<Vec<v1::Version>>> {
+async fn histories(client: &NodeClient) -> Result<Vec<Vec<v1::Version>>> {
     let mut histories = Vec::new();
     for key in KEYS {
         histories.push(client.history(Bytes::from(key)).await?.versions);

@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use elastickv_proto::v1::Protocol;
 use elastickv_proto::{self as pb, v1};
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use prost::Message;
 use tonic::client::Grpc;
 use tonic::{Code, Request, Status};
@@ -25,7 +25,7 @@ macro_rules! request {
     }};
 }
 type PreparedCall =
-    Box<dyn FnOnce(Client, String) -> futures_util::future::LocalBoxFuture<'static, Result<(), Status>>>;
+    Box<dyn FnOnce(NodeClient, String) -> futures_util::future::LocalBoxFuture<'static, Result<(), Status>>>;
 
 fn prepare(message: impl Message + 'static) -> PreparedCall {
     Box::new(move |client, path| Box::pin(call(client, path, message)))
@@ -33,7 +33,7 @@ fn prepare(message: impl Message + 'static) -> PreparedCall {
 
 /// Returns the first response. This also works for streams.
 pub(super) async fn call<M: Message + 'static, R: Message + Default + 'static>(
-    client: Client,
+    client: NodeClient,
     path: String,
     message: M,
 ) -> Result<R, Status> {

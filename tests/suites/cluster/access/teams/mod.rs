@@ -11,7 +11,7 @@ mod sqs;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::certificates::CertificateSpec;
-use elastickv_tests::client::Client;
+use elastickv_tests::client::NodeClient;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::dynamodb::{Credentials, DynamoClient};
 use elastickv_tests::redis::Connection;
@@ -65,7 +65,7 @@ impl<'a> Team<'a> {
         Ok(node.s3().with_tls(tls).with_credentials(self.access_key.clone()))
     }
 
-    fn grpc(&self, node: &Node) -> Result<Client> {
+    fn grpc(&self, node: &Node) -> Result<NodeClient> {
         let certificate = self.cluster.authority()?.issue(self.name, &CertificateSpec::client(self.name))?;
         tls_client(self.cluster, node, Some(&certificate))
     }
