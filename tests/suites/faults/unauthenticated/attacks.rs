@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -40,6 +40,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 pub struct AttackTarget {
     address: SocketAddr,
     tls: Option<Arc<ClientConfig>>,
+    /// The calls and connections that attackers have started.
+    pub requests: Arc<AtomicU64>,
 }
 
 impl AttackTarget {
@@ -49,11 +51,16 @@ impl AttackTarget {
             config.alpn_protocols = vec![b"h2".to_vec()];
             Arc::new(config)
         };
-        Self { address, tls: tls.map(with_h2_alpn) }
+        Self { address, tls: tls.map(with_h2_alpn), requests: Arc::default() }
+    }
+
+    async fn connect_tcp(&self) -> Result<TcpStream> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        Ok(TcpStream::connect(self.address).await?)
     }
 
     async fn connect(&self) -> Result<Box<dyn Stream>> {
-        let stream = TcpStream::connect(self.address).await?;
+        let stream = self.connect_tcp().await?;
         Ok(match self.tls.clone() {
             None => Box::new(stream),
             Some(config) => {
@@ -68,7 +75,7 @@ impl AttackTarget {
         let stream = self.connect().await?;
         let (sender, connection) =
             h2::client::Builder::new().initial_max_send_streams(CALLS).handshake(stream).await?;
-        let mut calls = OpenCalls { sender, streams: Vec::new() };
+        let mut calls = OpenCalls { sender, streams: Vec::new(), requests: self.requests.clone() };
         tokio::select! {
             result = action(&mut calls) => result,
             closed = connection => {
@@ -93,12 +100,14 @@ impl AttackTarget {
 struct OpenCalls {
     sender: SendRequest<Bytes>,
     streams: Vec<(h2::client::ResponseFuture, h2::SendStream<Bytes>)>,
+    requests: Arc<AtomicU64>,
 }
 
 impl OpenCalls {
     async fn start(&mut self, request: Request<()>, body: Bytes, end_of_stream: bool) -> Result<()> {
         self.sender = self.sender.clone().ready().await?;
         let (response, mut stream) = self.sender.send_request(request, false)?;
+        self.requests.fetch_add(1, Ordering::Relaxed);
         stream.send_data(body, end_of_stream)?;
         self.streams.push((response, stream));
         Ok(())
@@ -166,6 +175,11 @@ impl Attack {
         Attack::SlowHandshakes,
         Attack::BrokenHandshakes,
     ];
+
+    /// Whether the attack consists of calls. The other attacks only open connections.
+    pub fn makes_calls(self) -> bool {
+        !matches!(self, Attack::MalformedFrames | Attack::SlowHandshakes | Attack::BrokenHandshakes)
+    }
 
     /// Repeats the attack, with a pause after each run.
     pub async fn repeat(
@@ -258,7 +272,7 @@ impl Attack {
             Attack::SlowHandshakes => {
                 let mut waiting = Vec::new();
                 for _ in 0..CONNECTIONS {
-                    let mut stream = TcpStream::connect(target.address).await?;
+                    let mut stream = target.connect_tcp().await?;
                     stream.write_all(&[0x16]).await?;
                     waiting.push(stream);
                 }
@@ -266,7 +280,7 @@ impl Attack {
                 Ok(())
             }
             Attack::BrokenHandshakes => {
-                let mut stream = TcpStream::connect(target.address).await?;
+                let mut stream = target.connect_tcp().await?;
                 Ok(stream.write_all(b"GET / HTTP/1.1\r\nHost: node\r\n\r\n").await?)
             }
         }

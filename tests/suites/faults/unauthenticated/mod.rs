@@ -7,6 +7,7 @@
 //! machine, because it also checks the latency of other callers.
 
 mod attacks;
+mod cpu;
 
 use std::process::Command;
 use std::sync::Arc;
