@@ -15,6 +15,7 @@
 mod artifacts;
 mod backups;
 mod builds;
+mod client;
 mod cluster;
 mod compatibility;
 mod console;
