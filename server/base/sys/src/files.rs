@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -54,17 +54,6 @@ pub trait File: Send + Sync + std::fmt::Debug {
 /// A file lock. It is released on drop.
 #[derive(Debug)]
 pub struct FileLock(fs::File);
-
-impl FileLock {
-    /// Whether the path still refers to the locked file. A lock on a removed or replaced file protects nothing.
-    pub fn is_at(&self, path: &Path) -> io::Result<bool> {
-        let held = self.0.metadata()?;
-        match fs::metadata(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            found => found.map(|found| (found.dev(), found.ino()) == (held.dev(), held.ino())),
-        }
-    }
-}
 
 impl Drop for FileLock {
     /// Unlocks explicitly. Closing is not enough, because a new child process may still share the file descriptor.

@@ -8,7 +8,7 @@ use elastickv_keyring::{LoadMarkFile, SidecarFile, SidecarOwner};
 use elastickv_log::{Log, LogError, LogOptions};
 use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::private_files::{effective_user, owner_of};
-use elastickv_types::{ClusterId, ClusterName, GroupId};
+use elastickv_types::{ClusterId, GroupId};
 
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
@@ -33,7 +33,7 @@ pub struct DataDir {
     pub(crate) files: SharedFiles,
     dir: PathBuf,
     identity: Identity,
-    cluster: (ClusterId, ClusterName),
+    cluster: ClusterId,
     _lock: FileLock,
 }
 
@@ -54,7 +54,7 @@ impl DataDir {
         }
         let lock = elastickv_datadir::lock(&*files, dir)?;
         let identity = elastickv_datadir::read_identity(&*files, dir)?.ok_or_else(not_a_data_dir)?;
-        let cluster =
+        let (cluster, _) =
             identity.cluster.clone().ok_or_else(|| DataDirError::NoCluster { dir: dir.to_owned() })?;
         Ok(Self { files, dir: dir.to_owned(), identity, cluster, _lock: lock })
     }
@@ -68,11 +68,7 @@ impl DataDir {
     }
 
     pub fn cluster(&self) -> ClusterId {
-        self.cluster.0
-    }
-
-    pub fn cluster_name(&self) -> &ClusterName {
-        &self.cluster.1
+        self.cluster
     }
 
     pub(crate) fn control_dir(&self) -> PathBuf {

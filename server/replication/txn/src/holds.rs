@@ -34,10 +34,6 @@ impl HoldId {
     pub fn from_slice(raw: &[u8]) -> Option<Self> {
         raw.try_into().ok().map(Self)
     }
-
-    pub fn as_bytes(&self) -> &[u8; 16] {
-        &self.0
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

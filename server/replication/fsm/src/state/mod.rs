@@ -144,11 +144,6 @@ impl GroupState {
     pub fn cluster_version(&self) -> ClusterVersion {
         self.control.as_deref().map(|control| control.cluster_version).unwrap_or_default()
     }
-
-    /// Index of the last entry that changed the table of keys.
-    pub fn keyring_version(&self) -> Option<LogIndex> {
-        self.control.as_deref()?.keyring_version
-    }
 }
 
 fn put_or_remove<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
