@@ -26,7 +26,7 @@ impl CopiedGroup {
     }
 
     fn copy(&self, node: NodeIndex) -> Result<()> {
-        dir_tree::copy(&self.dir(node), &self.cluster.scratch().join("copy"), &|_| {})
+        dir_tree::copy(&self.dir(node), &self.cluster.scratch().join("copy"))
             .map_err(|failed| anyhow!("{}: {}", failed.path.display(), failed.error))
     }
 

@@ -38,31 +38,21 @@ pub fn list(dir: &Path) -> Result<Vec<TreeEntry>, TreeError> {
     Ok(walk.entries)
 }
 
-/// The total size of the files in a directory tree, or the size of a file.
-pub fn size(path: &Path) -> Result<u64, TreeError> {
-    let found = fs::metadata(path).map_err(|error| TreeError { path: path.to_owned(), error })?;
-    match found.is_dir() {
-        true => Ok(list(path)?.iter().map(|entry| entry.len).sum()),
-        false => Ok(found.len()),
-    }
-}
-
-/// Copies a file or a directory tree, and creates missing parent directories. Calls `copied` with the length
-/// of each file. Does not sync anything.
-pub fn copy(from: &Path, to: &Path, copied: &dyn Fn(u64)) -> Result<(), TreeError> {
+/// Copies a file or a directory tree, and creates missing parent directories. Does not sync anything.
+pub fn copy(from: &Path, to: &Path) -> Result<(), TreeError> {
     let at = |path: &Path| {
         let path = path.to_owned();
         move |error| TreeError { path, error }
     };
     if !fs::metadata(from).map_err(at(from))?.is_dir() {
         to.parent().map_or(Ok(()), fs::create_dir_all).map_err(at(to))?;
-        copied(fs::copy(from, to).map_err(at(to))?);
+        fs::copy(from, to).map_err(at(to))?;
         return Ok(());
     }
     fs::create_dir_all(to).map_err(at(to))?;
     for entry in fs::read_dir(from).map_err(at(from))? {
         let entry = entry.map_err(at(from))?;
-        copy(&entry.path(), &to.join(entry.file_name()), copied)?;
+        copy(&entry.path(), &to.join(entry.file_name()))?;
     }
     Ok(())
 }
@@ -150,12 +140,10 @@ mod tests {
         let (from, to) = (dir.path().join("from"), dir.path().join("new/to"));
         fs::create_dir_all(from.join("empty")).unwrap();
         fs::write(from.join("file"), b"123").unwrap();
-        let copied = std::cell::Cell::new(0);
-        copy(&from, &to, &|bytes| copied.set(copied.get() + bytes)).unwrap();
-        assert_eq!((fs::read(to.join("file")).unwrap().as_slice(), copied.get()), (&b"123"[..], 3));
+        copy(&from, &to).unwrap();
+        assert_eq!(fs::read(to.join("file")).unwrap(), b"123");
         assert!(to.join("empty").is_dir());
-        assert_eq!(size(&from).unwrap(), 3);
-        assert_eq!(copy(&from.join("gone"), &to, &|_| ()).unwrap_err().path, from.join("gone"));
+        assert_eq!(copy(&from.join("gone"), &to).unwrap_err().path, from.join("gone"));
     }
 
     #[test]

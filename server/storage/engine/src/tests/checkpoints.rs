@@ -8,7 +8,7 @@ use super::*;
 
 fn copy_of(dir: &Path) -> tempfile::TempDir {
     let copy = temp_dir();
-    dir_tree::copy(dir, copy.path(), &|_| ()).unwrap();
+    dir_tree::copy(dir, copy.path()).unwrap();
     copy
 }
 

@@ -129,7 +129,7 @@ fn a_damaged_file_never_gives_wrong_rows() {
         let file = entry.path.strip_prefix(original.path()).unwrap();
         for case in 0..CASES_PER_FILE {
             let copy = temp_dir();
-            dir_tree::copy(original.path(), copy.path(), &|_| ()).unwrap();
+            dir_tree::copy(original.path(), copy.path()).unwrap();
             let how = damage(&copy.path().join(file), &mut random);
             match catch_unwind(AssertUnwindSafe(|| use_store(copy.path(), &expected, &mut random))) {
                 Ok(Ok(())) => {}

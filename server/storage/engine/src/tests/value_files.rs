@@ -107,7 +107,7 @@ fn a_start_removes_dead_files_and_those_of_an_unfinished_flush() {
     let engine = store(dir.path());
     let _view = engine.view().unwrap();
     persist_deletion(&engine, "a");
-    dir_tree::copy(dir.path(), crashed.path(), &|_| ()).unwrap();
+    dir_tree::copy(dir.path(), crashed.path()).unwrap();
     for leftover in ["2", "rewritten.tmp"] {
         fs::write(crashed.path().join(VALUES).join(leftover), "unfinished").unwrap();
     }

@@ -206,6 +206,6 @@ fn segment_files(dir: &Path) -> Vec<PathBuf> {
 
 fn copy_of(dir: &Path) -> TempDir {
     let copy = temp_dir();
-    elastickv_sys::dir_tree::copy(dir, copy.path(), &|_| ()).unwrap();
+    elastickv_sys::dir_tree::copy(dir, copy.path()).unwrap();
     copy
 }
