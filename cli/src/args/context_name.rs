@@ -10,7 +10,7 @@ pub const NO_CONTEXT: &str = "none";
 
 const MAX_LENGTH: usize = 64;
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ContextName(String);
 
@@ -45,12 +45,6 @@ impl TryFrom<String> for ContextName {
 
     fn try_from(text: String) -> Result<Self, String> {
         text.parse()
-    }
-}
-
-impl fmt::Display for ContextName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
     }
 }
 

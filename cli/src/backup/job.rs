@@ -3,7 +3,6 @@
 //! If the target is a directory of this machine, each answer of the leader brings requests for its objects.
 
 use std::cell::RefCell;
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,7 +25,7 @@ use crate::runner::offline::progress_text;
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// A URL, or the absolute path of a directory.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
 pub struct BackupTarget(pub Location);
 
 impl BackupTarget {
@@ -52,12 +51,6 @@ impl BackupTarget {
         let place =
             if self.is_local() { backup_target::Place::ClientDirectory } else { backup_target::Place::Url };
         v1::BackupTarget { place: Some(place(self.to_string())) }
-    }
-}
-
-impl fmt::Display for BackupTarget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

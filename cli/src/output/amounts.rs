@@ -9,7 +9,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Serialize, Serializer};
 
 /// An index, term, size or timestamp. Serialized as a string, because many JSON parsers lose precision above 2^53.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, derive_more::Display)]
 pub struct Decimal(pub u64);
 
 impl Serialize for Decimal {
@@ -29,12 +29,6 @@ impl JsonSchema for Decimal {
             "pattern": "^[0-9]+$",
             "description": "A number that may exceed 2^53, as a string",
         })
-    }
-}
-
-impl fmt::Display for Decimal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
     }
 }
 

@@ -5,7 +5,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 /// The KEK that wraps a key.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Debug, derive_more::Display, Serialize, JsonSchema)]
+#[display("{provider}:{key} {version}")]
 pub struct KekView {
     pub provider: String,
     pub key: String,
@@ -15,12 +16,6 @@ pub struct KekView {
 impl From<&v1::Kek> for KekView {
     fn from(kek: &v1::Kek) -> Self {
         Self { provider: kek.provider.clone(), key: kek.key.clone(), version: kek.version.clone() }
-    }
-}
-
-impl std::fmt::Display for KekView {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{} {}", self.provider, self.key, self.version)
     }
 }
 
