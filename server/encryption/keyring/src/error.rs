@@ -85,6 +85,13 @@ pub enum KeyLookupError {
     NoEncryptingKey { purpose: Purpose },
 }
 
+impl KeyLookupError {
+    /// Whether the caller can wait for the key.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::NotUnwrapped { .. } | Self::NoEncryptingKey { .. })
+    }
+}
+
 /// What is wrong with a sidecar, and where.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SidecarFormatError {

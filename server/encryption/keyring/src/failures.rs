@@ -44,7 +44,7 @@ impl DecryptionFailureCounters {
     }
 
     pub fn record_lookup_error(&self, lookup: &KeyLookupError) {
-        if !matches!(lookup, KeyLookupError::NotUnwrapped { .. } | KeyLookupError::NoEncryptingKey { .. }) {
+        if !lookup.is_temporary() {
             self.increment(DecryptionFailure::Key);
         }
     }

@@ -63,9 +63,7 @@ impl NodeKeysError {
     /// Returns the lookup error if a key is only temporarily unavailable on this node.
     pub fn waits_for(&self) -> Option<KeyLookupError> {
         match self {
-            NodeKeysError::Key(
-                key @ (KeyLookupError::NotUnwrapped { .. } | KeyLookupError::NoEncryptingKey { .. }),
-            ) => Some(*key),
+            NodeKeysError::Key(key) if key.is_temporary() => Some(*key),
             _ => None,
         }
     }

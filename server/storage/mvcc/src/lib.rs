@@ -139,9 +139,7 @@ impl RowError {
     /// damaged in this case.
     pub fn waits_for(&self) -> Option<KeyLookupError> {
         match self {
-            RowError::Key(
-                key @ (KeyLookupError::NotUnwrapped { .. } | KeyLookupError::NoEncryptingKey { .. }),
-            ) => Some(*key),
+            RowError::Key(key) if key.is_temporary() => Some(*key),
             _ => None,
         }
     }
