@@ -111,7 +111,7 @@ fn issued(kind: Credential, name: &str, files: Vec<String>, days: u32, now_ms: u
     CredentialReport { valid_until: Some(utc(valid_until(days, now_ms))), ..report(kind, name, files) }
 }
 
-fn unusable(path: &Path, cause: impl std::fmt::Display) -> CliError {
+pub(super) fn unusable(path: &Path, cause: impl std::fmt::Display) -> CliError {
     CliError::new(Code::BadCredentials, format!("{}: {cause}", path.display()))
 }
 

@@ -11,7 +11,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::pem::{Pem, parse_x509_pem};
 
 use super::args::RenewArgs;
-use super::issue::{Authority, client_params, node_params, read_key, read_text, valid_until};
+use super::issue::{Authority, client_params, node_params, read_key, read_text, unusable, valid_until};
 use super::reports::RenewReport;
 use crate::client::Session;
 use crate::error::{CliError, Code, Warning};
@@ -66,10 +66,6 @@ fn find_certificates(dir: &Path) -> Vec<PathBuf> {
     let mut found: Vec<_> = files.filter(is_wanted).collect();
     found.sort();
     found
-}
-
-fn unusable(file: &Path, cause: impl std::fmt::Display) -> CliError {
-    CliError::new(Code::BadCredentials, format!("{}: {cause}", file.display()))
 }
 
 fn read_pem(file: &Path) -> Result<Pem, CliError> {
