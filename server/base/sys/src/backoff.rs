@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
-use tokio::time::Instant;
 
 use crate::random;
 
@@ -46,16 +45,6 @@ impl Backoff {
     pub async fn sleep(&mut self) {
         tokio::time::sleep(self.next_delay()).await;
     }
-
-    /// Sleeps, unless the next attempt would start after the deadline. Returns whether it slept.
-    pub async fn sleep_before(&mut self, deadline: Instant) -> bool {
-        let next_attempt = Instant::now() + self.next_delay();
-        if next_attempt >= deadline {
-            return false;
-        }
-        tokio::time::sleep_until(next_attempt).await;
-        true
-    }
 }
 
 #[cfg(test)]
@@ -82,14 +71,5 @@ mod tests {
     fn callers_get_different_delays() {
         let first = backoff().next_delay();
         assert!((0..10).any(|_| backoff().next_delay() != first));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn no_attempt_starts_after_the_deadline() {
-        let deadline = Instant::now() + Duration::from_secs(5);
-        let mut backoff = backoff();
-        while backoff.sleep_before(deadline).await {}
-        let left = deadline - Instant::now();
-        assert!(left <= Duration::from_secs(1), "{left:?}");
     }
 }
