@@ -57,6 +57,8 @@ fn after_rejection(reason: ErrorReason, details: &RejectionDetails) -> RetryDeci
         NotLeader => details.leader_address.clone().map_or(RetryDecision::Elsewhere, RetryDecision::Follow),
         // `KeyNotUnwrapped` means that the leader cannot decrypt a data key. Another node will become the leader.
         NoLeader | NoQuorum | NotReady | KeyNotUnwrapped | OutcomeUnknown | Fault => RetryDecision::Elsewhere,
+        // The members refuse what this node forwards.
+        Removed | NotAMember => RetryDecision::Elsewhere,
         // A lock will be released by its owner or will expire, and a move will end.
         Busy | KeyLocked | RangeBusy | RangeMoved => RetryDecision::Pause(details.retry_after),
         _ => RetryDecision::Stop,
@@ -108,6 +110,8 @@ mod tests {
             NoLeader,
             NoQuorum,
             NotReady,
+            Removed,
+            NotAMember,
             Busy,
             KeyLocked,
             KeyNotUnwrapped,
