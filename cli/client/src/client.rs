@@ -78,7 +78,8 @@ pub enum Event<'a> {
 }
 
 /// The client of one cluster. Clones are cheap, and share the connections.
-#[derive(Clone, Debug)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Client({:?})", shared.config.endpoints)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     timeout: Duration,
@@ -86,7 +87,6 @@ pub struct Client {
     pub(crate) metadata: MetadataMap,
 }
 
-#[derive(Debug)]
 pub(crate) struct Shared {
     pub config: Config,
     pub connections: NodeConnections,

@@ -68,12 +68,12 @@ async fn wrong_settings_fail_at_once_with_their_cause() -> Result<()> {
     ensure!(matches!(failure(nobody).await?, RpcFailure::Unconnected { .. }));
     ensure!(matches!(Client::connect(Config::default()).await, Err(Error::InvalidArgument(_))));
 
-    let client = Client::connect(config).await?;
-    client.put("shop/secret key", "secret value").await?;
+    let client = Client::connect(config.clone()).await?;
+    client.put("shop/hidden key", "hidden value").await?;
     let refused = client.put("other", "value").await.err().context("the grant was not checked")?;
     ensure!(refused.reason() == Some(ErrorReason::NotPermitted), "{refused}");
-    let printed = format!("{client:?} {:?}", client.get("shop/secret key").await?);
-    ensure!(!printed.contains(&token) && !printed.contains("secret"), "{printed}");
+    let printed = format!("{config:?} {client:?} {:?}", client.get("shop/hidden key").await?);
+    ensure!(!printed.contains(&token) && !printed.contains("hidden"), "{printed}");
     Ok(())
 }
 
