@@ -176,11 +176,6 @@ impl Attack {
         Attack::BrokenHandshakes,
     ];
 
-    /// Whether the attack consists of calls. The other attacks only open connections.
-    pub fn makes_calls(self) -> bool {
-        !matches!(self, Attack::MalformedFrames | Attack::SlowHandshakes | Attack::BrokenHandshakes)
-    }
-
     /// Repeats the attack, with a pause after each run.
     pub async fn repeat(
         self,

@@ -18,13 +18,20 @@ use super::attacks::{Attack, AttackTarget};
 use super::config;
 
 const READS: u32 = 5000;
-/// Each attack runs until it has made this many requests.
-const CALLS: u64 = 3000;
-const CONNECTIONS: u64 = 500;
-/// The cost of a refused request, in served reads. The node does not even read most calls of an attacker.
-const MAX_COST_OF_CALL: f64 = 0.25;
-/// A connection may need a TLS handshake.
-const MAX_COST_OF_CONNECTION: f64 = 15.0;
+
+/// Returns how many requests an attack makes, and how many served reads each request may cost. The limits are about
+/// three times the usual cost, because the kernel counts CPU time in steps of 10 ms.
+fn requests_and_limit(attack: Attack) -> (u64, f64) {
+    match attack {
+        // The node does not even read most of these calls.
+        Attack::AnnouncedLengths | Attack::RefusedCalls | Attack::ManyHeaders | Attack::Resets => (3000, 0.4),
+        // Each call has 80 KB.
+        Attack::CompressedBombs => (500, 4.0),
+        // Each request is a connection, without or with a TLS handshake.
+        Attack::SlowHandshakes | Attack::BrokenHandshakes => (500, 7.0),
+        Attack::MalformedFrames => (500, 20.0),
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow"]
@@ -57,11 +64,7 @@ async fn expensive_attacks(config: ClusterConfig) -> Result<Vec<Attack>> {
     println!("a served read costs {:.0} µs", read_seconds * 1e6);
     let mut expensive = Vec::new();
     for attack in Attack::ALL {
-        let (wanted, limit) = if attack.makes_calls() {
-            (CALLS, MAX_COST_OF_CALL)
-        } else {
-            (CONNECTIONS, MAX_COST_OF_CONNECTION)
-        };
+        let (wanted, limit) = requests_and_limit(attack);
         let target = AttackTarget::new(node.address, Some(cluster.authority()?.http_client_config(None)?));
         let seconds = cpu_seconds_of(&cluster, run(attack, &target, wanted)).await?;
         let requests = target.requests.load(Ordering::Relaxed);
