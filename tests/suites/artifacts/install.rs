@@ -31,7 +31,7 @@ fn binaries(scratch: &Path) -> Result<std::path::PathBuf> {
 }
 
 #[tokio::test]
-#[ignore = "release: needs man and systemd"]
+#[ignore = "release: calls cargo"]
 async fn an_installation_works_with_man_and_systemd() -> Result<()> {
     debian::require("man", "man-db")?;
     debian::require("systemd-analyze", "systemd")?;
