@@ -70,7 +70,7 @@ impl ErrorResponse {
         Self::new(Code::PermissionDenied, ErrorReason::NotPermitted, message).with("actor", actor)
     }
 
-    fn not_ready(why: &str, message: impl ToString) -> Self {
+    pub fn not_ready(why: &str, message: impl ToString) -> Self {
         Self::new(Code::Unavailable, ErrorReason::NotReady, message).with("why", why)
     }
 

@@ -36,6 +36,9 @@ pub fn check_is_node(actor: &Identity, node: &str) -> Result<(), ErrorResponse> 
     }
 }
 
+/// Why a node is not ready for a caller that it cannot identify.
+pub const USERS_NOT_LOADED: &str = "UsersNotLoaded";
+
 /// The parts of a request that matter for authorization.
 #[derive(Debug)]
 pub struct AuthorizationRequest<'a> {
@@ -117,7 +120,18 @@ impl Authorizer {
         let certificate = call.connection.and_then(|info| info.certificate.as_deref());
         let token = call.headers.get(header::AUTHORIZATION).map(|value| value.to_str().ok().and_then(bearer));
         let token = token.map(|token| token.ok_or_else(unknown_token)).transpose()?;
-        let actor = authentication.identify(&self.users, certificate, token, self.clock.unix_ms())?;
+        let actor = match authentication.identify(&self.users, certificate, token, self.clock.unix_ms()) {
+            // The caller may be a user. `Unauthenticated` would make it give up, instead of calling another node.
+            Err(error)
+                if matches!(error.why, "UnknownToken" | "UnknownCertificate") && !self.users.is_loaded() =>
+            {
+                return Err(ErrorResponse::not_ready(
+                    USERS_NOT_LOADED,
+                    "this node does not know the users yet",
+                ));
+            }
+            result => result?,
+        };
         if let Some(info) = call.connection {
             info.set_authenticated();
         }

@@ -16,7 +16,7 @@ use crate::boot::Startup;
 use crate::error_response::{ErrorResponse, grpc_code};
 use crate::listener::access::{AccessClass, CLUSTER_HEADER, REQUEST_ID_HEADER, class_of};
 use crate::listener::audit;
-use crate::listener::{CallMemory, Caller, ConnectionInfo, not_a_member};
+use crate::listener::{CallMemory, Caller, ConnectionInfo, USERS_NOT_LOADED, not_a_member};
 use crate::node::Node;
 use crate::rpc::revalidate::revalidation;
 use crate::rpc::router::{ResponseFuture, Router};
@@ -106,7 +106,10 @@ impl AccessMiddleware {
         let admitted = self.admit(&request);
         let is_anonymous = match &admitted {
             Ok((class, ..)) => *class == AccessClass::Open,
-            Err(refusal) => refusal.reason != ErrorReason::NotReady.name(),
+            Err(refusal) => {
+                refusal.reason != ErrorReason::NotReady.name()
+                    || refusal.facts.get("why").is_some_and(|why| why == USERS_NOT_LOADED)
+            }
         };
         if is_anonymous {
             calls.record_anonymous_call();
@@ -182,19 +185,17 @@ fn check_serving(
         return Ok(());
     }
     check_node_is_member(node, class, actor)?;
-    let not_ready =
-        |why, text| ErrorResponse::new(Code::Unavailable, ErrorReason::NotReady, text).with("why", why);
     let cluster = node
         .identity
         .cluster()
-        .ok_or_else(|| not_ready("NoCluster", "this node does not belong to a cluster yet"))?;
+        .ok_or_else(|| ErrorResponse::not_ready("NoCluster", "this node does not belong to a cluster yet"))?;
     let expected = headers.get(CLUSTER_HEADER).and_then(|value| value.to_str().ok());
     if expected.is_some_and(|expected| expected != cluster.id.to_string()) {
         let text = format!("this node belongs to cluster {} ({})", cluster.name, cluster.id);
         return Err(ErrorResponse::precondition(ErrorReason::ForeignCluster, text));
     }
     if node.serving_state.is_stopping() {
-        return Err(not_ready("Stopping", "this node is stopping"));
+        return Err(ErrorResponse::not_ready("Stopping", "this node is stopping"));
     }
     Ok(())
 }

@@ -9,11 +9,11 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
 use elastickv_store::Identity;
 use elastickv_sys::files::{Files, SystemFiles};
-use elastickv_types::{ErrorReason, NodeName};
+use elastickv_types::NodeName;
 use http::{Request, Response};
+use tonic::Status;
 use tonic::body::Body;
 use tonic::server::Grpc;
-use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use super::peer::identify_response;
@@ -39,7 +39,7 @@ impl Startup {
             text +=
                 &format!(" ({free} MiB are free on its data disk, and its storage reserve is {reserve} MiB)");
         }
-        ErrorResponse::new(Code::Unavailable, ErrorReason::NotReady, text).with("why", why)
+        ErrorResponse::not_ready(why, text)
     }
 
     /// Answers the few member calls that are available during startup. Rejects all other calls.

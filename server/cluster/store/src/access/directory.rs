@@ -146,7 +146,7 @@ impl Users {
         let _ = self.changes.subscribe().wait_for(|()| self.is_loaded()).await;
     }
 
-    pub(crate) fn is_loaded(&self) -> bool {
+    pub fn is_loaded(&self) -> bool {
         self.table.read().version.is_some()
     }
 }
