@@ -14,6 +14,10 @@ use crate::RpcFailure;
 
 /// Interval and timeout of keep-alive pings. The pings detect a crashed or disconnected machine.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
+/// How many bytes a node may send ahead on each call.
+const STREAM_WINDOW: u32 = 1 << 20;
+/// The maximum of HTTP/2. With a smaller window, a few watches that are not polled would block all other calls.
+const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
 #[derive(Debug)]
 pub struct NodeConnections {
@@ -74,7 +78,8 @@ impl NodeConnections {
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
-            .initial_stream_window_size(1 << 20);
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW);
         let rejection = HandshakeRejection::default();
         let recorder = rejection.clone();
         let connected = match self.dialer.clone() {
