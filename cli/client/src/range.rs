@@ -24,7 +24,7 @@ impl KeyRange {
 
     /// The part of the range after a key, to continue a scan.
     pub fn after(self, key: impl AsRef<[u8]>) -> Self {
-        Self { start: Self::key(key).end, ..self }
+        Self { start: Self::key(key).end.max(self.start), ..self }
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
@@ -78,7 +78,8 @@ mod tests {
             last in prop::collection::vec(any::<u8>(), 1..4),
             key in prop::collection::vec(any::<u8>(), 1..5),
         ) {
-            prop_assert_eq!(KeyRange::default().after(&last).contains(&key), key > last);
+            let range = KeyRange { start: vec![0x80], end: Vec::new() };
+            prop_assert_eq!(range.clone().after(&last).contains(&key), key > last && range.contains(&key));
         }
     }
 }
