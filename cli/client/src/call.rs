@@ -209,6 +209,9 @@ impl Attempts<'_> {
             if let Some(address) = self.route.next() {
                 return Ok(address);
             }
+            if let Some(rejection) = self.route.rejection_by_all() {
+                return Err(Error::of(self.plan.kind, rejection.clone(), Vec::new()));
+            }
             let Some(failure) = self.route.most_informative_failure() else {
                 return Err(Error::InvalidArgument("no endpoint given".to_owned()));
             };
@@ -233,6 +236,8 @@ impl Attempts<'_> {
             self.client.report_write(kind, Event::WriteSettled);
         }
         match decide_retry(kind, &failure) {
+            // Another cluster may have taken over the address of a removed member.
+            RetryDecision::Stop if failure.is_from_stranger() && self.client.has_connected() => {}
             RetryDecision::Follow(leader)
                 if self.plan.target != CallTarget::Only(failure.address().clone()) =>
             {

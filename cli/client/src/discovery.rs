@@ -38,6 +38,7 @@ pub struct KnownMembers {
 #[derive(Debug, Default)]
 pub(crate) struct ClusterView {
     members: Option<KnownMembers>,
+    has_connected: bool,
     /// True once no endpoint has answered a discovery. The next one then queries the known members from the start.
     endpoints_are_down: bool,
     /// The node that answered most recently. The next call tries it first.
@@ -84,6 +85,7 @@ impl Client {
         let client = Self::unconnected(config);
         client.call(CallPlan::read(CallTarget::Anyone), &v1::DescribeRequest {}, rpc::describe).await?;
         client.discover(|nodes| nodes.iter().any(DescribedNode::is_leader)).await;
+        client.shared.cluster.lock().has_connected = true;
         task::spawn(follow_members(Arc::downgrade(&client.shared), client.shared.config.discovery_interval));
         Ok(client)
     }
@@ -159,10 +161,16 @@ impl Client {
         self.shared.cluster.lock().preferred = Some(address);
     }
 
-    /// Lets the next call choose a node and connect again.
+    /// Lets the next call start with another node.
     pub(crate) fn avoid(&self, address: &PeerAddress) {
-        self.shared.connections.forget(address);
-        self.shared.cluster.lock().preferred.take_if(|preferred| preferred == address);
+        let nodes = [self.shared.config.endpoints.clone(), self.other_members()].concat();
+        let following = nodes.iter().skip_while(|node| *node != address).nth(1);
+        self.shared.cluster.lock().preferred = following.or(nodes.first()).cloned();
+    }
+
+    /// Whether the client comes from [`Self::connect`], so that its endpoints and credentials have worked.
+    pub(crate) fn has_connected(&self) -> bool {
+        self.shared.cluster.lock().has_connected
     }
 
     /// Chooses the node to call first. If a node has already answered, this method returns that node. Otherwise, it

@@ -101,6 +101,12 @@ impl RpcFailure {
             || self.reason() == Some(ErrorReason::NotReady)
     }
 
+    /// Whether the node does not know this client, or is not in the client's cluster.
+    pub(crate) fn is_from_stranger(&self) -> bool {
+        matches!(self, RpcFailure::Foreign { .. })
+            || matches!(self.reason(), Some(ErrorReason::ForeignCluster | ErrorReason::Unauthenticated))
+    }
+
     /// The cause without the address, for a table cell or a list.
     pub fn brief(&self) -> String {
         match self {

@@ -93,6 +93,12 @@ impl CallRoute {
         self.best_failure.as_ref().or_else(|| self.failures.last())
     }
 
+    /// Returns a rejection if all nodes that answered in this round treat the client as a stranger.
+    pub fn rejection_by_all(&self) -> Option<&RpcFailure> {
+        let mut answers = self.failures.iter().filter(|failure| weight(failure) > 0);
+        answers.next().filter(|first| first.is_from_stranger() && answers.all(RpcFailure::is_from_stranger))
+    }
+
     pub fn should_give_up(&self) -> bool {
         self.best_failure.is_none() && self.rounds + 1 >= MAX_ROUNDS_WITHOUT_CONNECTION
     }

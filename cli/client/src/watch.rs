@@ -82,25 +82,26 @@ impl Client {
     }
 }
 
+type OpenStream = NodeResponse<Streaming<v1::WatchResponse>>;
+
 struct Watch {
     client: Client,
-    /// How long the watch has waited since its last progress. Only progress restarts the timeout, so that the watch
-    /// ends if the nodes keep failing.
+    /// How long the watch has looked for a node since its last progress. Only progress restarts the timeout, so that
+    /// the watch ends if the nodes keep failing.
     stalled: Duration,
     /// `after_ts` is the resolved timestamp of the last response.
     request: v1::WatchRequest,
-    open: Option<NodeResponse<Streaming<v1::WatchResponse>>>,
+    open: Option<OpenStream>,
     /// Changes of an incomplete transaction. One transaction can be split over several responses.
     unresolved: Vec<Change>,
 }
 
 impl Watch {
     async fn next(&mut self) -> Result<ChangeBatch, Error> {
-        let began = Instant::now();
-        let client = self.client.within(self.client.remaining().saturating_sub(self.stalled));
-        let response = self.receive(&client).await?;
-        let has_advanced = response.resolved_ts > self.request.after_ts;
-        self.stalled = if has_advanced { Duration::ZERO } else { self.stalled + began.elapsed() };
+        let response = self.receive().await?;
+        if response.resolved_ts > self.request.after_ts {
+            self.stalled = Duration::ZERO;
+        }
         self.request.after_ts = self.request.after_ts.max(response.resolved_ts);
         let resolved_ts = Timestamp::from_u64(self.request.after_ts);
         let change = |change: v1::KeyChange| Change::new(change.key, change.version.unwrap_or_default());
@@ -109,33 +110,51 @@ impl Watch {
         Ok(ChangeBatch { changes: self.unresolved.drain(..resolved).collect(), resolved_ts })
     }
 
-    async fn receive(&mut self, client: &Client) -> Result<v1::WatchResponse, Error> {
+    async fn receive(&mut self) -> Result<v1::WatchResponse, Error> {
+        let mut failure = match self.open.take() {
+            Some(open) => match self.read(open).await {
+                Ok(response) => return Ok(response),
+                Err(failure) => Some(failure),
+            },
+            None => None,
+        };
+        // The timeout starts only now, because the watch needs `MAX_SILENCE` to notice a hanging node.
+        let began = Instant::now();
+        let client = self.client.within(self.client.remaining().saturating_sub(self.stalled));
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
         loop {
-            let mut open = match self.open.take() {
-                Some(open) => open,
-                None => {
-                    // The new stream sends these changes again.
-                    self.unresolved.clear();
-                    client.call(read_plan(), &self.request, rpc::watch).await?
+            if let Some(failure) = failure {
+                if decide_retry(CallKind::Read, &failure) == RetryDecision::Stop
+                    || !client.sleep(backoff.next_delay()).await
+                {
+                    return Err(Error::of(CallKind::Read, failure, Vec::new()));
                 }
-            };
-            let status = match tokio::time::timeout(MAX_SILENCE, open.message.message()).await {
-                Ok(Ok(Some(response))) => {
-                    self.open = Some(open);
+                client.avoid(failure.address());
+            }
+            // The new stream sends these changes again.
+            self.unresolved.clear();
+            let open = client.call(read_plan(), &self.request, rpc::watch).await?;
+            match self.read(open).await {
+                Ok(response) => {
+                    self.stalled += began.elapsed();
                     return Ok(response);
                 }
-                Ok(Ok(None)) => Status::unavailable("the node has ended the watch"),
-                Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no heartbeat"),
-            };
-            let failure = RpcFailure::of_status(&open.from, &status, MAX_SILENCE);
-            if decide_retry(CallKind::Read, &failure) == RetryDecision::Stop
-                || !client.sleep(backoff.next_delay()).await
-            {
-                return Err(Error::of(CallKind::Read, failure, Vec::new()));
+                Err(next) => failure = Some(next),
             }
-            client.avoid(&open.from);
         }
+    }
+
+    /// Keeps the stream if it has a response.
+    async fn read(&mut self, mut open: OpenStream) -> Result<v1::WatchResponse, RpcFailure> {
+        let status = match tokio::time::timeout(MAX_SILENCE, open.message.message()).await {
+            Ok(Ok(Some(response))) => {
+                self.open = Some(open);
+                return Ok(response);
+            }
+            Ok(Ok(None)) => Status::unavailable("the node has ended the watch"),
+            Ok(Err(status)) => status,
+            Err(_) => Status::deadline_exceeded("no heartbeat"),
+        };
+        Err(RpcFailure::of_status(&open.from, &status, MAX_SILENCE))
     }
 }
