@@ -109,7 +109,8 @@ impl Client {
         Self { timeout, ..self.clone() }
     }
 
-    /// Returns a clone whose calls all end within this time from now, such as those of one transaction.
+    /// Returns a clone whose calls all end within this time from now, such as those of one transaction. A watch
+    /// that works, and the renewals of a lock, continue.
     pub fn within(&self, time: Duration) -> Self {
         let deadline = Instant::now() + time.min(MAX_TIMEOUT);
         let deadline = self.deadline.map_or(deadline, |earlier| earlier.min(deadline));

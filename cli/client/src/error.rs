@@ -11,6 +11,9 @@ pub enum Error {
     /// Nothing was sent.
     #[error("{0}")]
     InvalidArgument(String),
+    /// The time of [`Client::within`](crate::Client::within) was over before the write. Nothing was sent.
+    #[error("the deadline has passed before the write was sent")]
+    DeadlinePassed,
     /// The call has no effect. A node has rejected it, or no node could execute it before the timeout.
     #[error("{failure}")]
     Failed {

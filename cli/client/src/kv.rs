@@ -126,6 +126,9 @@ impl Client {
     }
 
     pub(crate) async fn commit(&self, plan: CallPlan, request: &v1::CommitRequest) -> Result<Commit, Error> {
+        if self.remaining().is_zero() {
+            return Err(Error::DeadlinePassed);
+        }
         let v1::CommitResponse { commit_ts, index, already_applied } =
             self.call(plan, request, rpc::commit).await?.message;
         Ok(Commit { commit_ts: Timestamp::from_u64(commit_ts), index, already_applied })

@@ -36,8 +36,10 @@ mod samples;
 mod transaction;
 mod watch;
 
+pub use bytes::Bytes;
 pub use client::{Client, Config, Event};
 pub use credentials::Credentials;
+pub use elastickv_proto as proto;
 pub use elastickv_proto::v1::condition::Expected;
 pub use elastickv_tls::{Dialer, TlsError};
 pub use elastickv_types::{ClusterId, ErrorReason, PeerAddress, RequestId, Timestamp};

@@ -60,7 +60,8 @@ impl Lock {
         error.unwrap_or_else(|| self.lease.lost("the task that renews its lease has stopped"))
     }
 
-    /// Fails with [`Error::LockLost`] if another client has taken the lock.
+    /// Fails with [`Error::LockLost`] if another client has taken the lock. If the cluster does not answer, this method
+    /// succeeds when the lease has expired.
     pub async fn release(self) -> Result<(), Error> {
         drop(self.lost);
         self.lease.release(self.token).await
@@ -77,12 +78,16 @@ impl Client {
         }
         let lease = Lease { client: self.clone(), name: name.to_owned(), ttl };
         let began = Instant::now();
+        let max_wait = max_wait.unwrap_or(Duration::MAX);
         loop {
-            if let Some(lock) = lease.try_acquire().await? {
-                return Ok(lock);
+            match lease.try_acquire().await {
+                Ok(Some(lock)) => return Ok(lock),
+                Ok(None) => self.report(Event::WaitingForLock(name)),
+                Err(Error::LockLost { .. }) if began.elapsed() < max_wait.max(self.remaining()) => continue,
+                Err(error) => return Err(error),
             }
-            self.report(Event::WaitingForLock(name));
-            let left = max_wait.unwrap_or(Duration::MAX).saturating_sub(began.elapsed());
+            let left = max_wait.saturating_sub(began.elapsed());
+            let left = self.deadline.map_or(left, |deadline| left.min(deadline - Instant::now()));
             match timeout(left, lease.wait_until_free()).await {
                 Ok(Err(error)) if error.reason() != Some(ErrorReason::ReadTimestampCompacted) => {
                     return Err(error);
@@ -111,6 +116,7 @@ impl Lease {
         format!("{}/lease", self.name)
     }
 
+    /// Returns `None` if another client has the lock.
     async fn try_acquire(&self) -> Result<Option<Lock>, Error> {
         let holder = format!("process {} on {}", std::process::id(), process::host_name());
         let mutations = vec![kv::put(self.holder_key(), holder, None), self.renewal()];
@@ -130,9 +136,9 @@ impl Lease {
         lease.client.deadline = None;
         if requested.elapsed() >= self.ttl * 2 / 3 {
             // The commit was slow, for example because of a failover. The lease might expire before its first renewal,
-            // so release the lock and retry.
+            // so release the lock.
             drop(lease.release(token).await);
-            return Ok(None);
+            return Err(self.lost("the cluster needed most of the lease to grant it"));
         }
         let (sender, lost) = watch::channel(None);
         let renewed = Lease { client: lease.client.with_timeout(Duration::MAX), ..lease.clone() };
@@ -180,7 +186,6 @@ impl Lease {
         }
     }
 
-    /// After the duration of the lease, the lock is free even if the cluster has not answered.
     async fn release(&self, token: Timestamp) -> Result<(), Error> {
         let mutations = vec![kv::delete(self.holder_key()), kv::delete(self.lease_key())];
         timeout(self.ttl, self.commit_as_holder(token, mutations)).await.unwrap_or(Ok(()))

@@ -42,6 +42,9 @@ pub struct TransactionOptions {
     pub max_retries: Option<u32>,
     /// An id from [`Client::new_request_id`]. If the outcome is unknown, run the transaction again with the same id.
     /// It then takes effect at most once, provided that it writes the same keys.
+    ///
+    /// That run may see the writes of the first one. Its error then says nothing about the first run, and its result
+    /// counts only if [`Commit::already_applied`] is false.
     pub request_id: Option<RequestId>,
 }
 
@@ -60,6 +63,9 @@ impl Client {
     /// Runs the closure as a serializable transaction, and commits its writes.
     ///
     /// After a conflict with another write, **the closure runs again**. If it returns an error, nothing is written.
+    ///
+    /// Write the closure as `async |txn| { .. }`, without `move`. It can read the variables around it, but not change
+    /// them; return a value instead.
     pub async fn transaction<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
         &self,
         run: impl FnMut(Transaction) -> F,

@@ -131,6 +131,7 @@ impl ClusterAccess {
     fn error(&self, error: &Error) -> CliError {
         match error {
             Error::InvalidArgument(text) => CliError::new(Code::Usage, text),
+            Error::DeadlinePassed => CliError::new(Code::NoAnswer, error.to_string()),
             Error::Failed { failure, unconnected } => self.rejection(failure, unconnected),
             Error::OutcomeUnknown { failure, .. }
                 if failure.reason() == Some(ErrorReason::RequestExpired) =>
