@@ -78,6 +78,8 @@ async fn write_after_a_pause(cluster: &Cluster, fencing: Fencing) -> Result<(Res
     resume.send(())?;
     let write = first_holder.await?.ok().context("the first holder has panicked")??;
     ensure!(is_busy(&client).await, "the first holder has released the lock of the second");
+    let late = client.within(Duration::from_secs(2)).lock("lock", LONG_TTL, None).await;
+    ensure!(matches!(late, Err(Error::LockBusy { .. })), "{late:?}");
     lock.release().await?;
     ensure!(!is_busy(&client).await);
     Ok((write, String::from_utf8(client.get("key").await?.context("no value")?.value.into())?))

@@ -16,7 +16,7 @@ use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{ports, workspace};
 
-use crate::artifacts::setup::{Trial, address};
+use crate::artifacts::setup::{GENERATED_KEK, Trial, YES, address};
 
 /// The settings of an application that knows one node of a cluster from `cluster init`.
 fn config_with_token(trial: &Trial, token: &str) -> Result<Config> {
@@ -49,7 +49,7 @@ fn the_library_needs_no_storage_and_no_terminal() -> Result<()> {
 #[ignore = "gate: real processes"]
 async fn wrong_settings_fail_at_once_with_their_cause() -> Result<()> {
     let mut trial = Trial::new("client-settings")?;
-    trial.run(&trial.init_line_with("trial", 1, crate::artifacts::setup::GENERATED_KEK))?;
+    trial.run(&trial.init_line_with("trial", 1, GENERATED_KEK))?;
     trial.start_nodes().await?;
     let token = token_of_new_user(&trial, "all=kv:shop/*")?;
     let config = config_with_token(&trial, &token)?;
@@ -74,6 +74,12 @@ async fn wrong_settings_fail_at_once_with_their_cause() -> Result<()> {
     ensure!(refused.reason() == Some(ErrorReason::NotPermitted), "{refused}");
     let printed = format!("{config:?} {client:?} {:?}", client.get("shop/hidden key").await?);
     ensure!(!printed.contains(&token) && !printed.contains("hidden"), "{printed}");
+
+    let late = client.within(Duration::ZERO).put("shop/late", "value").await;
+    ensure!(late == Err(Error::DeadlinePassed) && client.get("shop/late").await?.is_none(), "{late:?}");
+    trial.run(&format!("user remove application {YES}"))?;
+    let removed = client.get("shop/late").await.err().context("the user still has access")?;
+    ensure!(removed.reason() == Some(ErrorReason::Unauthenticated), "{removed}");
     Ok(())
 }
 
@@ -84,17 +90,35 @@ async fn a_client_outlives_all_members_that_it_knew_at_first() -> Result<()> {
     let first = cluster.node_indexes()[0];
     let config = Config::new([cluster.node(first).address.to_string()])?;
     let discovery_interval = Duration::from_millis(100);
-    let client = Client::connect(Config { discovery_interval, timeout: TIMEOUT, ..config }).await?;
+    let config = Config { discovery_interval, timeout: TIMEOUT, ..config };
+    let client = Client::connect(config.clone()).await?;
+    let idle = Client::connect(config).await?;
     client.put("key", "first").await?;
 
     let second = cluster.join_node(&[]).await?;
     cluster.promote(&[first], second).await?;
-    wait::until_true("the discovery", TIMEOUT, async || !client.other_members().is_empty()).await?;
+    let know_both = async || !client.other_members().is_empty() && !idle.other_members().is_empty();
+    wait::until_true("the discovery", TIMEOUT, know_both).await?;
     cluster.transfer_leadership(second, TIMEOUT).await?;
     cluster.remove(&[second], first).await?;
     client.put("key", "while the removed node runs").await?;
     cluster.kill(&[first])?;
-    client.put("key", "second").await?;
-    ensure!(client.get("key").await?.context("no value")?.value == "second");
+
+    // Another cluster takes over the only endpoint.
+    let other = ClusterConfig::on_tmpfs("client-members-other").nodes(1).prepare().await?;
+    let successor = &other.nodes()[0];
+    successor.process.change(|config| {
+        config.arguments.retain(|argument| !argument.to_string_lossy().starts_with("--listen="));
+        config.arguments.push(format!("--listen={}", cluster.node(first).address).into());
+    });
+    other.start_all()?;
+    let foreign = cluster.node(first).retrying_client()?;
+    foreign.put("key", "foreign").await?;
+    for client in [client, idle] {
+        client.put("key", "second").await?;
+        ensure!(client.get("key").await?.context("no value")?.value == "second");
+    }
+    ensure!(foreign.get("key").await?.context("no value")?.value == "foreign");
+    other.finish().await?;
     cluster.finish().await
 }
