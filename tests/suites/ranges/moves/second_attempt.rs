@@ -36,8 +36,10 @@ async fn a_lock_prevents_a_move_and_the_rows_of_that_attempt_do_not_come_back() 
 
     // The second attempt copies no tombstone, and cannot tell which keys the first request has written.
     let deleted_at = client.commit(idempotent_commit(vec![mutation(deleted, None)])).await?.commit_ts;
-    wait::until("the deletion to become too old to read", TIMEOUT, || async {
-        let error = client.read(deleted_at, vec![locked.clone()]).await.err().context("it is readable")?;
+    // The watermark of an idle group can stop exactly at its last write. That is enough to collect the tombstone.
+    wait::until("the watermark to reach the deletion", TIMEOUT, || async {
+        let error =
+            client.read(deleted_at - 1, vec![locked.clone()]).await.err().context("it is readable")?;
         ensure!(error.reason == "ReadTimestampCompacted", "{error}");
         Ok(())
     })
