@@ -20,11 +20,12 @@ use super::config;
 const READS: u32 = 5000;
 
 /// Returns how many requests an attack makes, and how many served reads each request may cost. The limits are about
-/// three times the usual cost, because the kernel counts CPU time in steps of 10 ms.
+/// three times the highest cost that was seen, because the costs vary with the load of the machine.
 fn requests_and_limit(attack: Attack) -> (u64, f64) {
     match attack {
         // The node does not even read most of these calls.
-        Attack::AnnouncedLengths | Attack::RefusedCalls | Attack::ManyHeaders | Attack::Resets => (3000, 0.4),
+        Attack::AnnouncedLengths => (3000, 0.1),
+        Attack::RefusedCalls | Attack::ManyHeaders | Attack::Resets => (3000, 0.4),
         // Each call has 80 KB.
         Attack::CompressedBombs => (500, 4.0),
         // Each request is a connection, without or with a TLS handshake.
