@@ -195,6 +195,10 @@ async fn heal_follower_without_room_for_a_snapshot(config: ClusterConfig) -> Res
     })
     .await?;
     write(node, rows..rows + 9, |_| VALUE_BYTES).await?;
+    // The size of the purged log depends on the last snapshot, so the disk may still be too full to count as healthy.
+    run_on(&cluster, "cluster wait --for ready --deadline 90s").await?;
+    run_on(&cluster, "cluster digest").await?;
+    disks[2].remove_filler()?;
     wait_until_healthy(&cluster).await?;
     cluster.abandon();
     Ok(())
