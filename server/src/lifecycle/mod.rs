@@ -2,6 +2,7 @@
 
 pub mod exposure;
 mod facts;
+mod first_version;
 mod groups;
 mod members;
 mod policy;
@@ -35,6 +36,11 @@ pub fn start(node: &Arc<Node>, started_ms: u64) -> Arc<Operations> {
         rotate_older_than: node.config.encryption.rotate_on_startup.then(|| UnixMillis::new(started_ms)),
     });
     node.store.supervisor().start("encryption operations", operations.clone().run());
+    if node.is_founder {
+        node.store
+            .supervisor()
+            .start("first version", first_version::raise(node.clone(), operations.clone()));
+    }
     exposure::start(node);
     policy::start(node, &operations);
     if node.config.encryption.required {

@@ -235,7 +235,7 @@ impl RaftAdminService {
         })
     }
 
-    async fn invite(&self, member: &Member) -> Result<(), ErrorResponse> {
+    async fn invite(&self, member: &Member, versions: SupportedVersions) -> Result<(), ErrorResponse> {
         let cluster = self.node.identity.cluster().ok_or_else(|| {
             ErrorResponse::new(
                 Code::Unavailable,
@@ -245,8 +245,7 @@ impl RaftAdminService {
         })?;
         let (group, applied) = (self.node.control_group(), self.node.control_group().applied());
         // The new member may not support the cluster versions at which the log began.
-        let needs_snapshot =
-            applied.state.is_encrypted() || applied.state.cluster_version() > ClusterVersion::FIRST;
+        let needs_snapshot = applied.state.is_encrypted() || versions.oldest > ClusterVersion::FIRST;
         let min_index = applied.last.filter(|_| needs_snapshot).map(|id| id.index);
         let required: RequiredSnapshots =
             min_index.map(|min_index| (group.id(), min_index)).into_iter().collect();
@@ -275,7 +274,7 @@ impl RaftAdminService {
         self.check_membership(&status, previous_index)?;
         self.wait_until_applied(&status).await?;
         let (member, versions) = self.candidate(name, address, &status).await?;
-        self.invite(&member).await?;
+        self.invite(&member, versions).await?;
         loop {
             let admission = self.admit(&member).await?;
             check_version(&member.name, versions, admission.cluster_version)?;
@@ -289,7 +288,7 @@ impl RaftAdminService {
             // The second invitation tells the node which snapshot it must start from. In an encrypted cluster, the node
             // can encrypt only after its registration as a writer. It would have to store earlier log entries as
             // plaintext. So it must start from a snapshot that includes the registration.
-            self.invite(&member).await?;
+            self.invite(&member, versions).await?;
             self.check_no_cutover()?;
             match group.add_learner(member.clone(), expected(previous_index), admission).await {
                 Err(MembershipChangeError::AdmissionExpired) => {}

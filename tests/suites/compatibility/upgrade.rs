@@ -29,7 +29,7 @@ async fn a_cluster_under_load_is_upgraded_rolled_back_and_upgraded_again() -> Re
     let upgrade = async {
         upgrade_and_roll_back(&trial, &account, &old, &next).await?;
         roll_out(&trial, &next).await?;
-        ensure!(trial.run(&format!("cluster finalize-upgrade {YES}"))?["cluster_version"] == 2);
+        ensure!(trial.run(&format!("cluster finalize-upgrade {YES}"))?["cluster_version"] == 3);
         for node in 0..trial.nodes.len() {
             wait::until("the new fields", TIMEOUT, async || {
                 account.sqs(node).send("probe", "after the upgrade").await?;

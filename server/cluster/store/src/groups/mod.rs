@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::Catalog;
+use elastickv_fsm::{Catalog, ClusterVersion};
 use elastickv_txn::Coordinator;
 use elastickv_types::GroupId;
 use parking_lot::{Mutex, RwLock};
@@ -39,6 +39,11 @@ impl Groups {
     /// The group that stores the membership, the encryption state and the catalog of the cluster.
     pub fn control(&self) -> &Arc<Group> {
         &self.control
+    }
+
+    /// Whether this node may use the formats and calls of a cluster version (ADR 74).
+    pub fn has_version(&self, version: ClusterVersion) -> bool {
+        self.control.handle().with_state(|state| state.cluster_version()) >= version
     }
 
     pub fn by_id(&self, id: GroupId) -> Option<Arc<Group>> {

@@ -12,7 +12,7 @@ pub fn sample() -> MemberCapabilities {
         store: StoreId::from_bytes([1; 16]),
         cluster: None,
         build: "build".to_owned(),
-        versions: SupportedVersions::of_this_build(),
+        versions: SupportedVersions::new(1, 1),
         encryption: true,
         kek: None,
         probe: KekProbeResult::NotAsked,

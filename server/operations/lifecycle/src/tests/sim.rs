@@ -198,7 +198,7 @@ impl Sim {
             unwraps: true,
             open: BTreeSet::new(),
             token: LoadToken::new(100 + position as u64),
-            versions: SupportedVersions::of_this_build(),
+            versions: SupportedVersions::new(1, 1),
             skew_ms: 0,
             epoch: LocalEpoch::ZERO,
             encryptions: 0,

@@ -14,8 +14,10 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
-    /// The version of a new cluster.
+    /// The version at which the log of every cluster begins.
     pub const FIRST: Self = Self(1);
+    /// Everything that release 0.1.0 cannot read needs this version.
+    pub const SECOND: Self = Self(2);
 }
 
 impl Default for ClusterVersion {
@@ -40,7 +42,7 @@ impl SupportedVersions {
         if let Some(pretended) = PRETENDED.get() {
             return *pretended;
         }
-        Self::new(1, 1)
+        Self::new(1, 2)
     }
 
     /// Makes this process act as a build with these versions. Only the first call has an effect.
