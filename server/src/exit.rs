@@ -1,4 +1,4 @@
-//! Exit codes and terminal output. Only this module and the logger write to the terminal.
+//! Exit codes and terminal output. Only this module and `stderr` write to the terminal.
 
 use std::io::Write;
 
@@ -19,6 +19,7 @@ pub enum ServerExitCode {
 impl ServerExitCode {
     pub fn exit(self) -> ! {
         drop(std::io::stdout().flush());
+        crate::stderr::flush();
         crate::ffi::exit_without_handlers(self as u8)
     }
 }
@@ -56,8 +57,7 @@ impl StopReason {
 pub fn report(error: anyhow::Error) -> ServerExitCode {
     let unexpected = |error: anyhow::Error| StopReason::fault("Fault", error, "start the node again");
     let stop = error.downcast().unwrap_or_else(unexpected);
-    // If standard error is closed, the message is lost.
-    drop(std::io::stderr().write_all(format!("error: {stop}\n").as_bytes()));
+    crate::stderr::write(format!("error: {stop}\n").as_bytes());
     stop.exit
 }
 

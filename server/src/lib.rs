@@ -5,6 +5,7 @@
 mod build;
 mod coalesce;
 mod ffi;
+mod stderr;
 
 mod exit;
 
@@ -66,6 +67,7 @@ fn run() -> anyhow::Result<()> {
     process::disable_huge_pages();
     match args::parse(std::env::args_os())? {
         ServerCommand::Run(config) => {
+            stderr::start()?;
             let logs = logging::start(&config);
             serve::run(*config, logs)
         }

@@ -20,6 +20,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::config::{Config, LogFormat};
+use crate::stderr::StandardError;
 pub use limit::LogLimit;
 
 /// Libraries log very little, because this program logs the important errors itself. For example,
@@ -64,8 +65,10 @@ struct LevelState {
 }
 
 pub fn start(config: &Config) -> Arc<Logs> {
-    let logs =
-        tracing_subscriber::fmt().with_env_filter(filter(&config.log_level)).with_writer(std::io::stderr);
+    let logs = tracing_subscriber::fmt()
+        .with_env_filter(filter(&config.log_level))
+        .with_writer(|| StandardError)
+        .log_internal_errors(false);
     macro_rules! reloading {
         ($logs:expr) => {{
             let logs = $logs.with_filter_reloading();

@@ -91,6 +91,20 @@ pub enum SafetyRule {
     MajorityClock,
     /// If the wall time of a node may lag, new times to live are longer by that lag.
     PossibleLag,
+    /// A voter proposes no time that its monotonic clock contradicts.
+    ClockSteps,
+    /// A starting node takes the time of the voters that have kept running.
+    RunningClocks,
+    /// Retention counts only the time that the cluster has seen pass.
+    ObservedRetention,
+    /// Backups and exports stop delaying garbage collection before a disk is full.
+    HoldsGiveWay,
+    /// A resource with a quota can write only a share of the free disk space within the retention period.
+    WriteBudgets,
+    /// A log that is not read blocks no thread.
+    BufferedLog,
+    /// All replicas download the rows of a restore, and keep them across a restart.
+    DurableDownloads,
     /// A coordinator's group reports a transaction as aborted only after a majority has confirmed its leader.
     StatusWithoutLease,
     /// A node accepts Raft messages only from members.
