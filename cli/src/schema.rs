@@ -56,6 +56,7 @@ kinds! {
     cluster::reports::SnapshotReport,
     cluster::reports::StatusReport,
     cluster::reports::UpgradeReport,
+    cluster::reports::ClockStepReport,
     cluster::reports::WaitReport,
     tools::reports::CompletionsReport,
     context::reports::ContextReport,

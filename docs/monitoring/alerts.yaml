@@ -207,6 +207,18 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} will be full within a day, based on the last six hours"
           action: "Add disk space, or delete data: elastickv-admin kv delete-range"
+      - alert: ElastickvClockStepRefused
+        expr: elastickv_clock_refused_step_seconds != 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports that the clocks of the voters have jumped; the cluster keeps its own time"
+          action: "If the clocks are wrong, correct them, and do not restart all voters. Otherwise: elastickv-admin cluster accept-clocks"
+      - alert: ElastickvLogLinesLost
+        expr: increase(elastickv_lost_log_lines_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its log, so it loses lines, including audit lines"
+          action: "Repair the program that reads the standard error of the node, or free space for the log file"
       - alert: ElastickvClockMoved
         expr: abs(elastickv_clock_skew_seconds) > 1
         for: 5m

@@ -26,6 +26,7 @@ const READY_NODE_WAIT: Duration = Duration::from_millis(100);
 /// A request id contains its creation time. This constant limits how far that time may be ahead of the servers' clocks.
 /// The servers' own limit is two hours.
 const MAX_WRITE_ID_LEAD_MS: i64 = 60 * 60 * 1000;
+const MAX_LEADER_SKEW_MS: u64 = 2_000;
 
 /// The addresses at which a client looks for a cluster if its endpoints fail.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,7 +70,7 @@ impl DescribedNode {
         self.answer.as_ref().ok()?.groups.iter().find(|group| group.group_id == GroupId::CONTROL.get())
     }
 
-    fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.control().is_some_and(|control| control.role() == v1::Role::Leader)
     }
 }
@@ -246,15 +247,19 @@ async fn follow_members(shared: Weak<Shared>, interval: Duration) {
 }
 
 /// Returns the offset from the local clock to the time in a request id. The servers reject ids that are too old, and
-/// the leader's clock may be behind. So this function takes the latest of three times: the leader's clock, the last
+/// the cluster's time may be behind. So this function takes the latest of three times: the cluster's time, the last
 /// commit and the local clock. It limits the result to one hour after the later of the first two times.
 fn clock_offset_ms(nodes: &[&DescribedNode]) -> Option<i64> {
     let leader = nodes.iter().find(|node| node.is_leader())?;
-    let leader_ms = Some(leader.answer.as_ref().ok()?.unix_ms).filter(|ms| *ms > 0)?;
+    let answer = leader.answer.as_ref().ok()?;
+    let leader_ms = [answer.cluster_time_ms, answer.unix_ms].into_iter().find(|ms| *ms > 0)?;
     let replicas = nodes.iter().flat_map(|node| &node.answer).flat_map(|answer| &answer.groups);
     let commits_ms = replicas.map(|replica| Timestamp::from_u64(replica.last_commit_ts).unix_ms());
     let servers = commits_ms.fold(leader_ms, u64::max).checked_signed_diff(leader.received_ms)?;
-    Some(servers.saturating_add(MAX_WRITE_ID_LEAD_MS).min(0).max(servers))
+    // If the cluster does not follow the leader's clock, the local clock has probably made the same step.
+    let is_refused = answer.unix_ms > leader_ms.saturating_add(MAX_LEADER_SKEW_MS);
+    let lead_ms = if is_refused { 0 } else { MAX_WRITE_ID_LEAD_MS };
+    Some(servers.saturating_add(lead_ms).min(0).max(servers))
 }
 
 fn unix_ms() -> u64 {
@@ -314,6 +319,15 @@ mod tests {
             let created_ms = id.get_timestamp().unwrap().to_unix().0 * 1000;
             assert!(created_ms.abs_diff(now - expected * HOUR_MS) < 60_000, "{clock} {committed}");
         }
+    }
+
+    #[test]
+    fn request_ids_have_the_time_of_a_cluster_that_refuses_a_step_of_all_clocks() {
+        let client = client();
+        let mut leader = leader(1, &["a:1"], unix_ms(), 0);
+        leader.answer.as_mut().unwrap().cluster_time_ms = unix_ms() - 9 * HOUR_MS;
+        client.learn(&[leader]);
+        assert!(client.clock_offset_ms().abs_diff(-9 * HOUR_MS as i64) < 60_000);
     }
 
     #[test]

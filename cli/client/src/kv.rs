@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_types::Timestamp;
+use elastickv_types::{ErrorReason, Timestamp};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 
 use crate::call::{CallPlan, CallTarget};
+use crate::discovery::DescribedNode;
 use crate::{Client, Error, KeyRange, rpc};
 
 /// The servers keep the versions of a scan for a minute after each page. Pages are small, so that a slow reader asks
@@ -76,8 +77,14 @@ impl Client {
 
     /// Applies the mutations atomically.
     pub async fn write(&self, mutations: Vec<v1::Mutation>) -> Result<Commit, Error> {
-        let request_id = Bytes::copy_from_slice(self.new_request_id().as_bytes());
-        self.commit(write_plan(), &v1::CommitRequest { mutations, request_id, ..Default::default() }).await
+        let new_id = || Bytes::copy_from_slice(self.new_request_id().as_bytes());
+        let request = v1::CommitRequest { mutations, request_id: new_id(), ..Default::default() };
+        match self.commit(write_plan(), &request).await {
+            Err(error) if error.reason() == Some(ErrorReason::RequestAhead) => {
+                self.commit(write_plan(), &v1::CommitRequest { request_id: new_id(), ..request }).await
+            }
+            result => result,
+        }
     }
 
     /// Reads a range in the order of its keys. All entries are from the time at which the stream is first polled.
@@ -129,8 +136,12 @@ impl Client {
         if self.remaining().is_zero() {
             return Err(Error::DeadlinePassed);
         }
-        let v1::CommitResponse { commit_ts, index, already_applied } =
-            self.call(plan, request, rpc::commit).await?.message;
+        let response = self.call(plan, request, rpc::commit).await;
+        if response.as_ref().is_err_and(|error| error.reason() == Some(ErrorReason::RequestAhead)) {
+            // The local clock has jumped. The next id gets the cluster's time again.
+            Box::pin(self.discover(|nodes| nodes.iter().any(DescribedNode::is_leader))).await;
+        }
+        let v1::CommitResponse { commit_ts, index, already_applied } = response?.message;
         Ok(Commit { commit_ts: Timestamp::from_u64(commit_ts), index, already_applied })
     }
 }

@@ -53,6 +53,7 @@ calls! {
     drain: ClusterClient(v1::DrainRequest) -> v1::DrainResponse;
     undrain: ClusterClient(v1::UndrainRequest) -> v1::UndrainResponse;
     set_log_level: ClusterClient(v1::SetLogLevelRequest) -> v1::SetLogLevelResponse;
+    accept_clocks: ClusterClient(v1::AcceptClocksRequest) -> v1::AcceptClocksResponse;
     raise_version: ClusterClient(v1::RaiseVersionRequest) -> v1::RaiseVersionResponse;
     inspect: ClusterClient(v1::InspectRequest) -> v1::InspectResponse;
     get_activity: MonitoringClient(v1::GetActivityRequest) -> v1::NodeActivity;

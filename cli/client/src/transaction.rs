@@ -91,7 +91,10 @@ impl Client {
                 Ok(commit) => return Ok(Committed { value, start_ts, commit, retries }),
                 Err(error) => error,
             };
-            if error.reason() != Some(ErrorReason::Conflict) || options.max_retries == Some(retries) {
+            let needs_new_id =
+                error.reason() == Some(ErrorReason::RequestAhead) && options.request_id.is_none();
+            let may_succeed = needs_new_id || error.reason() == Some(ErrorReason::Conflict);
+            if !may_succeed || options.max_retries == Some(retries) {
                 return Err(error.into());
             }
             retries += 1;

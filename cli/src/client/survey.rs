@@ -278,6 +278,12 @@ impl Survey {
         self.members.iter().filter_map(SurveyedMember::facts).map(|node| node.cluster_version).max()
     }
 
+    /// The step of the clocks that the cluster does not follow. Any member that has noticed it counts.
+    pub fn refused_clock_step_ms(&self) -> Option<i64> {
+        let members = self.leader().into_iter().chain(&self.members).filter_map(SurveyedMember::facts);
+        members.map(|node| node.evidence.refused_clock_step_ms).find(|step_ms| *step_ms != 0)
+    }
+
     /// Whether ranges were ever split or moved, or placement is enabled.
     pub fn uses_catalog(&self) -> bool {
         self.members.iter().filter_map(SurveyedMember::facts).any(|facts| facts.catalog_version > 0)

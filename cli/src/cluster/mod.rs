@@ -1,5 +1,6 @@
 //! `cluster …`
 
+mod accept_clocks;
 pub mod activity;
 mod add;
 pub mod args;
@@ -47,6 +48,7 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> 
         ClusterCommand::Drain(args) => runner.show(drain::drain(session, args)).await,
         ClusterCommand::Undrain(args) => runner.show(drain::undrain(session, args)).await,
         ClusterCommand::FinalizeUpgrade(args) => runner.show(finalize_upgrade::run(session, ui, args)).await,
+        ClusterCommand::AcceptClocks(args) => runner.show(accept_clocks::run(session, ui, args)).await,
         ClusterCommand::Wait(args) => runner.show(wait::run(session, args)).await,
         ClusterCommand::LogLevel(args) => runner.show(log_level::run(session, args)).await,
     }

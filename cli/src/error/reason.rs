@@ -51,6 +51,7 @@ impl From<ErrorReason> for Code {
             ReadInFuture => Code::ReadInFuture,
             RequestExpired => Code::RequestExpired,
             RequestAhead => Code::RequestAhead,
+            ClockStepRefused => Code::ClockStepRefused,
             BadExpiry => Code::BadExpiry,
             Unauthenticated => Code::Unauthenticated,
             NotPermitted => Code::NotPermitted,

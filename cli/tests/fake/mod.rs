@@ -196,6 +196,13 @@ impl Cluster for FakeService {
         unused()
     }
 
+    async fn accept_clocks(
+        &self,
+        _: Request<v1::AcceptClocksRequest>,
+    ) -> RpcResult<v1::AcceptClocksResponse> {
+        unused()
+    }
+
     async fn raise_version(
         &self,
         _: Request<v1::RaiseVersionRequest>,

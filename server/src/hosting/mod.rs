@@ -31,6 +31,7 @@ use crate::peers::copies::CopyData;
 pub use leadership::LeadershipObstacle;
 pub use opener::GroupOpener;
 pub use replica::{HostedReplica, ReplicaServices};
+use time_sync::TimeSync;
 
 /// A replica that the catalog assigns to this node, but that is missing or cannot be opened.
 #[derive(Clone, Debug)]
@@ -56,6 +57,7 @@ pub struct Hosting {
     opener: GroupOpener,
     keys: NodeKeys,
     services: ReplicaServices,
+    pub time: Arc<TimeSync>,
     control: Arc<HostedReplica>,
     slots: Mutex<BTreeMap<GroupId, ReplicaSlot>>,
     slot_freed: Notify,
@@ -82,6 +84,7 @@ impl Hosting {
         store.register(Arc::new(CopyData));
         let hosting = Arc::new(Self {
             control: services.replica(&store, None, store.groups().control().clone()),
+            time: TimeSync::new(store.clone(), services.clock.clone(), opener.config.dev_dir.is_some()),
             store,
             opener,
             keys,
@@ -101,7 +104,7 @@ impl Hosting {
         supervisor.start("control group", hosting.clone().report_control_fault());
         supervisor.start("scrub", hosting.clone().scrub());
         supervisor.start("disk problems", hosting.clone().follow_disk_problems());
-        time_sync::start(&hosting);
+        hosting.time.start(&hosting);
         Ok(hosting)
     }
 

@@ -50,7 +50,11 @@ async fn follow(node: Arc<Node>, operations: Arc<Operations>) {
         }
         let is_due = !due_keys(&node.control_state(), node.wall_time()).is_empty()
             && !SafetyRule::KeyPolicy.is_disabled();
-        let obstacle = if !is_due || !is_healthy(&node) {
+        let obstacle = if is_due && node.hosting.time.refused_step_ms() != 0 {
+            // A new DEK would get the time of the system clock, and could be due at once.
+            has_failed = false;
+            Some("the clocks differ from the cluster's time".to_owned())
+        } else if !is_due || !is_healthy(&node) {
             has_failed = false;
             is_due.then(|| "the cluster is not known to be healthy".to_owned())
         } else {

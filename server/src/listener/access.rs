@@ -84,7 +84,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("elastickv.v1.Cluster", AccessClass::Known, "Describe"),
     ("elastickv.v1.Cluster", AccessClass::Read, "Digest"),
     ("elastickv.v1.Cluster", AccessClass::Operate, "Snapshot Drain Undrain SetLogLevel Inspect"),
-    ("elastickv.v1.Cluster", AccessClass::Admin, "RaiseVersion"),
+    ("elastickv.v1.Cluster", AccessClass::Admin, "RaiseVersion AcceptClocks"),
     (
         "elastickv.v1.Peer",
         AccessClass::Peer,

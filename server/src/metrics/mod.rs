@@ -157,8 +157,7 @@ impl MetricsPage {
             "Time between scheduled increments; 0 without a schedule",
             interval,
         );
-        let help =
-            "1 if scheduled backups have failed for so long that garbage collection no longer waits for them";
+        let help = "1 if scheduled backups fail, and garbage collection no longer waits for them";
         self.gauge("backup_hold_expired", help, state.has_hold_expired(now));
         let help = "Longest time for which a backup at a URL has not been read back";
         self.gauge("backup_unverified_seconds", help, state.unverified_age(now).as_secs());
@@ -215,6 +214,10 @@ impl MetricsPage {
         let help = "How far the system clock is ahead of the time of a majority of the voters";
         let skew_ms = node.store.groups().control().clock().skew_ms();
         self.registry.register("clock_skew_seconds", help, ConstGauge::new(skew_ms as f64 / 1000.0));
+        let help = "How far the clocks of the voters are ahead after a step that the cluster does not follow";
+        let step_ms = node.hosting.time.refused_step_ms();
+        self.registry.register("clock_refused_step_seconds", help, ConstGauge::new(step_ms as f64 / 1000.0));
+        self.counter("lost_log_lines", "Log lines that could not be written", crate::stderr::lost_lines());
         let help = "1 while writes are rejected because the disk is nearly full";
         self.gauge("disk_full", help, node.space.is_full());
         self.counter(

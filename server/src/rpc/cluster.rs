@@ -190,6 +190,8 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
             .filter(|_| !SafetyRule::HealthEvidence.is_disabled())
             .map(millis),
         stopping: node.serving_state.is_leaving(),
+        refused_clock_step_ms: node.hosting.time.refused_step_ms(),
+        lost_log_lines: crate::stderr::lost_lines(),
     }
 }
 
@@ -314,6 +316,18 @@ impl Cluster for ClusterService {
             }
         })?;
         Ok(Response::new(v1::RaiseVersionResponse { unchanged: !changed }))
+    }
+
+    async fn accept_clocks(
+        &self,
+        request: Request<v1::AcceptClocksRequest>,
+    ) -> RpcResult<v1::AcceptClocksResponse> {
+        let (caller, request) = Caller::with_message(request);
+        caller.set_subject(format!("a step of {} ms", request.step_ms));
+        let accepted = self.node.hosting.time.accept(request.step_ms).await;
+        let changed =
+            accepted.map_err(|error| ErrorResponse::precondition(ErrorReason::ClockStepRefused, error))?;
+        Ok(Response::new(v1::AcceptClocksResponse { unchanged: !changed }))
     }
 
     async fn inspect(&self, _request: Request<v1::InspectRequest>) -> RpcResult<v1::InspectResponse> {

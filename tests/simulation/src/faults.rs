@@ -34,7 +34,7 @@ pub enum Fault {
     /// A node cannot send, cannot receive, or can do neither. Some links may survive.
     Isolation,
     SlowLink,
-    /// The system clock of a node jumps. It is always the same node, because a majority of the clocks must be right.
+    /// The system clock of a node jumps. It is always the same node. `--clients clocks` moves several clocks.
     WrongClock,
     /// The monotonic clock of a leader nearly stops, while it is cut off from its followers. This breaks the
     /// assumption of read leases, so reads may be stale. Transactions must still be atomic.

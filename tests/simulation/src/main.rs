@@ -13,6 +13,7 @@ mod adapters;
 mod atomicity;
 mod backups;
 mod campaign;
+mod clocks;
 mod cluster;
 mod commit_latency;
 mod disk;
@@ -93,6 +94,8 @@ enum Clients {
     Backups,
     /// Slow, full and damaged disks. Tests whether the cluster survives what it claims to survive.
     Healing,
+    /// Jumps of any subset of the clocks. Tests expiry, and the retention of backups.
+    Clocks,
     /// A year of the key policy, with a second for each day.
     Policy,
 }

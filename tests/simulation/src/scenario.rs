@@ -126,6 +126,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         Clients::Sqs => cluster.run(queues::exercise(cluster.clone(), plan, random)),
         Clients::Backups => cluster.run(backups::exercise(cluster.clone(), plan, random)),
         Clients::Healing => cluster.run(healing::exercise(cluster.clone(), plan, random)),
+        Clients::Clocks => cluster.run(crate::clocks::exercise(cluster.clone(), plan, random)),
         Clients::Policy => cluster.run(crate::policy::exercise(cluster.clone(), plan, random)),
         Clients::Events => cluster.run(events::exercise(cluster.clone(), plan, random)),
         Clients::S3 => cluster.run(objects::exercise(cluster.clone(), plan, random)),

@@ -55,7 +55,7 @@ fn the_first_seeds_find_no_problem() -> Result<()> {
 #[test]
 #[ignore = "gate: slow"]
 fn more_seeds_find_no_problem() -> Result<()> {
-    for clients in ["grpc", "adapters", "sqs", "s3", "events", "backups", "healing"] {
+    for clients in ["grpc", "adapters", "sqs", "s3", "events", "backups", "healing", "clocks"] {
         ensure!(simulate(&["many", "--first=2", "--seeds=2", "--clients", clients])?.has_passed);
     }
     Ok(())
@@ -113,6 +113,25 @@ fn control_a_node_that_trusts_its_fast_clock_expires_values_early() -> Result<()
 #[ignore = "release: slow control"]
 fn control_a_node_that_ignores_its_possible_lag_writes_values_that_expire_early() -> Result<()> {
     control("possible-lag", "wrong-clock,crash,crash-of-all", &["early expiry"])
+}
+
+#[test]
+#[ignore = "release: slow"]
+fn jumps_of_any_clocks_destroy_no_data() -> Result<()> {
+    ensure!(simulate(&["many", "--clients=clocks", "--first=4", "--seeds", seed_count()])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn controls_without_the_rules_for_clock_steps_values_and_backups_are_lost() -> Result<()> {
+    [
+        ("clock-steps", "early expiry"),
+        ("running-clocks", "early expiry"),
+        ("observed-retention", "early deletion"),
+    ]
+    .into_iter()
+    .try_for_each(|(rule, problem)| control_with("--clients=clocks", rule, "crash", &[problem]))
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod full_disk;
 mod full_leader;
 mod large_stores;
 mod late_learner;
+pub mod log;
 mod memory_budget;
 mod snapshot_transfer;
 mod start_on_full_disk;

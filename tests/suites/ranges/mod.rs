@@ -5,6 +5,7 @@ mod bank;
 mod capacity;
 mod catalog;
 mod clients;
+mod clock_steps;
 mod clocks;
 mod counts;
 mod encryption;

@@ -144,6 +144,18 @@ Examples:
   elastickv-admin cluster finalize-upgrade --yes --expect-cluster prod-tokyo")]
     FinalizeUpgrade(FinalizeUpgradeArgs),
 
+    /// Move the cluster's time to the clocks after they have jumped; this is irreversible
+    #[command(after_help = "\
+If the clocks of the voters jump by more than five seconds, the cluster keeps its
+own time, and `doctor` reports EK-2024. Run this command only if the clocks are
+correct, for example after a pause of all machines. Values whose expiry time is
+skipped are lost. If the clocks are wrong, correct them instead.
+
+Examples:
+  elastickv-admin cluster accept-clocks --dry-run
+  elastickv-admin cluster accept-clocks --yes --expect-cluster prod-tokyo")]
+    AcceptClocks(AcceptClocksArgs),
+
     /// Wait until the given conditions are true; exits with 8 if --deadline passes first
     #[command(after_help = "\
 Conditions:
@@ -199,6 +211,7 @@ impl ClusterCommand {
             Self::Promote(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Remove(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::FinalizeUpgrade(args) => Some(SafetyOptions::of_change(&args.change).asking()),
+            Self::AcceptClocks(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::TransferLeader(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Rebalance(args) => Some(SafetyOptions::of_many(&args.expect)),
             Self::Drain(DrainArgs { node: args, .. }) | Self::Undrain(args) => {
@@ -255,6 +268,12 @@ pub struct RemoveArgs {
 
 #[derive(Args, Debug, Clone)]
 pub struct FinalizeUpgradeArgs {
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct AcceptClocksArgs {
     #[command(flatten)]
     pub change: ChangeArgs,
 }

@@ -1,5 +1,6 @@
 //! Reports of the `cluster` commands.
 
+mod clock_step;
 mod digest;
 mod log_level;
 mod members;
@@ -8,6 +9,7 @@ mod status;
 mod wait;
 mod warnings;
 
+pub use clock_step::ClockStepReport;
 pub use digest::{DigestReport, DigestRow};
 pub use log_level::{LogLevelReport, LogLevelRow};
 pub use members::{

@@ -41,6 +41,7 @@ fn warnings(survey: &Survey, is_included: fn(&Problem) -> bool) -> Vec<Warning> 
     if survey.membership_pending {
         found.push(Warning::new(Code::MembershipPending, "a membership change is not committed yet"));
     }
+    found.extend(survey.refused_clock_step_ms().map(refused_step));
     found.extend(survey.members.iter().flat_map(member_warnings));
     found.extend(
         survey
@@ -60,6 +61,15 @@ fn warnings(survey: &Survey, is_included: fn(&Problem) -> bool) -> Vec<Warning> 
 pub fn silent_members(survey: &Survey) -> Vec<Warning> {
     let silent = survey.members.iter().filter(|member| member.facts().is_none());
     silent.map(no_answer_warning).collect()
+}
+
+fn refused_step(step_ms: i64) -> Warning {
+    let direction = if step_ms > 0 { "ahead" } else { "back" };
+    let size = Millis(step_ms.unsigned_abs());
+    let text = format!(
+        "the clocks of the voters have jumped {size} {direction}, and the cluster keeps its own time"
+    );
+    Warning::new(Code::ClockStepRefused, text).about("cluster")
 }
 
 fn problem_warning(name: &str, problem: &Problem) -> Warning {
@@ -193,7 +203,9 @@ pub fn clock_warnings(survey: &Survey) -> Vec<(Warning, u64)> {
         let warning = Warning::new(Code::ClocksApart, text).about(name);
         (skew_ms > WARNING_SKEW_MS).then_some((warning, skew_ms))
     });
-    warnings.chain(cluster_time(answering, median)).collect()
+    // A refused step has its own warning.
+    let cluster_time = cluster_time(answering, median).filter(|_| survey.refused_clock_step_ms().is_none());
+    warnings.chain(cluster_time).collect()
 }
 
 /// Uses the latest time that a member reports, because that time spreads to all members.

@@ -46,6 +46,7 @@ impl Severity {
             | Code::KekUnavailable
             | Code::KekMismatch
             | Code::LogUnfit
+            | Code::ClockStepRefused
             | Code::FilesRejected => Severity::Fault,
             Code::MembershipPending | Code::LogStillClear | Code::NotAllEncrypted | Code::SetAside => {
                 Severity::Note

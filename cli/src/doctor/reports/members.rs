@@ -24,6 +24,7 @@ pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
         Finding::of(warning).with_severity(severity)
     }));
     found.extend(survey.members.iter().filter_map(damaged_files));
+    found.extend(survey.members.iter().filter_map(lost_log_lines));
     found.extend(survey.health().critical_zone.map(critical_zone));
     found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
     found.extend(survey.members.iter().flat_map(failing_workers));
@@ -50,6 +51,13 @@ fn damaged_files(member: &SurveyedMember) -> Option<Finding> {
             damage.next()?.last_file
         ),
     ))
+}
+
+fn lost_log_lines(member: &SurveyedMember) -> Option<Finding> {
+    let name = &member.entry.name;
+    let lines = Some(member.facts()?.evidence.lost_log_lines).filter(|lines| *lines > 0)?;
+    let text = format!("{name} could not write {} to its log since its start", counted(lines, "line"));
+    Some(Finding::new(Code::LogLinesLost, name, text))
 }
 
 fn critical_zone(zone: String) -> Finding {

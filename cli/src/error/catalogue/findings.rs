@@ -106,11 +106,12 @@ super::entries! {
     ClusterTimeWrong 2020 Warnings {
         title: "the cluster's time differs from the clocks of the members",
         state: "expiry times and timestamps are wrong by this difference",
-        hint: "correct the clocks of the voters, and read the section Clocks of the operator guide",
-        story: "The cluster's time follows the clocks of a majority of the voters, but it never goes backwards. If \
-                these clocks were ahead, the cluster's time runs at half speed until they have caught up. To get rid \
-                of a large lead, copy the data to a new cluster. A cluster with one voter ignores changes of its \
-                clock until the node restarts.",
+        hint: "correct the clocks; if the cluster stays ahead, wait twice the difference, or restore an earlier time \
+               into a new cluster: {cli} backup restore --help",
+        story: "After a restart of all voters, the cluster takes the time of their clocks. Timestamps never go \
+                backwards. So if these clocks were ahead, the cluster's time runs at half speed until they have caught \
+                up. Meanwhile, times to live last twice as long, and values with an absolute expiry time expire early. \
+                The schedule keeps the backups from before the jump. They still have the values that have expired.",
     }
     WorkerFailing 2021 Warnings {
         title: "a background worker keeps failing",
@@ -135,5 +136,22 @@ super::entries! {
         hint: "check the disk; to take the member out: {cli} cluster remove NAME",
         story: "Reads and a slow background scrub verify the checksums of all files of the stores. The log of the \
                 member names each damaged file. This warning ends when the member restarts.",
+    }
+    ClockStepRefused 2024 Warnings {
+        title: "the clocks of the voters have jumped, and the cluster keeps its own time",
+        state: "nothing has expired because of the jump; after a restart of all voters, the cluster would follow the clocks",
+        hint: "if the clocks are wrong, correct them; if they are right: {cli} cluster accept-clocks",
+        story: "The cluster follows corrections of up to five seconds, and at most ten seconds forward within an hour. \
+                A larger step can come from a wrong time server, and would expire data. It can also be correct, for \
+                example after a pause of all machines. The cluster serves requests in both cases. Until you accept a \
+                correct step forward, values with an absolute expiry time expire late, and the times of backups lag.",
+    }
+    LogLinesLost 2025 Warnings {
+        title: "a member could not write some lines of its log",
+        state: "requests are not affected; the lost lines may include audit lines",
+        hint: "repair the program that reads the standard error of the node, or free space for its log file",
+        story: "A node never waits for the reader of its log. It drops lines if its standard error is closed, if the \
+                disk of the log file is full, or if a reader lags by more than 1 MiB. A closed pipe needs a restart of \
+                the node. This warning ends when the member restarts.",
     }
 }

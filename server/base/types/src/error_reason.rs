@@ -49,6 +49,7 @@ reasons! {
     CatalogChanged,
     ChangeInProgress,
     ChangeRefused,
+    ClockStepRefused,
     CloseIndexWrong,
     ClusterVersionUnsupported,
     CommitmentWrong,

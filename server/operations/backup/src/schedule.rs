@@ -251,7 +251,7 @@ impl Backups {
             return self.publish_scheduled(growing, options).await;
         }
         let due = growing.known.summary.until.saturating_add_ms(millis(schedule.every));
-        if due > self.now() && !state.has_gap_before_next() {
+        if !self.is_due(due) && !state.has_gap_before_next() {
             return Ok(due);
         }
         let restored = RestoredKeys::of(&state);
@@ -304,6 +304,11 @@ impl Backups {
         result.map(|_| AT_ONCE)
     }
 
+    /// The backups have timestamps. After the clocks have moved back, these can be far ahead of wall time.
+    fn is_due(&self, due: Timestamp) -> bool {
+        due <= self.store().groups().control().clock().now()
+    }
+
     /// Once the cluster has DEKs, no more data may go into a backup that is not encrypted.
     fn may_continue(&self, growing: &GrowingBackup) -> bool {
         growing.known.kek.is_some() || self.cluster_kek().is_none()
@@ -344,7 +349,7 @@ impl Backups {
             && !self.has_leaked_kek(current)
         {
             let due = current.known.from.saturating_add_ms(millis(schedule.full_every));
-            if due > self.now() {
+            if !self.is_due(due) {
                 return Ok(due);
             }
         }

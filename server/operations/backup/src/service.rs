@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::{CatalogCommand, Command, CommandAnswer, record};
+use elastickv_fsm::{CatalogCommand, ClusterVersion, Command, CommandAnswer, record};
 use elastickv_kek::Kek;
 use elastickv_ranges::Balancer;
 use elastickv_repository::{Backup, BackupError, Location, Repository, Result};
 use elastickv_store::{Procedure, Store};
 use elastickv_sys::files::SharedFiles;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::Worker;
 use elastickv_types::{ClusterId, GroupId, LogIndex, NodeName, Timestamp};
 use parking_lot::Mutex;
@@ -88,6 +89,10 @@ impl Backups {
         self.store().groups().control().handle().worker(name)
     }
 
+    pub(crate) fn has_second_version(&self) -> bool {
+        self.store().groups().has_version(ClusterVersion::SECOND)
+    }
+
     pub(crate) fn now(&self) -> Timestamp {
         self.store().groups().control().clock().wall_time()
     }
@@ -134,7 +139,14 @@ impl Backups {
     pub(crate) async fn update<T>(&self, change: impl FnOnce(&mut BackupState) -> Result<T>) -> Result<T> {
         let _saving = self.saving.lock().await;
         let (index, before) = self.newest_state().await?;
-        let before = before?;
+        let mut before = before?;
+        // The observation is saved only with another change. Until then, each call repeats it.
+        if self.has_second_version()
+            && !SafetyRule::ObservedRetention.is_disabled()
+            && let Some(period) = self.store().groups().control().clock().observed_period()
+        {
+            before.observe(period);
+        }
         let mut state = before.clone();
         let output = change(&mut state)?;
         if state != before {

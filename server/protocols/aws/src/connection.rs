@@ -274,14 +274,22 @@ impl HttpConnection {
         &self,
         key_id: &str,
         call: &str,
-        verify: impl FnOnce(Option<&[u8]>, u64) -> Result<T, Refusal>,
+        verify: impl Fn(Option<&[u8]>, u64) -> Result<T, Refusal>,
     ) -> Result<(Identity, T), Refusal> {
         let Port { store, clock, .. } = &*self.port;
         if !store.access().requires_authentication() {
             return Ok((Identity::Anonymous, T::default()));
         }
         let key = store.access().access_key(key_id);
-        let verified = match verify(key.as_ref().map(|key| key.secret.as_slice()), clock.unix_ms()) {
+        let secret = key.as_ref().map(|key| key.secret.as_slice());
+        let verified = verify(secret, clock.unix_ms()).or_else(|refusal| {
+            // The system clock may be wrong. An expired URL of S3 has another kind of refusal, and stays expired.
+            if refusal.kind != RefusalKind::WrongTime {
+                return Err(refusal);
+            }
+            verify(secret, store.groups().control().clock().wall_time().unix_ms()).map_err(|_| refusal)
+        });
+        let verified = match verified {
             Err(_) if key.is_some() && SafetyRule::Signatures.is_disabled() => Ok(T::default()),
             verified => verified,
         };

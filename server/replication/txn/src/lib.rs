@@ -25,7 +25,7 @@ mod write_queue;
 
 pub use elastickv_fsm::CommittedWrite;
 
-pub use clock::{HybridClock, TimestampRange};
+pub use clock::{HybridClock, MAX_SMALL_CORRECTION_MS, TimestampRange};
 pub use coordinator::{
     Coordinator, CoordinatorParts, DeleteRangeResult, RangeScan, ReadOutput, RunningTransaction, ScanPage,
     TransactionStatus, ValidatedPart, below_prepared,

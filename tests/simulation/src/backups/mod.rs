@@ -5,7 +5,7 @@
 
 pub mod cost;
 mod model;
-mod operator;
+pub mod operator;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -116,6 +116,7 @@ async fn cluster_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     operator.record("cluster drain n3", 0)?;
     operator.record("cluster undrain n3", 0)?;
     operator.record("cluster finalize-upgrade", 0)?;
+    operator.record("cluster accept-clocks", 0)?;
     operator.record_text("cluster transfer-leader n2", 0)?;
     operator.record_json("cluster transfer-leader n1", 0)?;
     let fourth = cluster.add_joining_node().await?;

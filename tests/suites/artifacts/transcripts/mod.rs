@@ -10,6 +10,7 @@ mod errors;
 mod modified_store;
 mod new_nodes;
 mod old_cluster;
+mod outside_faults;
 mod partitions;
 mod ranges;
 mod stopped_store;

@@ -56,10 +56,6 @@ async fn errors_of_an_old_cluster_match_their_transcripts() -> Result<()> {
     slow_operation(&mut operator, &cluster, index).await?;
 
     old_keys_and_backups(&mut operator)?;
-    // The only voter ignores a jump of its clock.
-    cluster.set_clock_offset(index, 3_600_000)?;
-    operator.expect_error("EK-2020", "doctor", 9)?;
-    cluster.set_clock_offset(index, 0)?;
     single_voter(&mut operator)?;
     collected_version(&mut operator).await?;
     full_write_queue(&mut operator, &cluster, index).await?;

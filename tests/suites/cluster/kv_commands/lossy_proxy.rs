@@ -120,6 +120,10 @@ impl Cluster for LossyProxy {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn accept_clocks(&self, _request: Request<AcceptClocksRequest>) -> Answer<AcceptClocksResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn raise_version(&self, _request: Request<RaiseVersionRequest>) -> Answer<RaiseVersionResponse> {
         Err(Status::unimplemented("not here"))
     }

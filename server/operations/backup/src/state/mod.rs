@@ -4,12 +4,14 @@
 //! of the last change, so a former leader cannot overwrite a newer state.
 
 mod backup;
+mod observed_time;
 mod restore;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use elastickv_fsm::record;
@@ -21,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::target::{BackupTarget, JobId};
 pub(crate) use backup::{DeferredKeys, GrowingBackup};
 pub use backup::{FailedCheck, KnownBackup, Verified};
+use observed_time::ObservedTime;
 pub(crate) use restore::{ComparedKeys, EndedRestore, RestorePhase, RunningRestore};
 pub use restore::{KeyChanges, RestoreOutcome};
 
@@ -73,6 +76,9 @@ pub struct BackupState {
     pub(crate) restored_from: BTreeMap<ClusterId, Timestamp>,
     /// The cluster may have lost a change of its schedule, so it deletes nothing until an operator confirms it.
     pub is_retention_paused: bool,
+    /// `None` before cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) observed_time: Option<ObservedTime>,
 }
 
 impl BackupState {
@@ -226,7 +232,21 @@ impl BackupState {
     pub fn expiry(&self, backup: &KnownBackup) -> Option<Timestamp> {
         let is_replaced = self.backups.iter().any(|other| self.is_managed(other) && other.from > backup.from);
         let schedule = self.schedule.as_ref().filter(|_| self.is_managed(backup) && is_replaced)?;
-        Some(backup.summary.until.saturating_add_ms(millis(schedule.keep)))
+        let until = backup.summary.until;
+        let unobserved_ms = self.observed_time.as_ref().map_or(0, |time| time.unobserved_ms_after(until));
+        Some(until.saturating_add_ms(millis(schedule.keep)).saturating_add_ms(unobserved_ms))
+    }
+
+    /// Records that the leader has seen this period pass.
+    pub(crate) fn observe(&mut self, period: RangeInclusive<Timestamp>) {
+        let growing = self.current.iter().chain(&self.next).map(|growing| &growing.known);
+        let ends = Vec::from_iter(
+            self.backups.iter().chain(growing).map(|known| known.from.max(known.summary.until)),
+        );
+        let now = *period.end();
+        let time =
+            self.observed_time.get_or_insert_with(|| ObservedTime::until(*ends.iter().max().unwrap_or(&now)));
+        time.observe(period, *ends.iter().min().unwrap_or(&now));
     }
 
     pub(crate) fn remember_header(&mut self, checksum: [u8; 32]) {

@@ -165,11 +165,12 @@ fn the_state_and_its_records_can_gain_a_field() {
         is_recovering: true,
         restored_from: BTreeMap::new(),
         is_retention_paused: false,
+        observed_time: Some(ObservedTime::until(Timestamp::from_u64(6))),
     };
     let (state, stored) = pinned(
         state,
         &[
-            b"\x9e",
+            b"\x9f",
             &schedule().1,
             b"\x09",
             &growing_backup().1,
@@ -181,7 +182,7 @@ fn the_state_and_its_records_can_gain_a_field() {
             b"\xc0",
             &running_restore().1,
             &ended_restore().1,
-            b"\xc0\xc3\x80\xc2",
+            b"\xc0\xc3\x80\xc2\x92\x06\x90",
         ],
     );
     assert_eq!(BackupState::decode(&stored), Ok(state));

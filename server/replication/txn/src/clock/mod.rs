@@ -15,6 +15,7 @@
 //! ```
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 const REMEMBERED_RAISES: usize = 64;
+/// A larger correction of wall time is a *step*.
+pub const MAX_SMALL_CORRECTION_MS: i64 = 5_000;
 
 /// The clock of a node. Clones share their state.
 #[derive(Clone, Debug)]
@@ -50,6 +53,8 @@ struct ClockState {
     unix_at_start: Duration,
     /// How far the correct time may be ahead of wall time.
     possible_lag: Duration,
+    /// The wall time after the first synchronization, or after the last step.
+    observed_since: Timestamp,
 }
 
 /// How far the hybrid clock was ahead of wall time (`by`), and when this was measured (`since`).
@@ -110,6 +115,7 @@ impl HybridClock {
                 raises: VecDeque::new(),
                 unix_at_start,
                 possible_lag: Duration::ZERO,
+                observed_since: Timestamp::from_unix_ms(millis(unix_at_start)),
             }),
             is_synchronized: watch::Sender::new(true),
             follows_wall_clock,
@@ -140,7 +146,17 @@ impl HybridClock {
             state.unix_at_start = if correction_ms > 0 { start + by } else { start.saturating_sub(by) };
             state.lead = self.lead_of(&state, state.last);
         }
+        if !self.is_synchronized() || correction_ms.saturating_abs() > MAX_SMALL_CORRECTION_MS {
+            state.observed_since = Timestamp::from_unix_ms(millis(self.wall(&state, self.0.clock.now())));
+        }
         self.0.is_synchronized.send_if_modified(|is_synchronized| !std::mem::replace(is_synchronized, true));
+    }
+
+    /// The wall time that this node has seen pass without a step, up to now. `None` before the first synchronization.
+    pub fn observed_period(&self) -> Option<RangeInclusive<Timestamp>> {
+        let state = self.0.state.lock();
+        let now = Timestamp::from_unix_ms(millis(self.wall(&state, self.0.clock.now())));
+        self.is_synchronized().then_some(state.observed_since..=now)
     }
 
     fn wall(&self, state: &ClockState, now: MonotonicTime) -> Duration {

@@ -54,6 +54,19 @@ fn a_wrong_system_clock_leaves_no_trace_after_the_first_synchronization() {
 }
 
 #[test]
+fn only_a_step_interrupts_the_observed_period() {
+    let manual = ManualClock::at_unix_ms(START);
+    let clock = HybridClock::unsynchronized(manual.clone());
+    assert_eq!(clock.observed_period(), None);
+    clock.synchronize(100, Duration::ZERO);
+    manual.advance(Duration::from_secs(1));
+    clock.synchronize(900, Duration::ZERO);
+    assert_eq!(clock.observed_period(), Some(ms(START + 100)..=ms(START + 2_000)));
+    clock.synchronize(60_000, Duration::ZERO);
+    assert_eq!(clock.observed_period(), Some(ms(START + 62_000)..=ms(START + 62_000)));
+}
+
+#[test]
 fn after_a_negative_correction_the_clock_continues_at_half_speed() {
     let (manual, clock) = clocks();
     next_timestamp(&clock);

@@ -1,0 +1,58 @@
+//! Wrong clocks, and a log that cannot be written.
+
+use anyhow::Result;
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::transcripts::Operator;
+use elastickv_tests::wait::{self, TIMEOUT};
+
+use super::{YES, finish};
+use crate::faults::log::redirect;
+
+/// The middle of an hour, so that the output always has the same number of hours.
+const STEP_MS: i64 = 150 * 60_000;
+
+async fn move_clock(cluster: &Cluster, offset_ms: i64) -> Result<()> {
+    let node = &cluster.nodes()[0];
+    cluster.set_clock_offset(node.index, offset_ms)?;
+    let has_noticed =
+        async || node.client().describe().await.is_ok_and(|node| node.refused_clock_step_ms != 0);
+    wait::until_true("the node to notice the step", TIMEOUT, has_noticed).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn errors_of_outside_faults_match_their_transcripts() -> Result<()> {
+    let cluster = ClusterConfig::on_tmpfs("outside").nodes(1).with_adjustable_clocks().start().await?;
+    let node = &cluster.nodes()[0];
+    let mut operator = Operator::of(&cluster)?;
+    let accept = format!("cluster accept-clocks {YES}");
+
+    let is_scrubbed = async || {
+        let groups = node.client().describe().await.map(|node| node.groups).unwrap_or_default();
+        groups.iter().any(|group| group.damage.as_ref().is_some_and(|damage| damage.scrubbed_ms.is_some()))
+    };
+    cluster.kill(&[node.index])?;
+    let direct = node.process.config();
+    redirect(node, "exec 2>/dev/full");
+    cluster.start_all()?;
+    cluster.settle(TIMEOUT).await?;
+    wait::until_true("the first scrub", TIMEOUT, is_scrubbed).await?;
+    for level in ["debug", "info"] {
+        operator.run_successfully(&format!("cluster log-level {level}"))?;
+    }
+    operator.expect_error("EK-2025", "doctor", 0)?;
+    cluster.kill(&[node.index])?;
+    node.process.change(|config| *config = direct);
+    cluster.start_all()?;
+    cluster.settle(TIMEOUT).await?;
+
+    wait::until_true("the first scrub", TIMEOUT, is_scrubbed).await?;
+    move_clock(&cluster, STEP_MS).await?;
+    operator.expect_error("EK-2024", "doctor", 9)?;
+    operator.run_successfully(&accept)?;
+    operator.run_successfully("kv put colour blue")?;
+    move_clock(&cluster, 0).await?;
+    operator.run_successfully(&accept)?;
+    operator.expect_error("EK-2020", "doctor", 9)?;
+    finish(&operator, cluster).await
+}
