@@ -81,11 +81,12 @@ impl DiskSpaceMonitor {
 
     /// Checks the space periodically until the node stops.
     pub fn start(self: &Arc<Self>, hosting: &Arc<Hosting>) {
+        super::held_versions::start(&hosting.store, self.clone(), hosting.services.retention);
         let (monitor, supervisor, hosting) = (self.clone(), hosting.store.supervisor(), hosting.clone());
         let worker = supervisor.worker("disk space");
         supervisor.start("disk space", async move {
             loop {
-                let is_ample = monitor.space().free.saturating_sub(monitor.reserve) >= AMPLE_BYTES;
+                let is_ample = monitor.room() >= AMPLE_BYTES;
                 let sleep = if is_ample { periodic::sleep } else { tokio::time::sleep };
                 sleep(POLL_INTERVAL).await;
                 let mut replicas = hosting.replicas().into_iter();
@@ -131,6 +132,11 @@ impl DiskSpaceMonitor {
             }
             DiskUse::Frees => self.free.load(Ordering::Relaxed) >= delete_floor(self.reserve),
         }
+    }
+
+    /// The free bytes above the reserve.
+    pub fn room(&self) -> u64 {
+        self.free.load(Ordering::Relaxed).saturating_sub(self.reserve)
     }
 
     pub fn space(&self) -> DiskSpace {

@@ -8,6 +8,7 @@ mod catch_up;
 mod directory;
 pub mod disk_space;
 mod founding;
+mod held_versions;
 mod leadership;
 mod lifetime;
 mod opener;

@@ -64,7 +64,11 @@ pub async fn schedule(cluster: &Cluster, dir: &Path, flags: &str) -> Result<()> 
 }
 
 /// Repeats `backup list` until its data fulfils a condition.
-async fn wait_for_list(cluster: &Cluster, what: &str, condition: impl Fn(&Value) -> bool) -> Result<Value> {
+pub async fn wait_for_list(
+    cluster: &Cluster,
+    what: &str,
+    condition: impl Fn(&Value) -> bool,
+) -> Result<Value> {
     wait::until(what, TIMEOUT, || async {
         let list = run_on(cluster, "backup list").await?;
         ensure!(condition(&list), "{list}");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
 use elastickv_sys::failpoints::PausePoint;
@@ -14,6 +14,7 @@ use elastickv_tests::{scale, test_slots};
 use serde_json::json;
 
 use super::{Layout, YES, key, prepare, run_on, under_load, value, wait_until_healthy, write};
+use crate::backups;
 
 const VALUE_BYTES: usize = 32 << 10;
 const DISK_PER_RESERVE: u64 = 32;
@@ -444,4 +445,55 @@ async fn expired_values_and_flushall_free_the_space_of_an_idle_cluster() -> Resu
     })
     .await?;
     cluster.finish().await
+}
+
+/// Clients overwrite five times the size of the disk while the target of the schedule fails. A full disk is not retried.
+async fn overwrite_without_a_backup_target(config: ClusterConfig, layout: Layout) -> Result<()> {
+    const WRITE_BYTES: usize = 128 << 10;
+    let _slot = test_slots::acquire().await?;
+    let (_disks, cluster) = start(config, layout).await?;
+    let node = &cluster.nodes()[0];
+    let slots = disk_bytes() / 20 / WRITE_BYTES as u64;
+    write(node, 0..slots, |_| WRITE_BYTES).await?;
+    let target = cluster.scratch().join("backups");
+    let unplugged = target.with_extension("unplugged");
+    backups::schedule(&cluster, &target, "").await?;
+    backups::wait_until_covered(&cluster).await?;
+    std::fs::rename(&target, &unplugged)?;
+    std::fs::write(&target, "this is no directory")?;
+
+    // The disks have room for the garbage of several retention periods at this rate.
+    let mut pace = tokio::time::interval(Duration::from_secs(16) * WRITE_BYTES as u32 / disk_bytes() as u32);
+    pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let client = node.retrying_client()?;
+    for number in 0..5 * disk_bytes() / WRITE_BYTES as u64 {
+        pace.tick().await;
+        let written = client.put(key(number % slots), value(number, WRITE_BYTES)).await;
+        written.with_context(|| format!("after {} MiB", (number * WRITE_BYTES as u64) >> 20))?;
+    }
+    let report = admin_on_cluster(&cluster, "doctor").await?.expect_status(9)?.to_string();
+    ensure!(report.contains("garbage collection no longer waits"), "{report}");
+
+    std::fs::remove_file(&target)?;
+    std::fs::rename(&unplugged, &target)?;
+    backups::wait_until_covered(&cluster).await?;
+    // The old backup counts again after its next verification.
+    backups::wait_for_list(&cluster, "the gap", |list| backups::items(&list["windows"]).len() == 2).await?;
+    cluster.abandon();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn a_failing_backup_target_stops_no_write() -> Result<()> {
+    overwrite_without_a_backup_target(ClusterConfig::for_ranges("failing-target"), Layout::DataGroups).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow control"]
+async fn control_a_schedule_that_keeps_its_hold_fills_the_disks() -> Result<()> {
+    let config = ClusterConfig::for_ranges("kept-hold").setting("testing-without", "holds-give-way");
+    let error = format!("{:?}", overwrite_without_a_backup_target(config, Layout::OneGroup).await);
+    ensure!(error.contains("disk"), "{error}");
+    Ok(())
 }

@@ -466,7 +466,16 @@ impl Report for BackupsReport {
                 },
             )
         });
-        table.lines(windows).grid(self.grid()).lines(self.keks.iter().map(KekNeed::line))
+        let gaps = self.windows.iter().zip(self.windows.iter().skip(1)).map(|(earlier, later)| {
+            Cell::new(Tone::Warn, format!("Not restorable: {} to {}", earlier.until, later.from))
+        });
+        // Backups by hand are single points in time.
+        let has_schedule = self.cluster.as_ref().is_some_and(|cluster| cluster.schedule.is_some());
+        table
+            .lines(windows)
+            .lines(gaps.filter(|_| has_schedule))
+            .grid(self.grid())
+            .lines(self.keks.iter().map(KekNeed::line))
     }
 }
 

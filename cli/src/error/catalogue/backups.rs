@@ -102,8 +102,9 @@ super::entries! {
         state: "recent writes are in no backup; old versions use more disk space meanwhile",
         hint: "correct the cause in the message; the cluster then continues by itself",
         story: "While backups fail, garbage collection keeps the versions that the next increment needs. It waits at \
-                most for the time of `backup schedule --max-gc-hold`. After that, the backups have a gap, and the \
-                cluster begins with a new full copy when the target works again.",
+                most for the time of `backup schedule --max-gc-hold`, and only until a disk has lost half of its free \
+                space. After that, the backups have a gap, and the cluster begins with a new full copy when the target \
+                works again.",
     }
     BackupOld 2215 Warnings {
         title: "the newest backup is old",

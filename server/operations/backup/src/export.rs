@@ -17,6 +17,7 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
 use elastickv_txn::{ReadAt, ReadFailure, below_prepared};
 use elastickv_types::{Span, SpanSet, Timestamp};
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -102,6 +103,26 @@ impl ExportRows {
             None => None,
         };
         Ok(Exported { object, digest, finished, next })
+    }
+}
+
+impl Backups {
+    /// The error of a group that no longer has the versions after a timestamp. Groups that do not answer are skipped.
+    pub(crate) async fn collected_versions(self: &Arc<Self>, after: Timestamp) -> Option<BackupError> {
+        let procedure = ExportRows(self.clone());
+        let no_keys = ExportRequest {
+            backup: None,
+            selection: Selection::Values { at: after, unexpired_at: after },
+            spans: SpanSet::default(),
+            up_to: after,
+            restore: None,
+            from: Bytes::new(),
+            object_bytes: PAGE_BYTES,
+        };
+        let groups = self.store().groups().catalog().keys_by_group(&SpanSet::all()).into_keys();
+        let answers =
+            join_all(groups.map(|group| self.call(&procedure, group, &no_keys, MAX_READ_TIME))).await;
+        answers.into_iter().filter_map(Result::err).find(|error| error.kind == ErrorKind::VersionsCollected)
     }
 }
 

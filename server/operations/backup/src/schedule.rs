@@ -5,7 +5,8 @@
 //! the restorable period has no gap.
 //!
 //! Both need old versions. A *hold* keeps garbage collection from removing them. If the backups fail for longer than
-//! [`Schedule::max_hold`], the hold ends, because the stores would otherwise fill the disks.
+//! [`Schedule::max_hold`], the hold ends. A node whose disk is filling up ends it earlier (ADR 103). The current backup
+//! then cannot continue, and the schedule begins again with a full copy.
 //!
 //! A round works on a copy of the state, and the schedule can change meanwhile. Each change of the state therefore
 //! first checks that its backup is still wanted.
@@ -210,6 +211,9 @@ impl Backups {
                 ScheduledWork::FullCopies => self.full_copy(schedule, options).await,
             };
             self.record_problem(work, result.as_ref().err()).await;
+            if result.is_err() && matches!(work, ScheduledWork::Increments) {
+                self.end_backup_without_versions().await;
+            }
             let has_expired = self.state().is_ok_and(|state| state.has_hold_expired(self.now()));
             if has_expired && !has_warned {
                 tracing::error!(
@@ -224,6 +228,15 @@ impl Backups {
                 }
                 None => sleep(schedule.every.min(MAX_FAILURE_PAUSE)).await,
             }
+        }
+    }
+
+    /// While the target fails, no increment gets far enough to notice that its versions are gone.
+    async fn end_backup_without_versions(self: &Arc<Self>) {
+        let Some(current) = self.state().ok().and_then(|state| state.current) else { return };
+        if let Some(error) = self.collected_versions(current.known.summary.until).await {
+            // If this fails, the next round repeats it.
+            drop(self.record_step(&current, Err(error)).await);
         }
     }
 

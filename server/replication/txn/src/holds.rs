@@ -53,6 +53,8 @@ struct HoldTable {
     held: BTreeMap<HoldId, HeldTimestamp>,
     /// The term in which this node is the leader, and the time at which its leadership began.
     leader_since: Option<(Term, Timestamp)>,
+    /// The holds below this timestamp were given up, and must not return before the watermark has passed them.
+    given_up_below: Timestamp,
 }
 
 #[derive(Clone, Debug)]
@@ -78,7 +80,8 @@ impl Holds {
         let mut state = self.state.lock();
         state.remove_expired(now);
         let renews = state.held.contains_key(&id);
-        let oldest_allowed = now.saturating_sub_ms(millis(self.retention + MAX_EXTRA_AGE));
+        let oldest_allowed =
+            now.saturating_sub_ms(millis(self.retention + MAX_EXTRA_AGE)).max(state.given_up_below);
         if at < oldest_allowed || (!renews && state.held.len() >= MAX_HOLDS) {
             return None;
         }
@@ -90,6 +93,17 @@ impl Holds {
 
     pub fn release(&self, id: HoldId) {
         self.state.lock().held.remove(&id);
+    }
+
+    /// Ends the holds that are older than the retention period. Returns whether there were any.
+    pub fn give_up(&self) -> bool {
+        let limit = self.clock.wall_time().saturating_sub_ms(millis(self.retention));
+        let mut state = self.state.lock();
+        let ended = state.held.extract_if(.., |_, held| held.pin.at() < limit).count();
+        if ended > 0 {
+            state.given_up_below = limit;
+        }
+        ended > 0
     }
 
     /// Removes expired holds. A former leader has to do this too, because holds prevent garbage collection.
@@ -169,6 +183,16 @@ mod tests {
         holds.acquire(id(2), at(9)).unwrap();
         holds.release(id(1));
         assert_eq!((holds.stats().count, pins.oldest_pinned()), (1, Some(at(9))));
+    }
+
+    #[test]
+    fn only_holds_beyond_the_retention_are_given_up_and_they_cannot_return() {
+        let (clock, pins, holds) = fixture();
+        clock.advance(RETENTION + Duration::from_secs(5));
+        holds.acquire(id(1), at(1_000)).unwrap();
+        holds.acquire(id(2), at(9_000)).unwrap();
+        assert!(holds.give_up() && !holds.give_up());
+        assert_eq!((pins.oldest_pinned(), holds.acquire(id(1), at(1_000))), (Some(at(9_000)), None));
     }
 
     #[test]

@@ -221,11 +221,11 @@ impl BackupState {
         self.problems().next().is_some() && !self.is_restoring()
     }
 
-    /// Whether the increments have failed for so long that garbage collection no longer waits for them.
+    /// Whether the backups fail, and garbage collection no longer waits for them.
     pub fn has_hold_expired(&self, now: Timestamp) -> bool {
-        self.schedule
-            .as_ref()
-            .is_some_and(|schedule| self.age(now) > schedule.every + schedule.max_hold && self.is_failing())
+        let Some(schedule) = self.schedule.as_ref().filter(|_| self.is_failing()) else { return false };
+        let has_ended = self.current.is_none() && self.backups.iter().any(|backup| self.is_managed(backup));
+        has_ended || self.age(now) > schedule.every + schedule.max_hold
     }
 
     /// When the schedule will delete a backup. `None` for its newest backup, and for backups that it does not manage.

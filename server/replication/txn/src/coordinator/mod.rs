@@ -192,6 +192,11 @@ impl Coordinator {
         self.holds.stats()
     }
 
+    /// Ends the holds that delay garbage collection. Returns whether there were any.
+    pub fn give_up_holds(&self) -> bool {
+        self.holds.give_up()
+    }
+
     /// Creates or renews a lease that keeps a timestamp readable, or releases the lease.
     pub fn hold(&self, id: HoldId, at: Option<Timestamp>) -> Option<Timestamp> {
         if at.is_none() {
