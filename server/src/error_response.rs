@@ -257,6 +257,7 @@ impl ErrorResponse {
             | StoreError::TooManyLongReads
             | StoreError::Memory(_)
             | StoreError::UserLimit { .. }
+            | StoreError::WriteBudgetExceeded
             | StoreError::TooManyCalls => {
                 Self::new(Code::ResourceExhausted, ErrorReason::Busy, message).retryable()
             }

@@ -200,7 +200,11 @@ pub(crate) async fn assemble(
     let store = Store::new(StoreParts {
         groups: Groups::start(coordinator),
         supervisor: startup.supervisor.clone(),
-        node: Arc::new(StoreHost { identity: identity.clone(), serving_state: serving_state.clone() }),
+        node: Arc::new(StoreHost {
+            identity: identity.clone(),
+            serving_state: serving_state.clone(),
+            space: space.clone(),
+        }),
         transport: peers.clone(),
         authenticator: startup.authorizer.clone(),
         random: random.clone(),

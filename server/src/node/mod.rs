@@ -87,9 +87,14 @@ pub struct Node {
 pub struct StoreHost {
     pub identity: Arc<LocalIdentity>,
     pub serving_state: Arc<ServingState>,
+    pub space: Arc<DiskSpaceMonitor>,
 }
 
 impl HostNode for StoreHost {
+    fn disk_room(&self) -> u64 {
+        self.space.room()
+    }
+
     fn cluster_name(&self) -> Option<String> {
         self.identity.cluster().map(|cluster| cluster.name.to_string())
     }

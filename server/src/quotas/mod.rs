@@ -10,7 +10,8 @@ mod resources;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{BytesByResource, Call, Procedure, Store, StoreError};
+use elastickv_fsm::ClusterVersion;
+use elastickv_store::{BytesByResource, Call, Procedure, ResourceKeys, Store, StoreError};
 use elastickv_sys::periodic;
 use elastickv_sys::worker::{Worker, WorkerError};
 use elastickv_types::GroupId;
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 
 pub use self::ledger::QuotaUsage;
 use self::ledger::{Ledger, Urgency};
+use self::resources::Listing;
 pub(crate) use self::resources::containers;
 
 const TICK: Duration = Duration::from_millis(400);
@@ -52,6 +54,20 @@ impl Procedure for Exchange {
     }
 }
 
+/// See [`elastickv_store::Quotas::set_resources`].
+struct SetResources(Store);
+
+impl Procedure for SetResources {
+    const NAME: &'static str = "quotas.resources";
+    type Request = Vec<ResourceKeys>;
+    type Response = ();
+
+    async fn execute(&self, _: Call<'_>, resources: &Vec<ResourceKeys>) -> Result<(), StoreError> {
+        self.0.quotas().set_resources(resources);
+        Ok(())
+    }
+}
+
 impl Procedure for QuotaAccounting {
     const NAME: &'static str = "quotas.usage";
     type Request = bool;
@@ -75,6 +91,7 @@ impl QuotaAccounting {
         let store = self.store.clone();
         store.register(self.clone());
         store.register(Arc::new(Exchange(store.clone())));
+        store.register(Arc::new(SetResources(store.clone())));
         store.register(Arc::new(measure::MeasureSpans));
         store.users().follow_rules();
         store.groups().control().handle().while_leading("quotas", move || self.clone().lead());
@@ -107,8 +124,17 @@ impl QuotaAccounting {
     }
 
     async fn list_resources(&self) -> Result<(), StoreError> {
-        let resources = resources::with_quota(&self.store).await?;
-        self.ledger.lock().set_resources(resources);
+        let Listing { limited, unlisted } = resources::with_quota(&self.store).await?;
+        let mut keys = vec![ResourceKeys { resource: None, spans: unlisted }];
+        // The prefixes of gRPC keys can overlap. Each node finds them in the rules.
+        for (name, resource) in limited.iter().filter(|(name, _)| !name.starts_with("kv:")) {
+            keys.push(ResourceKeys { resource: Some(name.clone()), spans: resource.spans.clone() });
+        }
+        self.ledger.lock().set_resources(limited);
+        if self.store.groups().has_version(ClusterVersion::SECOND) {
+            self.store.quotas().set_resources(&keys);
+            self.store.call_members::<SetResources>(&keys).await;
+        }
         Ok(())
     }
 

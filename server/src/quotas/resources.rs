@@ -9,7 +9,9 @@ use elastickv_store::{
     redis_databases,
 };
 use elastickv_txn::ReadFailure;
-use elastickv_types::key_spaces::{REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX};
+use elastickv_types::key_spaces::{
+    DYNAMODB_DATASETS, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS,
+};
 use elastickv_types::{Span, SpanSet};
 use futures_util::future::BoxFuture;
 
@@ -76,10 +78,17 @@ pub(crate) async fn containers(
     listing.await.map_err(store_error)
 }
 
-pub(super) async fn with_quota(store: &Store) -> Result<BTreeMap<String, LimitedResource>, StoreError> {
+#[derive(Default)]
+pub(super) struct Listing {
+    pub limited: BTreeMap<String, LimitedResource>,
+    /// The keys that a new resource with a quota could get.
+    pub unlisted: SpanSet,
+}
+
+pub(super) async fn with_quota(store: &Store) -> Result<Listing, StoreError> {
     let rules = store.users().rules();
     if rules.quotas.is_empty() {
-        return Ok(BTreeMap::new());
+        return Ok(Listing::default());
     }
     let mut all = vec![(REDIS_CODE_RESOURCE.to_owned(), SpanSet::from(Span::with_prefix(REDIS_CODE)))];
     for (number, resource) in redis_databases() {
@@ -89,9 +98,17 @@ pub(super) async fn with_quota(store: &Store) -> Result<BTreeMap<String, Limited
         let keys = SpanSet::from(Span::with_prefix(prefix.as_bytes()));
         all.push((resource.to_owned(), keys.without(&Span::with_prefix(RESERVED_PREFIX).into())));
     }
-    for kind in [ContainerKind::Bucket, ContainerKind::Queue, ContainerKind::Table] {
+    let mut unlisted = SpanSet::default();
+    let kinds = [
+        (ContainerKind::Bucket, S3_SHARDS),
+        (ContainerKind::Queue, SQS_SHARDS),
+        (ContainerKind::Table, DYNAMODB_DATASETS),
+    ];
+    for (kind, key_space) in kinds {
         if rules.quotas.keys().any(|text| text.starts_with(&format!("{kind}:"))) {
             let found = containers(store, kind).await?;
+            let listed = SpanSet::from_iter(found.iter().flat_map(|(_, spans)| spans.iter().cloned()));
+            unlisted = unlisted.union(&SpanSet::from(Span::with_prefix(key_space)).without(&listed));
             all.extend(found.into_iter().map(|(name, spans)| (format!("{kind}:{name}"), spans)));
         }
     }
@@ -103,5 +120,5 @@ pub(super) async fn with_quota(store: &Store) -> Result<BTreeMap<String, Limited
             .map_or_else(|| resource.clone(), |(kind, name)| hasher.conceal(kind, name));
         Some((resource, LimitedResource { id, limit, spans }))
     });
-    Ok(elastickv_sys::task::in_place(|| limited.collect()))
+    Ok(Listing { limited: elastickv_sys::task::in_place(|| limited.collect()), unlisted })
 }

@@ -3,6 +3,7 @@
 mod attacks;
 mod audit;
 mod clients;
+mod full_user;
 mod ports;
 mod previews;
 mod public_data;

@@ -7,4 +7,6 @@ pub trait HostNode: Debug + Send + Sync {
     /// `None` until the node has created or joined a cluster.
     fn cluster_name(&self) -> Option<String>;
     fn is_stopping(&self) -> bool;
+    /// The free bytes of the disk above its reserve.
+    fn disk_room(&self) -> u64;
 }

@@ -66,7 +66,7 @@ impl Store {
         let kv = KeyValues::start(
             &router,
             parts.node.clone(),
-            Quotas::new(parts.authenticator.clone()),
+            Quotas::new(parts.authenticator.clone(), parts.node.clone(), parts.retention),
             parts.retention,
         );
         let names = NameSecret::start(&kv, parts.random.clone());

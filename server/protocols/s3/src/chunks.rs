@@ -188,8 +188,8 @@ impl Chunks {
             transfer.record_progress();
             let is_last = chunk.len() < CHUNK_BYTES;
             if !chunk.is_empty() {
-                self.store.quotas().admit(format_args!("bucket:{}", to.bucket_name), chunk.len())?;
                 let key = to.bucket.chunk_key(to.blob, next_index);
+                self.store.quotas().admit_row(&format!("bucket:{}", to.bucket_name), &key, &chunk).await?;
                 let write = self.clone().write_one(key, chunk.clone(), to.after, to.lease.until_ms.clone());
                 writes.push_back((task::spawn(write), charge));
                 next_index += 1;

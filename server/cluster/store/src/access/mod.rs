@@ -19,6 +19,7 @@ mod quotas;
 mod requester;
 mod sharing;
 mod user;
+mod write_budgets;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,11 +35,13 @@ pub use directory::Users;
 pub use grants::{Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
 pub use identity::{AccessKey, ActiveUser, Identity};
 pub use limits::ConnectionSlot;
+pub(crate) use quotas::wait_for_budget;
 pub use quotas::{BytesByResource, Quotas};
 pub use requester::Requester;
 pub use sharing::{REDIS_CODE_RESOURCE, SharingChange, SharingRules, redis_databases};
 pub use user::{OldSecrets, User, UserLimits, UserSecrets};
 pub(crate) use user::{StoredAccessKey, TOKEN_PREFIX, hash_token};
+pub use write_budgets::ResourceKeys;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AccessError {

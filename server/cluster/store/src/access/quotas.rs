@@ -2,17 +2,24 @@
 //!
 //! A write reads no usage and changes no counter in the store. The leader of the control group measures the resources in
 //! the background, and tells each node which ones are full. In return, it learns which ones are being written.
+//!
+//! A quota limits the current rows. The old versions are limited by the [write budget](super::write_budgets).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use elastickv_fsm::{Mutation, Mutations};
 use elastickv_sys::safety_rules::SafetyRule;
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use super::authenticator::Authenticator;
+use super::write_budgets::{BudgetAccount, BudgetTerms, ResourceKeys, WriteBudgets, WrittenBytes};
 use crate::error::StoreError;
+use crate::node::HostNode;
 
 /// Further resources wait for their routine measurement.
 const MAX_WRITTEN_RESOURCES: usize = 10_000;
@@ -27,7 +34,9 @@ pub type BytesByResource = BTreeMap<String, u64>;
 #[debug("Quotas")]
 pub struct Quotas {
     authenticator: Arc<dyn Authenticator>,
+    node: Arc<dyn HostNode>,
     state: Mutex<QuotaState>,
+    budgets: Mutex<WriteBudgets>,
 }
 
 #[derive(Default)]
@@ -39,8 +48,13 @@ struct QuotaState {
 }
 
 impl Quotas {
-    pub(crate) fn new(authenticator: Arc<dyn Authenticator>) -> Arc<Self> {
-        Arc::new(Self { authenticator, state: Mutex::default() })
+    pub(crate) fn new(
+        authenticator: Arc<dyn Authenticator>,
+        node: Arc<dyn HostNode>,
+        retention: Duration,
+    ) -> Arc<Self> {
+        let budgets = Mutex::new(WriteBudgets::new(retention));
+        Arc::new(Self { authenticator, node, state: Mutex::default(), budgets })
     }
 
     pub fn are_in_use(&self) -> bool {
@@ -77,15 +91,79 @@ impl Quotas {
         if is_full { Err(StoreError::QuotaExceeded { limit }) } else { Ok(()) }
     }
 
-    /// Checks the puts of a gRPC client. A key counts for all its prefixes that have a quota.
-    pub(crate) fn admit_keys(&self, mutations: &Mutations) -> Result<(), StoreError> {
+    /// Checks the mutations of a gRPC client. A key counts for all its prefixes that have a quota. Returns how long the
+    /// client must wait.
+    pub(crate) fn admit_keys(&self, mutations: &Mutations) -> Result<Duration, StoreError> {
+        let mut pause = Duration::ZERO;
         for (resource, prefix) in self.authenticator.users().rules().key_prefixes() {
-            let puts = mutations.iter().filter(|mutation| matches!(mutation, Mutation::Put { key, .. } if key.starts_with(prefix.as_bytes())));
+            let own = || mutations.iter().filter(|mutation| mutation.key().starts_with(prefix.as_bytes()));
+            let puts = own().filter(|mutation| matches!(mutation, Mutation::Put { .. }));
             if let bytes @ 1.. = puts.map(|put| put.bytes()).sum::<usize>() {
                 self.admit(resource, bytes)?;
             }
+            let mut written = None::<WrittenBytes>;
+            for mutation in own() {
+                let value_bytes = match mutation {
+                    Mutation::Put { value, .. } => Some(value.len()),
+                    Mutation::Delete { .. } => None,
+                };
+                written.get_or_insert_default().add_row(mutation.key(), value_bytes);
+            }
+            if let Some(written) = written {
+                pause = pause.max(self.spend(BudgetAccount::Resource(resource.into()), written)?);
+            }
         }
+        Ok(pause)
+    }
+
+    /// Checks a row that does not pass through the executor, and waits if its resource writes too fast.
+    pub async fn admit_row(&self, resource: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        self.admit(resource, value.len())?;
+        let mut written = WrittenBytes::default();
+        written.add_row(key, Some(value.len()));
+        wait_for_budget(self.spend(BudgetAccount::Resource(resource.into()), written)?).await;
         Ok(())
+    }
+
+    /// Charges the rows of a request of an adapter to their write budgets. Returns how long the client must wait.
+    pub(crate) fn spend_for_rows<'a>(
+        &self,
+        rows: impl Iterator<Item = (&'a Bytes, Option<usize>)>,
+    ) -> Result<Duration, StoreError> {
+        if !self.are_in_use() {
+            return Ok(Duration::ZERO);
+        }
+        let mut accounts = HashMap::<_, WrittenBytes>::new();
+        let budgets = self.budgets.lock();
+        for (key, value_bytes) in rows {
+            if let Some(account) = budgets.account_of(key) {
+                accounts.entry(account).or_default().add_row(key, value_bytes);
+            }
+        }
+        drop(budgets);
+        let mut pauses = accounts.into_iter().map(|(account, written)| self.spend(account, written));
+        pauses.try_fold(Duration::ZERO, |longest, pause| Ok(longest.max(pause?)))
+    }
+
+    fn spend(&self, account: BudgetAccount, written: WrittenBytes) -> Result<Duration, StoreError> {
+        let mut terms = BudgetTerms { quota: 0, is_full: false, room: self.node.disk_room() };
+        if let BudgetAccount::Resource(resource) = &account {
+            let rules = self.authenticator.users().rules();
+            let Some((_, quota)) = rules.quota_of(resource) else { return Ok(Duration::ZERO) };
+            terms.quota = quota;
+            terms.is_full = self.state.lock().full.get(&**resource).is_some_and(|used| *used >= quota);
+        }
+        // A full disk accepts only deletes, and they should be fast.
+        if terms.room == 0 || SafetyRule::WriteBudgets.is_disabled() {
+            return Ok(Duration::ZERO);
+        }
+        let pause = self.budgets.lock().spend(account, written, terms, Instant::now());
+        pause.ok_or(StoreError::WriteBudgetExceeded)
+    }
+
+    /// Replaces the list of the resources of the adapters that have a quota.
+    pub fn set_resources(&self, resources: &[ResourceKeys]) {
+        self.budgets.lock().set_resources(resources);
     }
 
     pub fn full_resources(&self) -> BytesByResource {
@@ -97,5 +175,12 @@ impl Quotas {
         let mut state = self.state.lock();
         state.full = full;
         std::mem::take(&mut state.written)
+    }
+}
+
+/// Most writes have no pause, and should not wait for the next tick of the timer.
+pub(crate) async fn wait_for_budget(pause: Duration) {
+    if !pause.is_zero() {
+        Box::pin(sleep(pause)).await;
     }
 }

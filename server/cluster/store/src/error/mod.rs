@@ -90,6 +90,11 @@ pub enum StoreError {
         "the storage quota of {limit} bytes is used up; delete data, or ask an operator to raise the quota"
     )]
     QuotaExceeded { limit: u64 },
+    #[error(
+        "the resource has a quota, and has written too much recently; try again later, or write less at once. Overwritten \
+         data uses disk space until garbage collection removes it"
+    )]
+    WriteBudgetExceeded,
 }
 
 impl StoreError {
@@ -119,9 +124,11 @@ impl StoreError {
             | Self::Unreachable
             | Self::Refused { .. } => ErrorKind::Unavailable,
             Self::WriteInterrupted(_) => ErrorKind::OutcomeUnknown,
-            Self::TooManyCalls | Self::TooManyLongReads | Self::UserLimit { .. } | Self::Memory(_) => {
-                ErrorKind::Busy
-            }
+            Self::TooManyCalls
+            | Self::TooManyLongReads
+            | Self::UserLimit { .. }
+            | Self::Memory(_)
+            | Self::WriteBudgetExceeded => ErrorKind::Busy,
             Self::QuotaExceeded { .. } => ErrorKind::OverQuota,
             Self::MalformedMessage => ErrorKind::Damaged,
         }

@@ -243,7 +243,7 @@ impl Lane {
         }
         for (mut queued, outcome) in mem::take(&mut self.jobs.executed) {
             match &result {
-                Ok(()) if matches!(outcome, JobOutcome::Done) => {
+                Ok(()) if matches!(outcome, JobOutcome::Done(_)) => {
                     queued.job.committed();
                     queued.finish(outcome);
                 }
@@ -387,16 +387,17 @@ impl LaneJobs {
         let Self { waiting, changed_keys, executed, .. } = self;
         let batch = Batch { rows, awaited: waiting.awaited(), began, is_alone: queued.attempts.is_alone };
         // The job must survive a panic, so that its caller learns the cause.
-        executed.push((queued, JobOutcome::Done));
-        let (QueuedJob { job, .. }, _) = executed.last_mut().expect("the running job is the last one");
+        executed.push((queued, JobOutcome::Done(Duration::ZERO)));
+        let (QueuedJob { job, .. }, outcome) = executed.last_mut().expect("the running job is the last one");
         let undone = rows.savepoint(|| {
             let result = progress.supervise(job.time_limit(), || job.run(rows, &batch));
             match (rows.take_obstacles(), result) {
                 (Some(obstacles), _) => Err(JobOutcome::Obstructed(obstacles)),
                 (None, Err(error)) => Err(JobOutcome::Failed(error)),
-                (None, Ok(RunOutcome::Declined(()))) => Err(JobOutcome::Done),
+                (None, Ok(RunOutcome::Declined(()))) => Err(JobOutcome::Done(Duration::ZERO)),
                 (None, Ok(RunOutcome::Waiting(wait))) => Err(JobOutcome::Waiting(wait, rows.timestamp())),
                 (None, Ok(RunOutcome::Done(()))) => {
+                    *outcome = JobOutcome::Done(rows.spend_write_budgets().map_err(JobOutcome::Failed)?);
                     rows.for_each_written_key(|key| {
                         if batch.is_awaited(key) {
                             changed_keys.push_back(key.clone());

@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::access::Quotas;
+use crate::access::{Quotas, wait_for_budget};
 use crate::calls::Router;
 use crate::error::StoreError;
 use crate::groups::Group;
@@ -142,7 +142,8 @@ impl Executor {
             };
             // The futures for the rare cases are boxed, so that the future of each request stays small.
             match outcome {
-                JobOutcome::Done => {
+                JobOutcome::Done(pause) => {
+                    wait_for_budget(pause).await;
                     let done = (job as Box<dyn Any>).downcast::<WithOutput<J>>();
                     return Ok(done.expect("a lane returns the job that it was given").output);
                 }

@@ -21,7 +21,8 @@ pub(super) struct QueuedJob {
 
 /// Why a lane returns a job to its caller.
 pub(super) enum JobOutcome {
-    Done,
+    /// The caller waits this long before it answers, because the job has used much of a write budget.
+    Done(Duration),
     Failed(StoreError),
     Panicked,
     Obstructed(Obstacles),

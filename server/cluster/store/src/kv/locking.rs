@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::KeyValues;
 use super::across_groups::{CommitPlan, CrossGroupCommitter, GroupPart, split_write};
-use crate::access::Requester;
+use crate::access::{Requester, wait_for_budget};
 use crate::calls::{Call, CallKind, Procedure, RETRY_DELAY};
 use crate::error::StoreError;
 use crate::privilege::{Action, Role};
@@ -133,7 +133,7 @@ impl KeyValues {
     ) -> Result<(), StoreError> {
         requester.check_may_lock()?;
         requester.check_keys(Action::Write, mutations.iter().map(|mutation| mutation.key()))?;
-        self.quotas.admit_keys(mutations)?;
+        wait_for_budget(self.quotas.admit_keys(mutations)?).await;
         self.with_catalog(requester, Role::Write, |catalog| async move {
             self.router.groups().control().check_prewrite(mutations, ttl)?;
             let request = WriteRequest { mutations: mutations.clone(), ..WriteRequest::default() };

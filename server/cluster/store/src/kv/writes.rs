@@ -13,7 +13,7 @@ use elastickv_types::{KeySpan, RequestId};
 
 use super::KeyValues;
 use super::across_groups::{CommitPlan, CrossGroupCommitter, GroupPart, first_key, split_write};
-use crate::access::Requester;
+use crate::access::{Requester, wait_for_budget};
 use crate::calls::{Call, CallKind, Procedure};
 use crate::error::{ErrorKind, StoreError};
 use crate::groups::Group;
@@ -205,9 +205,13 @@ impl KeyValues {
             mutations,
         };
         self.router.groups().control().check_limits(&request)?;
-        if !requester.is_internal
-            && let Err(refusal) = self.quotas.admit_keys(&request.mutations)
-        {
+        let admitted = if requester.is_internal {
+            Ok(Duration::ZERO)
+        } else {
+            self.quotas.admit_keys(&request.mutations)
+        };
+        wait_for_budget(admitted.clone().unwrap_or_default()).await;
+        if let Err(refusal) = admitted {
             // An earlier attempt of the request may have filled the quota.
             let Some(id) = request.request_id else { return Err(refusal) };
             let lookup = &(id, Bytes::copy_from_slice(first_key(&request)));

@@ -2,7 +2,7 @@
 
 use super::TaskRunner;
 use super::step::Step;
-use crate::error::Result;
+use crate::error::{Error, Exception, Result};
 use crate::storage::{Database, DatasetId};
 use crate::table::{Backfill, Index, Table};
 use crate::value::{item_from_json, item_to_json};
@@ -31,7 +31,12 @@ fn advance_and_save(db: &Database<'_>, name: &str, dataset: DatasetId) -> Result
     let incomplete =
         changed.indexes.iter_mut().find(|index| index.dataset == dataset && index.backfill.is_some());
     let Some(index) = incomplete else { return Ok(false) };
+    let written_before = db.written_bytes();
     index.backfill = advance(db, &table, index)?;
+    if !db.fits_quota(name, db.written_bytes().saturating_sub(written_before)) {
+        // This error undoes the step. The task starts again until the table has room.
+        return Err(Error::new(Exception::Throttling, "the table has reached its quota"));
+    }
     let has_more = index.backfill.is_some();
     db.save_table(&changed).map(|()| has_more)
 }

@@ -136,12 +136,22 @@ impl<'a> Database<'a> {
         }
     }
 
-    /// Background work only finishes what a client was allowed to begin, so it ignores the quota.
+    /// A copy only finishes what a client was allowed to begin, so background work passes this check.
     pub fn check_quota(&self, table: &str, bytes: usize) -> Result<()> {
         if self.is_background {
             return Ok(());
         }
         Ok(self.rows.quotas().admit(format_args!("table:{table}"), bytes)?)
+    }
+
+    /// Whether background work may add this many bytes to a table. Otherwise, it must wait.
+    pub fn fits_quota(&self, table: &str, bytes: usize) -> bool {
+        self.rows.quotas().admit(format_args!("table:{table}"), bytes).is_ok()
+    }
+
+    /// The size of the writes of the transaction so far.
+    pub fn written_bytes(&self) -> usize {
+        self.rows.write_size().bytes
     }
 
     pub fn has_quota(&self, table: &str) -> bool {

@@ -463,6 +463,11 @@ impl Transaction {
         self.writes.borrow().keys_since_savepoint().for_each(visit);
     }
 
+    /// Charges the writes since the innermost savepoint to their write budgets. Returns how long the client must wait.
+    pub(super) fn spend_write_budgets(&self) -> Result<Duration, StoreError> {
+        self.quotas.spend_for_rows(self.writes.borrow().sizes_since_savepoint())
+    }
+
     pub(crate) fn has_written_since_savepoint(&self) -> bool {
         self.writes.borrow().keys_since_savepoint().next().is_some()
     }

@@ -61,6 +61,12 @@ impl WriteBuffer {
         self.savepoints.last().unwrap_or(&self.base).rows.keys()
     }
 
+    /// The keys, each with the size of its value. A deletion has no value.
+    pub fn sizes_since_savepoint(&self) -> impl Iterator<Item = (&Bytes, Option<usize>)> {
+        let rows = &self.savepoints.last().unwrap_or(&self.base).rows;
+        rows.iter().map(|(key, row)| (key, row.as_ref().map(|row| row.value.len())))
+    }
+
     /// A key counts once for each layer that contains it.
     pub fn size(&self) -> WriteSize {
         let open = self.size_of_savepoints();

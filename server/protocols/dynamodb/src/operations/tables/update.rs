@@ -194,7 +194,9 @@ fn create_index(
             None => table.settings.attributes.push(key.clone()),
         }
     }
+    let written_before = db.written_bytes();
     index.backfill = backfill::advance(db, table, &index)?;
+    db.check_quota(&table.name, db.written_bytes().saturating_sub(written_before))?;
     table.indexes.push(index);
     Ok(())
 }
