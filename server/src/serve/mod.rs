@@ -103,7 +103,7 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     let (max_clients, open_files) = ports::share_files(&config, open_files::raise_limit());
     let startup = Arc::new(Startup::new(authorizer.clone(), &config));
     startup.supervisor.start("certificates", listener::reload_changed_files(authorizer.clone()));
-    startup.supervisor.start("free memory", return_free_memory(startup.memory.clone()));
+    startup.supervisor.start("free memory", return_free_memory(startup.memory.clone(), config.memory.total));
     let memory = (!SafetyRule::RequestLimits.is_disabled()).then(|| startup.memory.clone());
     let limit =
         Arc::new(ConnectionLimit::new(config.max_connections, open_files, SystemClock::shared(), memory));
@@ -165,10 +165,21 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     })
 }
 
-/// Large reads can free hundreds of megabytes per second. The allocator would keep them, in addition to the budget.
-async fn return_free_memory(memory: MemoryBudget) {
+/// Large reads and backups can free hundreds of megabytes per second. The allocator keeps them for a second or longer, in
+/// addition to `--memory`. Returning them costs CPU time, so the node does that only if its memory is getting scarce.
+async fn return_free_memory(budget: MemoryBudget, total_bytes: u64) {
+    let resident_bytes = || elastickv_sys::process::resident_bytes().unwrap_or(0);
     loop {
-        memory.under_pressure().await;
+        let limit = (total_bytes / 4 * 3).max(resident_bytes() + MIN_FREED_BYTES);
+        let grown = async {
+            while resident_bytes() < limit {
+                periodic::sleep(RESIDENT_MEMORY_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = budget.under_pressure() => {}
+            () = grown => {}
+        }
         drop(elastickv_sys::task::blocking(crate::ffi::return_free_memory).await);
         tokio::time::sleep(FREE_MEMORY_INTERVAL).await;
     }

@@ -7,6 +7,7 @@
 mod faults;
 pub mod load;
 mod measurements;
+mod memory;
 
 use std::fs;
 use std::path::PathBuf;
@@ -84,6 +85,7 @@ async fn a_cluster_heals_and_stays_level_without_an_operator() -> Result<()> {
     let measurements = &result.measurements;
     fs::write(workspace::target_dir().join("soak.svg"), measurements.chart())?;
     println!("{measurements}");
+    memory::check_peak(&trial)?;
     check_writes(&trial, &result).await?;
     ensure!(result.reported_damage > 0, "no node has noticed its damage");
     if scale::is_full() {

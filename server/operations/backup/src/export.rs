@@ -21,6 +21,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use crate::copy::COPIES_IN_MEMORY;
 use crate::retry::group_unavailable;
 use crate::service::Backups;
 use crate::target::BackupRef;
@@ -84,7 +85,11 @@ impl Procedure for ExportRows {
 
 impl ExportRows {
     async fn export(&self, group: &Group, request: &ExportRequest) -> Result<Exported> {
+        let memory = group.memory().wait_for_background(COPIES_IN_MEMORY * request.object_bytes).await;
         let (rows, next) = read_rows(group, request).await?;
+        memory.record(
+            COPIES_IN_MEMORY * rows.iter().map(BackupRow::bytes).sum::<usize>() + size_of_val(&rows[..]),
+        );
         let end = match &next {
             Some(row_key) => {
                 RowKey::decode(row_key).map_err(|reason| group_unavailable(group.id(), reason))?.user_key

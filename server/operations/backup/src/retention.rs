@@ -5,11 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_repository::{ErrorKind, Moment, Result, Summary};
+use elastickv_repository::{Backup, ErrorKind, Moment, Result, Summary};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{Timestamp, millis};
 use tokio::time::{sleep, timeout};
 
+use crate::copy::COPIES_IN_MEMORY;
 use crate::jobs::CopyProgress;
 use crate::service::Backups;
 use crate::state::{BackupState, FailedCheck, KnownBackup, Schedule, Verified};
@@ -97,7 +98,7 @@ impl Backups {
         if due > at {
             return Ok(due);
         }
-        let verified = self.verify(&reference, backup.summary.until).await.map_err(|error| self.here(error));
+        let verified = self.verify(&reference, backup.summary).await.map_err(|error| self.here(error));
         if let (Err(error), None) = (&verified, &backup.check.failure) {
             tracing::warn!(id = backup.id, %error, "the verification of a backup has failed");
         }
@@ -124,11 +125,18 @@ impl Backups {
         Ok(Timestamp::ZERO)
     }
 
-    /// Reads all that a restore of `until` needs.
-    async fn verify(&self, reference: &BackupRef, until: Timestamp) -> Result<Timestamp> {
+    /// Reads all that a restore of the end of the summary needs.
+    async fn verify(
+        &self,
+        reference: &BackupRef,
+        Summary { until, full_bytes, .. }: Summary,
+    ) -> Result<Timestamp> {
         let backup = self.open_complete(reference).await?;
         let contents = backup.contents(Moment::Timestamp(until)).await?;
         let progress = CopyProgress::default();
+        // A verification can take hours, so it must not count as a step of background work, for which others wait.
+        let memory = self.store().memory().new_account().new_charge();
+        memory.record(Backup::VERIFY_MEMORY.min(COPIES_IN_MEMORY * full_bytes as usize));
         // A change of the schedule takes effect at once, because a verification can take hours.
         let rate = || self.state().ok()?.settings().map(|schedule| schedule.verify_rate);
         backup

@@ -73,6 +73,9 @@ impl Summary {
 }
 
 impl Backup {
+    /// The approximate memory of [`Self::verify`].
+    pub const VERIFY_MEMORY: usize = CONCURRENT_EXTENTS * (8 << 20);
+
     /// Begins a backup with a new key, and writes its header. Without a KEK, the backup is not encrypted.
     pub async fn create(
         repository: Repository,
@@ -216,13 +219,17 @@ impl Backup {
         let name = Bytes::from_owner(SystemRandom::shared().bytes16());
         let path = data_name(&name);
         let mut object = DataObject { name, blocks: Vec::new(), samples: samples(rows) };
-        let mut stored = Vec::new();
-        in_place(|| {
+        let stored = in_place(|| {
+            let mut encrypted = Vec::new();
+            let mut offset = 0;
             for (span, rows) in blocks(rows, is_full_copy) {
-                let block = self.cipher.encrypt_record(&format!("{path}@{}", stored.len()), &rows);
+                let block = self.cipher.encrypt_record(&format!("{path}@{offset}"), &rows);
                 object.blocks.push(Block { bytes: block.len() as u64, span });
-                stored.extend_from_slice(&block);
+                offset += block.len();
+                encrypted.push(block);
             }
+            // A growing buffer would need up to three times the size of the object.
+            encrypted.concat()
         });
         self.put(&path, stored.into()).await?;
         Ok(object)

@@ -72,7 +72,9 @@ impl ObjectCipher {
         let mut salt = [0; OBJECT_SALT_BYTES];
         self.random.fill(&mut salt);
         let flags = [if compressed.is_some() { COMPRESSED } else { 0 }];
-        let mut object = [&flags[..], &salt, compressed.as_deref().unwrap_or(content)].concat();
+        let content = compressed.as_deref().unwrap_or(content);
+        let mut object = Vec::with_capacity(PREFIX_BYTES + content.len() + OBJECT_TAG_BYTES);
+        [&flags[..], &salt, content].iter().for_each(|part| object.extend_from_slice(part));
         let (prefix, body) = object.split_at_mut(PREFIX_BYTES);
         let aad = self.associated_data(prefix, name);
         let tag = match &self.key {

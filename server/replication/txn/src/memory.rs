@@ -7,13 +7,15 @@
 //! eighth is for the memory that evicted owners have not released yet. The last quarter is for memory that no account
 //! counts: rows that are being loaded, short-lived copies, and freed memory that the allocator keeps.
 //!
-//! Nothing waits for memory, so the budget cannot cause a deadlock.
+//! No request waits for memory, so the budget cannot cause a deadlock. Backups and restores do wait: they give way to
+//! clients, except for one step at a time.
 
 use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -28,6 +30,7 @@ const SMALL_ACCOUNT_BYTES: usize = 256 << 10;
 /// For eviction, an account counts once more for each second without a change, up to this limit. Otherwise, many
 /// stalled connections could block every request that is larger than each of them.
 const MAX_STALLED_SECONDS: u64 = 31;
+const BACKGROUND_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error(
@@ -43,6 +46,9 @@ struct BudgetState {
     ledger: Arc<Mutex<Ledger>>,
     replication: MemoryAccount,
     unauthenticated: MemoryAccount,
+    background: MemoryAccount,
+    /// Locked while a step of background work waits for memory, so that the steps begin in order.
+    background_queue: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -104,6 +110,8 @@ impl MemoryBudget {
         Self(Arc::new(BudgetState {
             replication: MemoryAccount::new(&ledger, Some(limit / 4)),
             unauthenticated: MemoryAccount::new(&ledger, Some(limit / 8)),
+            background: MemoryAccount::new(&ledger, Some(limit / 4)),
+            background_queue: tokio::sync::Mutex::default(),
             ledger,
         }))
     }
@@ -120,6 +128,23 @@ impl MemoryBudget {
     /// The account that all unauthenticated callers share.
     pub fn unauthenticated(&self) -> &MemoryAccount {
         &self.0.unauthenticated
+    }
+
+    /// Charges memory of background work that must not wait.
+    pub fn record_background(&self, bytes: usize) -> MemoryCharge {
+        let charge = self.0.background.new_charge();
+        charge.record(bytes);
+        charge
+    }
+
+    /// Waits until a step of background work fits into the first quarter of the budget, or is the only such step.
+    pub async fn wait_for_background(&self, bytes: usize) -> MemoryCharge {
+        let _first = self.0.background_queue.lock().await;
+        let fits = |MemoryStatistics { used, limit, .. }| used + bytes <= limit / 4;
+        while self.0.background.bytes() > 0 && !fits(self.statistics()) {
+            tokio::time::sleep(BACKGROUND_POLL_INTERVAL).await;
+        }
+        self.record_background(bytes)
     }
 
     /// Returns if more than a quarter of the budget was in use since the last call. Otherwise, waits for that.
@@ -333,8 +358,6 @@ impl LedgerEntry {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     const MIB: usize = 1 << 20;
@@ -380,6 +403,18 @@ mod tests {
         assert!(budget.new_account().reserve(SMALL_ACCOUNT_BYTES).is_ok());
         drop(last_byte);
         assert_eq!(budget.statistics().used, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn background_work_gives_way_to_clients_but_one_step_always_runs() {
+        let budget = MemoryBudget::new(120 * MIB);
+        let step = || tokio::time::timeout(Duration::from_secs(1), budget.wait_for_background(12 * MIB));
+        let client = reserve(&budget, 40).unwrap();
+        let _first = step().await.unwrap();
+        assert!(step().await.is_err());
+        drop(client);
+        let _second = step().await.unwrap();
+        assert!(step().await.is_err());
     }
 
     #[tokio::test(start_paused = true)]

@@ -229,13 +229,14 @@ impl MoveExport<'_> {
                 RequestResults::read(stored, round.after, round.up_to)
             })?),
         };
+        let bytes: usize = page.iter().map(|change| change.key.len() + change.version.value.len()).sum();
+        // The page, its writes, and the call. The keys may be frozen, so the move does not wait for memory.
+        let _memory = self.group.memory().record_background(3 * bytes);
         let mut writes = page.iter().map(version_write).collect::<Result<Vec<_>, _>>()?;
         page.iter().for_each(|change| writes.extend(results.take(change.version.commit_ts)));
         self.import(&writes).await?;
-        let bytes: u64 =
-            page.iter().map(|change| (change.key.len() + change.version.value.len()) as u64).sum();
-        round.copied_bytes += bytes;
-        *self.copied_bytes.lock().entry(self.id).or_default() += bytes;
+        round.copied_bytes += bytes as u64;
+        *self.copied_bytes.lock().entry(self.id).or_default() += bytes as u64;
         Ok(())
     }
 
