@@ -111,11 +111,23 @@ impl<'a> LeaderJob<'a> {
         request: &M,
         start: impl AsyncFn(Channel, Request<M>) -> Result<Response<v1::StartedJob>, Status>,
     ) -> Result<Outcome, CliError> {
+        self.run_each(activity, |_| request.clone(), start).await
+    }
+
+    /// Like [`Self::run`]. `request` gets the number of leaders that have lost the job so far.
+    pub(crate) async fn run_each<M: Clone>(
+        &self,
+        activity: &str,
+        request: impl Fn(u32) -> M,
+        start: impl AsyncFn(Channel, Request<M>) -> Result<Response<v1::StartedJob>, Status>,
+    ) -> Result<Outcome, CliError> {
+        let mut losses = 0;
         loop {
-            self.call(request, &start).await?;
+            self.call(&request(losses), &start).await?;
             if let Some(outcome) = self.follow(activity).await? {
                 return Ok(outcome);
             }
+            losses += 1;
             tokio::time::sleep(RESTART_PAUSE).await;
         }
     }

@@ -150,8 +150,10 @@ pub(crate) async fn perform(
     request: v1::RestoreRequest,
 ) -> Result<v1::Restored, CliError> {
     let activity = if request.dry_run { "reading the manifests" } else { "restoring" };
-    let request = v1::RestoreRequest { job_id: job.id(), ..request };
-    restored(job.run(activity, &request, backup_rpc::restore).await.map_err(with_kek_hint)?)
+    // Each new leader begins a plan again. With frequent elections, a plan that counts the changes would never end.
+    let request =
+        |losses| v1::RestoreRequest { job_id: job.id(), skip_counts: losses >= 2, ..request.clone() };
+    restored(job.run_each(activity, request, backup_rpc::restore).await.map_err(with_kek_hint)?)
 }
 
 fn with_kek_hint(error: CliError) -> CliError {

@@ -242,6 +242,7 @@ impl Backup for BackupService {
             rate: NonZeroU64::new(request.rate),
             allows_unencrypted: request.allow_unencrypted,
             is_dry_run: request.dry_run,
+            skips_counts: request.skip_counts,
         };
         let dry_run = if request.dry_run { "dry run of " } else { "" };
         let restored = audited_scope(&self.node, &restore.scope).await;

@@ -1,7 +1,5 @@
 //! A restore of more data than any node of the new cluster can store.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::large_data::LargeData;
@@ -32,9 +30,8 @@ async fn three_times_the_size_of_a_disk_is_restored_onto_new_nodes() -> Result<(
     let config = ClusterConfig::for_ranges("large-restore").with_kek_of(&source).storage_reserve("2MiB");
     // The defaults are meant for disks that are a thousand times larger.
     let config = config.setting("snapshot-log-size", "2MiB").setting("snapshot-copy-limit", 0);
-    // All nodes share one machine. With a short timeout, its load causes elections faster than a restore can write.
-    let config = config.setting("memory", "512MiB").election_timeout(Duration::from_secs(10));
-    let mut cluster = config.prepare().await?;
+    // All nodes share the memory of one machine.
+    let mut cluster = config.setting("memory", "512MiB").prepare().await?;
     let voters = cluster.node_indexes();
     while cluster.nodes().len() < nodes {
         cluster.add_joining_node().await?;

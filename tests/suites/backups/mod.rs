@@ -3,6 +3,7 @@
 mod bank;
 mod consistency;
 mod copies;
+mod elections;
 mod interrupted;
 mod interrupted_resync;
 mod invalid;

@@ -109,7 +109,8 @@ impl RestoreReport {
             Some(KeyChangesView { added, changed, deleted, unchanged, .. }) => {
                 format!("keys: {added} added, {changed} changed, {deleted} deleted, {unchanged} unchanged")
             }
-            None => "keys: not counted in advance, because that would read the whole backup twice".to_owned(),
+            None => "keys: not counted in advance, because the backup is large, or the leaders keep changing"
+                .to_owned(),
         }];
         let private = self.changes.iter().map(|changes| changes.kept_private.0).filter(|count| *count > 0);
         lines.extend(

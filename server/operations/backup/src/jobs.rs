@@ -12,7 +12,7 @@ use elastickv_repository::{BackupError, ErrorKind, Result, StorageReply, Storage
 use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_sys::token_bucket::{self, TokenBucket};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::retry::unavailable;
@@ -84,6 +84,8 @@ pub(crate) struct CopyProgress {
     total: AtomicU64,
     activity: Mutex<Option<Activity>>,
     bucket: Mutex<TokenBucket<Instant>>,
+    /// How often a new leader had to repeat a download.
+    restarts: watch::Sender<u32>,
 }
 
 impl CopyProgress {
@@ -91,6 +93,15 @@ impl CopyProgress {
         *self.activity.lock() = Some(activity);
         self.done.store(0, Ordering::Relaxed);
         self.total.store(total, Ordering::Relaxed);
+    }
+
+    pub fn count_restart(&self) {
+        self.restarts.send_modify(|restarts| *restarts += 1);
+    }
+
+    pub(crate) async fn wait_for_restarts(&self, count: u32) {
+        // This cannot fail, because `self` holds the sender.
+        drop(self.restarts.subscribe().wait_for(|restarts| *restarts >= count).await);
     }
 
     /// Waits as long as `bytes` take at this rate.

@@ -106,7 +106,8 @@ async fn run(cluster: Arc<Cluster>, increments: u64) -> Result<String> {
         "{} increments: the plan and the restore have read {read} of {total} bytes, {percent:.1} %",
         source.increments
     );
-    ensure!(read * 10 <= total, "{text}");
+    // Each of the three replicas reads the blocks of the table (ADR 104).
+    ensure!(read * 8 <= total, "{text}");
     Ok(text)
 }
 

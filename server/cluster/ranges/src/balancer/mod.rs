@@ -17,6 +17,7 @@ mod status;
 mod survey;
 mod tasks;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,7 +25,7 @@ use std::time::Duration;
 use elastickv_consensus::{GroupError, GroupHandle};
 use elastickv_fsm::{Catalog, CatalogCommand, Command, CommandAnswer, RangeChange};
 use elastickv_store::{Store, StoreError};
-use elastickv_types::{NodeName, Term};
+use elastickv_types::{GroupId, NodeName, Term};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -91,6 +92,14 @@ pub struct BalancerMetrics {
 }
 
 impl Balancer {
+    /// Until the next call or the end of the term, the leaders and the replicas of these groups move only for a repair or
+    /// a drain. Does nothing unless this node leads the control group.
+    pub async fn keep_in_place(&self, groups: BTreeSet<GroupId>) {
+        if let Ok(leader) = self.leader().await {
+            leader.holds.lock().restoring = groups;
+        }
+    }
+
     /// Registers the procedures of this crate, and starts its tasks. Every node must call this.
     pub fn start(store: &Store, node: Arc<dyn LocalNode>) -> Arc<Self> {
         let (mover, statistics) = (Mover::register(store), RangeStatistics::start(store));

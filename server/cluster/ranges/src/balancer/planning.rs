@@ -35,22 +35,33 @@ pub(super) enum Hold {
 }
 
 #[derive(Default)]
-pub(super) struct Holds(Vec<(Instant, Hold)>);
+pub(super) struct Holds {
+    recent: Vec<(Instant, Hold)>,
+    /// The groups of a running restore. An election or a new replica would make it repeat work.
+    pub restoring: BTreeSet<GroupId>,
+}
 
 impl Holds {
     pub fn add(&mut self, hold: Hold) {
-        self.0.retain(|(since, other)| since.elapsed() < HOLD_TIME && *other != hold);
-        self.0.push((Instant::now(), hold));
+        self.recent.retain(|(since, other)| since.elapsed() < HOLD_TIME && *other != hold);
+        self.recent.push((Instant::now(), hold));
     }
 
     fn current(&self) -> impl Iterator<Item = &Hold> {
-        self.0.iter().filter(|(since, _)| since.elapsed() < HOLD_TIME).map(|(_, hold)| hold)
+        self.recent.iter().filter(|(since, _)| since.elapsed() < HOLD_TIME).map(|(_, hold)| hold)
     }
 
     fn forbid(&self, catalog: &Catalog, action: &PlacementAction) -> bool {
         let touches = |held: &Span, first, last| {
             span_of(catalog, first, last).is_some_and(|span| span.keys().overlaps(held.keys()))
         };
+        if let PlacementChange::TransferLeader { group, .. } | PlacementChange::AddReplica { group, .. } =
+            action.change
+            && self.restoring.contains(&group)
+            && matches!(action.reason, Reason::UnevenLeaders | Reason::UnevenBytes | Reason::SameZone)
+        {
+            return true;
+        }
         self.current().any(|hold| match (hold, &action.change) {
             (Hold::Merged(span), &PlacementChange::Split { range }) => touches(span, range, range),
             (Hold::Moved(span, _), &PlacementChange::MoveRanges { first, last, from, .. }) => {

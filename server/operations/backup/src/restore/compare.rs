@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::apply::RestoreWriter;
 use super::download::{Download, DownloadId};
 use crate::cluster_rows::{check_owner, read_page};
+use crate::copy::COPIES_IN_MEMORY;
 use crate::formats::RowFormats;
 use crate::retry::group_unavailable;
 use crate::service::Backups;
@@ -74,10 +75,7 @@ impl Procedure for CompareRows {
         group.wait_for_leadership().await?;
         let download = self.0.downloads.get(group.id(), &request.download);
         let mut download = download.lock().await;
-        if !download.is_complete {
-            return Ok(Ok(None));
-        }
-        Ok(self.compare(group, &mut download, request).await.map(Some).map_err(|error| match error.kind {
+        Ok(self.compare(group, &mut download, request).await.map_err(|error| match error.kind {
             ErrorKind::RestoreRefused => error,
             _ => self.0.here(error),
         }))
@@ -90,11 +88,23 @@ impl CompareRows {
         group: &Group,
         download: &mut Download,
         request: &CompareRequest,
-    ) -> Result<Compared> {
+    ) -> Result<Option<Compared>> {
+        download.resume(&self.0, &request.backup, &request.download).await?;
+        if !download.is_complete {
+            return Ok(None);
+        }
+        let window_bytes = download.window_bytes(request.window_bytes);
+        let memory_bytes = COPIES_IN_MEMORY * window_bytes as usize;
+        // Blocked keys must not wait for other work, such as an upload to a target that hangs.
+        let _memory = match request.writer {
+            Some(_) => group.memory().record_background(memory_bytes),
+            None => group.memory().wait_for_background(memory_bytes).await,
+        };
         let start = request.spans.iter().next().map(|span| span.start.clone()).unwrap_or_default();
-        let mut window = download.window(start, request.window_bytes);
+        let mut window = download.window(start, window_bytes);
         let spans = request.spans.intersection(&window.clone().into());
-        let mut wanted = download.values(&self.0, (&request.backup, &request.download), &spans).await?;
+        let values = download.values(&self.0, (&request.backup, &request.download), &spans).await?;
+        let Some(mut wanted) = values else { return Ok(None) };
         wanted.extend(
             request
                 .rows
@@ -102,6 +112,12 @@ impl CompareRows {
                 .filter(|row| spans.contains(&row.key))
                 .map(|row| (row.key.clone(), row.clone())),
         );
+        // One page of the target can be much larger than the window.
+        if let Some(end) = first_key_beyond(&wanted, 2 * window_bytes) {
+            wanted.split_off(&end);
+            window.end = end;
+        }
+        let spans = spans.intersection(&window.clone().into());
         let (at, now) = match request.writer {
             Some(writer) => (writer.commit_ts.previous(), writer.commit_ts),
             None => check_owner(group, &spans).map(|()| (Timestamp::MAX, self.0.now()))?,
@@ -131,8 +147,22 @@ impl CompareRows {
             tokio::task::yield_now().await;
         }
         let bytes = download.stored_bytes(&window);
-        Ok(Compared { finished: spans.intersection(&window.into()), changes: comparison.changes, bytes })
+        let finished = spans.intersection(&window.into());
+        download.keep_pages_of(&request.spans.without(&finished));
+        Ok(Some(Compared { finished, changes: comparison.changes, bytes }))
     }
+}
+
+/// The first key that has at least `limit` bytes of rows before it.
+fn first_key_beyond(rows: &BTreeMap<Bytes, BackupRow>, limit: u64) -> Option<Bytes> {
+    let mut bytes = 0;
+    for (key, row) in rows {
+        if bytes >= limit {
+            return Some(key.clone());
+        }
+        bytes += row.bytes() as u64;
+    }
+    None
 }
 
 struct Comparison<'a> {

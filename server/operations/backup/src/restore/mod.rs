@@ -1,56 +1,57 @@
 //! Restores keys from a backup into the running cluster.
 //!
-//! ```text
-//! plan ──▶ record ──▶ download ──▶ stop serving the keys ──▶ write ──────────────▶ serve the keys again
-//!                                                              └──▶ undo ──▶ ──┘
-//! ```
-//!
 //! All rows get one commit timestamp, so no read, watch or backup sees a part of a restore. The record is replicated,
-//! and a new leader continues it.
+//! and a new leader continues it. [`RunningRestore::next_step`] decides what to do, and this module does it.
 
 mod apply;
 mod compare;
 mod download;
+mod download_file;
 mod plan;
 mod select;
 mod source;
 mod transfer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_fsm::OwnershipCommand;
 use elastickv_ranges::mover;
-use elastickv_repository::{ErrorKind, Moment, Result};
+use elastickv_repository::{BackupError, ErrorKind, Moment, Result};
 use elastickv_types::key_spaces::NAME_SECRET;
 use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::jobs::{CopyProgress, JobOutcome};
 use crate::retry::{MAX_RETRY_PAUSE, group_unavailable, retry, unavailable};
 use crate::service::Backups;
-use crate::state::{BackupState, EndedRestore, RestoreOutcome, RestorePhase, RunningRestore};
+use crate::state::{
+    BackupState, ComparedKeys, RestoreEvent, RestoreOutcome, RestorePhase, RestoreStep, RunningRestore,
+};
 use crate::target::JobId;
 use apply::{BlockKeys, BlockedKeys, RestoreWriter, UndoRestore};
 pub(crate) use download::Downloads;
 pub use plan::RestoreRequest;
 pub use select::RestoreScope;
 pub(crate) use source::PlanCache;
+use source::RestoreSource;
 use transfer::{KeysByGroup, RowTransfer};
 
 /// The keys are unavailable while a restore fails. After these times, it is undone.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
+/// A new leader repeats at most the work of this time.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) fn register(backups: &Arc<Backups>) {
     backups.store().register(Arc::new(BlockKeys));
     backups.store().register(Arc::new(UndoRestore));
     backups.store().register(Arc::new(download::DownloadRows(backups.clone())));
+    backups.store().register(Arc::new(download::DownloadOnReplica(backups.clone())));
     backups.store().register(Arc::new(compare::CompareRows(backups.clone())));
 }
 
@@ -123,7 +124,10 @@ impl Backups {
         loop {
             changes.mark_unchanged();
             // The worker of the schedule reports a state that cannot be decoded.
-            let Ok(Some(restore)) = self.state().map(|state| state.restore) else {
+            let restore = self.state().ok().and_then(|state| state.restore);
+            let groups = restore.iter().flat_map(|restore| self.owners(restore).into_keys()).collect();
+            self.parts.balancer.keep_in_place(groups).await;
+            let Some(restore) = restore else {
                 drop(changes.changed().await);
                 continue;
             };
@@ -131,7 +135,7 @@ impl Backups {
             let forget = scopeguard::guard((), |()| self.jobs.remove(restore.job));
             let has_changed = |state: BackupState| state.restore.is_none_or(|now| now.phase != restore.phase);
             let advanced = tokio::select! {
-                advanced = self.advance(restore.clone(), &job.progress) => advanced,
+                advanced = self.advance(&restore, &job.progress) => advanced,
                 () = self.wait_for_state(has_changed) => Ok(()),
             };
             job.set_obstacle(advanced.as_ref().err());
@@ -150,54 +154,50 @@ impl Backups {
         }
     }
 
-    /// Completes the current phase.
-    async fn advance(self: &Arc<Self>, restore: RunningRestore, progress: &CopyProgress) -> Result<()> {
-        let next = match restore.phase.clone() {
-            RestorePhase::Writing => match self.write(&restore, progress).await {
-                Ok(()) => RestorePhase::COMMITTED,
-                Err(error) => RestorePhase::Undoing(error),
-            },
-            RestorePhase::Undoing(error) => {
-                self.undo(&restore).await?;
-                RestorePhase::Ending(Some(error))
-            }
-            RestorePhase::Ending(error) => {
-                if error.is_none() {
-                    self.end(&restore).await?;
-                }
-                let changes = Some(restore.written.changes);
-                let outcome = error.map_or(Ok(RestoreOutcome { changes, ..restore.outcome }), Err);
-                tracing::info!(?outcome, "a restore has ended");
-                let record_end = |state: &mut BackupState| {
-                    state.restore = None;
-                    if let (Some(origin), Ok(outcome)) = (restore.origin, &outcome) {
-                        let latest = state.restored_from.entry(origin).or_default();
-                        *latest = outcome.at.max(*latest);
-                    }
-                    let at = self.store().groups().control().clock().now();
-                    state.last_restore =
-                        Some(EndedRestore { job: restore.job, outcome, plan: restore.plan, at });
-                };
-                return self.save(record_end).await;
-            }
+    /// Takes the next step, and records its result.
+    async fn advance(self: &Arc<Self>, restore: &RunningRestore, progress: &CopyProgress) -> Result<()> {
+        let ended = || RestoreEvent::Ended { at: self.store().groups().control().clock().now() };
+        let event = match restore.next_step() {
+            RestoreStep::Download => self.fail_on_error(self.download(restore, progress)).await,
+            RestoreStep::Block => self.fail_on_error(self.choose_commit_timestamp(restore)).await,
+            RestoreStep::Write => self.fail_on_error(self.write(restore, progress)).await,
+            RestoreStep::Undo => self.undo(restore).await.map(|()| RestoreEvent::Undone)?,
+            RestoreStep::Unblock => self.end(restore).await.map(|()| ended())?,
+            RestoreStep::RecordFailure => ended(),
         };
-        self.change_restore(&restore, |saved| saved.phase = next).await.map(drop)
+        // A cancelled checkpoint may still take effect, and then makes one attempt fail.
+        let apply = |state: &mut BackupState| Ok(state.apply_to_restore(restore.id, event.clone()));
+        retry(WRITE_TIMEOUT, || self.update(apply)).await?;
+        if let Some(outcome) = self.state()?.restore_outcome(restore.job) {
+            let blocked_ms = restore.blocked_at.map(|at| self.now().unix_ms().saturating_sub(at.unix_ms()));
+            tracing::info!(?outcome, blocked_ms, "a restore has ended");
+        }
+        Ok(())
     }
 
-    /// Fails if the restore has left its phase. Returns the changed record.
-    async fn change_restore(
-        &self,
-        restore: &RunningRestore,
-        change: impl FnOnce(&mut RunningRestore),
-    ) -> Result<RunningRestore> {
-        self.update(|state| {
-            let saved =
-                state.restore.as_mut().filter(|saved| saved.id == restore.id && saved.phase == restore.phase);
-            let saved = saved.ok_or_else(|| unavailable("the restore has been cancelled"))?;
-            change(saved);
-            Ok(saved.clone())
-        })
-        .await
+    /// For the steps before the commit. The restore is undone if one of them fails, or takes too long.
+    async fn fail_on_error(&self, step: impl Future<Output = Result<RestoreEvent>>) -> RestoreEvent {
+        tokio::select! {
+            biased;
+            error = self.wait_for_reason_to_stop() => RestoreEvent::Failed(error),
+            result = step => result.unwrap_or_else(RestoreEvent::Failed),
+        }
+    }
+
+    async fn wait_for_reason_to_stop(&self) -> BackupError {
+        loop {
+            let restore = self.state().ok().and_then(|state| state.restore);
+            if let Some(error) = restore.and_then(|it| it.reason_to_stop(self.now(), self.is_recovering())) {
+                return error;
+            }
+            sleep(CHECKPOINT_INTERVAL).await;
+        }
+    }
+
+    /// Fails if the restore has left its phase.
+    async fn record(&self, restore: &RunningRestore, event: RestoreEvent) -> Result<()> {
+        let has_applied = self.update(|state| Ok(state.apply_to_restore(restore.id, event))).await?;
+        if has_applied { Ok(()) } else { Err(unavailable("the restore has been cancelled")) }
     }
 
     pub(crate) fn restored(&self, job: JobId, outcome: RestoreOutcome) -> JobOutcome {
@@ -205,29 +205,57 @@ impl Backups {
         JobOutcome::Restored(outcome, if *known == job { effects.clone() } else { Vec::new() })
     }
 
-    async fn write(self: &Arc<Self>, restore: &RunningRestore, progress: &CopyProgress) -> Result<()> {
-        // The lost part of the log may have ended this restore long ago.
-        if self.is_recovering() && !restore.is_recovery {
-            return Err(ErrorKind::BackupCancelled.with("a recovery has cancelled the restore"));
-        }
+    async fn source_and_scope(&self, restore: &RunningRestore) -> Result<(RestoreSource, RestoreScope)> {
         let moment = Moment::Timestamp(restore.outcome.at);
-        let source =
-            &retry(WRITE_TIMEOUT, || self.open_source(restore.plan, &restore.source, moment)).await?;
+        let source = retry(WRITE_TIMEOUT, || self.open_source(restore.plan, &restore.source, moment)).await?;
         let scope = source.backup.cipher().decrypt_record(plan::SCOPE, restore.scope.to_vec());
         let scope =
-            &scope.ok_or_else(|| ErrorKind::BackupFormat.with("cannot decode the record of the restore"))?;
-        let select = |at| retry(WRITE_TIMEOUT, move || self.select(scope, source, restore.id, at));
-        let rate = restore.rate;
-        if restore.groups.is_empty() {
-            let selection = &select(Timestamp::MAX).await?.selection;
-            RowTransfer { backups: self, source, scope, selection, progress, rate }
-                .download(self.owners(restore))
-                .await?;
-        }
+            scope.ok_or_else(|| ErrorKind::BackupFormat.with("cannot decode the record of the restore"))?;
+        Ok((source, scope))
+    }
 
-        let block_timeout = if restore.outcome.commit_ts.is_some() { WRITE_TIMEOUT } else { BLOCK_TIMEOUT };
-        let (groups, writer) = retry(block_timeout, || self.block(restore)).await?;
-        let selected = select(writer.commit_ts.previous()).await?;
+    async fn download(
+        self: &Arc<Self>,
+        restore: &RunningRestore,
+        progress: &CopyProgress,
+    ) -> Result<RestoreEvent> {
+        let (source, scope) = &self.source_and_scope(restore).await?;
+        let selected =
+            retry(WRITE_TIMEOUT, || self.select(scope, source, restore.id, Timestamp::MAX)).await?;
+        let selection = &selected.selection;
+        let transfer = RowTransfer { backups: self, source, scope, selection, progress, rate: restore.rate };
+        transfer.download_on_replicas(self.owners(restore)).await?;
+        Ok(self.blocking(restore))
+    }
+
+    fn blocking(&self, restore: &RunningRestore) -> RestoreEvent {
+        let mut groups = BTreeSet::from_iter(self.owners(restore).into_keys());
+        // The record shows the end of the download by its groups, even if the restore has no keys.
+        if groups.is_empty() {
+            groups.insert(GroupId::CONTROL);
+        }
+        RestoreEvent::Blocking { groups, at: self.has_second_version().then(|| self.now()) }
+    }
+
+    async fn choose_commit_timestamp(&self, restore: &RunningRestore) -> Result<RestoreEvent> {
+        let blocked = retry(BLOCK_TIMEOUT, || self.block(restore)).await?;
+        // No client has read the keys at this timestamp, and none will before the restore has ended.
+        let commit_ts = blocked.values().map(|part| part.now).max().unwrap_or_default().saturating_next();
+        let groups = blocked.values().filter(|part| !part.spans.is_empty()).count() as u64;
+        Ok(RestoreEvent::Blocked { commit_ts, groups })
+    }
+
+    async fn write(
+        self: &Arc<Self>,
+        restore: &RunningRestore,
+        progress: &CopyProgress,
+    ) -> Result<RestoreEvent> {
+        let commit_ts = restore.outcome.commit_ts.expect("the keys are blocked before this step");
+        let writer = RestoreWriter { id: restore.id, commit_ts };
+        let (source, scope) = &self.source_and_scope(restore).await?;
+        let blocked = retry(WRITE_TIMEOUT, || self.block(restore)).await?;
+        let selected =
+            retry(WRITE_TIMEOUT, || self.select(scope, source, restore.id, commit_ts.previous())).await?;
         let selection = &selected.selection;
         if !selection.replaced.without(&restore.spans).is_empty()
             || selected.replaces_secret != restore.replaces_secret
@@ -236,23 +264,26 @@ impl Backups {
                 .with("a client has changed a definition meanwhile; run the restore again"));
         }
         *self.last_effects.lock() = (restore.job, selection.effects.clone());
-        let groups = groups
+        let groups = blocked
             .into_iter()
-            .map(|(group, spans)| (group, spans.intersection(&selection.replaced)))
+            .map(|(group, part)| (group, part.spans.intersection(&selection.replaced)))
             .collect();
 
         let written = Mutex::new(restore.written.clone());
-        let checkpoint = || self.change_restore(restore, |saved| saved.written = written.lock().clone());
-        let transfer = RowTransfer { backups: self, source, scope, selection, progress, rate };
-        let mut writing = std::pin::pin!(transfer.compare(groups, Some(writer), &written));
-        loop {
-            match timeout(CHECKPOINT_INTERVAL, &mut writing).await {
-                Ok(result) => break result?,
+        let so_far = || ComparedKeys::clone(&written.lock());
+        let transfer = RowTransfer { backups: self, source, scope, selection, progress, rate: restore.rate };
+        let checkpoints = async {
+            loop {
+                sleep(CHECKPOINT_INTERVAL).await;
                 // A checkpoint only saves work after a change of the leader.
-                Err(_) => drop(checkpoint().await),
+                drop(self.record(restore, RestoreEvent::Progressed(so_far())).await);
             }
+        };
+        tokio::select! {
+            result = transfer.compare(groups, Some(writer), &written) => result?,
+            () = checkpoints => {}
         }
-        retry(WRITE_TIMEOUT, checkpoint).await.map(drop)
+        Ok(RestoreEvent::Written(so_far()))
     }
 
     /// The keys of a restore, according to the catalog.
@@ -263,11 +294,12 @@ impl Backups {
         owners
     }
 
-    /// Makes the owners stop serving the keys, and chooses the commit timestamp. The keys then cannot move.
-    async fn block(&self, restore: &RunningRestore) -> Result<(KeysByGroup, RestoreWriter)> {
-        let owners = self.owners(restore).into_keys();
-        // The groups are recorded first, so that the next leader knows which ones it must unblock.
-        let restore = self.change_restore(restore, |saved| saved.groups.extend(owners)).await?;
+    /// Makes the owners stop serving the keys. The keys then cannot move. Idempotent.
+    async fn block(&self, restore: &RunningRestore) -> Result<BTreeMap<GroupId, BlockedKeys>> {
+        // The keys may have moved since the last attempt.
+        self.record(restore, self.blocking(restore)).await?;
+        let recorded = self.state()?.restore.filter(|recorded| recorded.id == restore.id);
+        let restore = recorded.ok_or_else(|| unavailable("the restore has been cancelled"))?;
         let mut blocked = self.call_block(&restore).await?;
         if let Some((group, spans)) = &restore.new_group {
             blocked.entry(*group).and_modify(|part| part.spans = spans.clone());
@@ -276,16 +308,7 @@ impl Backups {
         if !unblocked.is_empty() {
             return Err(unavailable("a range is moving, or has no group"));
         }
-        // No client has read the keys at this timestamp, and none will before the restore has ended.
-        let commit_ts = blocked.values().map(|part| part.now).max().unwrap_or_default().saturating_next();
-        let groups = blocked.values().filter(|part| !part.spans.is_empty()).count() as u64;
-        let saved = self.change_restore(&restore, |saved| {
-            saved.outcome.commit_ts.get_or_insert(commit_ts);
-            saved.outcome.groups = groups;
-        });
-        let writer =
-            RestoreWriter { id: restore.id, commit_ts: saved.await?.outcome.commit_ts.unwrap_or(commit_ts) };
-        Ok((blocked.into_iter().map(|(group, part)| (group, part.spans)).collect(), writer))
+        Ok(blocked)
     }
 
     /// The groups of a restore, except those that a recovery has given up.

@@ -33,6 +33,8 @@ const MAX_COUNTED_BYTES: u64 = 256 << 20;
 const MAX_ROWS_OF_NEW_CLUSTER: usize = 100;
 /// How long a step of the planning may fail before the restore is refused.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Only the leaders download for a plan. If they keep changing, the plan ends without its counts.
+const MAX_DOWNLOAD_RESTARTS: u32 = 2;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
@@ -45,6 +47,7 @@ pub struct RestoreRequest {
     pub rate: Option<NonZeroU64>,
     pub allows_unencrypted: bool,
     pub is_dry_run: bool,
+    pub skips_counts: bool,
     /// The job of an earlier dry run. The restore then need not read the backup again.
     pub plan: Option<JobId>,
 }
@@ -104,7 +107,12 @@ impl Backups {
         let mut changes = None;
         let mut new_group = None;
         if request.is_dry_run {
-            changes = self.count_changes(&transfer).await?;
+            if !request.skips_counts {
+                changes = tokio::select! {
+                    counted = self.count_changes(&transfer) => counted?,
+                    () = progress.wait_for_restarts(MAX_DOWNLOAD_RESTARTS) => None,
+                };
+            }
         } else if !unowned.is_empty() {
             new_group = Some((leader.create_group_for_lost_keys().await.map_err(unavailable)?, unowned));
         } else if matches!(scope, RestoreScope::All) {
@@ -134,6 +142,7 @@ impl Backups {
             origin: matches!(scope, RestoreScope::All)
                 .then_some(source.backup.description().header.cluster_id),
             written: ComparedKeys::default(),
+            blocked_at: None,
             source: source.reference,
         };
         Ok((restore, selection.effects))

@@ -6,6 +6,7 @@
 mod backup;
 mod observed_time;
 mod restore;
+mod restore_steps;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ pub use backup::{FailedCheck, KnownBackup, Verified};
 use observed_time::ObservedTime;
 pub(crate) use restore::{ComparedKeys, EndedRestore, RestorePhase, RunningRestore};
 pub use restore::{KeyChanges, RestoreOutcome};
+pub(crate) use restore_steps::{RestoreEvent, RestoreStep};
 
 /// The cluster remembers this many backups that no schedule deletes, and at least one for each KEK.
 pub(crate) const MAX_UNMANAGED_BACKUPS: usize = 32;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
-use elastickv_repository::{BackupError, ErrorKind};
+use elastickv_repository::BackupError;
 use elastickv_types::{ClusterId, GroupId, SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -81,14 +81,9 @@ pub(crate) struct RunningRestore {
     pub origin: Option<ClusterId>,
     /// A new leader continues from here.
     pub written: ComparedKeys,
-}
-
-impl RunningRestore {
-    pub fn cancel(&mut self, reason: &str) {
-        if self.phase == RestorePhase::Writing {
-            self.phase = RestorePhase::Undoing(ErrorKind::BackupCancelled.with(reason));
-        }
-    }
+    /// When the first group may have stopped serving the keys. `None` until then, and before cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_at: Option<Timestamp>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -121,12 +121,13 @@ fn running_restore() -> (RunningRestore, Vec<u8>) {
         scope: "s".into(),
         origin: None,
         written: written().0,
+        blocked_at: Some(Timestamp::from_u64(5)),
     };
     let spans_to_groups = b"\x91\x92\xc4\x01k\xc4\x01l\x08\xc3\xc2\xc0\x91\x01";
     pinned(
         restore,
         &[
-            b"\x9f",
+            b"\xdc\x00\x10",
             STORED_JOB,
             b"\x07",
             &stored_source,
@@ -136,6 +137,7 @@ fn running_restore() -> (RunningRestore, Vec<u8>) {
             STORED_JOB,
             b"\xc4\x01s\xc0",
             &written().1,
+            b"\x05",
         ],
     )
 }
@@ -185,7 +187,14 @@ fn the_state_and_its_records_can_gain_a_field() {
             b"\xc0\xc3\x80\xc2\x92\x06\x90",
         ],
     );
-    assert_eq!(BackupState::decode(&stored), Ok(state));
+    assert_eq!(BackupState::decode(&stored), Ok(state.clone()));
+
+    // With cluster version 1, the records lack their last fields.
+    let (restore, stored_restore) = running_restore();
+    let first_restore = record::encode(&RunningRestore { blocked_at: None, ..restore });
+    assert_eq!(first_restore, [b"\x9f", &stored_restore[3..stored_restore.len() - 1]].concat());
+    let first_state = record::encode(&BackupState { observed_time: None, ..state });
+    assert_eq!(first_state, [b"\x9e", &stored[1..stored.len() - 3]].concat());
 }
 
 #[test]
@@ -214,5 +223,127 @@ fn a_group_is_unblocked_after_the_restore_and_after_the_last_increment() {
         backup.known.summary.until = Timestamp::from_u64(last_increment);
         state.current = Some(backup);
         assert_eq!(state.unblock_timestamp(id), Timestamp::from_u64(expected));
+    }
+}
+
+mod restore_steps {
+    use super::*;
+    use crate::state::RestoreStep::{Block, Download, RecordFailure, Unblock, Undo, Write};
+
+    const ID: Timestamp = Timestamp::from_u64(7);
+
+    fn at(seconds: u64) -> Timestamp {
+        Timestamp::from_unix_ms(seconds * 1000)
+    }
+
+    fn planned() -> BackupState {
+        let stored = running_restore().0;
+        let restore = RunningRestore {
+            rate: None,
+            is_recovery: false,
+            groups: BTreeSet::new(),
+            outcome: RestoreOutcome { commit_ts: None, bytes: 10 << 20, ..stored.outcome },
+            phase: RestorePhase::Writing,
+            written: ComparedKeys::default(),
+            blocked_at: None,
+            ..stored
+        };
+        BackupState { restore: Some(restore), ..BackupState::default() }
+    }
+
+    fn blocking(seconds: u64) -> RestoreEvent {
+        RestoreEvent::Blocking { groups: [GroupId::CONTROL].into(), at: Some(at(seconds)) }
+    }
+
+    fn failed() -> RestoreEvent {
+        RestoreEvent::Failed(ErrorKind::BackupCancelled.with("a test"))
+    }
+
+    fn success() -> [RestoreEvent; 4] {
+        [
+            blocking(10),
+            RestoreEvent::Blocked { commit_ts: at(11), groups: 1 },
+            RestoreEvent::Written(written().0),
+            RestoreEvent::Ended { at: at(12) },
+        ]
+    }
+
+    fn after(events: impl IntoIterator<Item = RestoreEvent>) -> BackupState {
+        let mut state = planned();
+        for event in events {
+            assert!(state.apply_to_restore(ID, event.clone()), "{event:?}");
+        }
+        state
+    }
+
+    fn step(state: &BackupState) -> Option<RestoreStep> {
+        state.restore.as_ref().map(RunningRestore::next_step)
+    }
+
+    #[test]
+    fn a_restore_downloads_blocks_writes_and_unblocks() {
+        let steps = [0, 1, 2, 3, 4].map(|count| step(&after(success().into_iter().take(count))));
+        assert_eq!(steps, [Some(Download), Some(Block), Some(Write), Some(Unblock), None]);
+        let outcome = after(success()).restore_outcome(JOB).unwrap().unwrap();
+        assert_eq!((outcome.commit_ts, outcome.changes), (Some(at(11)), Some(written().0.changes)));
+    }
+
+    #[test]
+    fn a_failure_before_the_commit_is_undone_before_it_is_reported() {
+        for count in 0..3 {
+            let mut state = after(success().into_iter().take(count).chain([failed()]));
+            assert_eq!(step(&state), Some(Undo));
+            assert!(state.apply_to_restore(ID, RestoreEvent::Undone));
+            assert_eq!(step(&state), Some(RecordFailure));
+            assert!(state.apply_to_restore(ID, RestoreEvent::Ended { at: at(12) }));
+            assert!(state.restore_outcome(JOB).unwrap().is_err());
+        }
+    }
+
+    /// A former leader, or a cancellation, can send any event at any time.
+    #[test]
+    fn no_sequence_of_events_changes_the_commit_timestamp_or_the_decision() {
+        let late = RestoreEvent::Blocked { commit_ts: at(99), groups: 1 };
+        let others =
+            [late, blocking(99), failed(), RestoreEvent::Undone, RestoreEvent::Progressed(written().0)];
+        let events = [&success()[..], &others].concat();
+        let mut reached = vec![planned()];
+        let mut position = 0;
+        while let Some(before) = reached.get(position).cloned() {
+            position += 1;
+            for event in &events {
+                let mut state = before.clone();
+                assert!(!state.apply_to_restore(ID.saturating_next(), event.clone()));
+                if !state.apply_to_restore(ID, event.clone()) {
+                    assert_eq!(state, before);
+                }
+                if let Some((old, new)) = before.restore.as_ref().zip(state.restore.as_ref()) {
+                    assert!(old.outcome.commit_ts.is_none_or(|ts| new.outcome.commit_ts == Some(ts)));
+                    assert!(old.blocked_at.is_none_or(|since| new.blocked_at == Some(since)));
+                    let is_commit = new.phase == RestorePhase::COMMITTED && old.phase != new.phase;
+                    assert!(!is_commit || old.next_step() == Write);
+                    assert!(old.phase != RestorePhase::COMMITTED || new.phase == old.phase);
+                    assert!(new.phase != RestorePhase::Writing || old.phase == RestorePhase::Writing);
+                }
+                if !reached.contains(&state) {
+                    reached.push(state);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_time_with_blocked_keys_has_a_limit_that_no_new_leader_extends() {
+        let stops = |restore: &RunningRestore, seconds| restore.reason_to_stop(at(seconds), false).is_some();
+        assert!(!stops(&planned().restore.unwrap(), 1_000_000), "no key is blocked during the download");
+
+        // Five minutes, and 40 seconds for 10 MiB.
+        let restore = after([blocking(10), blocking(300)]).restore.unwrap();
+        assert!(!stops(&restore, 350) && stops(&restore, 351));
+        let slow = RunningRestore { rate: NonZeroU64::new(1 << 10), ..restore.clone() };
+        assert!(!stops(&slow, 20_000) && stops(&slow, 21_000));
+        assert!(!stops(&RunningRestore { is_recovery: true, ..restore.clone() }, 1_000_000));
+        assert!(!stops(&RunningRestore { phase: RestorePhase::COMMITTED, ..restore.clone() }, 1_000_000));
+        assert!(restore.reason_to_stop(at(10), true).is_some(), "a recovery cancels the restore");
     }
 }
