@@ -190,7 +190,7 @@ operator_guide() {
     elastickv-admin kv put config/mode wrong
     pages restore locked-backups
     on-node m1 stop
-    pages console monitoring troubleshooting startup-errors upgrade keys lost-majority
+    pages console monitoring clocks troubleshooting startup-errors upgrade keys lost-majority
 }
 
 "$1"
