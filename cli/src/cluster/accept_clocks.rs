@@ -5,7 +5,7 @@ use elastickv_proto::v1::AcceptClocksRequest;
 use super::args::AcceptClocksArgs;
 use super::reports::ClockStepReport;
 use crate::client::{CallPlan, Session, TimeLimit, rpc};
-use crate::output::amounts::Millis;
+use crate::output::amounts::{Millis, utc};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::confirm::{IrreversibleStep, confirm};
@@ -26,7 +26,7 @@ pub(crate) async fn run(
     };
     let Some(step_ms) = survey.refused_clock_step_ms() else { return Ok(output(0, true)) };
     let step = IrreversibleStep {
-        consequences: consequences(cluster_name, step_ms),
+        consequences: consequences(cluster_name, step_ms, session.cluster_unix_ms()),
         cluster_name,
         expected: args.change.expect.expect_cluster.as_deref(),
         command: Some("cluster accept-clocks".to_owned()),
@@ -38,12 +38,13 @@ pub(crate) async fn run(
     Ok(output(if unchanged { 0 } else { step_ms }, unchanged))
 }
 
-fn consequences(cluster_name: &str, step_ms: i64) -> Vec<String> {
+/// The size of the step is shown rounded down, so the loss is given by the time of the clocks.
+fn consequences(cluster_name: &str, step_ms: i64, clocks_ms: u64) -> Vec<String> {
     let size = Millis(step_ms.unsigned_abs());
     if step_ms > 0 {
         return vec![
             format!("the time of {cluster_name} moves {size} ahead, to the clocks of the voters"),
-            format!("all keys, items, messages and locks with less than {size} to live expire"),
+            format!("all keys, items, messages and locks that expire before {} are lost", utc(clocks_ms)),
         ];
     }
     vec![
