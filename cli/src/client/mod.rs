@@ -73,6 +73,8 @@ pub struct Session {
     op_id_is_fixed: Cell<bool>,
     /// How far the time in new ids is ahead of this machine's clock, in milliseconds.
     clock_offset: Cell<i64>,
+    /// How far the cluster's time is ahead of this machine's clock, in milliseconds.
+    cluster_time_offset: Cell<i64>,
     /// True if the command writes key-value pairs.
     writes_keys: Cell<bool>,
     /// The output is for other people, so it must not name tables, queues or buckets.
@@ -121,6 +123,7 @@ impl Session {
             op_id_is_fixed: Cell::new(op_id.is_some()),
             clock,
             clock_offset: Cell::new(0),
+            cluster_time_offset: Cell::new(0),
             writes_keys: Cell::new(false),
             hides_names: Cell::new(false),
             reason: String::new(),
@@ -199,6 +202,9 @@ impl Session {
     fn adopt_clock(&self, survey: &Survey) {
         let leader = survey.leader().and_then(|member| member.reply.as_ref());
         let Some((offset, _)) = leader.and_then(NodeReply::clock_offset) else { return };
+        let facts = survey.leader().and_then(|member| member.facts());
+        let lead = facts.and_then(|facts| facts.cluster_time_ms?.checked_signed_diff(facts.unix_ms));
+        self.cluster_time_offset.set(offset.saturating_add(lead.unwrap_or(0)));
         let offset = if self.writes_keys.get() { self.client.clock_offset_ms() } else { offset };
         self.clock_offset.set(offset);
         if !self.op_id_is_fixed.get() {
@@ -212,8 +218,13 @@ impl Session {
         self.clock.unix_ms()
     }
 
-    /// The time of the leader's clock, if the leader was found before.
+    /// The cluster's time, if the leader was found before.
     pub fn cluster_unix_ms(&self) -> u64 {
+        self.unix_ms().saturating_add_signed(self.cluster_time_offset.get())
+    }
+
+    /// The time in a new request id.
+    pub fn request_unix_ms(&self) -> u64 {
         self.unix_ms().saturating_add_signed(self.clock_offset.get())
     }
 
@@ -269,7 +280,7 @@ impl Session {
 
     /// Creates a request id. Commands that send several writes need one id for each write.
     pub fn new_request_id(&self) -> RequestId {
-        request_id_at(self.cluster_unix_ms())
+        request_id_at(self.request_unix_ms())
     }
 
     pub fn set_unknown_outcome_hint(&self, hint: impl Into<String>) {
@@ -406,6 +417,18 @@ mod tests {
         assert_eq!(session.facts().op_id, Some(id));
         session.adopt_clock(&Survey::of(vec![answer]));
         assert_eq!(session.change_id(), id);
+    }
+
+    #[test]
+    fn relative_times_ignore_a_step_that_the_cluster_refuses() {
+        const CLUSTER_MS: u64 = 1_000_000_000_000;
+        let session = session();
+        let [mut leader, ..] = three_voters();
+        leader.unix_ms = session.unix_ms();
+        leader.cluster_time_ms = Some(CLUSTER_MS);
+        let answer = NodeReply { received_ms: session.unix_ms(), ..reply("a:1", leader) };
+        session.adopt_clock(&Survey::of(vec![answer]));
+        assert!(session.cluster_unix_ms().abs_diff(CLUSTER_MS) < 60_000);
     }
 
     #[test]

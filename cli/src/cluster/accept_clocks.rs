@@ -25,8 +25,9 @@ pub(crate) async fn run(
         CommandOutput::changed(report, !unchanged)
     };
     let Some(step_ms) = survey.refused_clock_step_ms() else { return Ok(output(0, true)) };
+    let clocks_ms = session.cluster_unix_ms().saturating_add_signed(step_ms);
     let step = IrreversibleStep {
-        consequences: consequences(cluster_name, step_ms, session.cluster_unix_ms()),
+        consequences: consequences(cluster_name, step_ms, clocks_ms),
         cluster_name,
         expected: args.change.expect.expect_cluster.as_deref(),
         command: Some("cluster accept-clocks".to_owned()),

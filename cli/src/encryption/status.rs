@@ -47,7 +47,7 @@ pub(crate) async fn of(session: &Session, survey: &Survey) -> EncryptionStatusRe
     EncryptionStatusReport {
         exposure: upkeep.exposure.map(Into::into).unwrap_or_default(),
         policy: upkeep.policy.map(Into::into),
-        ..EncryptionStatusReport::of(survey, &replies.into_iter().collect(), session.unix_ms())
+        ..EncryptionStatusReport::of(survey, &replies.into_iter().collect(), session.cluster_unix_ms())
     }
 }
 

@@ -28,7 +28,7 @@ impl ResumeNote {
         let path = Environment::of_process().file.map(|file| file.with_file_name("unfinished").join(name));
         let earlier = path.as_ref().and_then(|path| {
             let id = uuid::Uuid::from_slice(&local_files::read_input(path).ok()?).ok()?;
-            let age = id.get_timestamp()?.to_unix().0.abs_diff(session.cluster_unix_ms() / 1000);
+            let age = id.get_timestamp()?.to_unix().0.abs_diff(session.request_unix_ms() / 1000);
             (age < MAX_AGE_SECONDS).then(|| RequestId::from_bytes(id.into_bytes()))
         });
         Self { path, earlier }
