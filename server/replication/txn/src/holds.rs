@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_mvcc::{ReadPin, ReadPins};
+use elastickv_sys::clock::MonotonicTime;
 use elastickv_types::{Term, Timestamp, millis};
 use parking_lot::Mutex;
 
@@ -45,14 +46,15 @@ pub struct HoldStats {
 #[derive(Debug)]
 struct HeldTimestamp {
     pin: ReadPin,
-    until: Timestamp,
+    /// A step of the wall time must not end the lease.
+    until: MonotonicTime,
 }
 
 #[derive(Debug, Default)]
 struct HoldTable {
     held: BTreeMap<HoldId, HeldTimestamp>,
     /// The term in which this node is the leader, and the time at which its leadership began.
-    leader_since: Option<(Term, Timestamp)>,
+    leader_since: Option<(Term, MonotonicTime)>,
     /// The holds below this timestamp were given up, and must not return before the watermark has passed them.
     given_up_below: Timestamp,
 }
@@ -70,15 +72,15 @@ impl Holds {
         Self { pins, clock, retention, state: Arc::default() }
     }
 
-    fn lease_ms(&self) -> u64 {
-        millis(MAX_LEASE.min(self.retention))
+    fn lease(&self) -> Duration {
+        MAX_LEASE.min(self.retention)
     }
 
     /// Creates or renews a hold. Returns its expiry time, or `None` if the timestamp cannot be held.
     pub fn acquire(&self, id: HoldId, at: Timestamp) -> Option<Timestamp> {
-        let now = self.clock.wall_time();
+        let (now, monotonic) = (self.clock.wall_time(), self.clock.monotonic());
         let mut state = self.state.lock();
-        state.remove_expired(now);
+        state.remove_expired(monotonic);
         let renews = state.held.contains_key(&id);
         let oldest_allowed =
             now.saturating_sub_ms(millis(self.retention + MAX_EXTRA_AGE)).max(state.given_up_below);
@@ -86,9 +88,8 @@ impl Holds {
             return None;
         }
         let pin = self.pins.pin(at).ok()?;
-        let until = now.saturating_add_ms(self.lease_ms());
-        state.held.insert(id, HeldTimestamp { pin, until });
-        Some(until)
+        state.held.insert(id, HeldTimestamp { pin, until: monotonic.after(self.lease()) });
+        Some(now.saturating_add_ms(millis(self.lease())))
     }
 
     pub fn release(&self, id: HoldId) {
@@ -108,7 +109,7 @@ impl Holds {
 
     /// Removes expired holds. A former leader has to do this too, because holds prevent garbage collection.
     pub fn remove_expired(&self) {
-        self.state.lock().remove_expired(self.clock.wall_time());
+        self.state.lock().remove_expired(self.clock.monotonic());
     }
 
     pub fn stats(&self) -> HoldStats {
@@ -120,17 +121,17 @@ impl Holds {
 
     /// Whether the leader of this term knows all active holds. A new leader knows them after one lease period.
     pub fn knows_all(&self, term: Term) -> bool {
-        let now = self.clock.wall_time();
+        let now = self.clock.monotonic();
         let mut state = self.state.lock();
         state.remove_expired(now);
         let (_, since) = state.leader_since.filter(|(known, _)| *known == term).unwrap_or((term, now));
         state.leader_since = Some((term, since));
-        now >= since.saturating_add_ms(self.lease_ms())
+        now.since(since) >= self.lease()
     }
 }
 
 impl HoldTable {
-    fn remove_expired(&mut self, now: Timestamp) {
+    fn remove_expired(&mut self, now: MonotonicTime) {
         self.held.retain(|_, held| held.until > now);
     }
 }
@@ -174,6 +175,15 @@ mod tests {
         assert_eq!((pins.oldest_pinned(), holds.stats()), (None, HoldStats::default()));
         assert_eq!(pins.raise(at(50_000)).get(), at(50_000));
         assert_eq!(holds.acquire(id(1), at(0)), None, "a timestamp below the watermark cannot be held");
+    }
+
+    #[test]
+    fn a_step_of_the_time_ends_no_lease() {
+        let (_, _, holds) = fixture();
+        holds.acquire(id(1), at(0)).unwrap();
+        assert!(!holds.knows_all(Term::new(3)));
+        holds.clock.synchronize(3_600_000, Duration::ZERO);
+        assert!(holds.stats().count == 1 && !holds.knows_all(Term::new(3)));
     }
 
     #[test]

@@ -203,6 +203,10 @@ impl HybridClock {
         Timestamp::from_unix_ms(millis(self.wall(&self.0.state.lock(), self.0.clock.now())))
     }
 
+    pub(crate) fn monotonic(&self) -> MonotonicTime {
+        self.0.clock.now()
+    }
+
     /// The latest time that may be correct. A time to live starts no earlier, so a later correction cannot shorten it.
     pub fn latest_wall_time(&self) -> Timestamp {
         let state = self.0.state.lock();
