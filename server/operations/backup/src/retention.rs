@@ -80,7 +80,9 @@ impl Backups {
             let deleted = self.finish_deletions(&state).await;
             let due = self.verify_next(&state).await;
             match worker.record_round(deleted.and(due)) {
-                Some(due) => drop(timeout(self.time_until(due).min(MAX_IDLE_TIME), changes.changed()).await),
+                Some(due) => drop(
+                    timeout(Self::time_between(self.now(), due).min(MAX_IDLE_TIME), changes.changed()).await,
+                ),
                 None => sleep(state.retry_pause()).await,
             }
         }

@@ -223,7 +223,7 @@ impl Backups {
             has_warned = has_expired;
             match worker.record_round(result) {
                 Some(due) => {
-                    let pause = self.time_until(due);
+                    let pause = Self::time_between(self.newest_timestamp(), due);
                     drop(timeout(pause.min(MAX_IDLE_TIME), changes.changed()).await);
                 }
                 None => sleep(schedule.every.min(MAX_FAILURE_PAUSE)).await,
@@ -318,8 +318,12 @@ impl Backups {
     }
 
     /// The backups have timestamps. After the clocks have moved back, these can be far ahead of wall time.
+    fn newest_timestamp(&self) -> Timestamp {
+        self.store().groups().control().clock().now()
+    }
+
     fn is_due(&self, due: Timestamp) -> bool {
-        due <= self.store().groups().control().clock().now()
+        due <= self.newest_timestamp()
     }
 
     /// Once the cluster has DEKs, no more data may go into a backup that is not encrypted.

@@ -98,8 +98,8 @@ impl Backups {
     }
 
     /// Rounds up, because a timestamp can lie within a millisecond.
-    pub(crate) fn time_until(&self, due: Timestamp) -> Duration {
-        Duration::from_millis((due.unix_ms() + 1).saturating_sub(self.now().unix_ms()))
+    pub(crate) fn time_between(now: Timestamp, due: Timestamp) -> Duration {
+        Duration::from_millis((due.unix_ms() + 1).saturating_sub(now.unix_ms()))
     }
 
     pub(crate) fn cluster_id(&self) -> Result<ClusterId> {
