@@ -129,7 +129,7 @@ impl Import<'_> {
         if let Some(progress) = &self.progress {
             progress.note(batch, id, self.report.pairs.0, self.report.over.0)?;
         }
-        let now = self.session.unix_ms();
+        let now = self.session.cluster_unix_ms();
         let (over, living): (Vec<&ExportedPair>, Vec<&ExportedPair>) =
             batch.pairs.iter().partition(|pair| pair.expire_at.is_some_and(|at| at.0 <= now));
         if !living.is_empty() {
