@@ -85,8 +85,7 @@ fn examine_keys(session: &Session, report: &EncryptionStatusReport, examination:
         examination.not_named("what a thief would get", why);
     }
     if let Some(running) = &report.running {
-        examination
-            .examined("the running operation", reports::of_operation(running, session.cluster_unix_ms()));
+        examination.examined("the running operation", reports::of_operation(running, session.unix_ms()));
     }
 }
 
@@ -103,8 +102,8 @@ async fn examine_leader(
         _ => Some(EncryptionStep::Rotate(KeyPurpose::Storage)),
     });
     let checks = OptionFuture::from(step.map(|step| run_preflight_checks(session, survey, step)));
-    let job = rewrite::get(session, survey)
-        .map_ok(|job| job.map(|job| reports::of_job(&job, session.cluster_unix_ms())));
+    let job =
+        rewrite::get(session, survey).map_ok(|job| job.map(|job| reports::of_job(&job, session.unix_ms())));
     // Both requests may have to wait for members that do not answer, so send them concurrently.
     let (checks, job) = session.with_call_time_limit(join(checks, job)).await;
     match checks {
