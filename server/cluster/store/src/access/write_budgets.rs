@@ -217,7 +217,7 @@ mod tests {
     fn new_resources_wait_for_their_listing_before_their_shared_budget_is_used_up() {
         let (mut budgets, now) = (WriteBudgets::new(RETENTION), Instant::now());
         let (key, spans) =
-            (Bytes::from_static(b"\xff\xffdd1"), SpanSet::from(Span::with_prefix(b"\xff\xffdd")));
+            (Bytes::from_static(b"\xff\xffi1"), SpanSet::from(Span::with_prefix(b"\xff\xffi")));
         budgets.set_resources(&[ResourceKeys { resource: None, spans: spans.clone() }]);
         while !budgets.should_wait_for_listing(&key, now) {
             let written = WrittenBytes { values: MIB, overhead: 0 };
