@@ -139,10 +139,6 @@ impl Files for LossyFiles {
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.inner.space(path)
     }
-
-    fn simulated_sync_time(&self) -> std::time::Duration {
-        self.inner.simulated_sync_time()
-    }
 }
 
 #[derive(Debug)]

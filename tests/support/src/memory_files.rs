@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use elastickv_sys::files::{DiskSpace, File, FileLock, Files, OpenMode};
 use parking_lot::Mutex;
@@ -18,10 +17,6 @@ type SharedContent = Arc<Mutex<Vec<u8>>>;
 pub struct MemoryFiles {
     files: Mutex<BTreeMap<PathBuf, SharedContent>>,
     largest_read: Arc<Mutex<usize>>,
-    size: Option<u64>,
-    pub sync_time: Mutex<Duration>,
-    /// Replaces the reported free space.
-    pub free_bytes: Mutex<Option<u64>>,
 }
 
 impl MemoryFiles {
@@ -29,17 +24,12 @@ impl MemoryFiles {
         Arc::default()
     }
 
-    /// The disk reports this size, and that half of it is free.
-    pub fn with_size(bytes: u64) -> Arc<Self> {
-        Arc::new(Self { size: Some(bytes), ..Self::default() })
-    }
-
     /// An independent copy of all files.
     pub fn copy(&self) -> Arc<Self> {
         let files = self.files.lock();
         let copies =
             files.iter().map(|(path, content)| (path.clone(), Arc::new(Mutex::new(content.lock().clone()))));
-        Arc::new(Self { files: Mutex::new(copies.collect()), size: self.size, ..Self::default() })
+        Arc::new(Self { files: Mutex::new(copies.collect()), ..Self::default() })
     }
 
     /// Creates or replaces a file.
@@ -130,12 +120,7 @@ impl Files for MemoryFiles {
     }
 
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
-        let total = self.size.unwrap_or(u64::MAX);
-        Ok(DiskSpace { free: self.free_bytes.lock().unwrap_or(total / 2), total })
-    }
-
-    fn simulated_sync_time(&self) -> Duration {
-        *self.sync_time.lock()
+        Ok(DiskSpace { free: u64::MAX / 2, total: u64::MAX })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Access to files, as needed by the log, the snapshots and small state files.
+//! Access to all files of a data directory.
 
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io;
@@ -52,10 +52,12 @@ pub trait File: Send + Sync + std::fmt::Debug {
 }
 
 /// A file lock. It is released on drop.
-#[derive(Debug)]
-pub struct FileLock(fs::File);
+pub type FileLock = Box<dyn std::fmt::Debug + Send + Sync>;
 
-impl Drop for FileLock {
+#[derive(Debug)]
+struct SystemLock(fs::File);
+
+impl Drop for SystemLock {
     /// Unlocks explicitly. Closing is not enough, because a new child process may still share the file descriptor.
     fn drop(&mut self) {
         drop(self.0.unlock());
@@ -93,6 +95,30 @@ pub trait Files: Send + Sync + std::fmt::Debug + 'static {
         file.read_exact_at(&mut bytes, 0)?;
         Ok(bytes)
     }
+
+    /// Reads a whole file that may be damaged. A missing file is empty, and unreadable pages are zeroes.
+    fn read_what_is_left(&self, path: &Path) -> io::Result<Vec<u8>> {
+        const PAGE_BYTES: usize = 4096;
+        let file = match self.open(path, OpenMode::Read) {
+            Err(error) if is_damage(&error) => return Ok(Vec::new()),
+            file => file?,
+        };
+        let mut bytes = vec![0; file.len()? as usize];
+        if file.read_exact_at(&mut bytes, 0).is_err() {
+            for (offset, page) in (0..).step_by(PAGE_BYTES).zip(bytes.chunks_mut(PAGE_BYTES)) {
+                file.read_exact_at(page, offset)
+                    .or_else(|error| if is_damage(&error) { Ok(()) } else { Err(error) })?;
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+/// Whether a read has failed because of the file, and not because of this process.
+pub fn is_damage(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO)
+        || matches!(error.kind(), NotFound | UnexpectedEof | InvalidData)
 }
 
 pub type SharedFiles = Arc<dyn Files>;
@@ -184,7 +210,7 @@ impl Files for SystemFiles {
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
         match file.try_lock() {
-            Ok(()) => Ok(Some(FileLock(file))),
+            Ok(()) => Ok(Some(Box::new(SystemLock(file)))),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }

@@ -22,6 +22,18 @@ pub enum SafetyRule {
     MembersBeforeRebuild,
     /// A replica replaces its damaged rows with the copies of other replicas.
     RowRepair,
+    /// A node keeps a file that it can delete in order to start on a full disk.
+    Ballast,
+    /// A node repairs a damaged log.
+    LogRepair,
+    /// A replica whose log has lost entries votes as if it still had them, and does not lead.
+    LostEntries,
+    /// A gap in a damaged log may have contained a vote.
+    LostVotes,
+    /// In a compaction, the newer entry of a key replaces the older one.
+    CompactionOrder,
+    /// A store syncs the name of a new manifest before it removes the replaced tables, or reports a checkpoint.
+    ManifestSync,
     /// The rows of a large store are sent without a file.
     StreamedCopies,
     /// A follower keeps the disk space that it needs to apply the entries in its log, or the rows in a snapshot file.

@@ -83,7 +83,8 @@ impl LsmStore {
     }
 
     pub(super) fn wait_for_pacing(&self) {
-        while self.pacing.must_wait() {
+        // A simulated write runs on the thread of the runtime, so it cannot wait.
+        while self.pacing.must_wait() && !task::is_simulated() {
             std::thread::sleep(POLL_INTERVAL);
         }
     }
@@ -96,7 +97,7 @@ impl LsmStore {
             // Memtables of less than the normal size are not flushed, so a very large batch must exceed the limit.
             if self.memtable_bytes.load(Ordering::Relaxed) <= self.options.memtable_bytes {
                 break;
-            } else if self.background.found_disk_full.load(Ordering::Relaxed) {
+            } else if self.background.found_disk_full.load(Ordering::Relaxed) || task::is_simulated() {
                 self.flush_and_compact()?;
             } else {
                 self.flush_if_due();
@@ -174,17 +175,21 @@ impl LsmStore {
         }
         // Join the previous thread, because it may still hold the store. Closing joins only the newest thread.
         state.handle.take().map(JoinHandle::join);
-        let store = self.clone();
+        let store = Arc::downgrade(self);
         let run = move || {
-            while thread(&store.background).take_request() {
+            while let Some(store) = store.upgrade().filter(|store| thread(&store.background).take_request()) {
                 if let Err(error) = store.change(|| work(&store)) {
                     store.report_failure(name, &error);
                 }
             }
         };
-        let handle =
-            task::thread(name, run).map_err(|error| self.context.system("starting a thread", &error))?;
-        (state.is_running, state.handle) = (true, Some(handle));
+        if task::is_simulated() {
+            task::blocking(run);
+        } else {
+            let handle = task::thread(name, run);
+            state.handle = Some(handle.map_err(|error| self.context.system("starting a thread", &error))?);
+        }
+        state.is_running = true;
         Ok(())
     }
 

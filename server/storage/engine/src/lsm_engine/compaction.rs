@@ -8,6 +8,7 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_sys::safety_rules::SafetyRule;
 use itertools::Itertools;
 use parking_lot::MutexGuard;
 
@@ -103,8 +104,10 @@ impl LsmStore {
         for table in replaced {
             older.extend(table.file.load()?.into_iter().filter(|entry| entry.key >= table.start));
         }
-        let mut entries =
-            step.without_garbage(moved.into_iter().merge_by(older, |new, old| new.key <= old.key));
+        let is_first = |new: &Entry, old: &Entry| {
+            if SafetyRule::CompactionOrder.is_disabled() { new.key < old.key } else { new.key <= old.key }
+        };
+        let mut entries = step.without_garbage(moved.into_iter().merge_by(older, is_first));
         if !edit(&mut entries)?
             && step.source.is_empty()
             && !replaced.iter().any(|table| table.file.is_damaged())

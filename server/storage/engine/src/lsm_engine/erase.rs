@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_sys::task;
 
 use super::compaction::Source;
 use super::entries::Entry;
@@ -36,7 +37,7 @@ impl Erasure<'_> {
     /// Each wait has a deadline, but the compactions have none.
     pub(super) fn run(&self) -> Result<()> {
         let store = self.store;
-        let _erasing = store.erasing.lock();
+        let _erasing = super::lock_for_long(&store.erasing);
         let start = store.sequence.next() + 1;
         self.wait_until(|| {
             let views = store.views.lock().count_before(start);
@@ -190,7 +191,7 @@ impl Erasure<'_> {
             if delay.is_zero() || is_urgent() {
                 return Ok(());
             }
-            std::thread::sleep(delay.min(CHECK_INTERVAL));
+            task::sleep_blocking(delay.min(CHECK_INTERVAL));
         }
     }
 
@@ -215,7 +216,7 @@ impl Erasure<'_> {
             if options.clock.now() >= deadline {
                 return Err(self.store.context.timed_out(reason));
             }
-            std::thread::sleep(CHECK_INTERVAL);
+            task::sleep_blocking(CHECK_INTERVAL);
         }
     }
 

@@ -5,6 +5,8 @@ use std::any::Any;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use elastickv_sys::files::is_damage;
+
 use crate::{EngineError, KeyspaceName, Result};
 
 /// The directory of a store, for error messages.
@@ -84,15 +86,4 @@ fn system_error(error: &lsm_tree::Error) -> Option<&io::Error> {
 
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
-/// Whether a read has failed because of the file, and not because of this process.
-pub(super) fn is_damage(error: &io::Error) -> bool {
-    /// The disk cannot read a sector.
-    const EIO: i32 = 5;
-    error.raw_os_error() == Some(EIO)
-        || matches!(
-            error.kind(),
-            io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData
-        )
 }

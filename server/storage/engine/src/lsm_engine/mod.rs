@@ -1,5 +1,5 @@
 //! The storage engine: one log-structured merge tree (LSM tree) per keyspace. The library lsm-tree provides the
-//! memtables, the format of tables and the block cache (ADR 92).
+//! memtables, the format of blocks and the block cache (ADR 92).
 //!
 //! The engine has no write-ahead log, because the Raft log already contains every change. A write only changes the
 //! memtables. A *checkpoint* flushes the memtables to tables and makes all trees durable at the same batch.
@@ -16,7 +16,6 @@
 mod background;
 mod compaction;
 mod disk_reserve;
-mod disk_usage;
 mod entries;
 mod erase;
 mod error_context;
@@ -41,16 +40,19 @@ mod write_pacing;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_sys::files::Files;
 use elastickv_sys::task;
+use parking_lot::{Mutex, MutexGuard};
 
 pub use options::{LsmOptions, StoreCaches};
 
 use erase::Erasure;
 use store::LsmStore;
+use tree::KeyspaceTree;
 use view::LsmView;
 
 use crate::{
@@ -62,6 +64,14 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The usual unit in which a file system allocates and reads.
 const PAGE_BYTES: u64 = 4096;
+
+/// For a lock whose holder may sleep. In a simulation, the holder continues only while this thread sleeps too.
+fn lock_for_long(lock: &Mutex<()>) -> MutexGuard<'_, ()> {
+    while task::is_simulated() && lock.is_locked() {
+        task::sleep_blocking(POLL_INTERVAL);
+    }
+    lock.lock()
+}
 
 #[derive(derive_more::Debug)]
 #[debug("LsmEngine({})", store.context.0)]
@@ -168,9 +178,9 @@ impl Engine for LsmEngine {
     }
 
     fn disk_bytes(&self) -> Result<u64> {
-        let counted = disk_usage::bytes_below(&*self.store.options.files, &self.store.dir);
-        let values: u64 = self.store.keyspace_trees().iter().map(|tree| tree.values.bytes()).sum();
-        Ok(values + counted.map_err(|error| self.store.context.system("counting its bytes", &error))?)
+        let bytes_of =
+            |tree: &Arc<KeyspaceTree>| tree.disk_bytes.load(Ordering::Relaxed) + tree.values.bytes();
+        Ok(self.store.keyspace_trees().iter().map(bytes_of).sum())
     }
 }
 

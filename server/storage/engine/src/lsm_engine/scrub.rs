@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use elastickv_sys::files::is_damage;
 use lsm_tree::SeqNo;
 use parking_lot::Mutex;
 
@@ -120,7 +121,7 @@ impl LsmStore {
     fn verify_manifest(&self) -> Result<()> {
         match manifest::read(&*self.options.files, &self.dir) {
             Ok((_, true)) => return Ok(()),
-            Err(error) if !super::error_context::is_damage(&error) => {
+            Err(error) if !is_damage(&error) => {
                 return Err(self.context.system("reading its manifest", &error));
             }
             _ => self.damage.record(&self.dir.join(manifest::FILE)),

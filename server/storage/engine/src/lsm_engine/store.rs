@@ -11,6 +11,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use elastickv_sys::files::FileLock;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::task;
 use lsm_tree::{InternalValue, SequenceNumberCounter, ValueType};
 use parking_lot::{Mutex, RwLock};
 
@@ -313,6 +315,7 @@ impl LsmStore {
         let old = self.trees();
         let mut new = Trees::clone(&old);
         change(&mut new);
+        new.values().for_each(TreeVersion::assert_invariants);
         let mut entries = Vec::from_iter(new.values().map(TreeVersion::manifest_entry));
         for entry in &mut entries {
             values.get(&entry.id).inspect(|flushed| entry.values.add(flushed));
@@ -322,9 +325,11 @@ impl LsmStore {
             .map_err(|error| self.context.system("writing its manifest", &error))?;
         // Until the directory is synced, either manifest may survive a crash.
         keep_files(&new);
-        files
-            .sync_dir(&self.dir)
-            .map_err(|error| self.context.fault(format!("syncing its directory: {error}")))?;
+        if !SafetyRule::ManifestSync.is_disabled() {
+            files
+                .sync_dir(&self.dir)
+                .map_err(|error| self.context.fault(format!("syncing its directory: {error}")))?;
+        }
         release_files(&old, &new);
         *self.trees.write() = Arc::new(new);
         for TreeVersion { tree, .. } in old.values() {
@@ -394,7 +399,7 @@ fn lock_dir(dir: &Path, context: &ErrorContext, options: &LsmOptions) -> Result<
         if let Some(lock) = options.files.lock(&dir.join(LOCK_FILE)).map_err(failed)? {
             return Ok(lock);
         }
-        if options.clock.now() >= deadline {
+        if options.clock.now() >= deadline || task::is_simulated() {
             return Err(EngineError::Locked { dir: context.0.to_string() });
         }
         std::thread::sleep(POLL_INTERVAL);

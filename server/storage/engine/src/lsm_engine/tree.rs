@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use elastickv_sys::files::{Files, OpenMode};
-use lsm_tree::{DescriptorTable, Memtable, SeqNo};
+use elastickv_sys::files::{File, Files, OpenMode, is_damage};
+use lsm_tree::{Memtable, SeqNo};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::entries::{self, Entry};
-use super::error_context::{ErrorContext, is_damage};
+use super::error_context::ErrorContext;
 use super::gaps::Gaps;
 use super::levels::{LEVELS, Levels, Run, Table};
 use super::manifest::{ListedTable, ManifestEntry};
 use super::options::LsmOptions;
 use super::scrub::DamagedFiles;
 use super::store::{DAMAGE_MARK, LsmStore};
-use super::table::TableFile;
+use super::table::{TableFile, TableInfo};
 use super::value_files::{FlushedValues, StoredValue, ValueFiles};
 use crate::{Direction, EngineError, KeyRange, KeyspaceName, LOST_VALUE, Result};
 
@@ -60,10 +60,13 @@ pub(super) struct KeyspaceTree {
     pub(super) damage: Arc<DamagedFiles>,
     pub(super) values: ValueFiles,
     pub(super) gaps: Mutex<Gaps>,
-    pub(super) descriptors: Arc<DescriptorTable>,
+    /// By the id of the table.
+    pub(super) open_files: quick_cache::sync::Cache<u64, Arc<dyn File>>,
     pub(super) next_table_id: AtomicU64,
     /// The size of all tables, including the replaced ones that views still read.
     pub(super) table_bytes: AtomicU64,
+    /// The size of their files.
+    pub(super) disk_bytes: AtomicU64,
     /// The entries of damaged tables, by their ids.
     pub(super) salvaged: Mutex<VecDeque<(u64, Arc<[Entry]>)>>,
     /// Whether the manifest lists the keyspace. If not, its directory is removed with the last reference.
@@ -90,9 +93,10 @@ impl LsmStore {
             damage: self.damage.clone(),
             values: ValueFiles::new(self.options.files.clone(), dir.join(VALUES), entry.values),
             gaps: Mutex::default(),
-            descriptors: Arc::new(DescriptorTable::new(self.options.open_files)),
+            open_files: quick_cache::sync::Cache::new(self.options.open_files),
             next_table_id: entry.next_table_id.into(),
             table_bytes: AtomicU64::new(0),
+            disk_bytes: AtomicU64::new(0),
             salvaged: Mutex::default(),
             is_listed: is_listed.into(),
             damage_mark: self.dir.join(DAMAGE_MARK),
@@ -142,6 +146,27 @@ impl TreeVersion {
             Some(change) => Ok((!change.is_tombstone()).then(|| change.value.into())),
             None => Ok(self.levels.get(key)?.and_then(|entry| entry.value)),
         }
+    }
+
+    /// Called before each manifest. A violation stops the store, and leaves the last manifest in place.
+    pub(super) fn assert_invariants(&self) {
+        let next_id = self.tree.next_table_id.load(Ordering::Relaxed);
+        let mut ids = BTreeSet::new();
+        for run in self.levels.runs() {
+            assert!(
+                run.0.is_sorted_by(|left, right| *left.last() < right.start),
+                "the tables of a run must not overlap"
+            );
+            for table in &run.0 {
+                assert!(table.id() < next_id && ids.insert(table.id()), "the id of a table must be unique");
+                let TableInfo { first, last, .. } = &table.file.info;
+                assert!(
+                    (first..=last).contains(&&table.start),
+                    "a table must have the key at which it starts"
+                );
+            }
+        }
+        assert!(self.levels.flushed.iter().all(|run| !run.0.is_empty()), "a flushed run must have a table");
     }
 
     pub(super) fn manifest_entry(&self) -> ManifestEntry {
@@ -250,9 +275,10 @@ impl KeyspaceTree {
             let file = TableFile::create(self, part).map_err(|error| self.context.runtime_error(&error))?;
             tables.push(Table { start: file.info.first.clone(), file: Arc::new(file) });
         }
-        self.files()
-            .sync_dir(&self.dir.join(KEY_LISTS))
-            .map_err(|error| self.context.system("syncing its key lists", &error))?;
+        for directory in [TABLES, KEY_LISTS] {
+            let synced = self.files().sync_dir(&self.dir.join(directory));
+            synced.map_err(|error| self.context.system("syncing the names of its tables", &error))?;
+        }
         Ok(Run(tables))
     }
 
@@ -290,7 +316,7 @@ impl KeyspaceTree {
     /// Only one step of a compaction runs at a time.
     pub(super) fn lock_for_compaction(&self) -> MutexGuard<'_, ()> {
         self.waiting_compactions.fetch_add(1, Ordering::Relaxed);
-        let guard = self.compacting.lock();
+        let guard = super::lock_for_long(&self.compacting);
         self.waiting_compactions.fetch_sub(1, Ordering::Relaxed);
         guard
     }

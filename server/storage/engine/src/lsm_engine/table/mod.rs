@@ -6,30 +6,30 @@
 //!
 //! If a read finds damage, it continues with the *salvaged* entries: those that the table and its key list still have.
 
+mod encode;
+mod reader;
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::ops::Bound;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use elastickv_sys::files::{Files, OpenMode};
-use lsm_tree::table::Writer;
-use lsm_tree::table::filter::standard_bloom::Builder as BloomBuilder;
-use lsm_tree::{Checksum, SeqNo, Slice};
+use elastickv_sys::files::OpenMode;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
+use self::reader::TableReader;
 use super::entries::{Entries, Entry, directed};
-use super::error_context::is_damage;
 use super::tree::{KEY_LISTS, KeyspaceTree, TABLES};
 use super::{PAGE_BYTES, key_list, manifest};
 use crate::{Direction, KeyRange, LOST_VALUE, Result};
 
 /// A new table is synced in steps of this size. Each sync of the Raft log would wait behind one large sync.
-const BYTES_PER_SYNC: u64 = 512 * 1024;
-const MAX_TOC_BYTES: u64 = 64 * 1024;
-const TRAILER_BYTES: u64 = 4 + 1 + 1 + 16 + 8 + 8;
+const BYTES_PER_SYNC: usize = 512 * 1024;
 /// Each tree keeps the salvaged entries of this many tables in memory.
 const MAX_SALVAGED_TABLES: usize = 8;
 
@@ -52,7 +52,9 @@ pub(super) struct TableInfo {
 pub(super) struct TableFile {
     pub(super) info: TableInfo,
     /// `None` if the file is too damaged to be opened.
-    reader: Option<lsm_tree::Table>,
+    reader: Option<TableReader>,
+    /// The size of both files.
+    disk_bytes: u64,
     /// Whether the manifest lists the table. If not, its files are removed with the last reference.
     pub(super) is_listed: AtomicBool,
     is_damaged: AtomicBool,
@@ -72,6 +74,7 @@ impl TableFile {
             may_have_lost_values: info.has_lost_values.into(),
             info,
             reader: None,
+            disk_bytes: 0,
             is_listed: is_listed.into(),
             is_damaged: false.into(),
             tree: tree.clone(),
@@ -81,6 +84,7 @@ impl TableFile {
     /// Opens a table of the manifest.
     pub(super) fn open(tree: &Arc<KeyspaceTree>, info: TableInfo) -> Result<Self> {
         let mut table = Self::unopened(tree, info, true);
+        table.measure();
         table.reader = table.open_reader().ok();
         if table.reader.is_none() {
             table.salvage()?;
@@ -88,8 +92,9 @@ impl TableFile {
         Ok(table)
     }
 
-    /// Writes and syncs a table with at least one entry. The caller must sync the directory of the key lists.
+    /// Writes and syncs a table with at least one entry. The caller must sync the directories of both files.
     pub(super) fn create(tree: &Arc<KeyspaceTree>, entries: &[Entry]) -> lsm_tree::Result<Self> {
+        assert!(entries.is_sorted_by(|left, right| left.key < right.key), "the keys of a table must ascend");
         let key_list = key_list::encode(entries, tree.is_mirrored())?;
         let key_of =
             |entry: Option<&Entry>| entry.map_or_else(Bytes::new, |entry| Bytes::copy_from_slice(&entry.key));
@@ -105,48 +110,33 @@ impl TableFile {
             key_list_checksum: checksum(&key_list),
         };
         let mut table = Self::unopened(tree, info, false);
-        table.info.checksum = table.write(entries)?.into_u128().to_be_bytes();
+        let bytes = encode::encode(table.info.id, entries)?;
+        table.info.checksum = checksum(&bytes);
+        table.write(&bytes)?;
         manifest::overwrite(tree.files(), &table.path(KEY_LISTS), &key_list)?;
+        table.measure();
         table.reader = Some(table.open_reader()?);
         Ok(table)
     }
 
-    /// Nothing is compressed. Encrypted values do not shrink, and a search for leaks must find plaintext.
-    fn write(&self, entries: &[Entry]) -> lsm_tree::Result<Checksum> {
-        let path = self.path(TABLES);
-        let mut writer =
-            Writer::new(path.clone(), self.info.id, 0)?.use_partitioned_index().use_partitioned_filter();
-        let file = self.tree.files().open(&path, OpenMode::Read)?;
-        let mut unsynced = 0;
-        for entry in entries {
-            if unsynced >= BYTES_PER_SYNC {
-                file.sync_data()?;
-                unsynced = 0;
-            }
-            unsynced += entry.bytes();
-            writer.write(entry.clone().into_table())?;
+    fn write(&self, bytes: &[u8]) -> io::Result<()> {
+        let file = self.tree.files().open(&self.path(TABLES), OpenMode::New)?;
+        for (offset, part) in (0..).step_by(BYTES_PER_SYNC).zip(bytes.chunks(BYTES_PER_SYNC)) {
+            file.write_all_at(part, offset)?;
+            file.sync_data()?;
         }
-        Ok(writer.finish()?.ok_or(lsm_tree::Error::Unrecoverable)?.1)
+        Ok(())
     }
 
-    fn open_reader(&self) -> lsm_tree::Result<lsm_tree::Table> {
-        let Self { tree, info, .. } = self;
-        check_toc(tree.files(), &self.path(TABLES))?;
-        let checksum = Checksum::from_raw(u128::from_be_bytes(info.checksum));
-        let blocks = tree.options.caches.blocks.clone();
-        let descriptors = Some(tree.descriptors.clone());
-        let reader = lsm_tree::Table::recover(
-            self.path(TABLES),
-            checksum,
-            0,
-            tree.cache_id,
-            blocks,
-            descriptors,
-            false,
-            false,
-        )?;
-        let is_expected = reader.id() == info.id && reader.metadata.item_count == info.entries;
-        is_expected.then_some(reader).ok_or(lsm_tree::Error::Unrecoverable)
+    fn measure(&mut self) {
+        let length = |directory| self.tree.files().open(&self.path(directory), OpenMode::Read)?.len();
+        let lengths = [TABLES, KEY_LISTS].map(length).into_iter().flatten();
+        self.disk_bytes = lengths.map(|length| length.next_multiple_of(PAGE_BYTES)).sum();
+        self.tree.disk_bytes.fetch_add(self.disk_bytes, Ordering::Relaxed);
+    }
+
+    fn open_reader(&self) -> io::Result<TableReader> {
+        TableReader::open(&self.tree, &self.info, self.path(TABLES))
     }
 
     fn path(&self, directory: &str) -> PathBuf {
@@ -161,15 +151,13 @@ impl TableFile {
         self.is_damaged.load(Ordering::Acquire)
     }
 
-    fn trusted_reader(&self) -> Option<&lsm_tree::Table> {
+    fn trusted_reader(&self) -> Option<&TableReader> {
         self.reader.as_ref().filter(|_| !self.is_damaged())
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
-        if let Some(Ok(found)) =
-            self.trusted_reader().map(|reader| reader.get(key, SeqNo::MAX, BloomBuilder::get_hash(key)))
-        {
-            return Ok(found.map(Entry::from_table));
+        if let Some(Ok(found)) = self.trusted_reader().map(|reader| reader.get(key)) {
+            return Ok(found);
         }
         let entries = self.salvage()?;
         Ok(entries
@@ -180,14 +168,11 @@ impl TableFile {
 
     pub(super) fn range(&self, mut unread: KeyRange, direction: Direction) -> Entries<'_> {
         let Some(reader) = self.trusted_reader() else { return self.salvaged_range(&unread, direction) };
-        let mut items = directed(
-            reader.range((unread.start.clone().map(Slice::from), unread.end.clone().map(Slice::from))),
-            direction,
-        );
+        let mut items = reader.range(unread.clone(), direction);
         let mut salvaged: Option<Entries<'_>> = None;
         Box::new(std::iter::from_fn(move || {
             if salvaged.is_none()
-                && let Ok(entry) = items.next()?.map(Entry::from_table)
+                && let Ok(entry) = items.next()?
             {
                 let bound = if direction == Direction::Forward { &mut unread.start } else { &mut unread.end };
                 *bound = Bound::Excluded(entry.key.clone());
@@ -268,7 +253,9 @@ impl TableFile {
 
     fn read_file(&self, directory: &str) -> Result<Vec<u8>> {
         let path = self.path(directory);
-        read_what_is_left(self.tree.files(), &path)
+        self.tree
+            .files()
+            .read_what_is_left(&path)
             .map_err(|error| self.tree.context.system(&path.display().to_string(), &error))
     }
 }
@@ -276,7 +263,8 @@ impl TableFile {
 impl Drop for TableFile {
     fn drop(&mut self) {
         self.tree.table_bytes.fetch_sub(self.info.bytes, Ordering::Relaxed);
-        self.tree.descriptors.remove_for_table(&self.cache_key().into());
+        self.tree.disk_bytes.fetch_sub(self.disk_bytes, Ordering::Relaxed);
+        self.tree.open_files.remove(&self.info.id);
         self.forget_salvaged();
         if *self.is_listed.get_mut() {
             return;
@@ -289,36 +277,4 @@ impl Drop for TableFile {
             }
         }
     }
-}
-
-/// A missing file is empty, and unreadable pages are skipped.
-fn read_what_is_left(files: &dyn Files, path: &Path) -> io::Result<Vec<u8>> {
-    let file = match files.open(path, OpenMode::Read) {
-        Err(error) if is_damage(&error) => return Ok(Vec::new()),
-        file => file?,
-    };
-    let mut bytes = vec![0; file.len()? as usize];
-    if file.read_exact_at(&mut bytes, 0).is_err() {
-        for (number, page) in (0..).zip(bytes.chunks_mut(PAGE_BYTES as usize)) {
-            file.read_exact_at(page, number * PAGE_BYTES)
-                .or_else(|error| if is_damage(&error) { Ok(()) } else { Err(error) })?;
-        }
-    }
-    Ok(bytes)
-}
-
-/// Verifies the table of contents (toc). lsm-tree allocates memory for its sections before it verifies the checksum.
-fn check_toc(files: &dyn Files, path: &Path) -> io::Result<()> {
-    let invalid = || io::Error::from(io::ErrorKind::InvalidData);
-    let file = files.open(path, OpenMode::Read)?;
-    let mut trailer = [0; TRAILER_BYTES as usize];
-    let end = file.len()?.checked_sub(TRAILER_BYTES).ok_or_else(invalid)?;
-    file.read_exact_at(&mut trailer, end)?;
-    let [b'S', b'F', b'A', b'!', _, _, rest @ ..] = trailer else { return Err(invalid()) };
-    let (checksum, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
-    let start = u64::from_le_bytes(*rest.first_chunk().ok_or_else(invalid)?);
-    let length = end.checked_sub(start).filter(|length| *length <= MAX_TOC_BYTES).ok_or_else(invalid)?;
-    let mut toc = vec![0; length as usize];
-    file.read_exact_at(&mut toc, start)?;
-    if xxh3_128(&toc) == u128::from_le_bytes(*checksum) { Ok(()) } else { Err(invalid()) }
 }
