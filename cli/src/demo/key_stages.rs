@@ -70,6 +70,8 @@ impl DemoRun<'_> {
             local_files::read_at_most(&file, MAX_SIDECAR_BYTES).map_err(file_error(file.display()))?;
         bytes.truncate(bytes.len() / 2);
         local_files::replace(&file, &bytes).map_err(file_error(file.display()))?;
+        let copy = file.with_added_extension("copy");
+        local_files::remove(&copy).map_err(file_error(copy.display()))?;
         self.start(index)?;
         let node = self.node(index)?;
         let status = node.wait_for_exit().await?;

@@ -26,6 +26,7 @@ pub mod random;
 pub mod safety_rules;
 #[cfg(feature = "testing")]
 pub mod simulation;
+pub mod small_file;
 pub mod supervisor;
 pub mod task;
 pub mod token_bucket;

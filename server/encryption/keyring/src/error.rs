@@ -126,7 +126,7 @@ pub enum Remedy {
     OwnDirectory,
     /// Move the data directory to a local file system.
     OtherFilesystem,
-    /// Remove the member, empty its data directory, and let the node join under a new name.
+    /// Remove the member, and let the node join with a new data directory under a new name.
     Rejoin,
     /// Rotate the key. To start the node before that, the operator must allow the node to reuse its last epoch.
     Rotate,

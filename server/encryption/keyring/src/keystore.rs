@@ -12,6 +12,8 @@
 //! while the sidecar is written. This is acceptable because changes are rare.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
@@ -29,7 +31,7 @@ use crate::error::{KeyLookupError, KeyringError, Result};
 use crate::failures::DecryptionFailureCounters;
 use crate::load_mark::LoadMark;
 use crate::ring::{EncryptingKey, KeySlot, Keyring, KeyringUsage, PurposeKeyring, UnwrappedKey};
-use crate::sidecar::{DurableSidecar, Sidecar, SidecarFile, SidecarKey};
+use crate::sidecar::{DurableSidecar, Sidecar, SidecarFile, SidecarKey, encode};
 use crate::table::{KeyState, KeyTable, RegisteredEpoch};
 
 #[derive(Debug)]
@@ -206,6 +208,16 @@ impl Keystore {
     /// Returns the sidecar on disk, or `None` if no key table has been recorded yet.
     pub fn recorded(&self) -> Option<DurableSidecar> {
         self.lock_state().recorded.clone()
+    }
+
+    /// Calls `check` with the path and the correct content of the sidecar, which cannot change meanwhile.
+    pub fn with_sidecar_file(&self, check: impl FnOnce(&Path, &[u8]) -> io::Result<()>) -> io::Result<()> {
+        let state = self.lock_state();
+        // After a failed write, the file may be newer than the memory.
+        let Some(recorded) = state.recorded.as_ref().filter(|_| state.failed.is_none()) else {
+            return Ok(());
+        };
+        check(self.file.path(), &encode(recorded.sidecar()).map_err(io::Error::other)?)
     }
 
     /// Writes a key table to the sidecar, if the table is newer than the recorded table. An older table is not written,

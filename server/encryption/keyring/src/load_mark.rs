@@ -22,8 +22,8 @@
 
 use std::path::PathBuf;
 
-use elastickv_sys::atomic_file;
 use elastickv_sys::files::SharedFiles;
+use elastickv_sys::small_file;
 use elastickv_types::{LoadToken, LocalEpoch};
 
 /// Identifies the last process that used a part of the data directory.
@@ -213,15 +213,17 @@ pub fn renew_load_marks(
 
 impl DataDirPart for LoadMarkFile {
     fn read(&self) -> Result<Option<LoadRecord>, DataDirPartError> {
-        if !self.files.exists(&self.path)? {
-            return Ok(None);
-        }
-        let bytes = self.files.read(&self.path, LoadRecord::BYTES as u64)?;
-        Ok(Some(LoadRecord::decode(&bytes)?))
+        small_file::read(&self.path, |path| {
+            if !self.files.exists(path)? {
+                return Ok(None);
+            }
+            let bytes = self.files.read(path, LoadRecord::BYTES as u64)?;
+            Ok(Some(LoadRecord::decode(&bytes)?))
+        })
     }
 
     fn write(&self, record: LoadRecord) -> Result<(), DataDirPartError> {
-        Ok(atomic_file::replace(&*self.files, &self.path, &record.encode())?)
+        Ok(small_file::replace(&*self.files, &self.path, &record.encode())?)
     }
 }
 

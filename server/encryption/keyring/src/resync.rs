@@ -55,15 +55,16 @@ pub struct ResyncedSidecar {
 
 impl SidecarResync<'_> {
     pub fn run(self) -> Result<ResyncedSidecar> {
-        let (old, damage) = match self.file.load() {
-            Ok(old) => (old, None),
+        let (original, damage) = match self.file.load_original() {
+            Ok(original) => (original, None),
             Err(error @ (KeyringError::Damaged { .. } | KeyringError::Foreign { .. })) => (None, Some(error)),
             Err(error) => return Err(error),
         };
+        let old = original.clone().or_else(|| self.file.load().ok()?);
         let records = self.store_and_log.read_load_records()?;
         let last = old.as_ref().map(DurableSidecar::sidecar);
         self.check_not_rolled_back(last, records)?;
-        if let Some(recorded) = old.as_ref().filter(|old| self.is_up_to_date(old.sidecar(), records)) {
+        if let Some(recorded) = original.as_ref().filter(|old| self.is_up_to_date(old.sidecar(), records)) {
             return Ok(ResyncedSidecar { sidecar: recorded.clone(), in_order: true, aside: None, damage });
         }
         let mark = self.mark(last, records)?;

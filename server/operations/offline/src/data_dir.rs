@@ -43,7 +43,10 @@ impl DataDir {
     pub fn open(files: SharedFiles, dir: &Path) -> Result<Self, DataDirError> {
         let not_a_data_dir = || DataDirError::NotADataDir { dir: dir.to_owned() };
         let failed = |error| DataDirError::Io { dir: dir.to_owned(), error };
-        let identity = elastickv_datadir::identity_path(dir);
+        let mut identity = elastickv_datadir::identity_path(dir);
+        if !files.exists(&identity).map_err(failed)? {
+            identity = elastickv_sys::small_file::copy_path(&identity);
+        }
         // Check this first, because locking creates a file in the directory.
         if !files.exists(&identity).map_err(failed)? {
             return Err(not_a_data_dir());

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use elastickv_sys::atomic_file;
 use elastickv_sys::files::Files;
+use elastickv_sys::small_file;
 use elastickv_types::{ClusterId, ClusterName, NodeName, StoreId};
 
 const FILE: &str = "identity.json";
@@ -51,6 +51,11 @@ impl Identity {
     /// The identity of a node that does not belong to a cluster yet.
     pub fn new(node: NodeName, store: StoreId) -> Self {
         Self { node, store, cluster: None, cluster_secret: None, begins_with: BTreeMap::new() }
+    }
+
+    /// The content of the file.
+    pub fn to_bytes(&self) -> io::Result<Vec<u8>> {
+        Ok(text(self)?)
     }
 }
 
@@ -94,17 +99,17 @@ pub fn identity_path(dir: &Path) -> PathBuf {
 
 /// Returns `None` if the directory has no identity file.
 pub fn read_identity(files: &dyn Files, dir: &Path) -> Result<Option<Identity>, IdentityError> {
-    let path = identity_path(dir);
-    let read = || if files.exists(&path)? { files.read(&path, MAX_BYTES).map(Some) } else { Ok(None) };
-    let bytes = read().map_err(|error| IdentityError::Io { path: path.clone(), error })?;
-    bytes.map(|bytes| parse(&path, &bytes)).transpose()
+    small_file::read(&identity_path(dir), |path| {
+        let read = || if files.exists(path)? { files.read(path, MAX_BYTES).map(Some) } else { Ok(None) };
+        let bytes = read().map_err(|error| IdentityError::Io { path: path.to_owned(), error })?;
+        bytes.map(|bytes| parse(path, &bytes)).transpose()
+    })
 }
 
 /// Writes the identity durably.
 pub fn write_identity(files: &dyn Files, dir: &Path, identity: &Identity) -> Result<(), IdentityError> {
     let path = identity_path(dir);
-    let written =
-        text(identity).map_err(io::Error::from).and_then(|text| atomic_file::replace(files, &path, &text));
+    let written = identity.to_bytes().and_then(|text| small_file::replace(files, &path, &text));
     written.map_err(|error| IdentityError::Io { path, error })
 }
 

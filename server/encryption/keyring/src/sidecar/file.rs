@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use elastickv_sys::atomic_file;
 use elastickv_sys::files::{OpenMode, SharedFiles};
+use elastickv_sys::{atomic_file, small_file};
 use elastickv_types::{ClusterId, KeyId, LoadToken, NodeName};
 
 use super::format::VERSION;
@@ -82,24 +82,37 @@ impl SidecarFile {
         })
     }
 
-    /// Reads the sidecar. Returns `None` if the file does not exist. This method also syncs the file, because an
-    /// earlier process may have been killed before its own sync.
+    /// Reads the sidecar, or else its second copy. Returns `None` if neither exists. This method also syncs the file,
+    /// because an earlier process may have been killed before its own sync.
     pub fn load(&self) -> Result<Option<DurableSidecar>> {
-        if !self.files.exists(&self.path).map_err(|error| self.io("look for", &error))? {
+        self.accept(small_file::read(&self.path, |path| self.parse(path))?)
+    }
+
+    /// Like [`Self::load`], but ignores the second copy.
+    pub(crate) fn load_original(&self) -> Result<Option<DurableSidecar>> {
+        self.accept(self.parse(&self.path)?)
+    }
+
+    fn parse(&self, path: &Path) -> Result<Option<Sidecar>> {
+        if !self.files.exists(path).map_err(|error| self.io("look for", &error))? {
             return Ok(None);
         }
-        let bytes = self.read()?;
-        let sidecar = match decode(&bytes).map_err(|problem| self.damaged(problem))? {
+        let sidecar = match decode(&self.read(path)?).map_err(|problem| self.damaged(problem))? {
             ParsedSidecar::Known(sidecar) => *sidecar,
             ParsedSidecar::UnsupportedVersion(found) => {
                 return Err(KeyringError::Version { path: self.path.clone(), found, known: VERSION });
             }
         };
+        self.sync(path).map_err(|error| self.io("sync", &error))?;
+        Ok(Some(sidecar))
+    }
+
+    fn accept(&self, sidecar: Option<Sidecar>) -> Result<Option<DurableSidecar>> {
+        let Some(sidecar) = sidecar else { return Ok(None) };
         self.check_owner(&sidecar)?;
         if self.owner.cluster.is_none() {
             return Err(self.foreign(&format!("cluster {}", sidecar.cluster), "a node that joined none"));
         }
-        self.sync().map_err(|error| self.io("sync", &error))?;
         Ok(Some(DurableSidecar(Arc::new(sidecar))))
     }
 
@@ -114,8 +127,7 @@ impl SidecarFile {
         if found > MAX_BYTES {
             return Err(unwritable(SidecarFormatError::TooLong { found, limit: MAX_BYTES }));
         }
-        let replaced =
-            self.create_dir().and_then(|()| atomic_file::replace(&*self.files, &self.path, &bytes));
+        let replaced = self.create_dir().and_then(|()| small_file::replace(&*self.files, &self.path, &bytes));
         replaced.map_err(|error| self.io("write", &error))?;
         Ok(DurableSidecar(Arc::new(next)))
     }
@@ -162,9 +174,9 @@ impl SidecarFile {
         Ok(aside)
     }
 
-    fn read(&self) -> Result<Vec<u8>> {
+    fn read(&self, path: &Path) -> Result<Vec<u8>> {
         let failed = |error| self.io("read", &error);
-        let file = self.files.open(&self.path, OpenMode::Read).map_err(failed)?;
+        let file = self.files.open(path, OpenMode::Read).map_err(failed)?;
         let found = file.len().map_err(failed)?;
         if found > MAX_BYTES {
             return Err(self.damaged(SidecarFormatError::TooLong { found, limit: MAX_BYTES }));
@@ -180,8 +192,8 @@ impl SidecarFile {
         self.files.sync_dir(&self.data_dir)
     }
 
-    fn sync(&self) -> io::Result<()> {
-        self.files.open(&self.path, OpenMode::Read)?.sync_data()?;
+    fn sync(&self, path: &Path) -> io::Result<()> {
+        self.files.open(path, OpenMode::Read)?.sync_data()?;
         self.files.sync_dir(&self.dir)?;
         self.files.sync_dir(&self.data_dir)
     }
