@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use elastickv_sys::files::is_damage;
 use elastickv_types::{GroupId, LogId, LogIndex};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,6 +25,8 @@ pub enum LogError {
     ForeignGroup { path: PathBuf, found: u64, expected: GroupId },
     #[error("{path} is missing", path = path.display())]
     SegmentMissing { path: PathBuf },
+    #[error("{path} lacks records that this node has written", path = path.display())]
+    Outdated { path: PathBuf },
     #[error("{path} is not a valid name of a segment", path = path.display())]
     UnknownFile { path: PathBuf },
     #[error("the next entry must have index {expected}, not {found}")]
@@ -85,11 +88,35 @@ pub enum LogDamage {
     BrokenChain,
     #[error("the record contains another entry than expected")]
     WrongEntry,
+    #[error("the disk cannot read it")]
+    Unreadable,
 }
 
 impl LogError {
     pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Io { doing, path: path.to_owned(), kind: error.kind(), text: error.to_string() }
+    }
+
+    /// The file that the disk has changed or lost. Intact files of another log are not such damage.
+    pub fn damaged_file(&self) -> Option<&Path> {
+        use LogDamage::{BrokenChain, MetadataMismatch, OutOfOrder, Sequence};
+        match self {
+            Self::Damaged { reason: BrokenChain | MetadataMismatch | OutOfOrder | Sequence, .. } => None,
+            Self::Damaged { path, .. } | Self::SegmentMissing { path } | Self::Outdated { path } => {
+                Some(path)
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn reading(path: &Path, offset: u32) -> impl FnOnce(io::Error) -> Self {
+        move |error| match error.kind() {
+            io::ErrorKind::NotFound => Self::SegmentMissing { path: path.to_owned() },
+            _ if is_damage(&error) => {
+                Self::Damaged { path: path.to_owned(), offset: offset.into(), reason: LogDamage::Unreadable }
+            }
+            _ => Self::io("reading", path)(error),
+        }
     }
 
     /// Whether the call may be retried once there is free space again.

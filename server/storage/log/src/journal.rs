@@ -82,6 +82,10 @@ impl Journal {
         self.segment_writer.counters()
     }
 
+    pub(crate) fn written_bytes(&self) -> u32 {
+        self.segment_writer.written()
+    }
+
     pub(crate) fn take_new_segments(&mut self) -> impl Iterator<Item = Arc<Segment>> {
         self.new_segments.drain(..)
     }
@@ -122,6 +126,7 @@ impl Journal {
         while !self.fits(entry_bytes(entry), 0) {
             self.roll()?;
         }
+        assert_eq!(entry.id.index, LogIndex::after(self.metadata.last), "a log has no gaps");
         let at = self.put(&record, &entry.payload)?;
         self.metadata.last = Some(entry.id);
         self.current.add_entry(entry.id.index);
@@ -194,6 +199,16 @@ impl Journal {
             self.allocate_for(0)?;
         }
         self.roll()
+    }
+
+    /// Closes the current segment and the preallocated ones. The opening record of a new segment repeats the metadata.
+    pub(crate) fn leave_segments(&mut self) -> Result<(), LogError> {
+        self.allocate_for(0)?;
+        while !self.preallocator.ready().is_empty() {
+            self.roll()?;
+        }
+        self.open()?;
+        self.sync()
     }
 
     /// Flushes the buffer, and syncs if any record requires it.

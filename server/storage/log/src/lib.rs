@@ -22,7 +22,8 @@
 //! # Recovery
 //!
 //! Opening a log scans its segments ([`scan`]) and replays their records. Any bytes after the last record are
-//! either a torn write or damage ([`tail`], [`recovery`]). A torn write is erased; damage is an error.
+//! either a torn write or damage ([`tail`], [`recovery`]). A torn write is erased; damage is an error. The caller can
+//! then build a new log from what is left ([`salvage`]). [`verify`] finds damage while the log is open.
 //!
 //! # Assumptions about the file system
 //!
@@ -38,11 +39,13 @@ pub mod fuzz;
 mod index;
 mod journal;
 mod log;
+mod notes;
 mod options;
 mod preallocate;
 mod read;
 mod recovery;
 mod replay;
+mod salvage;
 mod scan;
 mod segment;
 mod segment_writer;
@@ -50,10 +53,14 @@ mod state;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod writer;
 
 pub use entry::{LogEntry, Vote};
 pub use error::{LogDamage, LogError};
 pub use log::Log;
+pub use notes::{LogEnd, LostRecords};
 pub use options::LogOptions;
+pub use salvage::DamagedLog;
 pub use state::{LogCallback, LogSpace, LogStats};
+pub use verify::VerifiedSegment;

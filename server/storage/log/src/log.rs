@@ -15,8 +15,9 @@ use crate::index::EntrySlot;
 use crate::journal::Journal;
 use crate::preallocate::{OnSegmentCreated, Preallocator};
 use crate::read::ReadBatch;
-use crate::recovery::{LogDir, RecoveredLog, recover};
+use crate::recovery::{LogDir, RecoveredLog, recover, repair_identity};
 use crate::state::{LogCallback, LogSpace, LogState, LogStats, SharedLogState, WriterTask};
+use crate::verify::{VerifiedSegment, verify};
 use crate::writer::{LogWriter, run_callback};
 use crate::{LogEntry, LogError, LogOptions, Vote};
 
@@ -27,7 +28,7 @@ pub struct Log {
 }
 
 struct OpenLog {
-    files: SharedFiles,
+    log_dir: LogDir,
     shared: Arc<SharedLogState>,
     max_payload: u64,
     writer: Mutex<Option<JoinHandle<()>>>,
@@ -53,7 +54,7 @@ impl Log {
         options: LogOptions,
     ) -> Result<Self, LogError> {
         let options = options.within_bounds();
-        let log_dir = LogDir { files: files.clone(), dir: dir.to_owned(), group };
+        let log_dir = LogDir { files, dir: dir.to_owned(), group };
         let RecoveredLog { index, position, spares } = recover(&log_dir, &options)?;
         let state = LogState::new(index, position.metadata, options.cache_bytes);
         let shared = Arc::new(SharedLogState { state: Mutex::new(state), wake: Condvar::new() });
@@ -66,7 +67,7 @@ impl Log {
             Preallocator::after(&newest, spares, log_dir.clone(), options.clone(), segment_created);
         let max_payload = options.max_payload_bytes;
         let journal = Journal::at(position, preallocator, options.stopwatch.clone());
-        let writer = LogWriter::new(Arc::clone(&shared), journal, log_dir, options)?;
+        let writer = LogWriter::new(Arc::clone(&shared), journal, log_dir.clone(), options)?;
         let (writer, simulated_writer) = if task::is_simulated() {
             (None, Some(writer))
         } else {
@@ -74,7 +75,7 @@ impl Log {
             (Some(thread.map_err(LogError::io("starting a thread for", dir))?), None)
         };
         let (writer, simulated_writer) = (writer.into(), simulated_writer.into());
-        Ok(Self { open: Arc::new(OpenLog { files, shared, max_payload, writer, simulated_writer }) })
+        Ok(Self { open: Arc::new(OpenLog { log_dir, shared, max_payload, writer, simulated_writer }) })
     }
 
     /// Appends entries to the log. They are readable as soon as this call returns. `done` runs when they are durable.
@@ -199,9 +200,8 @@ impl Log {
     pub fn stats(&self) -> LogStats {
         let state = self.state();
         LogStats {
-            segments: state.segments.len() as u64 + state.stats.segments,
-            disk_bytes: state.segments.values().map(|segment| u64::from(segment.size)).sum::<u64>()
-                + state.stats.disk_bytes,
+            segments: state.all_segments().count() as u64,
+            disk_bytes: state.all_segments().map(|segment| u64::from(segment.size)).sum(),
             cached_bytes: state.cache.bytes(),
             queued_bytes: state.queued_bytes,
             ..state.stats
@@ -212,6 +212,28 @@ impl Log {
     /// exist now.
     pub fn roll(&self, done: LogCallback) {
         self.submit(done, |_| Ok(WriterTask::Roll));
+    }
+
+    /// Like [`Self::roll`], but a purge can then remove all files that exist now, including the preallocated ones.
+    pub fn leave_segments(&self, done: LogCallback) {
+        self.submit(done, |_| Ok(WriterTask::LeaveSegments));
+    }
+
+    /// Verifies the newest segment whose number is below `before`. Returns `None` if there is no such segment.
+    pub fn verify_segment(&self, before: u32) -> Result<Option<VerifiedSegment>, LogError> {
+        let Some((segment, end)) = self.state().segment_before(before) else { return Ok(None) };
+        let (bytes, damage) = match verify(&self.open.log_dir, &segment, end) {
+            Ok(bytes) => (bytes, None),
+            Err(_) if !self.state().has_segment(segment.seq) => (0, None),
+            Err(error) if error.damaged_file().is_some() => (0, Some(error)),
+            Err(error) => return Err(error),
+        };
+        Ok(Some(VerifiedSegment { number: segment.seq.get(), bytes, damage }))
+    }
+
+    /// Writes the file `identity` again if it is damaged, and then returns its path.
+    pub fn repair_identity(&self) -> Result<Option<PathBuf>, LogError> {
+        repair_identity(&self.open.log_dir)
     }
 
     /// The failure that stopped the log. It is permanent until the log is reopened.
@@ -295,7 +317,8 @@ impl OpenLog {
     async fn write_after_simulated_sync(self: Arc<Self>) {
         let longest = if random::fast_u64().is_multiple_of(200) { 300 } else { 1 };
         task::sleep(
-            Duration::from_millis(1 + random::fast_u64() % longest) + self.files.simulated_sync_time(),
+            Duration::from_millis(1 + random::fast_u64() % longest)
+                + self.log_dir.files.simulated_sync_time(),
         )
         .await;
         self.write_simulated();

@@ -19,6 +19,7 @@ use elastickv_types::GroupId;
 use crate::format::{HEADER_BYTES, LogMetadata, LogRecord, SegmentHeader, SegmentId, Seq, identity};
 use crate::index::EntryIndex;
 use crate::replay::LogReplay;
+use crate::salvage::finish_replacement;
 use crate::scan::{ScanResult, SegmentReader, SegmentScanner};
 use crate::segment::{LogFileKind, Preallocation, Segment, UsedSegment, file_name, remove_if_exists};
 use crate::tail::Tail;
@@ -75,6 +76,7 @@ pub(crate) fn recover(log_dir: &LogDir, options: &LogOptions) -> Result<Recovere
 /// Opens all segments in order. In a new directory it creates the first segment.
 fn open_segments(log_dir: &LogDir, options: &LogOptions) -> Result<Vec<Arc<Segment>>, LogError> {
     let (files, dir) = (log_dir.files.as_ref(), log_dir.dir.as_path());
+    finish_replacement(files, dir)?;
     ensure_dir(files, dir)?;
     let (seqs, has_identity) = list_segments(files, dir)?;
     if has_identity {
@@ -98,11 +100,25 @@ fn open_segments(log_dir: &LogDir, options: &LogOptions) -> Result<Vec<Arc<Segme
         segments.push(Arc::new(Segment::create(files, dir, header, Preallocation::WriteZeroes)?));
     }
     if !has_identity {
-        let path = dir.join(IDENTITY);
-        atomic_file::replace(files, &path, &identity::encode(log_dir.group))
-            .map_err(LogError::io("writing", &path))?;
+        write_identity(log_dir)?;
     }
     Ok(segments)
+}
+
+fn write_identity(log_dir: &LogDir) -> Result<(), LogError> {
+    let path = log_dir.dir.join(IDENTITY);
+    atomic_file::replace(&*log_dir.files, &path, &identity::encode(log_dir.group))
+        .map_err(LogError::io("writing", &path))
+}
+
+/// Returns the path of the file if it was damaged.
+pub(crate) fn repair_identity(log_dir: &LogDir) -> Result<Option<PathBuf>, LogError> {
+    match check_identity(log_dir) {
+        Err(LogError::Damaged { path, .. } | LogError::SegmentMissing { path }) => {
+            write_identity(log_dir).map(|()| Some(path))
+        }
+        checked => checked.map(|()| None),
+    }
 }
 
 fn ensure_dir(files: &dyn Files, dir: &Path) -> Result<(), LogError> {
@@ -119,7 +135,7 @@ fn ensure_dir(files: &dyn Files, dir: &Path) -> Result<(), LogError> {
 
 /// Lists the segments in order, and tells whether the identity file exists. Removes unfinished segments that a crash
 /// left behind.
-fn list_segments(files: &dyn Files, dir: &Path) -> Result<(Vec<Seq>, bool), LogError> {
+pub(crate) fn list_segments(files: &dyn Files, dir: &Path) -> Result<(Vec<Seq>, bool), LogError> {
     let mut seqs = Vec::new();
     let mut has_identity = false;
     for name in files.list(dir).map_err(LogError::io("listing", dir))? {
@@ -136,7 +152,7 @@ fn list_segments(files: &dyn Files, dir: &Path) -> Result<(Vec<Seq>, bool), LogE
 
 fn check_identity(log_dir: &LogDir) -> Result<(), LogError> {
     let path = log_dir.dir.join(IDENTITY);
-    let bytes = log_dir.files.read(&path, IDENTITY_LIMIT).map_err(LogError::io("reading", &path))?;
+    let bytes = log_dir.files.read(&path, IDENTITY_LIMIT).map_err(LogError::reading(&path, 0))?;
     match identity::decode(&bytes) {
         Ok(group) if group == log_dir.group.get() => Ok(()),
         Ok(found) => Err(LogError::ForeignGroup { path, found, expected: log_dir.group }),

@@ -11,6 +11,7 @@ use elastickv_sys::files::{File, Files, OpenMode};
 use elastickv_types::{GroupId, LogId, LogIndex};
 
 use crate::format::{HEADER_BYTES, SegmentHeader, SegmentId, Seq};
+use crate::notes::LOST_FILE;
 use crate::{LogDamage, LogError};
 
 const EXTENSION: &str = ".log";
@@ -85,7 +86,9 @@ impl LogFileKind {
         if name.ends_with(UNFINISHED) {
             return Self::Unfinished;
         }
-        let Some(number) = name.strip_suffix(EXTENSION) else { return Self::Other };
+        let Some(number) = name.strip_suffix(EXTENSION).filter(|_| name != LOST_FILE) else {
+            return Self::Other;
+        };
         let seq = number.parse().ok().and_then(Seq::from_u64);
         seq.filter(|seq| file_name(*seq) == name).map_or(Self::Invalid, Self::Segment)
     }
@@ -125,13 +128,13 @@ impl Segment {
     pub(crate) fn open(files: &dyn Files, dir: &Path, seq: Seq, group: GroupId) -> Result<Self, LogError> {
         let path = dir.join(file_name(seq));
         let damaged = |offset, reason| LogError::Damaged { path: path.clone(), offset, reason };
-        let file = files.open(&path, OpenMode::Write).map_err(LogError::io("opening", &path))?;
+        let file = files.open(&path, OpenMode::Write).map_err(LogError::reading(&path, 0))?;
         let len = file.len().map_err(LogError::io("opening", &path))?;
         if len < u64::from(HEADER_BYTES) {
             return Err(damaged(len, LogDamage::Size { found: len, expected: u64::from(HEADER_BYTES) }));
         }
         let mut bytes = [0; HEADER_BYTES as usize];
-        file.read_exact_at(&mut bytes, 0).map_err(LogError::io("reading", &path))?;
+        file.read_exact_at(&mut bytes, 0).map_err(LogError::reading(&path, 0))?;
         let header = SegmentHeader::decode(&bytes).map_err(|bad| bad.into_error(path.clone()))?;
         if header.group != group {
             return Err(LogError::ForeignGroup { path, found: header.group.get(), expected: group });
@@ -155,7 +158,7 @@ impl Segment {
     }
 
     pub(crate) fn read(&self, at: u32, bytes: &mut [u8]) -> Result<(), LogError> {
-        self.file.read_exact_at(bytes, u64::from(at)).map_err(self.io("reading"))
+        self.file.read_exact_at(bytes, u64::from(at)).map_err(LogError::reading(&self.path, at))
     }
 }
 

@@ -61,6 +61,10 @@ impl SegmentWriter {
         self.written + self.buffer.len() as u32
     }
 
+    pub(crate) fn written(&self) -> u32 {
+        self.written
+    }
+
     pub(crate) fn synced(&self) -> u32 {
         self.synced
     }

@@ -62,6 +62,8 @@ pub(crate) enum WriterTask {
     Purge(LogId),
     Vote(Vote),
     Roll,
+    /// Continues in a segment that does not exist yet.
+    LeaveSegments,
     /// There is nothing to write, but the call is still answered after the earlier calls.
     Nothing,
 }
@@ -86,6 +88,9 @@ pub(crate) struct LogState {
     pub index: EntryIndex,
     pub cache: Cache,
     pub segments: BTreeMap<Seq, Arc<Segment>>,
+    pub spares: Vec<Arc<Segment>>,
+    /// The end of the records in the file of the last of `segments`.
+    pub written_bytes: u32,
     /// The lowest index ever written to one of the segments, including truncated and purged entries.
     pub first_written: Option<LogIndex>,
     pub vote: Option<Vote>,
@@ -95,8 +100,7 @@ pub(crate) struct LogState {
     pub queue: Vec<QueuedCall>,
     pub queued_bytes: u64,
     pub calls: u32,
-    /// In this copy, `segments` and `disk_bytes` count only the preallocated segments. `Log::stats` adds the other
-    /// segments.
+    /// Without `segments` and `disk_bytes`, which `Log::stats` adds.
     pub stats: LogStats,
     pub space: LogSpace,
     pub fault: Option<LogError>,
@@ -221,7 +225,11 @@ impl LogState {
                 }
                 WriterTask::Truncate(kept) => last = kept,
                 WriterTask::Purge(upto) if LogIndex::after(last) <= upto.index => last = Some(upto),
-                WriterTask::Purge(_) | WriterTask::Vote(_) | WriterTask::Roll | WriterTask::Nothing => {}
+                WriterTask::Purge(_)
+                | WriterTask::Vote(_)
+                | WriterTask::Roll
+                | WriterTask::LeaveSegments
+                | WriterTask::Nothing => {}
             }
             left.push(call);
         }

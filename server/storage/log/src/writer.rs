@@ -16,6 +16,7 @@ use elastickv_types::LogId;
 
 use crate::journal::Journal;
 use crate::recovery::LogDir;
+use crate::segment::remove_if_exists;
 use crate::state::{LogCallback, LogSpace, LogState, QueuedCall, SharedLogState, WriterTask, WrittenEntry};
 use crate::{LogError, LogOptions, Vote};
 
@@ -135,7 +136,12 @@ impl LogWriter {
         self.waiting_for_space &= self.journal.preallocator.is_full();
         while let Some(call) = self.next_call() {
             match self.write(&call) {
-                Ok(()) if matches!(call.work, WriterTask::Purge(_) | WriterTask::Roll) => {
+                Ok(())
+                    if matches!(
+                        call.work,
+                        WriterTask::Purge(_) | WriterTask::Roll | WriterTask::LeaveSegments
+                    ) =>
+                {
                     self.purges.push(call.done)
                 }
                 Ok(()) => self.answers.push(call.done),
@@ -198,6 +204,10 @@ impl LogWriter {
                 self.check_dead_segments = true;
                 Ok(())
             }
+            WriterTask::LeaveSegments => {
+                self.check_dead_segments = true;
+                self.journal.leave_segments()
+            }
             WriterTask::Nothing => Ok(()),
         }
     }
@@ -231,11 +241,13 @@ impl LogWriter {
             return Ok(());
         }
         for segment in &dead {
-            self.log_dir.files.remove(&segment.path).map_err(segment.io("removing"))?;
+            // In this order, a verification cannot take the removal for damage.
             self.shared.state.lock().segments.remove(&segment.seq);
+            let LogDir { files, dir, .. } = &self.log_dir;
+            remove_if_exists(&**files, &segment.path)?;
+            // Otherwise, a crash could leave a gap between two segments.
+            files.sync_dir(dir).map_err(LogError::io("syncing", dir))?;
         }
-        let dir = &self.log_dir.dir;
-        self.log_dir.files.sync_dir(dir).map_err(LogError::io("syncing", dir))?;
         self.journal.preallocator.retry_now();
         self.publish();
         Ok(())
@@ -264,7 +276,7 @@ impl LogWriter {
                 self.restore_previous_vote(vote);
                 run_callback(call.done, Err(full.clone()));
             }
-            WriterTask::Purge(_) | WriterTask::Roll | WriterTask::Nothing => {
+            WriterTask::Purge(_) | WriterTask::Roll | WriterTask::LeaveSegments | WriterTask::Nothing => {
                 self.finish_batch()?;
                 run_callback(call.done, Err(full.clone()));
             }
@@ -317,8 +329,9 @@ impl LogWriter {
         state.stats.fsyncs = counters.fsyncs;
         state.stats.writes = counters.writes;
         state.stats.bytes_written = counters.bytes_written;
-        state.stats.segments = spares.len() as u64;
-        state.stats.disk_bytes = spares.iter().map(|spare| u64::from(spare.size)).sum();
+        state.spares.clear();
+        state.spares.extend(spares.iter().cloned());
+        state.written_bytes = self.journal.written_bytes();
         state.space = match self.journal.preallocator.is_full() {
             true => LogSpace::Full { left: self.journal.free_bytes() },
             false => LogSpace::Available,

@@ -71,7 +71,7 @@ impl SegmentHeader {
 
 /// Encodes the preamble (magic, format, checksum), then `fields`, then zeroes. The identity file has the same
 /// preamble.
-pub(super) fn with_preamble<const N: usize>(magic: &[u8; 8], format: u32, fields: &[u64]) -> [u8; N] {
+pub(crate) fn with_preamble<const N: usize>(magic: &[u8; 8], format: u32, fields: &[u64]) -> [u8; N] {
     let mut bytes = [0; N];
     let mut out = bytes.as_mut_slice();
     out.put_slice(magic);
@@ -84,7 +84,7 @@ pub(super) fn with_preamble<const N: usize>(magic: &[u8; 8], format: u32, fields
 }
 
 /// Verifies the preamble of a complete header, and returns the fields after it.
-pub(super) fn check_preamble<'a>(
+pub(crate) fn check_preamble<'a>(
     magic: &[u8; 8],
     format: u32,
     bytes: &'a [u8],

@@ -13,7 +13,7 @@ impl elastickv_sys::random::Random for ConstantRandom {
 }
 
 /// The bytes of a named hex block in the documentation. Comments at the end of a line are ignored.
-fn documented_bytes(name: &str) -> Vec<u8> {
+pub(super) fn documented_bytes(name: &str) -> Vec<u8> {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/internals/formats/raft-log.md");
     let page = std::fs::read_to_string(page).unwrap();
     let block = page.split("```").find(|block| block.starts_with(&format!("hex {name}\n")));

@@ -111,6 +111,6 @@ fn a_failed_read_returns_an_error_and_can_be_retried() {
     let (_dir, log, failures) = failing_log(LogOptions { cache_bytes: 0, ..small() });
     log.append_now(vec![entry(1, 0, b"a")]).unwrap();
     failures.add(FailureRule::once(FileCall::Read, EIO));
-    assert!(is_io(&log.read(at(0), at(1), 10).unwrap_err()));
+    assert!(log.read(at(0), at(1), 10).unwrap_err().damaged_file().is_some());
     assert_eq!(log.read(at(0), at(1), 10), Ok(vec![entry(1, 0, b"a")]));
 }

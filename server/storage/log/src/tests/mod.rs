@@ -11,6 +11,7 @@ mod format;
 mod fuzzing;
 mod io_errors;
 mod model;
+mod salvage;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
