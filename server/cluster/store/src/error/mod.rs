@@ -107,6 +107,11 @@ impl StoreError {
         ReadFailure::Damaged(format!("cannot decode the stored record of {record}")).into()
     }
 
+    /// Whether no replica has sent a copy of a damaged row. Members send such an error only as its text.
+    pub(crate) fn is_lost_row(&self) -> bool {
+        matches!(self, Self::Read(ReadFailure::Damaged(text)) if *text == elastickv_mvcc::RowError::Lost.to_string())
+    }
+
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Read(failure) => read_kind(failure),

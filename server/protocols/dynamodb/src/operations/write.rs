@@ -77,7 +77,12 @@ impl WriteRequest {
             db.check(elastickv_store::Action::Write, &table.name)?;
         }
         self.check_keys(table)?;
-        let old = db.get_item(table, &self.item)?;
+        let is_blind =
+            self.condition.is_none() && matches!(self.change, ItemChange::Put | ItemChange::Delete);
+        let old = match db.get_item(table, &self.item) {
+            Err(_) if is_blind && db.delete_if_lost(table, &self.item)? => None,
+            old => old?,
+        };
         self.check_condition(old.as_ref())?;
         let new = match &self.change {
             ItemChange::Put => Some(self.item.clone()),

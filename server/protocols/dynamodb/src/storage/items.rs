@@ -70,6 +70,22 @@ impl<'a> Database<'a> {
             .transpose()
     }
 
+    /// Deletes an item of which no replica has a copy. Returns false if the item is not lost, or if an index or a stream
+    /// would need its attributes.
+    pub fn delete_if_lost(&self, table: &Table, key: &Item) -> Result<bool> {
+        let row = ItemRow::of_table(table, key)?.key;
+        if !table.indexes.is_empty()
+            || table.stream.as_ref().is_some_and(|stream| stream.is_enabled())
+            || !self.rows.is_lost(&row)
+        {
+            return Ok(false);
+        }
+        // Its size is unknown, so it stays in the size of the table.
+        self.change_usage((table, &row), table.dataset, Some(0), None)?;
+        self.rows.delete(row)?;
+        Ok(true)
+    }
+
     /// Replaces, creates or deletes an item, and updates the indexes and the stream. `old` must be the stored item.
     pub fn write_item(&self, table: &Table, old: Option<&Item>, new: Option<&Item>) -> Result<WrittenBytes> {
         if let Some(new) = new.filter(|new| self.rows.quotas().are_in_use() && old != Some(*new)) {

@@ -194,8 +194,8 @@ impl<'a> Database<'a> {
         if self.record::<DroppedDataset>(RecordKind::DroppedDataset, &name)?.is_none() {
             return Ok(None);
         }
-        let page = self.rows.scan_unvalidated(start, &dataset.rows().end, DELETED_ROWS_PER_STEP)?;
-        page.rows.into_iter().try_for_each(|(key, _)| self.rows.delete(key))?;
+        let page = self.rows.keys_to_delete(start, &dataset.rows().end, DELETED_ROWS_PER_STEP)?;
+        page.keys.into_iter().try_for_each(|key| self.rows.delete(key))?;
         if page.next.is_none() {
             self.delete_record(RecordKind::DroppedDataset, &name)?;
         }

@@ -105,7 +105,10 @@ impl<'t> Database<'t> {
 
     /// Returns whether the key existed. The pages of a large collection are deleted later, in the background.
     pub fn delete(&self, key: &Bytes) -> Result<bool> {
-        let exists = self.row(key)?.is_some();
+        let exists = match self.row(key) {
+            Err(_) if self.storage.rows.is_lost(&self.root_key(key).row) => true,
+            row => row?.is_some(),
+        };
         if exists {
             self.storage.delete_root(self.root_key(key))?;
         }

@@ -181,9 +181,9 @@ impl<'t> Storage<'t> {
     ) -> Result<Option<Bytes>> {
         const LIMIT: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
         let Span { start, end } = layout::database_span(databases);
-        let page = self.rows.scan_unvalidated(from.map_or(&start, |from| from.max(&start)), &end, LIMIT)?;
-        let mut roots = page.rows.into_iter().filter(|(key, _)| tag_of(key) == Some(layout::ROOT_TAG));
-        roots.try_for_each(|(key, _)| self.rows.delete(key))?;
+        let page = self.rows.keys_to_delete(from.map_or(&start, |from| from.max(&start)), &end, LIMIT)?;
+        let mut roots = page.keys.into_iter().filter(|key| tag_of(key) == Some(layout::ROOT_TAG));
+        roots.try_for_each(|key| self.rows.delete(key))?;
         Ok(page.next.map(|next| layout::skip_to(layout::ROOT_TAG, next)))
     }
 

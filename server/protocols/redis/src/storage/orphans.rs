@@ -65,8 +65,8 @@ async fn find_owners(
         let mut next = Some(span.start.clone());
         for _ in 0..SCANS_PER_CHECK {
             let Some(from) = next else { break };
-            let page = rows.scan_unvalidated(&from, &span.end, NonZeroUsize::MIN)?;
-            owners.extend(page.rows.iter().filter_map(|(key, _)| CollectionId::of_owner_key(key)));
+            let page = rows.keys_to_delete(&from, &span.end, NonZeroUsize::MIN)?;
+            owners.extend(page.keys.iter().filter_map(|key| CollectionId::of_owner_key(key)));
             next = page.next.map(|next| layout::skip_to(OWNER_TAG, next)).filter(|next| *next < span.end);
         }
         Ok((owners, next))
@@ -110,7 +110,10 @@ async fn delete_orphans(
 
 fn is_orphaned(rows: &Transaction, id: CollectionId) -> Result<bool, StoreError> {
     let Some(owner) = rows.get(&id.owner_key())? else { return Ok(false) };
-    let root = rows.get(&owner.value)?.map(|row| RootValue::parse(row.value));
+    let root = match rows.get(&owner.value) {
+        Err(_) if rows.is_lost(&owner.value) => return Ok(false),
+        root => root?.map(|row| RootValue::parse(row.value)),
+    };
     Ok(match root {
         None | Some(Ok(RootValue::String(_))) => true,
         Some(Ok(RootValue::Collection(root))) => root.id != Some(id),
@@ -124,8 +127,8 @@ fn delete_pages(rows: &Transaction, id: CollectionId, start: &Bytes) -> Result<O
     if !is_orphaned(rows, id)? {
         return Ok(None);
     }
-    let page = rows.scan_unvalidated(start, &id.page_key(u64::MAX), PAGES_PER_COMMIT)?;
-    page.rows.into_iter().try_for_each(|(key, _)| rows.delete(key))?;
+    let page = rows.keys_to_delete(start, &id.page_key(u64::MAX), PAGES_PER_COMMIT)?;
+    page.keys.into_iter().try_for_each(|key| rows.delete(key))?;
     if page.next.is_none() {
         rows.delete(id.owner_key())?;
     }

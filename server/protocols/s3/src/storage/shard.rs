@@ -336,12 +336,18 @@ impl<'a> Shard<'a> {
     fn discard(&self, key: &str, version: &Version, state: VersionState) -> Result<()> {
         self.check_unlocked(version)?;
         if version.object.is_some() {
-            if let Content::Parts(parts) = self.content(version)? {
+            let content_key = self.id.key(Tag::Content, &[&version.id]);
+            let content = match self.content(version) {
+                // If the object had chunks, nothing names them any more.
+                Err(_) if self.rows.is_lost_or_missing(&content_key) => None,
+                content => Some(content?),
+            };
+            if let Some(Content::Parts(parts)) = content {
                 debug_assert!(self.grace_ms > 0, "running downloads need time to renew their lease");
                 let blobs = parts.iter().map(|part| part.blob).collect();
                 garbage::add(self.rows, self.id, version.id, blobs, self.grace_ms)?;
             }
-            self.rows.delete(self.id.key(Tag::Content, &[&version.id]))?;
+            self.rows.delete(content_key)?;
         }
         self.unlink(key, version, state)
     }

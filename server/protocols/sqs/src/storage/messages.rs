@@ -397,8 +397,10 @@ impl Receive {
         let preferred = nearby_shard(rows, id, number);
         let Some(mut target) = OpenQueue::find(rows, id, preferred)? else { return Ok(false) };
         let shard = queue.shard(number)?;
-        let mut message =
-            Message { source_queue: Some(self.queue.name.clone()), ..shard.message(old.position)? };
+        let mut message = match shard.message(old.position) {
+            Err(_) if shard.is_message_lost(old.position) => return Ok(false),
+            message => Message { source_queue: Some(self.queue.name.clone()), ..message? },
+        };
         shard.remove(old)?;
         let (place, group) = target.place_of(&message, preferred);
         let Delivery { receives, first_received_ms, .. } = *old;
@@ -451,13 +453,19 @@ impl LeaderCommand<Error> for LoadMessages {
         let home = home_shard(self.claims.iter().map(|claim| claim.shard));
         let mut queue = OpenQueue::open(rows, self.queue, home)?;
         let mut messages = Vec::new();
+        let mut blocked_groups = Vec::new();
         for MessageClaim { shard, position, receipt } in self.claims {
             let is_valid =
                 |delivery: &Delivery| !self.is_exclusive || delivery.is_held_by(receipt, rows.wall_ms());
             match queue.shard(shard)?.find(position)?.filter(is_valid) {
-                Some(delivery) => {
-                    messages.push(load(rows, &mut queue, shard, Delivery { receipt, ..delivery })?)
-                }
+                Some(delivery) => match load(rows, &mut queue, shard, Delivery { receipt, ..delivery }) {
+                    // It stays in the queue, because a stopped member may have a copy.
+                    Err(_) if queue.shard(shard)?.is_message_lost(position) => {
+                        blocked_groups.extend(delivery.group)
+                    }
+                    Ok(_) if delivery.group.is_some_and(|group| blocked_groups.contains(&group)) => {}
+                    loaded => messages.push(loaded?),
+                },
                 // The next message of its group must not overtake it.
                 None if queue.settings.is_fifo => break,
                 None => {}

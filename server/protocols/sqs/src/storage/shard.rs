@@ -262,6 +262,11 @@ impl Shard<'_> {
         self.read(QueueRow::Body, &position.to_bytes())?.ok_or_else(Error::damaged)
     }
 
+    /// After [`Self::message`] has failed: whether no replica has a copy.
+    pub fn is_message_lost(&self, position: Position) -> bool {
+        self.rows.is_lost_or_missing(&self.key(QueueRow::Body, &position.to_bytes()))
+    }
+
     fn index(&mut self, tag: QueueRow) -> &mut IndexSummary {
         match tag {
             QueueRow::Ready => &mut self.counters.ready,

@@ -177,8 +177,8 @@ impl LeaderCommand<Error> for DeleteGarbage {
             return Ok(None);
         }
         let Span { start, end } = Span::with_prefix(&queue.generation(self.shard, generation));
-        let page = rows.scan_unvalidated(&start.max(self.start), &end, GARBAGE_ROWS)?;
-        for (key, _) in page.rows {
+        let page = rows.keys_to_delete(&start.max(self.start), &end, GARBAGE_ROWS)?;
+        for key in page.keys {
             rows.delete(key)?;
         }
         Ok(page.next)

@@ -13,7 +13,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_engine::Direction;
 use elastickv_fsm::{Catalog, KeySet, PreparedTransaction};
-use elastickv_mvcc::{Gaps, PageLimit, ReadValue, RowError, ScanRequest, ScannedPair, newer_version};
+use elastickv_mvcc::{
+    DeletableKeys, DeleteRangeLimit, Gaps, PageLimit, ReadValue, RowError, ScanRequest, ScannedPair,
+    newer_version,
+};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
 use elastickv_txn::{Consistency, RangeScan, ReadAt, ReadFailure, TimestampedView};
@@ -382,6 +385,22 @@ impl Snapshot {
             page = self.ask_one(group, RowQuery::Page(scan, gaps))?.page;
         }
         Ok(StoredPage { pairs: page.pairs, next: page.next.or(boundary) })
+    }
+
+    /// Lists keys without their values. Returns `None` unless the home group has the first part of the span.
+    pub fn deletable_keys(
+        &self,
+        span: Span,
+        keys: NonZeroUsize,
+        bytes: usize,
+    ) -> Result<Option<DeletableKeys>, StoreError> {
+        let (span, boundary) = self.first_segment(span, Direction::Forward);
+        if !self.serves(KeySet::Span(span.keys())) {
+            return Ok(None);
+        }
+        let limit = DeleteRangeLimit { keys, bytes, visited: PageLimit::VISITED };
+        let page = self.view.rows().deletable_keys(&span.start, &span.end, limit).map_err(unreadable)?;
+        Ok(Some(DeletableKeys { next: page.next.or(boundary), ..page }))
     }
 
     /// The part of a span that a scan reads from one group, and the key at which the next part begins.
