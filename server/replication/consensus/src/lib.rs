@@ -16,6 +16,7 @@ mod config;
 mod convert;
 mod entry;
 mod group;
+mod log_repair;
 mod log_space;
 mod log_store;
 mod member;
@@ -36,12 +37,14 @@ mod watchdog;
 
 pub use config::GroupConfig;
 pub use convert::ApplyResult;
+pub use elastickv_log::LostRecords;
 pub use group::{
     CopyRequest, CopyResponse, EraseError, GroupError, GroupHandle, GroupParts, GroupTimestamps,
     InboundError, Lag, LeaderTransferError, MemberAdmission, MembershipChangeError, OpenGroupError,
     PreparedGroup, ProposalAnswer, ProposalCallback, ProposeError, SnapshotCopy, SnapshotOfferAnswer,
-    SnapshotTaken, StartProgress, TakeSnapshotError, open_log,
+    SnapshotTaken, StartProgress, TakeSnapshotError, claimed_last, open_log,
 };
+pub use log_repair::{EntriesRequest, EntriesResponse, LogRepair, OpenedLog};
 pub use member::{Member, MemberId, Membership};
 pub use node_keys::{NodeKeys, NodeKeysError, key_table};
 pub use peer_transport::{

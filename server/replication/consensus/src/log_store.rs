@@ -17,10 +17,12 @@ use tokio::time::Instant;
 
 use crate::convert::{self, RaftEntry, RaftLogId, RaftVote, TypeConfig};
 use crate::entry;
+use crate::log_repair::DamagedEntries;
 
 /// Maximum payload of one read.
 const READ_BYTES: usize = 4 << 20;
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const COPY_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_DELAY_MEMORY: Duration = Duration::from_secs(20);
 
 /// The index after the last entry that is durable on this node.
@@ -62,22 +64,35 @@ impl SyncDelay {
 pub struct LogStore {
     pub log: Log,
     pub sync_delay: Arc<Mutex<SyncDelay>>,
+    /// Without this, damage is an error.
+    pub damaged_entries: Option<Arc<DamagedEntries>>,
     durable_end: watch::Sender<LogIndex>,
 }
 
 impl LogStore {
     pub fn new(log: Log) -> Self {
         let (durable_end, _) = watch::channel(LogIndex::after(log.last_id()));
-        Self { log, durable_end, sync_delay: Arc::default() }
+        Self { log, durable_end, sync_delay: Arc::default(), damaged_entries: None }
     }
 
     pub fn durable_end(&self) -> DurableEnd {
         self.durable_end.subscribe()
     }
 
-    fn read(&self, from: LogIndex, to: LogIndex) -> io::Result<Vec<RaftEntry>> {
-        let entries = self.log.read(from, to, READ_BYTES).map_err(io::Error::other)?;
-        entries.into_iter().map(entry::decode).collect()
+    /// Returns `None` if the first entry is damaged, and no member has sent a copy.
+    async fn read(&self, from: LogIndex, to: LogIndex) -> io::Result<Option<Vec<RaftEntry>>> {
+        let entries = match (self.log.read(from, to, READ_BYTES), &self.damaged_entries) {
+            (Err(error), Some(damaged)) if damaged.report(&error) => {
+                let entries = Box::pin(damaged.read(from, to, READ_BYTES)).await;
+                if entries.is_empty() {
+                    tokio::time::sleep(COPY_RETRY_INTERVAL).await;
+                    return Ok(None);
+                }
+                entries
+            }
+            (read, _) => read.map_err(io::Error::other)?,
+        };
+        entries.into_iter().map(entry::decode).collect::<io::Result<_>>().map(Some)
     }
 
     /// Waits for an operation of the log's writer thread. Returns `false` if the disk was full.
@@ -129,7 +144,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
-        self.read(LogIndex::new(start), LogIndex::new(end))
+        // The Raft library turns an empty result into a heartbeat.
+        Ok(self.read(LogIndex::new(start), LogIndex::new(end)).await?.unwrap_or_default())
     }
 
     /// Reads the range in parts, so that memory use does not depend on the length of the range.
@@ -139,7 +155,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
     {
         let (from, to) = bounds(&range);
         let parts = stream::try_unfold((self.clone(), from), move |(store, from)| async move {
-            let part = store.read(from, to)?;
+            let part = loop {
+                if let Some(part) = store.read(from, to).await? {
+                    break part;
+                }
+            };
             let next = part.last().map(|last| LogIndex::new(last.log_id.index + 1));
             let entries = stream::iter(part.into_iter().map(io::Result::Ok));
             io::Result::Ok(next.map(|next| (entries, (store, next))))

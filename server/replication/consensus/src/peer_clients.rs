@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use elastickv_log::Vote;
-use elastickv_types::{FullNodeId, GroupId};
+use elastickv_types::{FullNodeId, GroupId, LogIndex};
 use futures_util::Stream;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -22,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use crate::append_batching::{CommitIndex, batch_while_not_needed, coalesce_commits};
 use crate::convert::{self, RaftLogId, RaftVote, TypeConfig};
 use crate::entry;
+use crate::log_repair::DamagedEntries;
 use crate::member::{Member, MemberId};
 use crate::peer_transport::{
     AppendAnswer, AppendCall, ChunkSource, PeerError, SharedTransport, SnapshotOffer, TakeLeadershipCall,
@@ -51,6 +52,7 @@ pub struct PeerClients {
     pub transport: SharedTransport,
     pub snapshots: Arc<Snapshots>,
     pub replica: Arc<Replica>,
+    pub(crate) damaged_entries: Arc<DamagedEntries>,
     /// Notified when a new member must start with a snapshot.
     pub snapshot_wanted: Arc<Notify>,
     /// Notified when a member needs a snapshot, but the store of this node is too damaged to provide it.
@@ -140,6 +142,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             entries: request.entries.iter().map(entry::encode).collect(),
             committed: request.leader_commit.as_ref().map(convert::log_id),
         };
+        if call.entries.is_empty() && self.peers.damaged_entries.is_unreadable(LogIndex::after(call.previous))
+        {
+            // Only an error ends the attempt to send the entry. Until then, the Raft library delays its purge.
+            return Err(RPCError::Unreachable(Unreachable::new(&io::Error::other(
+                "the next entry is damaged",
+            ))));
+        }
         let PeerClients { group, transport, append_timeout, snapshot_wanted, .. } = &self.peers;
         let timeout = call_timeout(&call, option.hard_ttl(), *append_timeout);
         let first = call.entries.first().map(|entry| entry.id.index);

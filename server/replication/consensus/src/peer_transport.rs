@@ -11,6 +11,7 @@ use elastickv_log::{LogEntry, Vote};
 use elastickv_types::{FullNodeId, GroupId, LogId};
 
 use crate::group::{CopyRequest, CopyResponse};
+use crate::log_repair::{EntriesRequest, EntriesResponse};
 use crate::member::Member;
 use crate::snapshots::SnapshotId;
 
@@ -135,6 +136,14 @@ pub trait PeerTransport: Send + Sync + std::fmt::Debug + 'static {
         request: CopyRequest,
         within: Duration,
     ) -> TransportFuture<'a, CopyResponse>;
+    /// The member also answers while it repairs its own log.
+    fn entries<'a>(
+        &'a self,
+        group: GroupId,
+        from: &'a Member,
+        request: EntriesRequest,
+        within: Duration,
+    ) -> TransportFuture<'a, EntriesResponse>;
 }
 
 pub type SharedTransport = Arc<dyn PeerTransport>;

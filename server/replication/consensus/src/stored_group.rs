@@ -15,7 +15,7 @@ use elastickv_fsm::{
 };
 use elastickv_log::{Log, LogEntry, LogError};
 use elastickv_sys::files::SharedFiles;
-use elastickv_types::{GroupId, LogIndex};
+use elastickv_types::{GroupId, LogId, LogIndex};
 
 use crate::entry;
 use crate::log_store::entries_from;
@@ -60,6 +60,14 @@ impl StoredGroup {
         Ok(Self { group, applied, membership, snapshot })
     }
 
+    /// The last entry that the store or the snapshot has, and the membership at that entry.
+    pub(crate) fn newest(&self) -> (Option<LogId>, Membership) {
+        match self.snapshot.as_ref().filter(|head| head.applied.last > self.applied.last) {
+            Some(head) => (head.applied.last, members(head.membership.clone()).unwrap_or_default()),
+            None => (self.applied.last, self.membership.clone()),
+        }
+    }
+
     /// Whether the store has lost values, no other member has them, and an intact snapshot or the log does.
     pub fn needs_local_rebuild(
         &self,
@@ -79,7 +87,8 @@ impl StoredGroup {
         {
             Some(name) => {
                 name.ends_with(snapshots::FINISHED)
-                    && snapshots::is_intact(files, &dir.join(name), self.group)
+                    && log.purged() <= self.snapshot.as_ref().and_then(|head| head.applied.last)
+                    && snapshots::read_all(files, &dir.join(name), self.group).is_ok()
             }
             None => log.purged().is_none(),
         }

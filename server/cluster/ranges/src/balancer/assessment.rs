@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_consensus::LostRecords;
 use elastickv_fsm::{Catalog, StaleKeys, Transfer};
 use elastickv_store::{Call, Group, Procedure, StoreError};
 use elastickv_types::{
@@ -34,6 +35,8 @@ pub struct DamagedGroup {
     pub source: Option<NodeName>,
     pub(super) survivors: BTreeSet<FullNodeId>,
     pub(super) highest_term: Term,
+    /// The members whose log has lost its vote.
+    pub(super) without_vote: Vec<FullNodeId>,
 }
 
 /// Keys that may lack acknowledged writes.
@@ -74,6 +77,17 @@ pub(super) struct ReplicaFacts {
     owned: SpanSet,
     frozen: Option<(Transfer, Timestamp)>,
     transactions: Vec<DoubtfulTransaction>,
+    /// Such a replica does not lead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lost_entries: Option<LostEntries>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum LostEntries {
+    /// The replica votes only for a candidate that has this entry.
+    UpTo(LogId),
+    /// The replica votes for no candidate.
+    AndVote,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -127,6 +141,10 @@ impl ReplicaFacts {
             owned: state.ownership.owned.clone(),
             frozen: state.ownership.export.clone().map(|export| (export, state.ownership.frozen_after)),
             transactions: transactions.collect(),
+            lost_entries: group.handle().lost_records().map(|lost| match lost {
+                LostRecords::Entries { last } => LostEntries::UpTo(last),
+                LostRecords::Vote { .. } => LostEntries::AndVote,
+            }),
         }
     }
 }
@@ -144,7 +162,7 @@ impl Balancer {
         let Some((group, node)) = &assessment.opening else { return Ok(assessment) };
         Err(refused(format!(
             "{node} is still opening its replica of group {group}, which may have the newest data; \
-             if its log says that the store is lost, stop it, delete its directory groups/{group}, and start it"
+             if its log says that the store is lost, stop it, move its directory groups/{group} away, and start it"
         )))
     }
 
@@ -214,14 +232,22 @@ fn assess_group(
         members.iter().filter_map(|(id, (name, facts))| Some((*id, name, facts.running.get(&group)?)));
     let complete = replicas.clone().filter(|(_, _, replica)| !replica.lacks_rows);
     let usable = complete.clone().filter(|(id, _, replica)| replica.members.contains(id));
-    let source = usable.max_by_key(|(_, _, replica)| replica.last_log);
+    let source = usable.clone().max_by_key(|(_, _, replica)| replica.last_log);
+    let electable = usable
+        .filter(|(id, _, it)| it.lost_entries.is_none() && it.voters.iter().any(|set| set.contains(id)));
+    let best_candidate = electable.map(|(_, _, replica)| replica.last_log).max().flatten();
     let is_lost = |node: &FullNodeId| {
         let Some((_, facts)) = members.get(node) else { return true };
         // A survivor that lags may still count a replica that has moved away since.
         let has_left = group != GroupId::CONTROL
             && !facts.running.contains_key(&group)
             && catalog.replica(group, *node).is_none();
-        has_left || facts.broken.contains(&group)
+        let refuses_to_vote = match facts.running.get(&group).and_then(|replica| replica.lost_entries) {
+            Some(LostEntries::UpTo(last)) => best_candidate < Some(last),
+            Some(LostEntries::AndVote) => true,
+            None => false,
+        };
+        has_left || refuses_to_vote || facts.broken.contains(&group)
     };
     let is_damaged = match (source, catalog.groups.get(&group)) {
         (Some((_, _, newest)), _) => newest
@@ -234,6 +260,11 @@ fn assess_group(
     let damage = is_damaged.then(|| DamagedGroup {
         source: source.map(|(_, name, _)| name.clone()),
         survivors: complete.map(|(id, ..)| id).collect(),
+        without_vote: replicas
+            .clone()
+            .filter(|(_, _, replica)| matches!(replica.lost_entries, Some(LostEntries::AndVote)))
+            .map(|(id, ..)| id)
+            .collect(),
         highest_term: replicas.map(|(_, _, replica)| replica.term).max().unwrap_or_default(),
     });
     (source.map(|(id, ..)| id), damage)

@@ -108,6 +108,7 @@ impl Balancer {
         store.register(Arc::new(replicas::MembershipSteps));
         store.register(Arc::new(assessment::Inspect(reporter.node.clone())));
         store.register(Arc::new(recovery::ForceMembership));
+        store.register(Arc::new(recovery::ReplaceLostVote));
         store.register(Arc::new(assignment::ReadOwnership));
         let (wake, finished_tasks, failed_tasks) = Default::default();
         let parts = BalancerParts { store: store.clone(), reporter, wake, finished_tasks, failed_tasks };

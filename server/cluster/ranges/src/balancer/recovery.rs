@@ -40,13 +40,35 @@ impl Procedure for ForceMembership {
     }
 }
 
+/// Lets a replica that has lost its vote continue, although too few voters can tell it their terms.
+pub(super) struct ReplaceLostVote;
+
+impl Procedure for ReplaceLostVote {
+    const NAME: &'static str = "recovery.replace-lost-vote";
+    type Request = (GroupId, Term);
+    type Response = ();
+
+    async fn execute(&self, call: Call<'_>, (id, term): &Self::Request) -> Result<(), StoreError> {
+        let group = call.router.groups().by_id(*id).ok_or(StoreError::NoLeader)?;
+        while !group.handle().replace_lost_vote(*term, None).await.map_err(|_| StoreError::NoLeader)? {
+            sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
+    }
+}
+
 async fn force(
     store: &Store,
     group: GroupId,
     source: &NodeName,
     damage: &DamagedGroup,
 ) -> Result<(), RangesError> {
-    let request = (group, damage.survivors.clone(), damage.highest_term);
+    for &member in &damage.without_vote {
+        store.call_member(&ReplaceLostVote, member, &(group, damage.highest_term), ELECTION_LIMIT).await?;
+    }
+    // These members are now in the next term.
+    let highest_term = Term::new(damage.highest_term.get() + u64::from(!damage.without_vote.is_empty()));
+    let request = (group, damage.survivors.clone(), highest_term);
     let forced = store.call_member(&ForceMembership, source.full_id(), &request, ELECTION_LIMIT).await?;
     forced.map_err(|reason| {
         RangesError::RecoveryRefused(format!("group {group} cannot continue on {source}: {reason}"))
@@ -63,9 +85,13 @@ impl Balancer {
             return Ok(());
         };
         force(&self.parts.store, GroupId::CONTROL, source, damage).await?;
-        let are_removed =
-            control.wait_for_state(|_| lost.iter().all(|name| !control.is_member(name.full_id())));
-        Ok(timeout(ELECTION_LIMIT, are_removed).await.map_err(|_| StoreError::NoLeader)??)
+        let is_applied = async {
+            while control.applied().last.is_none_or(|last| last.term <= damage.highest_term) {
+                sleep(RETRY_PAUSE).await;
+            }
+            control.wait_for_state(|_| lost.iter().all(|name| !control.is_member(name.full_id()))).await
+        };
+        Ok(timeout(ELECTION_LIMIT, is_applied).await.map_err(|_| StoreError::NoLeader)??)
     }
 
     /// Removes the lost members, and recovers the data groups.

@@ -26,7 +26,8 @@ impl GroupHandle {
         let status = self.status();
         let (members, lost): (_, std::collections::BTreeMap<_, _>) =
             status.membership.members.clone().into_iter().partition(|(id, _)| survivors.contains(id));
-        let sender = lost.keys().next().copied().ok_or_else(|| invalid("no member is lost"))?;
+        // If only logs have lost entries, all members survive. No node can have an empty name.
+        let sender = lost.keys().next().copied().unwrap_or(FullNodeId::of_name(""));
         let voters = members.keys().copied().filter(|id| *id == self.me() || status.membership.is_voter(*id));
         let membership = Membership { voters: vec![voters.collect()], members };
         if !membership.is_voter(self.me()) {

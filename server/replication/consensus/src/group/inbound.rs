@@ -36,6 +36,9 @@ pub enum InboundError {
     #[error("this replica has lost log entries that it had acknowledged")]
     LostEntries,
     /// The call had no effect and may be retried later.
+    #[error("the log of this replica has lost its vote; it waits for the other voters")]
+    LostVote,
+    /// The call had no effect and may be retried later.
     #[error("no free disk space for the entries")]
     Full,
     /// The call had no effect. It may be retried after this node has installed a snapshot that includes index `least`.
@@ -70,6 +73,7 @@ impl GroupHandle {
     pub async fn handle_append(&self, call: AppendCall) -> Result<AppendAnswer, InboundError> {
         let invalid = |error: std::io::Error| InboundError::Invalid(error.to_string());
         self.check_terms(call.vote, call.entries.iter().map(|entry| entry.id).chain(call.committed))?;
+        self.check_has_vote()?;
         self.check_required_snapshot(&call)?;
         let payloads = call.entries.iter().map(|entry| &*entry.payload);
         if !log_space::has_space_for(&self.inner.log, payloads.clone())
@@ -98,6 +102,9 @@ impl GroupHandle {
 
     pub async fn handle_vote(&self, call: VoteCall) -> Result<VoteAnswer, InboundError> {
         self.check_terms(call.vote, call.last_log)?;
+        if let Some(refusal) = self.refuse_candidate(&call) {
+            return Ok(refusal);
+        }
         let answer = self.inner.raft.vote(vote_request(call)).await.map(vote_answer).map_err(stopped)?;
         let vote = Vote { term: call.vote.term, voted_for: Some(self.me()), committed: false };
         let is_better = (answer.last_log, vote.voted_for) > (call.last_log, call.vote.voted_for);
@@ -131,6 +138,9 @@ impl GroupHandle {
     /// Answers whether this node would grant its vote. This changes nothing.
     pub async fn handle_pre_vote(&self, call: VoteCall) -> Result<VoteAnswer, InboundError> {
         self.check_terms(call.vote, call.last_log)?;
+        if let Some(refusal) = self.refuse_candidate(&call) {
+            return Ok(refusal);
+        }
         self.inner.raft.pre_vote(vote_request(call)).await.map(vote_answer).map_err(stopped)
     }
 
@@ -156,6 +166,7 @@ impl GroupHandle {
         offer: &SnapshotOffer,
     ) -> Result<SnapshotOfferAnswer, InboundError> {
         self.check_terms(offer.vote, offer.last)?;
+        self.check_has_vote()?;
         let own_vote = self.current_vote();
         if own_vote.term > offer.vote.term {
             return Ok(SnapshotOfferAnswer::HigherVote(own_vote));
@@ -180,6 +191,7 @@ impl GroupHandle {
 
     pub async fn handle_snapshot_install(&self, offer: &SnapshotOffer) -> Result<Vote, InboundError> {
         self.check_terms(offer.vote, offer.last)?;
+        self.check_has_vote()?;
         let own_vote = self.current_vote();
         if own_vote.term > offer.vote.term {
             return Ok(own_vote);

@@ -5,17 +5,20 @@ mod erase;
 mod force;
 mod inbound;
 mod lag;
+mod lost_records;
 mod lost_store;
 mod membership;
 mod new_member;
 mod open;
 mod propose;
 mod repair;
+mod scrub;
 mod snapshot;
 mod status;
 mod step_down;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -26,8 +29,9 @@ use elastickv_fsm::{
     AppliedState, CommitPosition, GroupState, LockStatistics, PerformError, StoredRequests,
     StoredTransactions, TransactionOutcome,
 };
-use elastickv_log::{Log, Vote};
+use elastickv_log::{Log, LostRecords, Vote};
 use elastickv_mvcc::RecentChanges;
+use elastickv_sys::files::SharedFiles;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_sys::worker::{Worker, WorkerError};
@@ -41,6 +45,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::config::GroupConfig;
 use crate::convert::{self, TypeConfig};
+use crate::log_repair::DamagedEntries;
 use crate::log_store::SyncDelay;
 use crate::member::Member;
 use crate::peer_transport::SharedTransport;
@@ -53,7 +58,9 @@ pub use copy::{CopyRequest, CopyResponse, SnapshotCopy};
 pub use erase::EraseError;
 pub use inbound::{InboundError, SnapshotOfferAnswer};
 pub use lag::Lag;
+pub use lost_records::claimed_last;
 pub use membership::{LeaderTransferError, MemberAdmission, MembershipChangeError};
+pub(crate) use open::log_dir;
 pub use open::{GroupParts, OpenGroupError, PreparedGroup, StartProgress, open_log};
 pub use propose::{ProposalAnswer, ProposalCallback, ProposeError};
 pub use snapshot::{SnapshotTaken, TakeSnapshotError};
@@ -100,7 +107,15 @@ struct GroupInner {
 
     raft: RaftHandle,
     transport: SharedTransport,
+    files: SharedFiles,
     log: Log,
+    log_dir: PathBuf,
+    damaged_entries: Arc<DamagedEntries>,
+    /// Also held while its file is written.
+    lost_records: Mutex<Option<LostRecords>>,
+    /// Held while the lost vote is replaced.
+    lost_records_lock: tokio::sync::Mutex<()>,
+    scrub_stage: Mutex<scrub::ScrubStage>,
     replica: Arc<Replica>,
     snapshots: Arc<Snapshots>,
     /// Held while a snapshot is built and handed to the Raft library.
@@ -470,7 +485,9 @@ impl GroupHandle {
     }
 
     pub fn is_electable(&self) -> bool {
-        self.inner.is_electable.load(Ordering::SeqCst) && !self.replica().lacks_rows()
+        self.inner.is_electable.load(Ordering::SeqCst)
+            && !self.replica().lacks_rows()
+            && self.lost_records().is_none()
     }
 
     fn avoid_elections_without_rows(&self) {

@@ -9,7 +9,7 @@ use elastickv_mvcc::{ReadPins, RowError, RowKey, newer_version};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerError;
 use elastickv_sys::{periodic, task};
-use elastickv_types::LogIndex;
+use elastickv_types::{LogIndex, NodeName};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use tokio::sync::mpsc;
 
@@ -156,16 +156,45 @@ impl GroupHandle {
 
     /// Garbage collection removes the other lost rows by itself.
     fn count_current_versions(&self, row_keys: &[Bytes], lost: &mut LostRows) -> Result<(), RowError> {
+        let current = self.current_user_keys(row_keys)?;
+        lost.unrepaired += current.len() as u64;
+        lost.keys.extend(current);
+        lost.keys.truncate(MAX_NAMED_KEYS);
+        Ok(())
+    }
+
+    fn current_user_keys(&self, row_keys: &[Bytes]) -> Result<Vec<Bytes>, RowError> {
         let read = self.replica().read_view()?;
+        let mut current = Vec::new();
         for RowKey { user_key, commit_ts } in row_keys.iter().flat_map(|key| RowKey::decode(key)) {
             if read.applied.state.ownership.owned.contains(&user_key)
                 && newer_version(&*read.view, &read.rows, &user_key, commit_ts)?.is_none()
             {
-                lost.unrepaired += 1;
-                lost.keys.push(user_key);
-                lost.keys.truncate(MAX_NAMED_KEYS);
+                current.push(user_key);
             }
         }
-        Ok(())
+        Ok(current)
+    }
+
+    /// The first user keys whose current version is lost here. Names a member instead if it does not answer.
+    pub async fn keys_without_copy(&self) -> Result<Result<Vec<Bytes>, NodeName>, RowError> {
+        let (replica, own) = (self.replica(), self.applied());
+        let rows = replica.keyspaces.rows(own.generation);
+        let mut after = Bytes::new();
+        loop {
+            let row_keys = task::in_place(|| replica.engine.lost_values(&rows, &after, KEYS_PER_CALL))?;
+            let Some(last) = row_keys.last() else { return Ok(Ok(Vec::new())) };
+            after = last.clone();
+            let keys = task::in_place(|| self.current_user_keys(&row_keys))?;
+            if keys.is_empty() {
+                continue;
+            }
+            for member in self.other_members() {
+                if self.ask_for_rows(&member, &row_keys, &own).await.is_empty() {
+                    return Ok(Err(member.name));
+                }
+            }
+            return Ok(Ok(keys));
+        }
     }
 }

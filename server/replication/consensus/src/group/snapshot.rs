@@ -212,6 +212,9 @@ impl GroupHandle {
                 {
                     worker.record_round(group.purge_for_full_member(index).await);
                 }
+                if group.inner.snapshots.is_current_damaged() {
+                    worker.record_round(group.take_snapshot().await);
+                }
                 let Some(max_entries) = group.config().snapshot_entries else { continue };
                 group.purge_if_disk_is_full().await;
                 // Only an attempt is a round. In a quiet group, the checks between two failures would hide them.

@@ -65,6 +65,8 @@ pub enum GroupWaitReason {
         "waiting for a copy of the data from another member, because the store is lost, damaged or outdated"
     )]
     Copy,
+    #[display("waiting for other members, because they may have the entries that its damaged log lacks")]
+    LogEntries,
 }
 
 /// A consistent view of the group's rows.
@@ -114,6 +116,8 @@ pub struct Replica {
     gc_findings: Mutex<GcFindings>,
     pub(crate) copy_requests: Arc<CopyRequests>,
     pub(crate) lost_rows: Mutex<LostRows>,
+    /// The damaged files outside of the store.
+    other_damage: Mutex<elastickv_engine::DamageSummary>,
     /// The rows were dropped to make room for a copy. No entry is applied until that copy is installed.
     pub(crate) lacks_rows: watch::Sender<bool>,
     /// Held while entries are applied.
@@ -192,6 +196,7 @@ impl Replica {
             }),
             copy_requests,
             lost_rows: Mutex::default(),
+            other_damage: Mutex::default(),
             lacks_rows: watch::Sender::new(lacks_rows),
             applying: tokio::sync::Mutex::default(),
             gc_findings: Mutex::new(GcFindings::new(applied.state.oldest)),

@@ -1,5 +1,7 @@
-//! The progress of the scrub, which reads all files of the store to find damage (ADR 93).
+//! The progress of the scrub, and the damage that it has found (ADR 93).
 
+use std::fmt::Display;
+use std::path::Path;
 use std::time::Duration;
 
 use elastickv_engine::{Batch, DamageSummary, EngineError, ScrubPosition};
@@ -28,13 +30,19 @@ impl Replica {
             .map_err(|error| PerformError::Record { record: RECORD, reason: error.to_string() })
     }
 
-    /// Verifies the next file, and returns its size. Returns `None` during the pause between two passes.
-    pub fn scrub_step(&self, pause: Duration) -> Result<Option<u64>, PerformError> {
-        let mut progress = self.scrub_progress()?;
+    /// Whether the next pass should begin.
+    pub(crate) fn is_scrub_due(&self, pause: Duration) -> Result<bool, PerformError> {
+        let progress = self.scrub_progress()?;
         let is_recent = |ended_ms: u64| ended_ms.abs_diff(self.clock.unix_ms()) < millis(pause);
-        if self.applied().last.is_none()
-            || (progress.position.is_none() && progress.ended_ms.is_some_and(is_recent))
-        {
+        Ok(self.applied().last.is_some()
+            && progress.position.is_none()
+            && !progress.ended_ms.is_some_and(is_recent))
+    }
+
+    /// Verifies the next file of the store, and returns its size. Returns `None` if no pass runs.
+    pub(crate) fn scrub_store(&self, may_begin: bool) -> Result<Option<u64>, PerformError> {
+        let mut progress = self.scrub_progress()?;
+        if progress.position.is_none() && !may_begin {
             return Ok(None);
         }
         let step = self.engine.scrub(&progress.position.unwrap_or(ScrubPosition::START))?;
@@ -56,7 +64,20 @@ impl Replica {
     }
 
     pub fn damaged_files(&self) -> DamageSummary {
-        self.engine.damage()
+        let (store, others) = (self.engine.damage(), self.other_damage.lock().clone());
+        DamageSummary {
+            files: store.files + others.files,
+            last_file: others.last_file.or(store.last_file),
+            ..store
+        }
+    }
+
+    /// For a file outside of the store.
+    pub fn record_damage(&self, file: &Path, cause: &dyn Display) {
+        tracing::error!(group = %self.group, file = %file.display(), %cause, "a file is damaged; check the disk");
+        let mut damage = self.other_damage.lock();
+        damage.files += 1;
+        damage.last_file = Some(file.to_owned());
     }
 }
 

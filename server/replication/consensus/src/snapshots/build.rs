@@ -122,8 +122,9 @@ impl Snapshots {
             return Err(SnapshotError::Nothing);
         }
         // The previous snapshot and the log may have the only copy of a lost row. A restart rebuilds the store from them.
-        let can_rebuild =
-            |file: SnapshotFile| file.has_rows() && super::is_intact(&self.files, &file.path, self.group);
+        let can_rebuild = |file: SnapshotFile| {
+            file.has_rows() && super::read_all(&self.files, &file.path, self.group).is_ok()
+        };
         let replaces_only_copy =
             std::cell::LazyCell::new(|| replica.has_one_voter() && self.current().is_none_or(can_rebuild));
         if !replica.engine.lost_values(&read.rows, &Bytes::new(), 1)?.is_empty() && *replaces_only_copy {

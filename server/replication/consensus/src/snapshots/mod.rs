@@ -126,10 +126,18 @@ impl SnapshotFile {
 }
 
 /// Reads a whole snapshot file.
-pub(crate) fn is_intact(files: &SharedFiles, path: &Path, group: GroupId) -> bool {
-    SnapshotReader::open(&**files, path, group).is_ok_and(|mut reader| {
-        std::iter::from_fn(|| reader.next_section().transpose()).all(|section| section.is_ok())
-    })
+pub(crate) fn read_all(files: &SharedFiles, path: &Path, group: GroupId) -> Result<(), SnapshotFileError> {
+    let mut reader = SnapshotReader::open(&**files, path, group)?;
+    while content_of(path) != SnapshotContent::HeadOnly && reader.next_section()?.is_some() {}
+    Ok(())
+}
+
+fn is_damage(error: &SnapshotFileError) -> bool {
+    match error {
+        SnapshotFileError::Io { error, .. } => elastickv_sys::files::is_damage(error),
+        SnapshotFileError::Damaged { .. } | SnapshotFileError::HeaderUnknownMagic { .. } => true,
+        SnapshotFileError::OtherGroup { .. } | SnapshotFileError::Unsupported { .. } => false,
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -209,6 +217,7 @@ pub struct Snapshots {
     idle_checks: AtomicU64,
     /// A description of the last damaged snapshot, for error messages.
     damage: Mutex<Option<String>>,
+    found_damaged: Mutex<Option<SnapshotId>>,
 }
 
 impl Snapshots {
@@ -242,6 +251,7 @@ impl Snapshots {
             received: AtomicU64::new(0),
             idle_checks: AtomicU64::new(0),
             damage: Mutex::new(None),
+            found_damaged: Mutex::new(None),
         };
         for name in snapshots.files.list(dir).map_err(dir_error)? {
             let path = dir.join(&name);
@@ -271,10 +281,7 @@ impl Snapshots {
                     (path.display().to_string(), "its name does not match its content".to_owned());
                 self.set_aside(&path, &SnapshotFileError::Damaged { file, offset: 0, reason })
             }
-            Err(
-                error @ SnapshotFileError::Damaged { .. }
-                | error @ SnapshotFileError::HeaderUnknownMagic { .. },
-            ) => self.set_aside(&path, &error),
+            Err(error) if is_damage(&error) => self.set_aside(&path, &error),
             Err(error) => Err(error.into()),
         }
     }
@@ -293,9 +300,30 @@ impl Snapshots {
         self.idle_checks.store(0, Ordering::Relaxed);
         drop(current);
         if let Some(obsolete) = obsolete.filter(|obsolete| obsolete.path != kept.path) {
-            self.files.remove(&obsolete.path).map_err(|error| self.dir_error(error))?;
+            match self.files.remove(&obsolete.path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(self.dir_error(error)),
+                _ => {}
+            }
         }
         Ok(kept)
+    }
+
+    /// Verifies the current snapshot, and returns its size.
+    pub(crate) fn scrub(&self, replica: &Replica) -> Result<u64, SnapshotError> {
+        let Some(file) = self.current().filter(|_| !self.is_current_damaged()) else { return Ok(0) };
+        match read_all(&self.files, &file.path, self.group) {
+            Err(_) if self.current().is_none_or(|current| current.id != file.id) => {}
+            Err(error) if is_damage(&error) => {
+                replica.record_damage(&file.path, &error);
+                *self.found_damaged.lock() = Some(file.id);
+            }
+            read => read?,
+        }
+        Ok(file.bytes)
+    }
+
+    pub(crate) fn is_current_damaged(&self) -> bool {
+        self.current().is_some_and(|current| *self.found_damaged.lock() == Some(current.id))
     }
 
     /// Returns the number of these calls since the current snapshot was made or read.
@@ -418,7 +446,7 @@ impl Snapshots {
         let Some(bytes) = self.bytes_of(file.id)? else { return Ok(None) };
         match self.verify(&file.path, &bytes.file, replica) {
             Ok(crc32c) => Ok(Some((file, bytes, crc32c))),
-            Err(SnapshotError::Snapshot(error @ SnapshotFileError::Damaged { .. })) => {
+            Err(SnapshotError::Snapshot(error)) if is_damage(&error) => {
                 tracing::error!(
                     group = self.group.get(), %error,
                     "replacing a damaged snapshot with a new one"

@@ -102,6 +102,11 @@ impl<'a> PendingBatch<'a> {
     }
 
     fn mark_applied(&mut self, id: LogId, responder: Option<Responder>, result: ApplyResult) {
+        let previous = self.batch.last_applied();
+        assert!(
+            id.index == LogIndex::after(previous) && Some(id) > previous,
+            "each entry must be applied once, and in order"
+        );
         self.batch.mark_applied(id);
         self.last = Some(id.index);
         self.responders.extend(responder.map(|responder| (responder, result)));

@@ -42,7 +42,7 @@ async fn earlier_writes_are_durable_before_the_sidecar_can_drop_a_key() {
     assert_eq!(engine.unpersisted(), 1);
     let mut pending = PendingBatch::begin(&replica, machine.rules).unwrap();
     pending.batch.perform(vec![PlannedAction::WriteSidecar]).unwrap();
-    pending.mark_applied(log_id(1, 1), None, ApplyResult::default());
+    pending.mark_applied(log_id(1, 0), None, ApplyResult::default());
     let stopped = machine.flush(pending).await.unwrap_err().to_string();
     assert!(stopped.contains("was started without encryption"), "{stopped}");
     assert_eq!(engine.unpersisted(), 0, "after a power failure, the row would need the dropped key again");
@@ -61,6 +61,7 @@ async fn a_replica_stops_before_it_stores_an_unsupported_cluster_version() {
         let replica = machine.replica.clone();
         let mut pending = PendingBatch::begin(&replica, machine.rules).unwrap();
         pending.add_membership(id(0), &Membership::default());
+        pending.mark_applied(id(0), None, ApplyResult::default());
         let payload = EntryPayload::Normal(convert::Proposal(payload.clone()));
         let entry = RaftEntry { log_id: convert::raft_log_id(id(1)), payload };
         let error = machine.add(&mut pending, entry, None).await.err();

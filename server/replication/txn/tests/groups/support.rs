@@ -73,6 +73,16 @@ impl PeerTransport for SimulatedNetwork {
         Box::pin(self.to(to, move |group| async move { group.handle_append(call).await }))
     }
 
+    fn entries<'a>(
+        &'a self,
+        _: GroupId,
+        _: &'a Member,
+        _: elastickv_consensus::EntriesRequest,
+        _: Duration,
+    ) -> TransportFuture<'a, elastickv_consensus::EntriesResponse> {
+        Box::pin(std::future::pending())
+    }
+
     fn copy<'a>(
         &'a self,
         _: GroupId,

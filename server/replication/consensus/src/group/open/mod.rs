@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::PerformError;
-use elastickv_log::{Log, LogError, Vote};
+use elastickv_log::{Log, LogEnd, LogError, LostRecords, Vote};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::random::SharedRandom;
@@ -20,15 +20,16 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::lost_store::LostStore;
-use super::{GroupHandle, GroupInner};
+use super::{GroupHandle, GroupInner, claimed_last};
 use crate::config::GroupConfig;
+use crate::log_repair::DamagedEntries;
 use crate::log_store::LogStore;
 use crate::node_keys::{NodeKeys, NodeKeysError};
 use crate::peer_clients::PeerClients;
 use crate::peer_transport::SharedTransport;
 use crate::quorum::Quorum;
 use crate::replica::{GroupWaitReason, Replica, ReplicaError};
-use crate::snapshots::{self, SnapshotError, Snapshots};
+use crate::snapshots::{self, SnapshotContent, SnapshotError, Snapshots};
 use crate::state_machine::StateMachine;
 use crate::watchdog;
 
@@ -97,6 +98,7 @@ pub struct PreparedGroup {
     snapshots: Arc<Snapshots>,
     raft_config: Arc<openraft::Config>,
     lost_store: Option<LostStore>,
+    lost_records: Option<LostRecords>,
 }
 
 /// Reports why the startup of a group is blocked, for example by a missing key.
@@ -199,7 +201,7 @@ fn log_behind(dir: &str, log: &Log, applied: LogId) -> OpenGroupError {
     OpenGroupError::LogBehindStore { file, dir: dir.to_owned(), last_log: display_id(log.last_id()), applied }
 }
 
-pub(super) fn log_dir(group_dir: &Path) -> PathBuf {
+pub(crate) fn log_dir(group_dir: &Path) -> PathBuf {
     group_dir.join("log")
 }
 
@@ -226,7 +228,9 @@ impl PreparedGroup {
             config.storage_reserve,
         )?;
         let lost_store = LostStore::find(&parts, &replica, &snapshots);
-        let prepared = Self { parts, replica, snapshots: Arc::new(snapshots), raft_config, lost_store };
+        let lost_records = LostRecords::read(&**files, &log_dir(dir))?;
+        let prepared =
+            Self { parts, replica, snapshots: Arc::new(snapshots), raft_config, lost_store, lost_records };
         if prepared.lost_store.is_none() {
             check_consistency(
                 &log_dir(&prepared.parts.dir),
@@ -240,6 +244,7 @@ impl PreparedGroup {
     }
 
     fn adjust_log_to_snapshot(&self) -> Result<(), LogError> {
+        LogEnd::remove(&*self.parts.files, &log_dir(&self.parts.dir))?;
         truncate_conflicting(&self.parts.log, &self.replica, &self.snapshots)?;
         adopt_term(&self.parts.log, &self.snapshots)
     }
@@ -256,8 +261,24 @@ impl PreparedGroup {
         StartProgress(self.replica.clone())
     }
 
+    /// See [`claimed_last`].
     pub fn last_log(&self) -> Option<LogId> {
-        self.parts.log.last_id()
+        claimed_last(self.parts.log.last_id(), self.lost_records)
+    }
+
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// The Raft library needs a snapshot of all purged entries. Damage to the log or to the snapshot breaks that.
+    async fn cover_purged_entries(&self) -> Result<(), OpenGroupError> {
+        if self.parts.log.purged() > self.snapshots.current().and_then(|file| file.last()) {
+            let (snapshots, replica) = (self.snapshots.clone(), self.replica.clone());
+            let built =
+                task::blocking(move || snapshots.build_with(&replica, 0, SnapshotContent::HeadOnly)).await;
+            built.map_err(|error| OpenGroupError::Raft(error.to_string()))??;
+        }
+        Ok(())
     }
 
     /// Starts the group. Returns after it has applied all entries that are known to be committed.
@@ -271,10 +292,15 @@ impl PreparedGroup {
         if let Some(lost) = &self.lost_store {
             self.replace_lost_store(lost).await?;
         }
-        let Self { parts, replica, snapshots, raft_config, .. } = self;
-        let GroupParts { group, me, log, transport, config, .. } = parts;
+        self.cover_purged_entries().await?;
+        let Self { parts, replica, snapshots, mut raft_config, lost_records, .. } = self;
+        let GroupParts { group, me, dir, files, log, transport, config, .. } = parts;
+        Arc::make_mut(&mut raft_config).enable_elect = lost_records.is_none();
+        let damaged_entries =
+            Arc::new(DamagedEntries::new(log.clone(), me, replica.clone(), transport.clone()));
         let quorum = Arc::new(Quorum::new(&config));
-        let log_store = LogStore::new(log.clone());
+        let mut log_store = LogStore::new(log.clone());
+        log_store.damaged_entries = Some(damaged_entries.clone());
         let sync_delay = log_store.sync_delay.clone();
         let state_machine = StateMachine::new(replica.clone(), snapshots.clone(), &log_store, &config);
         let (snapshot_wanted, snapshot_failed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
@@ -284,6 +310,7 @@ impl PreparedGroup {
             transport: transport.clone(),
             snapshots: snapshots.clone(),
             replica: replica.clone(),
+            damaged_entries: damaged_entries.clone(),
             snapshot_wanted: snapshot_wanted.clone(),
             snapshot_failed: snapshot_failed.clone(),
             quorum: quorum.clone(),
@@ -306,7 +333,13 @@ impl PreparedGroup {
                 install_lock: tokio::sync::Mutex::default(),
                 copy_failure: Mutex::default(),
                 transport,
+                files,
                 log,
+                log_dir: log_dir(&dir),
+                damaged_entries,
+                lost_records: Mutex::new(lost_records),
+                lost_records_lock: tokio::sync::Mutex::default(),
+                scrub_stage: Mutex::default(),
                 replica,
                 snapshots,
                 snapshot_lock: tokio::sync::Mutex::default(),
@@ -326,6 +359,8 @@ impl PreparedGroup {
         };
         handle.watch_for_faults();
         handle.start_periodic_snapshots();
+        handle.start_log_repairs();
+        handle.start_regaining_records();
         handle.snapshot_for_new_members(snapshot_wanted);
         handle.finish_changes();
         handle.start_measuring_lag();

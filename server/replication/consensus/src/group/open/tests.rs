@@ -48,6 +48,16 @@ impl PeerTransport for NoPeers {
         Box::pin(pending())
     }
 
+    fn entries(
+        &self,
+        _: GroupId,
+        _: &Member,
+        _: crate::EntriesRequest,
+        _: Duration,
+    ) -> Never<crate::EntriesResponse> {
+        Box::pin(pending())
+    }
+
     fn pre_vote(&self, _: GroupId, _: &Member, _: VoteCall, _: Duration) -> Never<VoteAnswer> {
         Box::pin(pending())
     }
