@@ -1,14 +1,11 @@
 //! Everything outside of a node's own code: its disk, clock, randomness and network. A simulation replaces them.
 
 use std::fmt::Debug;
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
-use elastickv_engine::{EngineError, LsmEngine, LsmOptions, SharedEngine};
 use elastickv_repository::{BackupError, Location, Repository};
 use elastickv_sys::clock::SharedClock;
-use elastickv_sys::files::{SharedFiles, SystemFiles};
+use elastickv_sys::files::SharedFiles;
 use elastickv_sys::random::SharedRandom;
 use elastickv_tls::NodeDialer;
 use elastickv_types::PeerAddress;
@@ -27,8 +24,6 @@ pub struct Environment {
 pub trait Machine: Debug + Send + Sync {
     /// The channel connects on first use, and reconnects after a failure.
     fn connect(&self, address: &PeerAddress, dialer: Option<NodeDialer>) -> Result<Channel, String>;
-    fn open_store(&self, dir: &Path, options: LsmOptions) -> Result<SharedEngine, EngineError>;
-    fn is_store_in_use(&self, dir: &Path) -> io::Result<bool>;
     fn open_backups(&self, location: &Location) -> Result<Repository, BackupError>;
 }
 
@@ -42,13 +37,5 @@ impl Machine for RealMachine {
 
     fn connect(&self, address: &PeerAddress, dialer: Option<NodeDialer>) -> Result<Channel, String> {
         net::channel(address, dialer)
-    }
-
-    fn open_store(&self, dir: &Path, options: LsmOptions) -> Result<SharedEngine, EngineError> {
-        Ok(Arc::new(LsmEngine::open(dir, options)?))
-    }
-
-    fn is_store_in_use(&self, dir: &Path) -> io::Result<bool> {
-        LsmEngine::is_in_use(&SystemFiles, dir)
     }
 }

@@ -34,9 +34,9 @@ pub struct StopReason {
     pub remedy: String,
 }
 
-/// What the operator must do if this node has lost acknowledged data.
-pub const REJOIN: &str =
-    "remove this member from the cluster, empty its data directory and join under a new name";
+/// What the operator must do if this node has lost acknowledged data. Its directory may still have the last copy.
+pub const REJOIN: &str = "keep this data directory; if the other members have a leader, remove this member, and join \
+                          with a new directory under a new name";
 
 impl StopReason {
     pub fn usage(what: impl ToString) -> Self {

@@ -1,6 +1,7 @@
 //! The permanent identity of this node, stored as `identity.json` in its data directory.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use elastickv_datadir::{self as datadir, ClusterSecret, IdentityError};
@@ -12,7 +13,8 @@ use subtle::ConstantTimeEq;
 
 use crate::exit::StopReason;
 
-pub const IDENTITY_DAMAGED: &str = "restore the file from a copy; if there is no copy, remove the member, empty the directory and join under a new name";
+pub const IDENTITY_DAMAGED: &str = "restore the file from a copy; if there is no copy, keep this data directory, remove \
+                                    the member, and join with a new directory under a new name";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterIdentity {
@@ -68,6 +70,12 @@ impl LocalIdentity {
 
     pub fn path(&self) -> PathBuf {
         datadir::identity_path(&self.dir)
+    }
+
+    /// Calls `check` with the path and the correct content of the file, which cannot change meanwhile.
+    pub fn with_file(&self, check: impl FnOnce(&Path, &[u8]) -> io::Result<()>) -> io::Result<()> {
+        let record = self.record.lock();
+        check(&self.path(), &record.to_bytes()?)
     }
 
     pub fn node_name(&self) -> NodeName {
@@ -154,7 +162,7 @@ fn check_not_orphaned(files: &SharedFiles, dir: &Path) -> Result<(), StopReason>
     Err(StopReason::refused(
         "IdentityMissing",
         format!("{} is missing, but the directory contains data of a node", path.display()),
-        "restore the file; if there is no copy, remove the member, empty the directory and join under a new name",
+        IDENTITY_DAMAGED,
     ))
 }
 

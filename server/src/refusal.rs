@@ -28,6 +28,8 @@ enum Cause {
     UnknownFormat,
     /// Only the store is damaged. It can be rebuilt from the log and the last snapshot.
     StoreDamaged,
+    /// The log does not fit to the store, or to itself.
+    WrongLog,
     /// Acknowledged data is lost.
     DataLost,
     Settings,
@@ -45,6 +47,10 @@ impl Cause {
             Cause::StoreDamaged => {
                 "start the build that wrote it; if it is damaged, move the group's directory `state` away, \
                  and the next start rebuilds it from the last snapshot and the log"
+            }
+            Cause::WrongLog => {
+                "if files were copied into this data directory, undo that; otherwise move the group's directory \
+                 `log` away, and the next start continues from the store"
             }
             Cause::DataLost => REJOIN,
             Cause::Settings => "correct the settings, then start again",
@@ -71,7 +77,7 @@ impl From<OpenGroupError> for StopReason {
             }
             OpenGroupError::Snapshots(snapshots) => ("SnapshotsUnusable", cause_of_snapshots(snapshots)),
             OpenGroupError::Config(_) => ("Settings", Cause::Settings),
-            OpenGroupError::LogBehindStore { .. } => ("LogBehindStore", Cause::DataLost),
+            OpenGroupError::LogBehindStore { .. } => ("LogBehindStore", Cause::WrongLog),
             OpenGroupError::StoreBehindLog { .. } => ("StoreBehindLog", Cause::DataLost),
             OpenGroupError::LogContradictsStore { .. } => ("LogContradictsStore", Cause::DataLost),
             OpenGroupError::Raft(_) => ("GroupUnusable", Cause::System),
@@ -222,8 +228,10 @@ fn cause_of_log(error: &LogError) -> Cause {
         LogError::UnknownFormat { .. } | LogError::UnknownRecord { .. } | LogError::UnknownFile { .. } => {
             Cause::UnknownFormat
         }
+        LogError::Damaged { .. } if error.damaged_file().is_none() => Cause::WrongLog,
+        LogError::ForeignGroup { .. } => Cause::WrongLog,
         LogError::Damaged { .. }
-        | LogError::ForeignGroup { .. }
+        | LogError::Outdated { .. }
         | LogError::SegmentMissing { .. }
         | LogError::Gap { .. }
         | LogError::TooLarge { .. }
@@ -331,11 +339,11 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_log_requires_a_rejoin_but_a_damaged_store_only_a_rebuild() {
+    fn a_log_beyond_repair_requires_a_rejoin_but_a_damaged_store_only_a_rebuild() {
         let damaged = LogError::Damaged { path: "00.seg".into(), offset: 7, reason: LogDamage::Magic };
         let stop = StopReason::from(OpenGroupError::from(damaged));
         assert_eq!((stop.name, stop.remedy.as_str()), ("LogUnusable", Cause::DataLost.remedy()));
-        assert!(stop.remedy.contains("empty its data directory"));
+        assert!(stop.remedy.starts_with("keep this data directory"));
         let record = PerformError::Record { record: "applied", reason: "too short".to_owned() };
         let stop = StopReason::from(OpenGroupError::from(record));
         assert_eq!((stop.name, stop.remedy.as_str()), ("StoreUnusable", Cause::StoreDamaged.remedy()));

@@ -29,6 +29,9 @@ pub struct TestingSettings {
     /// Let other processes of the same user read the memory and the open files of this process.
     #[arg(long = "testing-traceable")]
     traceable: bool,
+    /// Make memtables and tables so small that a few writes cause flushes and compactions.
+    #[arg(long = "testing-tiny-stores")]
+    tiny_stores: bool,
     /// Disable safety rules, to prove that a test notices it.
     #[arg(long = "testing-without", value_name = "RULES", value_delimiter = ',')]
     without: Vec<SafetyRule>,
@@ -121,6 +124,15 @@ impl TestingSettings {
     pub fn store_options(&self, options: LsmOptions) -> LsmOptions {
         if self.without.contains(&SafetyRule::Memtables) {
             return LsmOptions { memtable_bytes: 0, max_memtable_bytes: 0, ..options };
+        }
+        if self.tiny_stores {
+            return LsmOptions {
+                memtable_bytes: 24 << 10,
+                max_memtable_bytes: 1 << 20,
+                table_bytes: 16 << 10,
+                value_file_bytes: 560,
+                ..options
+            };
         }
         options
     }

@@ -22,6 +22,7 @@ use super::{BootContext, StartInfo, Startup, checks};
 use crate::config::{ClusterSetup, Config};
 use crate::environment::{Environment, RealMachine};
 use crate::exit::StopReason;
+use crate::hosting::ballast::Ballast;
 use crate::hosting::disk_space::DiskSpaceMonitor;
 use crate::hosting::{GroupOpener, Hosting, ReplicaServices};
 use crate::identity::LocalIdentity;
@@ -78,12 +79,19 @@ impl BootContext<'_> {
         in_place(|| checks::probe_file_system(self.files, &self.config.data_dir))?;
         let engine = in_place(|| opener.open_store(group))?;
         in_place(|| checks::check_cluster_version(&*engine))?;
-        let log = in_place(|| opener.open_log(group))?;
+        let report_wait = || self.startup.set_waiting(Some(GroupWaitReason::LogEntries));
+        let (log, log_damage) = opener.open_log(group, &engine, report_wait).await?;
+        if log_damage.is_some() {
+            self.startup.set_waiting(None);
+        }
         let engine = in_place(|| opener.rebuild_if_only_copy(group, engine, &log))?;
         let dir = opener.dir(group);
         let key_startup = KeyStartup { context: self, group_dir: &dir, engine: &engine, log: &log };
         let keys = keys.get_or_try_init(|| key_startup.start()).await?.clone();
-        Ok((in_place(|| opener.prepare(group, engine, log, self.node_keys(keys.as_ref())))?, keys))
+        Ok((
+            in_place(|| opener.prepare(group, engine, log, log_damage, self.node_keys(keys.as_ref())))?,
+            keys,
+        ))
     }
 
     fn node_keys(&self, keys: Option<&StartedKeys>) -> NodeKeys {
@@ -116,6 +124,8 @@ pub(crate) async fn assemble(
     let Environment { files, clock, random, machine } = environment.clone();
     let config = startup.config.clone();
     let dir = config.data_dir.clone();
+    let ballast = Ballast::new(files.clone(), &dir, config.storage_reserve);
+    ballast.drop_if_disk_is_full().map_err(|error| refusal::data_dir(&dir, &error))?;
     let new_store_id = || StoreId::from_random(random.bytes16());
     let identity = Arc::new(LocalIdentity::load(&files, &dir, &config.node_name, new_store_id)?);
     checks::check_cluster_name(&config, &identity)?;
@@ -147,7 +157,9 @@ pub(crate) async fn assemble(
         removed_by: Arc::default(),
         predecessor: Mutex::default(),
         replica_stores: Mutex::default(),
+        log_repairs: Mutex::default(),
     });
+    startup.set_peers(&peers);
     let opener = GroupOpener {
         config: config.clone(),
         environment: environment.clone(),
@@ -213,7 +225,7 @@ pub(crate) async fn assemble(
     });
     let hosting = Hosting::start(store.clone(), opener, node_keys, services);
     let hosting = hosting.map_err(|error| refusal::data_dir(&dir, &error))?;
-    space.start(&hosting);
+    space.start(&hosting, ballast);
     let balancer_host = BalancerHost {
         zone: config.locality.clone().unwrap_or_default(),
         hosting: hosting.clone(),

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::{
-    GroupWaitReason, Membership, OpenGroupError, ReplayedState, StoredGroup, log_shows_keys,
+    GroupWaitReason, Membership, OpenGroupError, ReplayedState, StoredGroup, claimed_last, log_shows_keys,
 };
 use elastickv_crypto::{KeyMaterial, WrapContext};
-use elastickv_datadir::{StoreLoadMark, log_load_mark_path};
+use elastickv_datadir::{StoreLoadMark, log_dir, log_load_mark_path};
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::{ControlState, GroupState};
 use elastickv_kek::KekError;
@@ -27,7 +27,7 @@ use elastickv_keyring::{
     NodeStart, SidecarFile, SidecarKey, SidecarOwner, StoreAndLog, WriterRegistration,
 };
 use elastickv_lifecycle::{Keks, RequestedRegistration};
-use elastickv_log::Log;
+use elastickv_log::{Log, LostRecords};
 use elastickv_sys::task::in_place;
 use elastickv_types::{GroupId, KekLabel, KeyId, LocalEpoch, Purpose};
 use futures_util::future::join_all;
@@ -190,7 +190,9 @@ impl KeyStartup<'_> {
     /// A node without keys also asks, because its log may be an old copy that lacks acknowledged entries.
     async fn ask_peers(&self, rows: &[WriterRegistration], members: Membership) -> Result<(), StopReason> {
         let key_peers = KeyPeers::new(self.context.peers.clone(), members);
-        let objection = key_peers.find_objection(rows, self.log.last_id());
+        let lost = LostRecords::read(&**self.context.files, &log_dir(self.group_dir))
+            .map_err(OpenGroupError::from)?;
+        let objection = key_peers.find_objection(rows, claimed_last(self.log.last_id(), lost));
         match tokio::time::timeout(OBJECTION_TIMEOUT, objection).await {
             Ok(Some(Err(rejected))) => Err(registration_rejected(&rejected.reason, &rejected.message)),
             Ok(Some(Ok(())) | None) | Err(_) => Ok(()),

@@ -16,6 +16,7 @@ use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::listener::Authorizer;
 use crate::node::{Node, NotReadyReason};
+use crate::peers::Peers;
 
 pub const LOCKED: &str = "the data is locked, because its KEK is revoked";
 
@@ -31,6 +32,7 @@ pub struct StartInfo {
 pub struct StartingNode {
     pub identity: Arc<LocalIdentity>,
     pub encryption: bool,
+    pub peers: Option<Arc<Peers>>,
     pub start_info: Option<Arc<StartInfo>>,
 }
 
@@ -77,7 +79,14 @@ impl Startup {
     /// From now on, members can identify this node.
     pub fn set_identity(&self, identity: &Arc<LocalIdentity>, encryption: bool) {
         let identity = identity.clone();
-        *self.starting.lock() = Some(StartingNode { identity, encryption, start_info: None });
+        *self.starting.lock() = Some(StartingNode { identity, encryption, peers: None, start_info: None });
+    }
+
+    /// From now on, members can copy the entries of a log that is being repaired.
+    pub fn set_peers(&self, peers: &Arc<Peers>) {
+        if let Some(node) = &mut *self.starting.lock() {
+            node.peers = Some(peers.clone());
+        }
     }
 
     /// From now on, this node reports the token that identifies its process. It also checks the writer registrations of

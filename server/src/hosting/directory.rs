@@ -4,12 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use elastickv_datadir::{GROUPS_DIR, group_dir, log_load_mark_path, replica_load_mark_path, state_dir};
+use elastickv_engine::LsmEngine;
 use elastickv_keyring::{LoadMarkFile, renew_load_marks};
-use elastickv_sys::atomic_file;
 use elastickv_sys::files::{Files, SharedFiles};
+use elastickv_sys::{atomic_file, small_file};
 use elastickv_types::{GroupId, LoadToken, ReplicaId};
 
-use crate::environment::Machine;
+use super::small_files::SmallFile;
 
 const ID_FILE: &str = "replica";
 const MAGIC: &[u8; 8] = b"EKVREPL1";
@@ -52,10 +53,22 @@ impl ReplicaDirectory {
     }
 
     pub fn read_id(&self) -> io::Result<ReplicaId> {
-        let bytes = self.files.read(&self.path.join(ID_FILE), ID_FILE_BYTES)?;
         let damaged =
             || io::Error::new(io::ErrorKind::InvalidData, format!("the file `{ID_FILE}` is damaged"));
-        decode(self.group, &bytes).ok_or_else(damaged)
+        let read = |path: &Path| {
+            decode(self.group, &self.files.read(path, ID_FILE_BYTES)?).ok_or_else(damaged).map(Some)
+        };
+        small_file::read(&self.path.join(ID_FILE), read)?.ok_or_else(damaged)
+    }
+
+    /// Must be called after [`Self::renew_load_marks`].
+    pub fn small_files(&self, id: ReplicaId) -> io::Result<Vec<SmallFile>> {
+        let mut list =
+            vec![SmallFile::Fixed { path: self.path.join(ID_FILE), bytes: encode(self.group, id) }];
+        for mark in [self.lead_mark.clone(), log_load_mark_path(&self.path)] {
+            list.extend(SmallFile::fixed(&*self.files, mark)?);
+        }
+        Ok(list)
     }
 
     /// Makes all existing copies of the directory invalid. Returns `false` if the directory itself is an invalid copy.
@@ -71,11 +84,7 @@ impl ReplicaDirectory {
 
     /// Makes the directory and all its copies invalid.
     pub fn remove_load_mark(&self) -> io::Result<()> {
-        if self.files.exists(&self.lead_mark)? {
-            self.files.remove(&self.lead_mark)?;
-            self.files.sync_dir(parent_of(&self.lead_mark))?;
-        }
-        Ok(())
+        small_file::remove(&*self.files, &self.lead_mark)
     }
 
     pub fn create(&self, id: ReplicaId) -> io::Result<()> {
@@ -88,8 +97,8 @@ impl ReplicaDirectory {
     }
 
     /// Fails while the store is in use. That store could otherwise delete files of the next replica in this directory.
-    pub fn delete(&self, machine: &dyn Machine) -> io::Result<()> {
-        if machine.is_store_in_use(&state_dir(&self.path))? {
+    pub fn delete(&self) -> io::Result<()> {
+        if LsmEngine::is_in_use(&*self.files, &state_dir(&self.path))? {
             return Err(io::Error::other("its store is still in use"));
         }
         let temporary = self.path.with_extension(TEMPORARY);

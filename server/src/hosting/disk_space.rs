@@ -21,6 +21,7 @@ use elastickv_sys::worker::WorkerError;
 use elastickv_txn::DiskUse;
 use elastickv_types::key_spaces;
 
+use crate::hosting::ballast::Ballast;
 use crate::hosting::{Hosting, LeadershipObstacle};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -80,7 +81,8 @@ impl DiskSpaceMonitor {
     }
 
     /// Checks the space periodically until the node stops.
-    pub fn start(self: &Arc<Self>, hosting: &Arc<Hosting>) {
+    pub fn start(self: &Arc<Self>, hosting: &Arc<Hosting>, ballast: Ballast) {
+        hosting.store.supervisor().start("ballast", ballast.keep(hosting.clone()));
         super::held_versions::start(&hosting.store, self.clone(), hosting.services.retention);
         let (monitor, supervisor, hosting) = (self.clone(), hosting.store.supervisor(), hosting.clone());
         let worker = supervisor.worker("disk space");

@@ -26,6 +26,7 @@ use elastickv_types::{GroupId, LoadToken, LogIndex, ReplicaId};
 
 use super::directory::ReplicaDirectory;
 use super::founding::is_founder;
+use super::small_files::SmallFiles;
 use super::{HostedReplica, Hosting, ReplicaProblem, ReplicaSlot};
 use crate::exit::{REJOIN, StopReason};
 use crate::refusal;
@@ -62,7 +63,9 @@ impl Hosting {
         let group = dir.group;
         let reason = loop {
             match self.open(dir, id).await {
-                Ok(handle) => break self.run_until_lost(dir, handle, id).await,
+                Ok((handle, small_files)) => {
+                    break self.run_until_lost(dir, self.publish(handle, id, small_files), id).await;
+                }
                 Err(error) if error.name == refusal::DISK_FULL => {
                     tokio::time::sleep(DISK_FULL_RETRY_DELAY).await
                 }
@@ -72,19 +75,24 @@ impl Hosting {
         tracing::error!(
             %group, reason,
             "cannot use a replica; the balancer will replace it if the group has a majority. Otherwise, put the \
-             current directory back or restore a backup"
+             current directory back or run `elastickv-admin cluster recover --dry-run`"
         );
         self.slots.lock().insert(group, ReplicaSlot::Failed(ReplicaProblem { group, replica: id, reason }));
         pending().await
     }
 
     /// Runs a replica, and stops it for good if it has lost acknowledged entries. Returns the problem.
-    async fn run_until_lost(&self, dir: &ReplicaDirectory, handle: GroupHandle, id: ReplicaId) -> String {
-        let replica = self.publish(handle, id);
+    async fn run_until_lost(
+        &self,
+        dir: &ReplicaDirectory,
+        replica: Arc<HostedReplica>,
+        id: ReplicaId,
+    ) -> String {
         tokio::select! {
             never = self.run(&replica, id) => match never {},
             () = replica.handle().wait_for_lost_entries() => {}
         }
+        replica.small_files.release();
         if let Err(error) = in_place(|| dir.remove_load_mark()) {
             tracing::warn!(group = %dir.group, %error, "cannot remove the load mark of a replica");
         }
@@ -107,7 +115,11 @@ impl Hosting {
         Err(StopReason::refused("DataDirRolledBack", what, REJOIN))
     }
 
-    async fn open(&self, dir: &ReplicaDirectory, id: ReplicaId) -> Result<GroupHandle, StopReason> {
+    async fn open(
+        &self,
+        dir: &ReplicaDirectory,
+        id: ReplicaId,
+    ) -> Result<(GroupHandle, SmallFiles), StopReason> {
         let (group, unusable) = (dir.group, |error| refusal::replica_dir(&dir.path, &error));
         if !dir.exists().map_err(unusable)? {
             self.require_joining(dir, id, "is missing").await?;
@@ -118,21 +130,24 @@ impl Hosting {
             return Err(unusable(std::io::Error::other(format!("it belongs to replica {found}, not {id}"))));
         }
         self.renew_load_marks(dir)?;
-        let log = in_place(|| self.opener.open_log(group))?;
+        let small_files = in_place(|| dir.small_files(id)).map_err(unusable)?;
+        let engine = in_place(|| self.opener.open_store(group))?;
+        let (log, log_damage) = self.opener.open_log(group, &engine, || {}).await?;
         let is_empty = log.last_id().is_none();
         if is_empty {
             self.require_joining(dir, id, "has no log entries").await?;
         }
-        let engine = in_place(|| self.opener.open_store(group))?;
         let engine = in_place(|| self.opener.rebuild_if_only_copy(group, engine, &log))?;
         self.opener.peers.replica_stores.lock().insert(group, replica_store_id(group, id));
-        let handle = in_place(|| self.opener.prepare(group, engine, log, self.keys.clone()))?.start().await?;
+        let handle = in_place(|| self.opener.prepare(group, engine, log, log_damage, self.keys.clone()))?
+            .start()
+            .await?;
         let catalog = self.store.groups().catalog();
         if is_empty && !catalog.groups.get(&group).is_some_and(|listed| is_founder(listed, id)) {
             handle.require_snapshot(LogIndex::new(1));
         }
         tracing::info!(%group, replica = %id, "opened a replica");
-        Ok(handle)
+        Ok((handle, SmallFiles::new(self.opener.environment.files.clone(), small_files)))
     }
 
     async fn require_joining(
@@ -148,11 +163,11 @@ impl Hosting {
     }
 
     /// Lets peers and clients reach the replica.
-    fn publish(&self, handle: GroupHandle, id: ReplicaId) -> Arc<HostedReplica> {
+    fn publish(&self, handle: GroupHandle, id: ReplicaId, small_files: SmallFiles) -> Arc<HostedReplica> {
         let obstacles = self.obstacles.0.borrow();
         handle.set_electable(super::leadership::is_electable(&obstacles));
         let group = self.store.groups().insert(self.services.coordinator(handle));
-        let replica = self.services.replica(&self.store, Some(id), group);
+        let replica = self.services.replica(&self.store, Some(id), group, small_files);
         self.slots.lock().insert(replica.handle().id(), ReplicaSlot::Running(replica.clone()));
         replica
     }
@@ -172,6 +187,7 @@ impl Hosting {
         let slot = self.slots.lock().insert(group, ReplicaSlot::Closing);
         let Some(ReplicaSlot::Running(replica)) = slot else { return };
         self.store.groups().remove(group);
+        replica.small_files.release();
         if let Err(error) = replica.handle().close().await {
             tracing::warn!(%group, error, "a removed replica did not stop cleanly");
         }
@@ -186,7 +202,7 @@ impl Hosting {
         }
         let worker = self.store.supervisor().worker("replica deletion");
         for attempt in 1_u64.. {
-            let Err(error) = in_place(|| dir.delete(&*self.opener.environment.machine)) else { break };
+            let Err(error) = in_place(|| dir.delete()) else { break };
             if attempt % DELETE_ATTEMPTS_PER_ROUND == 0 {
                 worker.record_round::<()>(Err(WorkerError::permanent(error).context(dir.path.display())));
             }

@@ -3,6 +3,7 @@
 //! Each replica of a data group has one task (`lifetime`), which opens the replica and later destroys it. The catalog
 //! is the only input of these tasks. The balancer never calls a node to create or remove a replica.
 
+pub mod ballast;
 mod catalog;
 mod catch_up;
 mod directory;
@@ -14,12 +15,14 @@ mod lifetime;
 mod opener;
 mod replica;
 mod scrub;
+mod small_files;
 mod time_sync;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use elastickv_consensus::{GroupError, GroupHandle, LeaderTransferError, NodeKeys};
+use elastickv_fsm::ClusterVersion;
 use elastickv_store::Store;
 use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, ReplicaId};
@@ -32,6 +35,7 @@ use crate::peers::copies::CopyData;
 pub use leadership::LeadershipObstacle;
 pub use opener::GroupOpener;
 pub use replica::{HostedReplica, ReplicaServices};
+use small_files::{SmallFile, SmallFiles};
 use time_sync::TimeSync;
 
 /// A replica that the catalog assigns to this node, but that is missing or cannot be opened.
@@ -83,8 +87,16 @@ impl Hosting {
         })?;
         store.register(Arc::new(catalog::CommittedIndex));
         store.register(Arc::new(CopyData));
+        let files = &opener.environment.files;
+        let mut small_files = vec![SmallFile::Identity(opener.peers.identity.clone())];
+        if let Some(keys) = keys.store() {
+            let mark = elastickv_datadir::log_load_mark_path(&opener.dir(GroupId::CONTROL));
+            small_files.extend(task::in_place(|| SmallFile::fixed(&**files, mark))?);
+            small_files.push(SmallFile::Sidecar(keys.clone()));
+        }
+        let small_files = SmallFiles::new(files.clone(), small_files);
         let hosting = Arc::new(Self {
-            control: services.replica(&store, None, store.groups().control().clone()),
+            control: services.replica(&store, None, store.groups().control().clone(), small_files),
             time: TimeSync::new(store.clone(), services.clock.clone(), opener.config.dev_dir.is_some()),
             store,
             opener,
@@ -195,6 +207,17 @@ impl Hosting {
     pub(crate) async fn shut_down(&self) -> Result<(), String> {
         let replicas = self.replicas();
         let results = join_all(replicas.iter().map(|replica| replica.handle().shutdown())).await;
+        // 0.1.0 would not remove the record before it changes the log.
+        let records_ends = self.store.groups().has_version(ClusterVersion::SECOND);
+        for (replica, result) in replicas.iter().zip(&results) {
+            replica.small_files.release();
+            if records_ends
+                && result.is_ok()
+                && let Err(error) = replica.handle().record_log_end()
+            {
+                tracing::warn!(group = %replica.handle().id(), %error, "cannot record the end of a log");
+            }
+        }
         // A copy that was taken while this process ran must not match the marks.
         for group in
             replicas.iter().filter(|replica| replica.id.is_some()).map(|replica| replica.handle().id())

@@ -3,12 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use elastickv_consensus::{GroupConfig, GroupParts, NodeKeys, PreparedGroup, StoredGroup, open_log};
-use elastickv_engine::{EngineError, LsmOptions, SharedEngine, StoreCaches};
+use elastickv_consensus::{
+    GroupConfig, GroupParts, NodeKeys, OpenedLog, PreparedGroup, SharedTransport, StoredGroup,
+};
+use elastickv_engine::{EngineError, LsmEngine, LsmOptions, SharedEngine, StoreCaches};
 use elastickv_fsm::GroupKeyspaces;
-use elastickv_log::{Log, LogOptions};
+use elastickv_log::{Log, LogError, LogOptions};
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::latency::Stopwatch;
+use elastickv_sys::task::in_place;
 use elastickv_types::GroupId;
 
 use crate::config::Config;
@@ -52,12 +55,12 @@ impl GroupOpener {
 
     /// A store that cannot be opened is renamed. The group then builds a new store when it starts.
     pub fn open_store(&self, group: GroupId) -> Result<SharedEngine, StopReason> {
-        let Self { config, environment: Environment { files, machine, .. }, .. } = self;
+        let Self { config, environment: Environment { files, .. }, .. } = self;
         files
             .create_dir_all(&self.dir(group))
             .map_err(|error| refusal::data_dir(&config.data_dir, &error))?;
         let dir = elastickv_datadir::state_dir(&self.dir(group));
-        match machine.open_store(&dir, self.store_options(group)) {
+        match self.open_engine(group) {
             Err(EngineError::Unopenable { reason, .. }) => self.replace_store(group, &reason),
             opened => opened.map_err(|error| refusal::store(&dir, &error)),
         }
@@ -89,18 +92,37 @@ impl GroupOpener {
             store = %dir.display(), aside = %aside.display(), reason,
             "cannot open the store; it was set aside and is rebuilt from a snapshot and the log"
         );
-        self.environment
-            .machine
-            .open_store(&dir, self.store_options(group))
-            .map_err(|error| refusal::store(&dir, &error))
+        self.open_engine(group).map_err(|error| refusal::store(&dir, &error))
+    }
+
+    fn open_engine(&self, group: GroupId) -> Result<SharedEngine, EngineError> {
+        Ok(Arc::new(LsmEngine::open(
+            &elastickv_datadir::state_dir(&self.dir(group)),
+            self.store_options(group),
+        )?))
     }
 
     fn disk_bytes(&self) -> u64 {
         self.environment.files.space(&self.config.data_dir).map_or(u64::MAX, |space| space.total)
     }
 
-    pub fn open_log(&self, group: GroupId) -> Result<Log, StopReason> {
-        Ok(open_log(&self.environment.files, &self.dir(group), group, &self.group_config(group))?)
+    /// Also returns the damage, if the log had to be repaired. A repair may wait for other members.
+    pub(crate) async fn open_log(
+        &self,
+        group: GroupId,
+        engine: &SharedEngine,
+        before_repair: impl FnOnce(),
+    ) -> Result<(Log, Option<LogError>), StopReason> {
+        let (files, config) = (&self.environment.files, self.group_config(group));
+        let repair = match in_place(|| OpenedLog::open(files, &self.dir(group), group, engine, &config))? {
+            OpenedLog::Intact(log) => return Ok((log, None)),
+            OpenedLog::Damaged(repair) => repair,
+        };
+        tracing::error!(%group, damage = %repair.damage, "repairing the log");
+        before_repair();
+        self.peers.log_repairs.lock().insert(group, Arc::downgrade(&repair));
+        let transport: SharedTransport = self.peers.clone();
+        Ok((repair.run(self.config.node_name.full_id(), &transport).await?, Some(repair.damage.clone())))
     }
 
     pub fn prepare(
@@ -108,9 +130,10 @@ impl GroupOpener {
         group: GroupId,
         engine: SharedEngine,
         log: Log,
+        log_damage: Option<LogError>,
         keys: NodeKeys,
     ) -> Result<PreparedGroup, StopReason> {
-        Ok(PreparedGroup::open(GroupParts {
+        let prepared = PreparedGroup::open(GroupParts {
             group,
             me: self.config.node_name.full_id(),
             dir: self.dir(group),
@@ -122,7 +145,11 @@ impl GroupOpener {
             random: self.environment.random.clone(),
             transport: self.peers.clone(),
             config: self.group_config(group),
-        })?)
+        })?;
+        if let Some(damage) = log_damage {
+            damage.damaged_file().inspect(|file| prepared.replica().record_damage(file, &damage));
+        }
+        Ok(prepared)
     }
 
     fn store_options(&self, group: GroupId) -> LsmOptions {

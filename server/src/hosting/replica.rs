@@ -13,6 +13,8 @@ use elastickv_txn::{
 };
 use elastickv_types::ReplicaId;
 
+use super::small_files::SmallFiles;
+
 #[derive(Debug)]
 pub struct HostedReplica {
     /// `None` for the control group.
@@ -21,6 +23,7 @@ pub struct HostedReplica {
     /// Re-encrypts the rows of this replica during a rewrite job.
     pub rewriter: Arc<LocalRewriter>,
     pub row_counter: Arc<RowCounter>,
+    pub small_files: SmallFiles,
 }
 
 impl HostedReplica {
@@ -64,12 +67,13 @@ impl ReplicaServices {
         store: &Store,
         id: Option<ReplicaId>,
         group: Arc<Group>,
+        small_files: SmallFiles,
     ) -> Arc<HostedReplica> {
         let handle = group.handle();
         let rewriter = Arc::new(LocalRewriter::new(handle.clone(), self.rewrite.clone()));
         handle.supervisor().start("rewrite", rewriter.clone().run());
         store.start_tasks(&group);
         let row_counter = RowCounter::new(handle.clone(), self.clock.clone());
-        Arc::new(HostedReplica { id, group, rewriter, row_counter })
+        Arc::new(HostedReplica { id, group, rewriter, row_counter, small_files })
     }
 }

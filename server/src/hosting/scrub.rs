@@ -1,12 +1,13 @@
-//! Reads all files of all stores at a limited rate, so that damage is repaired while other copies exist (ADR 93).
+//! Reads all files of all replicas at a limited rate, so that damage is repaired while other copies exist (ADR 93).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_fsm::ClusterVersion;
 use elastickv_sys::worker::WorkerError;
 use elastickv_sys::{periodic, task};
 
-use super::Hosting;
+use super::{HostedReplica, Hosting};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
@@ -15,15 +16,14 @@ const MIN_STEP_BYTES: u64 = 64 << 10;
 
 impl Hosting {
     pub(super) async fn scrub(self: Arc<Self>) {
-        let Some(rate) = self.opener.config.scrub_rate else { return };
         let worker = self.store.supervisor().worker("scrub");
         loop {
-            match worker.record_round(self.scrub_next_files()) {
-                Some(0) => periodic::sleep(CHECK_INTERVAL).await,
-                Some(bytes) => {
+            match (worker.record_round(self.scrub_next_files()), self.opener.config.scrub_rate) {
+                (Some(0), _) | (Some(_), None) => periodic::sleep(CHECK_INTERVAL).await,
+                (Some(bytes), Some(rate)) => {
                     tokio::time::sleep(Duration::from_secs_f64(bytes as f64 / rate.get() as f64)).await
                 }
-                None => tokio::time::sleep(FAILURE_BACKOFF).await,
+                (None, _) => tokio::time::sleep(FAILURE_BACKOFF).await,
             }
         }
     }
@@ -31,10 +31,20 @@ impl Hosting {
     /// Verifies one file of each replica, unless its scrub pauses. A replica that fails does not stop the others.
     fn scrub_next_files(&self) -> Result<u64, WorkerError> {
         let replicas = self.replicas();
-        let steps = replicas
-            .iter()
-            .map(|hosted| hosted.handle().replica().scrub_step(self.opener.config.scrub_interval));
-        let sizes = task::in_place(|| Vec::from_iter(steps)).into_iter().filter_map(Result::transpose);
-        sizes.map(|bytes| Ok(bytes.map_err(WorkerError::permanent)?.max(MIN_STEP_BYTES))).sum()
+        let steps =
+            task::in_place(|| Vec::from_iter(replicas.iter().map(|hosted| self.scrub_next_file(hosted))));
+        steps.into_iter().filter_map(Result::transpose).map(|bytes| Ok(bytes?.max(MIN_STEP_BYTES))).sum()
+    }
+
+    fn scrub_next_file(&self, hosted: &HostedReplica) -> Result<Option<u64>, WorkerError> {
+        let needs_copies = self.store.groups().has_version(ClusterVersion::SECOND);
+        let verify_small_files = || hosted.small_files.verify(hosted.handle().replica(), needs_copies);
+        if hosted.small_files.is_incomplete(needs_copies) {
+            verify_small_files().map_err(WorkerError::permanent)?;
+        }
+        if self.opener.config.scrub_rate.is_none() {
+            return Ok(None);
+        }
+        hosted.handle().scrub_step(self.opener.config.scrub_interval, verify_small_files)
     }
 }

@@ -84,12 +84,12 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("elastickv.v1.Cluster", AccessClass::Known, "Describe"),
     ("elastickv.v1.Cluster", AccessClass::Read, "Digest"),
     ("elastickv.v1.Cluster", AccessClass::Operate, "Snapshot Drain Undrain SetLogLevel Inspect"),
-    ("elastickv.v1.Cluster", AccessClass::Admin, "RaiseVersion AcceptClocks"),
+    ("elastickv.v1.Cluster", AccessClass::Admin, "RaiseVersion AcceptClocks DeleteLostRows"),
     (
         "elastickv.v1.Peer",
         AccessClass::Peer,
         "Identify Invite Append Vote PreVote TakeLeadership OfferSnapshot SendSnapshot \
-         InstallSnapshot Capability KeyWraps RegisterWriters Call",
+         InstallSnapshot Capability KeyWraps RegisterWriters CopyEntries Call",
     ),
     ("EncryptionAdmin", AccessClass::State, "GetCapability"),
     // Some of these RPCs return wrapped keys.

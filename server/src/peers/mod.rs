@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::{
-    AppendAnswer, AppendCall, ChunkSource, CopyRequest, CopyResponse, Member, PeerError, PeerTransport,
-    Replica, SnapshotId, SnapshotOffer, TakeLeadershipCall, TransportFuture, VoteAnswer, VoteCall,
+    AppendAnswer, AppendCall, ChunkSource, CopyRequest, CopyResponse, EntriesRequest, EntriesResponse,
+    Member, PeerError, PeerTransport, Replica, SnapshotId, SnapshotOffer, TakeLeadershipCall,
+    TransportFuture, VoteAnswer, VoteCall,
 };
 use elastickv_datadir::ClusterSecret;
 use elastickv_log::Vote;
@@ -63,6 +64,8 @@ pub struct Peers {
     pub predecessor: Mutex<Option<(String, StoreId)>>,
     /// The store ids of this node's replicas of data groups.
     pub replica_stores: Mutex<BTreeMap<GroupId, StoreId>>,
+    /// The repairs of logs that run before their replicas start.
+    pub log_repairs: Mutex<BTreeMap<GroupId, Weak<elastickv_consensus::LogRepair>>>,
 }
 
 fn unreachable(member: &str, address: &PeerAddress, reason: impl ToString) -> PeerError {
@@ -424,6 +427,16 @@ impl PeerTransport for Peers {
         within: Duration,
     ) -> TransportFuture<'a, CopyResponse> {
         Box::pin(self.request_copy(group, from, request, within))
+    }
+
+    fn entries<'a>(
+        &'a self,
+        group: GroupId,
+        from: &'a Member,
+        request: EntriesRequest,
+        within: Duration,
+    ) -> TransportFuture<'a, EntriesResponse> {
+        Box::pin(self.request_entries(group, from, request, within))
     }
 
     fn snapshot<'a>(

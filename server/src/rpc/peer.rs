@@ -78,6 +78,12 @@ impl PeerService {
         Ok((from, group))
     }
 
+    /// For a call that can read data. This node does not need it to catch up, so the cluster secret is not enough.
+    fn check_may_read(&self, caller: &Caller, envelope: Option<&v1::Envelope>) -> Result<(), ErrorResponse> {
+        let (from, _) = self.check(caller, envelope)?;
+        self.node.control_group().member(from.full_id()).map(drop).ok_or_else(|| not_a_member(&caller.actor))
+    }
+
     /// Fails if the request is meant for another node, store or cluster.
     fn check_envelope(
         &self,
@@ -176,11 +182,7 @@ impl PeerService {
         call: v1::CallRequest,
     ) -> Result<v1::CallResponse, Status> {
         let v1::CallRequest { envelope, procedure, request, request_id } = call;
-        let (from, _) = self.check(&caller, envelope.as_ref())?;
-        // A call can read data, and this node does not need it to catch up. So the cluster secret is not enough.
-        if self.node.control_group().member(from.full_id()).is_none() {
-            return Err(not_a_member(&caller.actor).into());
-        }
+        self.check_may_read(&caller, envelope.as_ref())?;
         // Reads and writes of keys count as requests of clients, also if an adapter has sent them.
         let timer = procedure.starts_with("kv.").then(|| {
             let client = Caller { path: procedure.clone(), request_id, ..Caller::default() };
@@ -387,6 +389,21 @@ impl Peer for PeerService {
         let (from, _) = self.check(&caller, request.envelope.as_ref())?;
         let result = registration::register(&self.node, &self.operations, &from, &request).await?;
         Ok(Response::new(v1::RegisterWritersResponse { result: Some(result) }))
+    }
+
+    async fn copy_entries(
+        &self,
+        request: Request<v1::CopyEntriesRequest>,
+    ) -> RpcResult<v1::CopyEntriesResponse> {
+        let (caller, request) = Caller::with_message(request);
+        self.check_may_read(&caller, request.envelope.as_ref())?;
+        let (group, request) = serialized::decode(&request.request).ok_or_else(malformed)?;
+        let response = match (self.node.peers.log_repair(group), self.node.hosting.replica(group)) {
+            (Some(repair), _) => repair.handle_entries(request),
+            (None, Some(replica)) => replica.handle().handle_entries(request),
+            (None, None) => return Err(wire::unknown_group(group.get()).into()),
+        };
+        Ok(Response::new(v1::CopyEntriesResponse { response: serialized::encode(&response) }))
     }
 
     type CallStream = BoxStream<'static, Result<v1::CallResponse, Status>>;

@@ -1,15 +1,16 @@
-//! Answers `Identify` and `RegisterWriters` while this node is starting.
+//! Answers `Identify`, `RegisterWriters` and `CopyEntries` while this node is starting.
 //!
 //! Several members may start at the same time, and they must not wait for each other. So this node answers registration
 //! requests before it runs. It rejects a registration that conflicts with its stored registry. Otherwise, it answers
 //! "not the leader". All other calls are rejected with `NotReady`.
 
-use elastickv_consensus::GroupWaitReason;
+use elastickv_consensus::{GroupWaitReason, Membership};
+use elastickv_fsm::serialized;
 use elastickv_proto::v1;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
 use elastickv_store::Identity;
 use elastickv_sys::files::{Files, SystemFiles};
-use elastickv_types::NodeName;
+use elastickv_types::{GroupId, NodeName};
 use http::{Request, Response};
 use tonic::Status;
 use tonic::body::Body;
@@ -23,7 +24,7 @@ use crate::error_response::ErrorResponse;
 use crate::keys::later_load;
 use crate::listener::access::{AccessClass, class_of};
 use crate::listener::audit;
-use crate::listener::{CallMemory, Caller, check_is_node};
+use crate::listener::{CallMemory, Caller, check_is_node, not_a_member};
 
 impl Startup {
     fn refusal(&self, class: AccessClass) -> ErrorResponse {
@@ -76,7 +77,7 @@ async fn answer_member(
         "/elastickv.v1.Peer/Identify" => {
             let load = node.start_info.as_ref().map(|start_info| start_info.token);
             let identity = identify_response(&node.identity, node.encryption, load);
-            Some(unary(request, move |_: v1::IdentifyRequest| identity).await)
+            Some(unary(request, move |_: v1::IdentifyRequest| Ok(identity)).await)
         }
         // The caller treats the answer "not the leader" as "no objection". So answer only after this node has read its
         // state and can check the registration.
@@ -84,7 +85,25 @@ async fn answer_member(
             let respond = move |request: v1::RegisterWritersRequest| {
                 let not_leader = RegistrationAnswer::NotLeader(v1::OtherLeader {});
                 let result = node.objection(&actor, &request).unwrap_or(not_leader);
-                v1::RegisterWritersResponse { result: Some(result) }
+                Ok(v1::RegisterWritersResponse { result: Some(result) })
+            };
+            Some(unary(request, respond).await)
+        }
+        "/elastickv.v1.Peer/CopyEntries" => {
+            let repair = node.peers.as_ref()?.log_repair(GroupId::CONTROL)?;
+            let respond = move |request: v1::CopyEntriesRequest| {
+                let sender =
+                    request.envelope.and_then(|envelope| node.sender(&actor, &envelope, &repair.membership));
+                sender.ok_or_else(|| not_a_member(&actor))?;
+                match serialized::decode(&request.request) {
+                    Some((GroupId::CONTROL, request)) => Ok(v1::CopyEntriesResponse {
+                        response: serialized::encode(&repair.handle_entries(request)),
+                    }),
+                    _ => {
+                        Err(ErrorResponse::not_ready("Starting", "this node has not opened its data groups")
+                            .into())
+                    }
+                }
             };
             Some(unary(request, respond).await)
         }
@@ -93,12 +112,8 @@ async fn answer_member(
 }
 
 impl StartingNode {
-    fn objection(
-        &self,
-        actor: &Identity,
-        request: &v1::RegisterWritersRequest,
-    ) -> Option<RegistrationAnswer> {
-        let (start_info, envelope) = (self.start_info.as_ref()?, request.envelope.as_ref()?);
+    /// Returns `None` unless one of the members has sent the request to this node.
+    fn sender(&self, actor: &Identity, envelope: &v1::Envelope, members: &Membership) -> Option<NodeName> {
         check_is_node(actor, &envelope.from_node).ok()?;
         let own = self.identity.cluster_id()?;
         if envelope.cluster_id != own.as_bytes()[..]
@@ -107,24 +122,32 @@ impl StartingNode {
             return None;
         }
         let from: NodeName = envelope.from_node.parse().ok()?;
+        (envelope.from_store == members.by_name(&from)?.store_id.as_bytes()[..]).then_some(from)
+    }
+
+    fn objection(
+        &self,
+        actor: &Identity,
+        request: &v1::RegisterWritersRequest,
+    ) -> Option<RegistrationAnswer> {
+        let start_info = self.start_info.as_ref()?;
         // Only the leader reports a wrong store id.
-        let member = start_info.members.by_name(&from)?;
-        if envelope.from_store != member.store_id.as_bytes()[..] {
-            return None;
-        }
+        let from = self.sender(actor, request.envelope.as_ref()?, &start_info.members)?;
         let rows = request.rows.iter().map(registration_from_wire).collect::<Result<Vec<_>, _>>().ok()?;
         later_load(start_info.control.as_deref()?, from.full_id(), &rows).as_ref().map(rejected_by)
     }
 }
 
-async fn unary<Q, A>(request: Request<Body>, answer: impl FnOnce(Q) -> A + Clone) -> Response<Body>
+async fn unary<Q, A>(
+    request: Request<Body>,
+    answer: impl FnOnce(Q) -> Result<A, Status> + Clone,
+) -> Response<Body>
 where
     Q: prost::Message + Default + Send + Sync + 'static,
     A: prost::Message + Send + Sync + 'static,
 {
     let service = tower::service_fn(move |request: tonic::Request<Q>| {
-        let response = tonic::Response::new(answer.clone()(request.into_inner()));
-        std::future::ready(Ok::<_, Status>(response))
+        std::future::ready(answer.clone()(request.into_inner()).map(tonic::Response::new))
     });
     Grpc::new(ProstCodec::<A, Q>::default()).unary(service, request).await
 }

@@ -1,0 +1,104 @@
+//! Verifies the small files of a replica against memory, and gives each of them a second copy (ADR 108).
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use elastickv_consensus::Replica;
+use elastickv_keyring::Keystore;
+use elastickv_sys::files::{Files, SharedFiles};
+use elastickv_sys::small_file;
+use parking_lot::Mutex;
+
+use crate::identity::LocalIdentity;
+
+/// The size limit of a load mark, and of the id of a replica.
+const MAX_FIXED_BYTES: u64 = 64;
+
+/// The owner of a file holds its lock during the check, so that the content cannot change.
+#[derive(Debug)]
+pub enum SmallFile {
+    /// This file does not change while the replica runs.
+    Fixed {
+        path: PathBuf,
+        bytes: Vec<u8>,
+    },
+    Identity(Arc<LocalIdentity>),
+    Sidecar(Arc<Keystore>),
+}
+
+impl SmallFile {
+    /// For a file that was just verified or written. Returns `None` if it does not exist.
+    pub fn fixed(files: &dyn Files, path: PathBuf) -> io::Result<Option<Self>> {
+        let bytes = if files.exists(&path)? { Some(files.read(&path, MAX_FIXED_BYTES)?) } else { None };
+        Ok(bytes.map(|bytes| Self::Fixed { path, bytes }))
+    }
+
+    /// A node without keys has no sidecar.
+    fn exists(&self) -> bool {
+        !matches!(self, Self::Sidecar(keys) if keys.keyring().version().is_none())
+    }
+
+    fn with_content(&self, check: &mut dyn FnMut(&Path, &[u8]) -> io::Result<()>) -> io::Result<()> {
+        match self {
+            Self::Fixed { path, bytes } => check(path, bytes),
+            Self::Identity(identity) => identity.with_file(check),
+            Self::Sidecar(keys) => keys.with_sidecar_file(check),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct SmallFiles {
+    files: SharedFiles,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    list: Vec<SmallFile>,
+    is_verified: bool,
+    /// The copies that this process has verified or created. A difference in any other copy is no damage.
+    copies: BTreeSet<PathBuf>,
+}
+
+impl SmallFiles {
+    pub fn new(files: SharedFiles, list: Vec<SmallFile>) -> Self {
+        Self { files, state: Mutex::new(State { list, is_verified: false, copies: BTreeSet::new() }) }
+    }
+
+    /// Whether the files need a check before the next pass of the scrub. Reads no file.
+    pub fn is_incomplete(&self, needs_copies: bool) -> bool {
+        let state = self.state.lock();
+        !state.is_verified
+            || (needs_copies && state.copies.len() < state.list.iter().filter(|file| file.exists()).count())
+    }
+
+    /// Writes the damaged files again. 0.1.0 would not update a copy, so it must be unable to start once one exists.
+    pub fn verify(&self, replica: &Replica, needs_copies: bool) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let State { list, is_verified, copies } = &mut *state;
+        let mut check = |path: &Path, bytes: &[u8]| {
+            if !small_file::verify(&*self.files, path, bytes)? {
+                replica.record_damage(path, &"it was written again");
+            }
+            if needs_copies {
+                let copy = small_file::copy_path(path);
+                if !small_file::verify(&*self.files, &copy, bytes)? && copies.contains(&copy) {
+                    replica.record_damage(&copy, &"it was written again");
+                }
+                copies.insert(copy);
+            }
+            Ok(())
+        };
+        list.iter().try_for_each(|file| file.with_content(&mut check))?;
+        *is_verified = true;
+        Ok(())
+    }
+
+    /// Must be called before the fixed files are changed or removed.
+    pub fn release(&self) {
+        self.state.lock().list.clear();
+    }
+}
