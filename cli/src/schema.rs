@@ -57,6 +57,7 @@ kinds! {
     cluster::reports::StatusReport,
     cluster::reports::UpgradeReport,
     cluster::reports::ClockStepReport,
+    cluster::reports::LostRowsReport,
     cluster::reports::WaitReport,
     tools::reports::CompletionsReport,
     context::reports::ContextReport,

@@ -32,6 +32,7 @@ mod peers;
 mod keys;
 
 mod hosting;
+mod lost_rows;
 mod quotas;
 
 mod node;

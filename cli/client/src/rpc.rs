@@ -54,6 +54,7 @@ calls! {
     undrain: ClusterClient(v1::UndrainRequest) -> v1::UndrainResponse;
     set_log_level: ClusterClient(v1::SetLogLevelRequest) -> v1::SetLogLevelResponse;
     accept_clocks: ClusterClient(v1::AcceptClocksRequest) -> v1::AcceptClocksResponse;
+    delete_lost_rows: ClusterClient(v1::DeleteLostRowsRequest) -> v1::DeleteLostRowsResponse;
     raise_version: ClusterClient(v1::RaiseVersionRequest) -> v1::RaiseVersionResponse;
     inspect: ClusterClient(v1::InspectRequest) -> v1::InspectResponse;
     get_activity: MonitoringClient(v1::GetActivityRequest) -> v1::NodeActivity;

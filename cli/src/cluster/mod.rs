@@ -4,6 +4,7 @@ mod accept_clocks;
 pub mod activity;
 mod add;
 pub mod args;
+mod delete_lost_rows;
 mod digest;
 mod drain;
 mod finalize_upgrade;
@@ -49,6 +50,7 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> 
         ClusterCommand::Undrain(args) => runner.show(drain::undrain(session, args)).await,
         ClusterCommand::FinalizeUpgrade(args) => runner.show(finalize_upgrade::run(session, ui, args)).await,
         ClusterCommand::AcceptClocks(args) => runner.show(accept_clocks::run(session, ui, args)).await,
+        ClusterCommand::DeleteLostRows(args) => runner.show(delete_lost_rows::run(session, ui, args)).await,
         ClusterCommand::Wait(args) => runner.show(wait::run(session, args)).await,
         ClusterCommand::LogLevel(args) => runner.show(log_level::run(session, args)).await,
     }

@@ -110,10 +110,8 @@ fn store_finding(node: &str, problem: &StoreProblem) -> Option<Finding> {
         }
         StoreProblem::Unreadable(_) => {
             let cause = "its store contains data that elastickv has not written";
-            let code = Code::LogUnfit;
-            let hint = format!("{{cli}} explain {code}   # remove the member, and add it under a new name");
             let finding = finding(format!("{node} cannot start: {cause}: {problem}"));
-            Some(finding.with_try(hint).with_severity(Severity::Fault))
+            Some(finding.with_try(Code::DataDirRolledBack.entry().hint).with_severity(Severity::Fault))
         }
     }
 }

@@ -120,7 +120,7 @@ impl From<ResyncError> for CliError {
             ResyncError::LocalKeyState(LocalKeyStateError::Log(_)) => found(Code::LogUnfit),
             // The unreadable data may contain epochs that the leader does not know. So asking the leader is not enough.
             ResyncError::LocalKeyState(_) => {
-                found(Code::OwnStateUnreadable).hint(Code::LogUnfit.entry().hint)
+                found(Code::OwnStateUnreadable).hint(Code::DataDirRolledBack.entry().hint)
             }
             ResyncError::Keyring(error) => error.into(),
         }

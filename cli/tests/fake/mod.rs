@@ -196,6 +196,13 @@ impl Cluster for FakeService {
         unused()
     }
 
+    async fn delete_lost_rows(
+        &self,
+        _: Request<v1::DeleteLostRowsRequest>,
+    ) -> RpcResult<v1::DeleteLostRowsResponse> {
+        unused()
+    }
+
     async fn accept_clocks(
         &self,
         _: Request<v1::AcceptClocksRequest>,

@@ -12,7 +12,7 @@ use elastickv_proto::v1::cluster_server::Cluster;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerStatus;
 use elastickv_txn::DigestPosition;
-use elastickv_types::{ErrorReason, LogIndex, Timestamp};
+use elastickv_types::{ErrorReason, GroupId, LogIndex, Timestamp};
 use tonic::{Code, Request, Response, Status};
 
 use super::recovery::name_rows;
@@ -24,14 +24,19 @@ use crate::hosting::LeadershipObstacle;
 use crate::hosting::disk_space::delete_floor;
 use crate::listener::Caller;
 use crate::logging::Logs;
+use crate::lost_rows::LostRowDeletion;
 use crate::metrics;
 use crate::node::{Node, NotReadyReason};
+
+const LOST_RECORDS: &str = "its damaged log has lost records, which a leader must send again; if the group stays \
+                            without a leader, run `elastickv-admin cluster recover --dry-run`";
 
 pub struct ClusterService {
     pub node: Arc<Node>,
     pub logs: Arc<Logs>,
     pub operations: Arc<Operations>,
     pub backups: Arc<Backups>,
+    pub lost_rows: Arc<LostRowDeletion>,
 }
 
 pub fn member(status: &GroupStatus, member: &Member) -> v1::Member {
@@ -113,6 +118,7 @@ fn group(group: &GroupHandle) -> v1::Group {
             .damaged_files()
             .has_lost_keys
             .then(|| "its store is damaged beyond repair; restart the node to replace it".to_owned())
+            .or(group.lost_records().map(|_| LOST_RECORDS.to_owned()))
             .or(group.copy_failure())
             .or(status.waiting.map(|reason| reason.to_string()))
             .unwrap_or_default(),
@@ -316,6 +322,22 @@ impl Cluster for ClusterService {
             }
         })?;
         Ok(Response::new(v1::RaiseVersionResponse { unchanged: !changed }))
+    }
+
+    async fn delete_lost_rows(
+        &self,
+        request: Request<v1::DeleteLostRowsRequest>,
+    ) -> RpcResult<v1::DeleteLostRowsResponse> {
+        let (caller, request) = Caller::with_message(request);
+        caller.set_subject(format!("group {}", request.group_id));
+        let group = GroupId::from_u64(request.group_id)
+            .ok_or_else(|| ErrorResponse::malformed("the group id is zero"))?;
+        let control = self.node.store.groups().control().handle();
+        let deleted =
+            self.lost_rows.run(group).await.map_err(|error| ErrorResponse::store(control, error))?;
+        let deleted =
+            deleted.map_err(|error| ErrorResponse::precondition(ErrorReason::RecoveryRefused, error))?;
+        Ok(Response::new(v1::DeleteLostRowsResponse { deleted }))
     }
 
     async fn accept_clocks(

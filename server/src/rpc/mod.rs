@@ -110,6 +110,7 @@ pub fn start_services(
         .with(large!(RangesServer::from_arc(node.clone())))
         .with(large!(TxnServer::new(txn::TxnService { node: node.clone() })))
         .with(ClusterServer::new(cluster::ClusterService {
+            lost_rows: crate::lost_rows::LostRowDeletion::start(&node.store),
             node: node.clone(),
             logs,
             operations,

@@ -156,6 +156,17 @@ Examples:
   elastickv-admin cluster accept-clocks --yes --expect-cluster prod-tokyo")]
     AcceptClocks(AcceptClocksArgs),
 
+    /// Delete the damaged rows of which no member has a copy; this is irreversible
+    #[command(after_help = "\
+If `doctor` reports EK-2022, try `backup restore` first. You can also overwrite or
+delete the data through its protocol. This command removes what is left. All
+members of the affected groups must run, because each of them may have a copy.
+
+Examples:
+  elastickv-admin cluster delete-lost-rows --dry-run
+  elastickv-admin cluster delete-lost-rows --yes --expect-cluster prod-tokyo")]
+    DeleteLostRows(DeleteLostRowsArgs),
+
     /// Wait until the given conditions are true; exits with 8 if --deadline passes first
     #[command(after_help = "\
 Conditions:
@@ -211,6 +222,7 @@ impl ClusterCommand {
             Self::Promote(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Remove(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::FinalizeUpgrade(args) => Some(SafetyOptions::of_change(&args.change).asking()),
+            Self::DeleteLostRows(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::AcceptClocks(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::TransferLeader(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Rebalance(args) => Some(SafetyOptions::of_many(&args.expect)),
@@ -268,6 +280,12 @@ pub struct RemoveArgs {
 
 #[derive(Args, Debug, Clone)]
 pub struct FinalizeUpgradeArgs {
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct DeleteLostRowsArgs {
     #[command(flatten)]
     pub change: ChangeArgs,
 }

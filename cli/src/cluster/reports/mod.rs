@@ -3,6 +3,7 @@
 mod clock_step;
 mod digest;
 mod log_level;
+mod lost_rows;
 mod members;
 mod snapshot;
 mod status;
@@ -12,6 +13,7 @@ mod warnings;
 pub use clock_step::ClockStepReport;
 pub use digest::{DigestReport, DigestRow};
 pub use log_level::{LogLevelReport, LogLevelRow};
+pub use lost_rows::LostRowsReport;
 pub use members::{
     DrainReport, LeaderTransferReport, MembershipChangeReport, MembershipStep, UndrainReport, UpgradeReport,
 };

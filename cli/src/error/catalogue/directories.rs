@@ -44,11 +44,11 @@ super::entries! {
     }
     LogUnfit 1741 FaultFound {
         title: "the Raft log of a node cannot be read",
-        state: "data is safe as long as a majority of the other voters is intact",
-        hint: "remove the member, empty its disk, and add the node under a new name",
-        story: "The log is damaged. The damaged part cannot be cut off, because the node would lose entries that it \
-                has acknowledged to the leader. Use `cluster remove` and `cluster add` to add the machine as a \
-                new member.",
+        state: "nothing was changed; the store and the other members may have the damaged entries",
+        hint: "start the node; it repairs the log, or its error says what to do",
+        story: "The log is damaged. At its start, the node keeps the intact entries, and gets the others from the \
+                members. Do not delete any files: they may contain the last copy of a write. Check the disk, \
+                because a failing disk may damage more files.",
     }
     SetAside 1742 Warnings {
         title: "the data directory contains old files from before a repair",

@@ -128,7 +128,8 @@ super::entries! {
         hint: "start the members that are down, or restart a single node; else restore the data: {cli} backup restore --help",
         story: "A replica repairs a damaged row from any other replica, and keeps trying. The only member of a group \
                 rebuilds its store from its snapshot and its log when it restarts. If no copy is left, restore the \
-                key, database, table, queue or bucket from a backup. You can also overwrite a key.",
+                key, database, table, queue or bucket from a backup. You can also overwrite or delete the data. If \
+                the finding stays, `cluster delete-lost-rows` removes the rows.",
     }
     FilesDamaged 2023 Warnings {
         title: "a member has found damaged files",

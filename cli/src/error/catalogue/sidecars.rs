@@ -18,7 +18,7 @@ super::entries! {
     DataDirRolledBack 1403 Refused {
         title: "all or part of a data directory was replaced with an old copy",
         state: "nothing was changed; the cluster rejects the node",
-        hint: "remove the member, empty its disk, and add the node under a new name",
+        hint: "keep this data directory, remove the member, and add the node under a new name",
         story: "Some or all files in the directory were replaced with older copies. With these files, the node would \
                 encrypt twice with the same nonce (a number that must be unique). This would break the encryption. The \
                 node would also lack log entries that it has acknowledged. No option overrides this check.",
