@@ -3,7 +3,6 @@
 //! Each node has a Tokio runtime with paused time, and so have the clients. In each step, the packets that are due
 //! arrive, and every runtime runs for one millisecond.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -12,7 +11,6 @@ use std::{io, mem};
 
 use anyhow::{Context, Result, anyhow, bail};
 use elastickv::simulation::{self, Channel, ClientConnection, Environment, Machine};
-use elastickv_engine::{EngineError, LsmOptions, SharedEngine};
 use elastickv_kek::{Kek, KekUri};
 use elastickv_proto as pb;
 use elastickv_repository::{BackupError, Location, Repository};
@@ -66,7 +64,9 @@ pub struct Node {
 
 #[derive(Debug)]
 pub struct NodeState {
-    pub disk: Arc<Disk>,
+    pub disk: Disk,
+    /// Whether a fault has ever damaged a file.
+    pub was_damaged: bool,
     process: Option<Process>,
     is_destroyed: bool,
     /// While this is above zero, the node runs no code. Its clocks continue.
@@ -95,7 +95,7 @@ impl Cluster {
         elastickv_kek::file::generate(&kek_dir.path().join("kek"), &*SeededRandom::shared(seed))?;
         Ok(Arc::new(Self {
             network: Network::new(StdRng::from_rng(&mut random), quality),
-            nodes: (1..=nodes).map(|number| Node::new(Host(number))).collect::<io::Result<_>>()?,
+            nodes: (1..=nodes).map(|number| Node::new(Host(number))).collect(),
             target: Target::new(seed),
             settings,
             random: Mutex::new(random),
@@ -147,13 +147,12 @@ impl Cluster {
         let clock =
             Arc::new(NodeClock { uptime_ms: AtomicU64::new(0), wall_offset_ms: node.wall_offset_ms.clone() });
         let environment = Environment {
-            files: state.disk.files(),
+            files: Arc::new(state.disk.clone()),
             clock: clock.clone(),
             random: SeededRandom::shared(self.random.lock().random()),
             machine: Arc::new(SimulatedMachine {
                 host: node.host,
                 network: self.network.clone(),
-                disk: state.disk.clone(),
                 target: self.target.clone(),
             }),
         };
@@ -177,7 +176,7 @@ impl Cluster {
         // A crash runs no destructors.
         mem::forget(process);
         self.network.close(node.host);
-        state.disk = Arc::new(state.disk.after_crash(&mut self.random.lock())?);
+        state.disk = state.disk.after_crash(&mut self.random.lock());
         Ok(true)
     }
 
@@ -273,15 +272,16 @@ impl Cluster {
 }
 
 impl Node {
-    fn new(host: Host) -> io::Result<Self> {
+    fn new(host: Host) -> Self {
         let state = NodeState {
-            disk: Arc::new(Disk::new()?),
+            disk: Disk::with_directory("/data".as_ref()),
+            was_damaged: false,
             process: None,
             is_destroyed: false,
             pauses: 0,
             slowdown: 1,
         };
-        Ok(Self { host, wall_offset_ms: Arc::default(), state: Mutex::new(state) })
+        Self { host, wall_offset_ms: Arc::default(), state: Mutex::new(state) }
     }
 
     pub fn state(&self) -> MutexGuard<'_, NodeState> {
@@ -303,14 +303,17 @@ impl Node {
 
     fn step(&self) -> Result<()> {
         let mut state = self.state();
-        let NodeState { process: Some(process), pauses, slowdown, .. } = &mut *state else { return Ok(()) };
-        if *pauses > 0 {
+        let NodeState { process: Some(process), pauses, slowdown, disk, .. } = &mut *state else {
+            return Ok(());
+        };
+        // A node may stop because its disk has failed.
+        if *pauses > 0 || process.failure.is_finished() {
             process.paused_ms += 1;
             return Ok(());
         }
         process::set_running_host(self.host);
         process.step(process::now_ms().is_multiple_of(*slowdown));
-        if process.failure.is_finished() {
+        if process.failure.is_finished() && !disk.has_failed() {
             let result = (&mut process.failure).now_or_never().context("the node has no result")??;
             bail!("{} has stopped: {:#}", self.host, result.err().context("the node has no error")?);
         }
@@ -365,7 +368,6 @@ impl Clock for NodeClock {
 struct SimulatedMachine {
     host: Host,
     network: Network,
-    disk: Arc<Disk>,
     target: Target,
 }
 
@@ -377,13 +379,5 @@ impl Machine for SimulatedMachine {
     fn connect(&self, address: &PeerAddress, _: Option<NodeDialer>) -> Result<Channel, String> {
         let port = address.to_string().rsplit(':').next().and_then(|port| port.parse().ok());
         Ok(self.network.channel(Link { from: self.host, to: Host(port.ok_or("the address has no port")?) }))
-    }
-
-    fn open_store(&self, dir: &Path, _: LsmOptions) -> Result<SharedEngine, EngineError> {
-        Ok(self.disk.open_store(dir))
-    }
-
-    fn is_store_in_use(&self, dir: &Path) -> io::Result<bool> {
-        Ok(self.disk.is_store_in_use(dir))
     }
 }

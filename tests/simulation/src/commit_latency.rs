@@ -14,7 +14,7 @@ use crate::{RunOptions, keys};
 const COMMITS: u32 = 90;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The mean time of a commit that writes to two data groups, as a client sees it.
+/// The median time of a commit that writes to two data groups, as a client sees it. A few simulated syncs stall.
 pub fn measure(options: &RunOptions) -> Result<Duration> {
     let cluster = Cluster::new(0, 4, Quality::reliable(2..=2), options.server_flags())?;
     let result = cluster.run(commit_repeatedly(cluster.clone()));
@@ -30,7 +30,7 @@ async fn commit_repeatedly(cluster: Arc<Cluster>) -> Result<Duration> {
     ranges.split(&["b"]).await?;
     ranges.move_key("a", &["n1", "n2", "n4"]).await?;
     ranges.move_key("b", &["n2", "n3", "n4"]).await?;
-    let mut total = Duration::ZERO;
+    let mut times = Vec::new();
     for (number, node) in (0..COMMITS).zip((1..=3).cycle()) {
         let put = |prefix| v1::Mutation {
             key: format!("{prefix}{number}").into(),
@@ -44,8 +44,9 @@ async fn commit_repeatedly(cluster: Arc<Cluster>) -> Result<Duration> {
         };
         let began = Instant::now();
         cluster.client(Host(node)).commit(request).await?;
-        total += began.elapsed();
+        times.push(began.elapsed());
         tokio::time::sleep(PAUSE).await;
     }
-    Ok(total / COMMITS)
+    times.sort();
+    Ok(times.swap_remove(times.len() / 2))
 }

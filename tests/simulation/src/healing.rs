@@ -17,12 +17,14 @@ use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, Node};
+use crate::disk::Damage;
 use crate::keys;
 use crate::network::Link;
 use crate::report::Report;
 use crate::scenario::{Plan, SPREAD_PREFIXES, check_replicas, prepare};
 
 const ROUNDS: usize = 3;
+const BELOW_RESERVE_BYTES: u64 = 12 << 20;
 const SLOW_SYNC: Duration = Duration::from_secs(8);
 /// No judgement can know of a fault before its effects show.
 const DETECTION_TIME: Duration = Duration::from_secs(7);
@@ -79,14 +81,20 @@ async fn round(cluster: &Cluster, random: &mut StdRng, report: &mut Report) -> R
     report.faults.add(&format!("{ailment:?}"), 1);
     match ailment {
         SlowDisk => node.state().disk.set_sync_time(SLOW_SYNC),
-        FullDisk => node.state().disk.set_full(true),
+        FullDisk => node.state().disk.set_free_bytes(Some(BELOW_RESERVE_BYTES)),
         Down => _ = cluster.crash(node)?,
         CutLink => cluster.network.cut(link),
         DamagedRows => {
-            // Both nodes lose all rows of the writers. A third replica has them.
+            // Both nodes lose all their tables. A third replica has the rows.
             for damaged in [node, other] {
-                let rows = damaged.state().disk.damage_rows(|key| key.get(1) == Some(&b'/'))?;
-                report.work.add("damaged rows", rows as u64);
+                let disk = damaged.state().disk.clone();
+                for table in disk
+                    .files()
+                    .iter()
+                    .filter(|path| path.parent().is_some_and(|dir| dir.ends_with("tables")))
+                {
+                    report.work.add("damaged tables", disk.damage(table, Damage::CutEnd, random).into());
+                }
             }
         }
     }
@@ -99,7 +107,7 @@ async fn round(cluster: &Cluster, random: &mut StdRng, report: &mut Report) -> R
     }
     match ailment {
         SlowDisk => node.state().disk.set_sync_time(Duration::ZERO),
-        FullDisk => node.state().disk.set_full(false),
+        FullDisk => node.state().disk.set_free_bytes(None),
         Down => cluster.start(node)?,
         CutLink => cluster.network.repair(link, random.random()),
         DamagedRows => {}

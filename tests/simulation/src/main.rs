@@ -17,6 +17,7 @@ mod clocks;
 mod cluster;
 mod commit_latency;
 mod disk;
+mod disk_faults;
 mod events;
 mod expiry;
 mod faults;
@@ -94,6 +95,8 @@ enum Clients {
     Backups,
     /// Slow, full and damaged disks. Tests whether the cluster survives what it claims to survive.
     Healing,
+    /// Disks that fail, fill up and damage any file. Tests that the cluster heals, and keeps all writes.
+    Disks,
     /// Jumps of any subset of the clocks. Tests expiry, and the retention of backups.
     Clocks,
     /// A year of the key policy, with a second for each day.

@@ -24,7 +24,8 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, VOTERS};
+use crate::disk_faults;
 use crate::faults::{self, Fault};
 use crate::healing;
 use crate::network::Quality;
@@ -110,7 +111,6 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         SafetyRule::ContentionFallback.disable();
     }
     let quality = Quality::reliable(plan.quality.delay_ms.clone());
-    let cluster = Cluster::new(random.random(), plan.nodes, quality, plan.settings(options))?;
     let default = match seed % 16 {
         1 | 5 | 9 | 13 => Clients::Adapters,
         6 | 14 => Clients::Sqs,
@@ -118,9 +118,18 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         10 => Clients::Events,
         11 => Clients::S3,
         12 => Clients::Healing,
+        8 => Clients::Disks,
         _ => Clients::Grpc,
     };
-    let result = match options.clients.unwrap_or(default) {
+    let clients = options.clients.unwrap_or(default);
+    let mut settings = plan.settings(options);
+    if matches!(clients, Clients::Disks | Clients::Healing) {
+        settings.extend(disk_faults::SETTINGS.map(String::from));
+    }
+    let nodes = if clients == Clients::Disks { VOTERS } else { plan.nodes };
+    let cluster = Cluster::new(random.random(), nodes, quality, settings)?;
+    let result = match clients {
+        Clients::Disks => cluster.run(disk_faults::exercise(cluster.clone(), random)),
         Clients::Grpc => cluster.run(exercise(cluster.clone(), plan, random)),
         Clients::Adapters => cluster.run(adapters::exercise(cluster.clone(), plan, random)),
         Clients::Sqs => cluster.run(queues::exercise(cluster.clone(), plan, random)),

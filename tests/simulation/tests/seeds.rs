@@ -55,7 +55,7 @@ fn the_first_seeds_find_no_problem() -> Result<()> {
 #[test]
 #[ignore = "gate: slow"]
 fn more_seeds_find_no_problem() -> Result<()> {
-    for clients in ["grpc", "adapters", "sqs", "s3", "events", "backups", "healing", "clocks"] {
+    for clients in ["grpc", "adapters", "sqs", "s3", "events", "backups", "healing", "clocks", "disks"] {
         ensure!(simulate(&["many", "--first=2", "--seeds=2", "--clients", clients])?.has_passed);
     }
     Ok(())
@@ -266,6 +266,28 @@ fn control_a_slow_leader_that_stays_stops_the_writes() -> Result<()> {
 #[ignore = "release: slow control"]
 fn control_damaged_rows_do_not_heal_without_repairs() -> Result<()> {
     control_with("--clients=healing", "row-repair", "crash", &["the cluster to heal"])
+}
+
+#[test]
+#[ignore = "release: slow"]
+fn the_cluster_heals_from_disk_faults() -> Result<()> {
+    let seeds = elastickv_tests::scale::pick("32", "1000");
+    ensure!(simulate(&["many", "--clients=disks", "--first=4", "--seeds", seeds])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn controls_with_bugs_in_compaction_manifest_and_log_repair_disk_faults_lose_data() -> Result<()> {
+    [
+        ("compaction-order", &["has stopped", "lost write", "differ"][..]),
+        ("manifest-sync", &["a crash has damaged", "has stopped"]),
+        ("lost-entries", &["lost write", "has stopped"]),
+        ("log-repair", &["has stopped"]),
+        ("ballast", &["a start without space"]),
+    ]
+    .into_iter()
+    .try_for_each(|(rule, problems)| control_with("--clients=disks", rule, "crash", problems))
 }
 
 #[test]
