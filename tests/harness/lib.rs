@@ -22,6 +22,7 @@ pub mod client;
 pub mod cluster;
 pub mod conda;
 pub mod conformance;
+pub mod data_files;
 pub mod debian;
 pub mod dynamodb;
 pub mod endpoint;

@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 pub use agreement::control_group;
 pub use config::{ClusterConfig, FileLayer};
 pub use elastickv_proto::v1::DigestResponse as ReplicaDigest;
-pub use node::Node;
+pub use node::{Node, remove_copies};
 
 use crate::certificates::{CertificateSpec, TestCa, replace_file};
 use crate::client::NodeClient;

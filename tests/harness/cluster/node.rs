@@ -1,6 +1,6 @@
 use std::fs;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use elastickv_client::{Client, Config};
@@ -96,6 +96,11 @@ impl Node {
         Ok(CanarySearch::of(&[*canary])?.below(&self.data_dir)?.canaries() > 0)
     }
 
+    /// Delete the second copies of the small files. Afterwards, the damage of such a file is beyond repair.
+    pub fn remove_copies(&self) -> Result<()> {
+        remove_copies(&self.data_dir)
+    }
+
     /// Delete the stores of all groups, but keep their logs and snapshots. Returns the number of stores.
     pub fn remove_state(&self) -> Result<usize> {
         let groups = self.data_dir.join("groups");
@@ -112,4 +117,11 @@ impl Node {
         }
         Ok(removed)
     }
+}
+
+/// Like [`Node::remove_copies`], for any data directory.
+pub fn remove_copies(data_dir: &Path) -> Result<()> {
+    let files = elastickv_sys::dir_tree::list(data_dir).map_err(|failed| failed.error)?;
+    let mut copies = files.iter().filter(|file| file.path.extension().is_some_and(|it| it == "copy"));
+    Ok(copies.try_for_each(|file| fs::remove_file(&file.path))?)
 }

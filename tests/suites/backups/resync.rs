@@ -153,6 +153,7 @@ use SidecarLoss::*;
 impl SidecarLoss {
     fn inject(self, node: &Node, older: &[u8]) -> Result<()> {
         let file = sidecar(node);
+        node.remove_copies()?;
         match self {
             Deleted => fs::remove_file(&file)?,
             Damaged => fs::write(&file, &fs::read(&file)?[..100])?,
@@ -250,6 +251,7 @@ async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Res
     }
     ensure!(cluster.terminate(index).await?.success());
     fs::remove_file(sidecar(node))?;
+    node.remove_copies()?;
     ensure!(node.remove_state()? == 1);
     check_start_refused(&cluster, index).await?;
     let report = resync(node).await?.expect_status(0)?;

@@ -1,6 +1,8 @@
 //! Damaged and full disks, restarts and voters. The tests run with encryption, with one group and with data groups.
 
 mod damage;
+mod files;
+mod lost_rows;
 mod restarts;
 mod space;
 mod voters;

@@ -73,7 +73,7 @@ fn check_sidecar_files(cluster: &Cluster) -> Result<()> {
         }
         for entry in fs::read_dir(dir)? {
             let name = entry?.file_name();
-            ensure!(name == "keys.json", "{} has the file {name:?}", node.name);
+            ensure!(name == "keys.json" || name == "keys.json.copy", "{} has the file {name:?}", node.name);
             DataDirectory::of(node).sidecar()?;
         }
     }

@@ -40,6 +40,7 @@ async fn check_refused(cluster: &Cluster, name: &str) -> Result<String> {
     let node = &cluster.nodes()[0];
     let directory = DataDirectory::of(node);
     let read_files = || [directory.sidecar_path(), directory.log_mark_path()].map(|path| fs::read(path).ok());
+    node.remove_copies()?;
     let before = read_files();
     let error = refused_start(&node.process, EXIT_START_REFUSED, name).await?;
     ensure!(error.contains(" · "), "the error contains no next step: {error}");

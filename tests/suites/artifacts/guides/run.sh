@@ -55,7 +55,7 @@ before() {
     *'doctor --data-dir'*) on-node n3 stop ;;
     *resync-sidecar*)
         on-node n3 stop
-        rm "$data_dir/encryption/keys.json"
+        rm "$data_dir"/encryption/keys.json*
         ;;
     *replace-kek*)
         # The nodes cannot give a new KEK to a backup on the machine of the operator.

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use aho_corasick::AhoCorasick;
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, kek, remove_copies};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::TIMEOUT;
@@ -117,6 +117,7 @@ async fn cluster_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     operator.record("cluster undrain n3", 0)?;
     operator.record("cluster finalize-upgrade", 0)?;
     operator.record("cluster accept-clocks", 0)?;
+    operator.record("cluster delete-lost-rows", 0)?;
     operator.record_text("cluster transfer-leader n2", 0)?;
     operator.record_json("cluster transfer-leader n1", 0)?;
     let fourth = cluster.add_joining_node().await?;
@@ -225,6 +226,7 @@ async fn offline_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     let sidecar = cluster.node(third).data_dir.join("encryption/keys.json");
     let content = fs::read(&sidecar)?;
     fs::remove_file(&sidecar)?;
+    cluster.node(third).remove_copies()?;
     operator.expect_error("EK-1402", &format!("doctor --data-dir {directory}"), 9)?;
     fs::write(&sidecar, &content[..content.len() / 2])?;
     operator.expect_error("EK-1406", &format!("doctor --data-dir {directory}"), 9)?;
@@ -249,7 +251,7 @@ fn damaged_directories(operator: &mut Operator, cluster: &Cluster, index: NodeIn
     let cases: [(&str, i32, Damage); 4] = [
         ("EK-1740", 0, |copy| invert_all_files(&copy.join("groups/1/state"))),
         ("EK-1741", 9, |copy| invert_all_files(&copy.join("groups/1/log"))),
-        ("EK-1403", 9, |copy| Ok(fs::remove_file(copy.join("groups/1/log-load"))?)),
+        ("EK-1403", 9, |copy| remove_copies(copy).and(Ok(fs::remove_file(copy.join("groups/1/log-load"))?))),
         ("EK-1704", 3, |copy| Ok(chown(copy.join("identity.json"), Some(1), None)?)),
     ];
     let directory = &cluster.node(index).data_dir;

@@ -141,6 +141,9 @@ impl Sender {
                 peer.install_snapshot(request).await.map(drop)
             }
             "Capability" => peer.capability(v1::CapabilityRequest { envelope, probe: None }).await.map(drop),
+            "CopyEntries" => {
+                peer.copy_entries(v1::CopyEntriesRequest { envelope, ..Default::default() }).await.map(drop)
+            }
             "KeyWraps" => {
                 peer.key_wraps(v1::KeyWrapsRequest { envelope, key_ids: Vec::new() }).await.map(drop)
             }

@@ -110,6 +110,7 @@ async fn check_stopped_node(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let sidecar = dir.join("encryption/keys.json");
     let original = std::fs::read(&sidecar)?;
     std::fs::remove_file(&sidecar)?;
+    cluster.node(index).remove_copies()?;
     expect_finding(cluster, &command, 9, ["fault", "EK-1402", name]).await?;
     std::fs::write(&sidecar, &original[..original.len() / 2])?;
     expect_finding(cluster, &command, 9, ["fault", "EK-1406", name]).await?;

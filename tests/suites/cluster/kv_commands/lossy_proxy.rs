@@ -120,6 +120,13 @@ impl Cluster for LossyProxy {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn delete_lost_rows(
+        &self,
+        _request: Request<DeleteLostRowsRequest>,
+    ) -> Answer<DeleteLostRowsResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn accept_clocks(&self, _request: Request<AcceptClocksRequest>) -> Answer<AcceptClocksResponse> {
         Err(Status::unimplemented("not here"))
     }

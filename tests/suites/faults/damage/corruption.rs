@@ -6,17 +6,32 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use elastickv_tests::data_files::FileKind::*;
+use elastickv_tests::data_files::{FileKind, NodeFile, node_files};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
-
-use super::files::FileKind::{Segment, Snapshot, StoreManifest, StoreTable};
-use super::files::{FileKind, NodeFile, node_files};
 
 const PAGE_BYTES: usize = 4096;
 const MIN_LARGE_FILE_BYTES: u64 = 1 << 20;
 /// Attempts to find a modification that changes a file.
 const MAX_ATTEMPTS: usize = 20;
+
+/// The kinds of files in the templates, and the relative probability that each is selected.
+pub const WEIGHTS: [(FileKind, u32); 12] = [
+    (Lock, 1),
+    (Identity, 2),
+    (IdentityCopy, 1),
+    (LogIdentity, 2),
+    (Segment, 4),
+    (LogEnd, 1),
+    (Snapshot, 4),
+    (IncomingSnapshot, 1),
+    (StoreLock, 1),
+    (StoreManifest, 4),
+    (StoreKeyList, 4),
+    (StoreTable, 4),
+];
 
 /// Files that a running node reads, mostly tables.
 const READ_WHILE_RUNNING: [FileKind; 6] =
@@ -98,12 +113,12 @@ impl FileDamage {
 pub fn corrupt_file(random: &mut StdRng, number: usize, dir: &Path, older: &Path) -> Result<FileDamage> {
     let files = node_files(dir)?;
     let of_kind = |kind: FileKind| files.iter().filter(|file| file.kind == kind).collect::<Vec<_>>();
-    let kinds: Vec<_> = FileKind::ALL.into_iter().filter(|kind| !of_kind(*kind).is_empty()).collect();
+    let kinds: Vec<_> = WEIGHTS.iter().filter(|(kind, _)| !of_kind(*kind).is_empty()).collect();
     for _ in 0..MAX_ATTEMPTS {
         // The first cases cover each kind of file once. Later cases select a kind at random, by weight.
-        let kind = match FileKind::ALL.get(number).filter(|kind| kinds.contains(kind)) {
-            Some(kind) => kind,
-            None => kinds.choose_weighted(random, |kind| kind.weight())?,
+        let kind = match WEIGHTS.get(number).filter(|kind| kinds.contains(kind)) {
+            Some((kind, _)) => kind,
+            None => &kinds.choose_weighted(random, |(_, weight)| *weight)?.0,
         };
         let file = *of_kind(*kind).choose(random).context("no file")?;
         let before = fs::read(dir.join(&file.path))?;

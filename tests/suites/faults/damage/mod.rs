@@ -1,13 +1,12 @@
 //! Damaged files of a node.
 //!
-//! A random file in the data directory is modified. Then the node must start with all its data, or refuse to
-//! start and name the damaged file. It must never return wrong data, panic or hang.
+//! A random file in the data directory is modified. Then the node must start with all its data, or name the
+//! damaged file. It must never return wrong data, panic or hang.
 //!
 //! The long version runs a thousand cases instead of fifty. A failed case is printed with its
 //! seed. `ELASTICKV_SEED` repeats a run. `ELASTICKV_DAMAGE=<number>` repeats a single case of that run.
 
 mod corruption;
-mod files;
 mod node;
 mod template;
 
@@ -17,12 +16,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use elastickv_tests::data_files::FileKind;
 use elastickv_tests::scratch::Scratch;
 use elastickv_tests::{nemesis, scale, test_slots};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use files::FileKind;
+use corruption::WEIGHTS;
 use node::{DamageOutcome, TestNode};
 use template::{Template, create_templates};
 
@@ -55,8 +55,7 @@ async fn damaged_files_never_cause_wrong_data() -> Result<()> {
     }
     let count = |cases: &[CaseResult], outcome| cases.iter().filter(|case| case.1 == outcome).count();
     let kinds: BTreeSet<_> = stopped.iter().map(|(kind, _)| kind).collect();
-    ensure!(kinds.len() == FileKind::ALL.len(), "some kinds of files were not damaged");
-    ensure!(count(&stopped, DamageOutcome::Refused) * 10 >= stopped.len(), "too few starts were rejected");
+    ensure!(kinds.len() == WEIGHTS.len(), "some kinds of files were not damaged");
     ensure!(count(&stopped, DamageOutcome::Correct) > 0, "no node started, so no data was compared");
     ensure!(count(&running, DamageOutcome::RefusedAtRead) > 0, "no read hit damaged data");
     Ok(())
@@ -101,7 +100,7 @@ async fn run_case(
     let template = match state {
         // The first cases cover each kind of file once. They use the first template, because only that one has all
         // kinds.
-        NodeState::Stopped if number < FileKind::ALL.len() => &templates[0],
+        NodeState::Stopped if number < WEIGHTS.len() => &templates[0],
         NodeState::Stopped => &templates[number % templates.len()],
         NodeState::Running => &templates[number % 2],
     };

@@ -28,6 +28,8 @@ pub enum DamageOutcome {
     Refused,
     /// The node started, and a request failed with an error that names the damaged file.
     RefusedAtRead,
+    /// The node says that its log has lost records, and waits for `cluster recover`.
+    NeedsRecovery,
 }
 
 /// A cluster of one node. It is used for many cases, one after the other.
@@ -123,11 +125,19 @@ impl TestNode {
         let client = client.with_deadline(Duration::from_secs(10));
         let scan = || async {
             match (client.scan_all(Consistency::Linearizable).await, self.process.ended()) {
-                (Err(error), None) if TRANSIENT_ERRORS.contains(&error.reason.as_str()) => Err(error.into()),
-                ended => Ok(ended),
+                (Err(error), None) if TRANSIENT_ERRORS.contains(&error.reason.as_str()) => {
+                    let groups = client.describe().await?.groups;
+                    let needs_recovery =
+                        groups.iter().any(|group| group.obstacle.contains("cluster recover"));
+                    if needs_recovery { Ok(None) } else { Err(error.into()) }
+                }
+                ended => Ok(Some(ended)),
             }
         };
-        match wait::until("an answer or the end of the node", TIMEOUT, scan).await? {
+        let Some(answer) = wait::until("an answer or the end of the node", TIMEOUT, scan).await? else {
+            return Ok(DamageOutcome::NeedsRecovery);
+        };
+        match answer {
             (Ok(found), _) => {
                 ensure!(found == expected, "wrong data: {}", difference(&found, expected));
                 Ok(DamageOutcome::Correct)

@@ -342,6 +342,7 @@ async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
     let relative = sidecar.strip_prefix(dir)?;
     let foreign = cluster.node(cluster.others(index)[0]).data_dir.join(relative);
     let check_refused = async |name: &str, reason: &str| {
+        node.remove_copies()?;
         check_start_refused(&node.process, dir, EXIT_START_REFUSED, name, reason).await
     };
     fs::copy(copies.earlier.join(relative), &sidecar)?;

@@ -128,6 +128,7 @@ async fn a_node_with_a_partly_restored_directory_serves_correct_data_or_refuses_
             };
             place_part(part, from, dir)?;
         }
+        cluster.node(index).remove_copies()?;
 
         let outcome = start(&cluster, index).await;
         let repeats = cluster.nonces()?.repeats;

@@ -16,7 +16,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::client::NodeClient;
-use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, kek, remove_copies};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -98,6 +98,7 @@ async fn encrypt_with_killed_member(cluster: &Cluster, control: &NodeControl<'_>
 async fn damage_sidecar(process: &Process, data_dir: &Path) -> Result<()> {
     ensure!(process.terminate(TIMEOUT).await?.success());
     fs::write(data_dir.join("encryption/keys.json"), "{")?;
+    remove_copies(data_dir)?;
     refused_start(process, EXIT_START_REFUSED, "SidecarDamaged").await.map(drop)
 }
 

@@ -139,6 +139,7 @@ async fn check_resync(cluster: &Cluster) -> Result<()> {
     cluster.terminate(node.index).await?;
     let dir = node.data_dir.display();
     std::fs::remove_file(node.data_dir.join("encryption/keys.json"))?;
+    node.remove_copies()?;
     admin(&format!("encryption resync-sidecar --data-dir {dir}")).await?.expect_status(0)?;
     cluster.start(node.index)?;
     cluster.settle(TIMEOUT).await?;
