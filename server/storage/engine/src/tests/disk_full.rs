@@ -48,7 +48,9 @@ impl SmallFileSystem {
         let mut file = std::fs::OpenOptions::new().create(true).append(true).open(self.foreign()).unwrap();
         // A child process of another test keeps deleted files open until it calls `exec`.
         wait_for("the space of deleted files", || {
-            let in_files = engine.disk_bytes().unwrap() + file.metadata().unwrap().blocks() * BLOCK_BYTES;
+            let files = elastickv_sys::dir_tree::list(self.dir.path()).ok()?;
+            let blocks = files.iter().filter_map(|file| Some(file.path.metadata().ok()?.blocks()));
+            let in_files = blocks.sum::<u64>() * BLOCK_BYTES;
             let space = SystemFiles.space(self.dir.path()).unwrap();
             (space.total - space.free <= in_files).then_some(())
         });
