@@ -243,6 +243,33 @@ async fn flipped_bits_in_the_logs_and_sidecars_of_all_nodes_heal() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow"]
+async fn directories_that_are_deleted_on_running_nodes_return() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = start("no-directories").await?;
+    run_on(&cluster, "cluster snapshot --all").await?;
+    for node in cluster.nodes() {
+        let directories = ["encryption", "load-marks", "groups/1/log", "groups/2/log", "groups/2/snapshots"];
+        directories.iter().try_for_each(|name| fs::remove_dir_all(node.data_dir.join(name)))?;
+    }
+    for node in cluster.nodes() {
+        wait::until("the repair of both logs", TIMEOUT, || async {
+            ensure!(node.process.log().matches("removed the damaged segments").count() >= 2);
+            Ok(())
+        })
+        .await?;
+    }
+    write(&cluster.nodes()[0], 0..ROWS, bytes).await?;
+    cluster.kill(&cluster.node_indexes())?;
+    cluster.start_all()?;
+    let case =
+        Case { kind: FileKind::Segment, damage: Damage::Deletion, nodes: 3, is_running: true, number: 0 };
+    case.heal(&cluster).await?;
+    case.check_rows(&cluster, 0).await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
 async fn one_store_is_enough_after_a_crash_that_destroys_all_logs() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = start("no-logs").await?;

@@ -115,6 +115,10 @@ fn write_identity(log_dir: &LogDir) -> Result<(), LogError> {
 pub(crate) fn repair_identity(log_dir: &LogDir) -> Result<Option<PathBuf>, LogError> {
     match check_identity(log_dir) {
         Err(LogError::Damaged { path, .. } | LogError::SegmentMissing { path }) => {
+            // Without the parent, the replica has been deleted on purpose.
+            if log_dir.dir.parent().is_some_and(|parent| log_dir.files.exists(parent).unwrap_or(false)) {
+                ensure_dir(&*log_dir.files, &log_dir.dir)?;
+            }
             write_identity(log_dir).map(|()| Some(path))
         }
         checked => checked.map(|()| None),

@@ -75,6 +75,7 @@ impl Snapshots {
                 |last: SnapshotFile| if last.has_rows() { last.bytes.min(store) } else { store / 2 };
             self.check_free_space(self.current().map_or(0, estimate), reserve)?;
         }
+        self.restore_dir().map_err(|error| self.dir_error(error))?;
         let id = SnapshotId(self.random.bytes16());
         let name = format!("{id}{BUILDING}");
         let building = self.dir.join(&name);

@@ -308,6 +308,17 @@ impl Snapshots {
         Ok(kept)
     }
 
+    /// Creates the directory again if it was deleted, unless the whole replica is gone.
+    fn restore_dir(&self) -> io::Result<()> {
+        match self.dir.parent() {
+            Some(parent) if !self.files.exists(&self.dir)? && self.files.exists(parent)? => {
+                self.files.create_dir_all(&self.dir)?;
+                self.files.sync_dir(parent)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Verifies the current snapshot, and returns its size.
     pub(crate) fn scrub(&self, replica: &Replica) -> Result<u64, SnapshotError> {
         let Some(file) = self.current().filter(|_| !self.is_current_damaged()) else { return Ok(0) };
