@@ -155,7 +155,8 @@ impl Sender {
             _ => bail!("the test has no request for {rpc}"),
         };
         Ok(match result.map_err(CallError::from) {
-            // This error comes from a handler, after all checks of the sender.
+            // These errors come from a handler, after all checks of the sender.
+            Err(error) if error.is("Malformed") && rpc == "CopyEntries" => SERVED.to_owned(),
             Err(error) if !error.is("SnapshotFailed") => error.reason,
             _ => SERVED.to_owned(),
         })
