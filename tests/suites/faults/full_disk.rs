@@ -105,18 +105,26 @@ async fn round() -> Result<()> {
     cluster.finish().await
 }
 
-/// Check that a node with a full disk shuts down normally. After a restart, the node must report that it is waiting for
-/// space. It must continue when space is free.
+/// Check that a node with a full disk shuts down normally. It then starts by deleting its ballast. Without that file, it
+/// must report that it is waiting for space, and continue when space is free.
 async fn restart_while_full(cluster: &Cluster, disks: &[Tmpfs], index: NodeIndex) -> Result<()> {
     disks[index.0].fill()?;
     wait_until_reported(cluster, disks, &[index], true).await?;
-    // The second shutdown happens while the starting node is waiting for space.
-    for _ in 0..2 {
+    // The last shutdown happens while the starting node is waiting for space.
+    for has_ballast in [true, false, false] {
         let status = cluster.terminate(index).await?;
         ensure!(status.success(), "the node exited with {status} after SIGTERM");
+        let ballast = cluster.node(index).data_dir.join("ballast");
+        if !has_ballast && ballast.exists() {
+            std::fs::remove_file(ballast)?;
+        }
         disks[index.0].fill()?;
         cluster.start(index)?;
-        check_waiting_start(cluster, index).await?;
+        if has_ballast {
+            cluster.wait_for_answer(index, TIMEOUT).await?;
+        } else {
+            check_waiting_start(cluster, index).await?;
+        }
     }
     disks[index.0].remove_filler()?;
     cluster.check_digests().await.map(|_| ())
