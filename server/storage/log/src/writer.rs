@@ -246,7 +246,11 @@ impl LogWriter {
             let LogDir { files, dir, .. } = &self.log_dir;
             remove_if_exists(&**files, &segment.path)?;
             // Otherwise, a crash could leave a gap between two segments.
-            files.sync_dir(dir).map_err(LogError::io("syncing", dir))?;
+            match files.sync_dir(dir) {
+                // The scrub repairs a deleted directory.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                synced => synced.map_err(LogError::io("syncing", dir))?,
+            }
         }
         self.journal.preallocator.retry_now();
         self.publish();
