@@ -7,6 +7,7 @@ use elastickv_tests::dynamodb::simple_table;
 use elastickv_tests::operator::admin_on_cluster;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
+use rand::distr::{Alphanumeric, SampleString};
 use serde_json::{Value, json};
 
 use super::{Layout, YES, prepare, run_on, wait_until_healthy};
@@ -18,7 +19,7 @@ fn item(table: &str, key: &str, text: &str) -> Value {
 }
 
 async fn write_large_values(cluster: &Cluster) -> Result<()> {
-    let (node, text) = (&cluster.nodes()[0], "x".repeat(300 << 10));
+    let (node, text) = (&cluster.nodes()[0], Alphanumeric.sample_string(&mut rand::rng(), 380 << 10));
     node.client().put("left".into(), text.clone().into(), Default::default()).await?;
     for key in ["deleted", "replaced", "flushed"] {
         node.redis().await?.call(&["SET", key, &text]).await?.success()?;
@@ -92,7 +93,10 @@ async fn lost_rows_of_all_protocols_can_be_removed() -> Result<()> {
     write_large_values(&cluster).await?;
     cluster.kill(&cluster.node_indexes())?;
     for node in cluster.nodes() {
-        for file in node_files(&node.data_dir)?.iter().filter(|file| file.kind == FileKind::StoreValue) {
+        let mut files = node_files(&node.data_dir)?;
+        files.retain(|file| file.kind == FileKind::StoreValue);
+        ensure!(files.len() >= 10, "{files:?}");
+        for file in files {
             std::fs::write(node.data_dir.join(&file.path), "damaged")?;
         }
     }
