@@ -26,8 +26,6 @@ const MAX_WRITTEN_RESOURCES: usize = 10_000;
 /// The approximate size of the keys and the metadata of one write.
 const WRITE_OVERHEAD_BYTES: u64 = 512;
 const CONSUMER_QUOTA_FACTOR: u64 = 2;
-const MAX_LISTING_WAIT: Duration = Duration::from_secs(3);
-const LISTING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sizes by the text of a resource, such as `bucket:photos`.
 pub type BytesByResource = BTreeMap<String, u64>;
@@ -143,27 +141,8 @@ impl Quotas {
             }
         }
         drop(budgets);
-        // The first rows of a resource are written together with its definition.
-        let definition =
-            accounts.keys().filter(|it| matches!(it, BudgetAccount::Definition(_))).min().cloned();
-        if let Some(definition) = definition
-            && let Some(first_rows) = accounts.remove(&BudgetAccount::Unlisted)
-        {
-            accounts.entry(definition).or_default().add(first_rows);
-        }
         let mut pauses = accounts.into_iter().map(|(account, written)| self.spend(account, written));
         pauses.try_fold(Duration::ZERO, |longest, pause| Ok(longest.max(pause?)))
-    }
-
-    /// The new resources of all users share a budget. When it runs low, they wait for budgets of their own.
-    pub(crate) async fn wait_for_own_budget(&self, key: &[u8]) {
-        let began = Instant::now();
-        while self.are_in_use()
-            && self.budgets.lock().should_wait_for_listing(key, Instant::now())
-            && began.elapsed() < MAX_LISTING_WAIT
-        {
-            Box::pin(sleep(LISTING_CHECK_INTERVAL)).await;
-        }
     }
 
     fn spend(&self, account: BudgetAccount, written: WrittenBytes) -> Result<Duration, StoreError> {

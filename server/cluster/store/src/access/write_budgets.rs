@@ -41,7 +41,7 @@ pub struct ResourceKeys {
 }
 
 /// Whose budget a row uses.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) enum BudgetAccount {
     Resource(Arc<str>),
     /// A row that defines a table, a queue or a bucket. It lies outside of the keys of its resource.
@@ -59,11 +59,6 @@ pub(crate) struct WrittenBytes {
 }
 
 impl WrittenBytes {
-    pub fn add(&mut self, other: Self) {
-        self.values += other.values;
-        self.overhead += other.overhead;
-    }
-
     /// `value_bytes` is `None` for a deletion.
     pub fn add_row(&mut self, key: &[u8], value_bytes: Option<usize>) {
         let is_data = value_bytes.is_some() && !key_spaces::is_bookkeeping(key);
@@ -127,13 +122,6 @@ impl WriteBudgets {
         }
         let (_, (end, account)) = spans.range::<Bytes, _>(..=key).next_back()?;
         (end.is_empty() || key < end).then(|| account.clone())
-    }
-
-    /// Whether a write should wait until its resource is listed, so that it cannot use up the budget of other users.
-    pub fn should_wait_for_listing(&self, key: &[u8], now: Instant) -> bool {
-        let full_at = self.buckets.get(&BudgetAccount::Unlisted).and_then(TokenBucket::full_at);
-        full_at > Some(now + self.period / 4)
-            && self.account_of(&Bytes::copy_from_slice(key)) == Some(BudgetAccount::Unlisted)
     }
 
     /// Returns the pause after the write, or `None` if the write does not fit.
@@ -211,20 +199,6 @@ mod tests {
             budgets.spend(BudgetAccount::Resource("a".into()), written, full, Instant::now())
         };
         assert!(spend(15 * MIB, 0).is_some() && spend(15 * MIB, 0).is_none() && spend(0, 200).is_some());
-    }
-
-    #[test]
-    fn new_resources_wait_for_their_listing_before_their_shared_budget_is_used_up() {
-        let (mut budgets, now) = (WriteBudgets::new(RETENTION), Instant::now());
-        let (key, spans) =
-            (Bytes::from_static(b"\xff\xffi1"), SpanSet::from(Span::with_prefix(b"\xff\xffi")));
-        budgets.set_resources(&[ResourceKeys { resource: None, spans: spans.clone() }]);
-        while !budgets.should_wait_for_listing(&key, now) {
-            let written = WrittenBytes { values: MIB, overhead: 0 };
-            assert_eq!(budgets.spend(BudgetAccount::Unlisted, written, TERMS, now), Some(Duration::ZERO));
-        }
-        budgets.set_resources(&[ResourceKeys { resource: Some("table:a".into()), spans }]);
-        assert!(!budgets.should_wait_for_listing(&key, now));
     }
 
     #[test]

@@ -70,7 +70,6 @@ impl Executor {
         RequestNumber { session, sequence }: RequestNumber,
         job: J,
     ) -> Result<Option<J::Output>, StoreError> {
-        self.0.shared.quotas.wait_for_own_budget(home.partition).await;
         let response_key = || [home.partition, &[RESPONSE_TAG], &session].concat().into();
         let response_key = (origin != CallOrigin::Local).then(response_key);
         let is_repeated = origin == CallOrigin::Repeated && !SafetyRule::RepeatFence.is_disabled();
