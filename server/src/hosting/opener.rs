@@ -113,7 +113,8 @@ impl GroupOpener {
         engine: &SharedEngine,
         before_repair: impl FnOnce(),
     ) -> Result<(Log, Option<LogError>), StopReason> {
-        let (files, config) = (&self.environment.files, self.group_config(group));
+        let files = &self.environment.files;
+        let config = self.group_config(group);
         let repair = match in_place(|| OpenedLog::open(files, &self.dir(group), group, engine, &config))? {
             OpenedLog::Intact(log) => return Ok((log, None)),
             OpenedLog::Damaged(repair) => repair,

@@ -19,7 +19,8 @@ fn item(table: &str, key: &str, text: &str) -> Value {
 }
 
 async fn write_large_values(cluster: &Cluster) -> Result<()> {
-    let (node, text) = (&cluster.nodes()[0], Alphanumeric.sample_string(&mut rand::rng(), 380 << 10));
+    let node = &cluster.nodes()[0];
+    let text = Alphanumeric.sample_string(&mut rand::rng(), 380 << 10);
     node.client().put("left".into(), text.clone().into(), Default::default()).await?;
     for key in ["deleted", "replaced", "flushed"] {
         node.redis().await?.call(&["SET", key, &text]).await?.success()?;

@@ -78,7 +78,8 @@ impl Holds {
 
     /// Creates or renews a hold. Returns its expiry time, or `None` if the timestamp cannot be held.
     pub fn acquire(&self, id: HoldId, at: Timestamp) -> Option<Timestamp> {
-        let (now, monotonic) = (self.clock.wall_time(), self.clock.monotonic());
+        let now = self.clock.wall_time();
+        let monotonic = self.clock.monotonic();
         let mut state = self.state.lock();
         state.remove_expired(monotonic);
         let renews = state.held.contains_key(&id);

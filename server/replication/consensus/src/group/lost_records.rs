@@ -137,7 +137,8 @@ impl GroupHandle {
     }
 
     fn set_lost_records(&self, lost: Option<LostRecords>) -> Result<(), LogError> {
-        let (files, dir) = (&*self.inner.files, &self.inner.log_dir);
+        let files = &*self.inner.files;
+        let dir = &self.inner.log_dir;
         task::in_place(|| {
             let mut current = self.inner.lost_records.lock();
             lost.map_or_else(|| LostRecords::remove(files, dir), |lost| lost.write(files, dir))

@@ -178,7 +178,8 @@ impl GroupHandle {
 
     /// The first user keys whose current version is lost here. Names a member instead if it does not answer.
     pub async fn keys_without_copy(&self) -> Result<Result<Vec<Bytes>, NodeName>, RowError> {
-        let (replica, own) = (self.replica(), self.applied());
+        let replica = self.replica();
+        let own = self.applied();
         let rows = replica.keyspaces.rows(own.generation);
         let mut after = Bytes::new();
         loop {

@@ -64,7 +64,8 @@ impl Replica {
     }
 
     pub fn damaged_files(&self) -> DamageSummary {
-        let (store, others) = (self.engine.damage(), self.other_damage.lock().clone());
+        let store = self.engine.damage();
+        let others = self.other_damage.lock().clone();
         DamageSummary {
             files: store.files + others.files,
             last_file: others.last_file.or(store.last_file),
