@@ -7,6 +7,7 @@
 //! if the commit would bring the expired key back. Otherwise, a transaction that reads many short-lived keys could
 //! never commit.
 
+mod lost_rows;
 mod meter;
 mod snapshot;
 mod write_buffer;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_engine::Direction;
 use elastickv_fsm::{Catalog, KeySet, Mutation, Mutations, ReadSet};
-use elastickv_mvcc::{DeletableKeys, Gaps, ValueExpiry, expiry};
+use elastickv_mvcc::{Gaps, ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{LimitError, Limits, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::key_spaces::DYNAMODB_DATASETS;
@@ -394,36 +395,6 @@ impl Transaction {
         limit: NonZeroUsize,
     ) -> Result<RowPage, StoreError> {
         self.scan_page(Direction::Forward, start, end, limit, Gaps::Skip, |_, _, _| {})
-    }
-
-    /// The keys of [`Transaction::scan_unvalidated`], for a cleanup. A lost row does not stop it, and is listed too.
-    pub fn keys_to_delete(
-        &self,
-        start: &Bytes,
-        end: &Bytes,
-        limit: NonZeroUsize,
-    ) -> Result<DeletableKeys, StoreError> {
-        match self.scan_unvalidated(start, end, limit) {
-            Ok(RowPage { rows, next }) => {
-                Ok(DeletableKeys { keys: rows.into_iter().map(|(key, _)| key).collect(), next })
-            }
-            Err(error) if error.is_lost_row() => {
-                let span = Span { start: start.clone(), end: end.clone() };
-                self.snapshot.deletable_keys(span, limit, self.limits.page_bytes)?.ok_or(error)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// After a failed read: whether no replica has the row. If so, the transaction may replace or delete it.
-    pub fn is_lost(&self, key: &Bytes) -> bool {
-        self.get(key).is_err_and(|error| error.is_lost_row())
-            && self.changed_after(key, self.timestamp()).is_ok()
-    }
-
-    /// Like [`Self::is_lost`], for a row that must exist. An operator may have deleted it after its loss.
-    pub fn is_lost_or_missing(&self, key: &Bytes) -> bool {
-        matches!(self.get(key), Ok(None)) || self.is_lost(key)
     }
 
     /// `record` gets the range of the page and the number of its stored rows.
