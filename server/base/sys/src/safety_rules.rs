@@ -113,6 +113,8 @@ pub enum SafetyRule {
     HoldsGiveWay,
     /// A resource with a quota can write only a share of the free disk space within the retention period.
     WriteBudgets,
+    /// Each user has its own write budget for new resources.
+    BudgetsByUser,
     /// A log that is not read blocks no thread.
     BufferedLog,
     /// All replicas download the rows of a restore, and keep them across a restart.

@@ -46,8 +46,9 @@ pub use elastickv_txn::{
 pub use access::{
     AUDIT_TARGET, AccessControl, AccessError, AccessKey, ActiveUser, AuditLine, AuditedCall,
     AuthenticationError, Authenticator, BytesByResource, ConnectionSlot, Credentials, Grant, Identity,
-    OldSecrets, Permissions, Quotas, REDIS_CODE_RESOURCE, Requester, Resource, ResourceKeys, ResourceKind,
-    SharingChange, SharingRules, UNRESTRICTED, User, UserLimits, UserSecrets, Users, redis_databases,
+    OldSecrets, Payer, Permissions, Quotas, REDIS_CODE_RESOURCE, Requester, Resource, ResourceKeys,
+    ResourceKind, SharingChange, SharingRules, UNRESTRICTED, User, UserLimits, UserSecrets, Users,
+    redis_databases,
 };
 pub use calls::{
     Call, CallKind, CallOrigin, EncodedCall, MemberInfo, Procedure, REPEAT_WINDOW, Router, Transport,

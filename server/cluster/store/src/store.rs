@@ -4,11 +4,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_fsm::ClusterVersion;
 use elastickv_sys::random::SharedRandom;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_txn::MemoryBudget;
 
-use crate::access::{AccessControl, Authenticator, Quotas};
+use crate::access::{AccessControl, Authenticator, Payer, Permissions, Quotas};
 use crate::calls::{Router, Transport};
 use crate::executor::Executors;
 use crate::groups::{Group, Groups};
@@ -85,6 +87,13 @@ impl Store {
 
     pub fn quotas(&self) -> &Quotas {
         self.0.kv.quotas()
+    }
+
+    /// A user with grants has its own write budget for new resources, so that it cannot use up that of others.
+    pub fn payer(&self, permissions: &Permissions) -> Option<Payer> {
+        let user = permissions.user().filter(|_| !SafetyRule::BudgetsByUser.is_disabled())?;
+        let has_budgets = self.quotas().are_in_use() && self.groups().has_version(ClusterVersion::SECOND);
+        has_budgets.then(|| Payer::named(user))
     }
 
     pub fn names(&self) -> &NameSecret {

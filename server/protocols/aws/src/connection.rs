@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{
-    AuthenticationError, ConnectionSlot, Identity, MEMORY_UNIT_BYTES, MemoryAccount, MemoryCharge,
+    AuthenticationError, ConnectionSlot, Identity, MEMORY_UNIT_BYTES, MemoryAccount, MemoryCharge, Payer,
     RequestNumber, Store,
 };
 use elastickv_sys::clock::SharedClock;
@@ -113,6 +113,8 @@ impl Transfer {
 
 struct ConnectionState {
     requests: u64,
+    /// Of the last signed request.
+    payer: Option<Payer>,
     /// The last signature was valid, or the node does not check signatures.
     is_trusted: bool,
     deadline: Instant,
@@ -186,6 +188,7 @@ impl Port {
         let mut closing = self.closing.subscribe();
         let state = ConnectionState {
             requests: 0,
+            payer: None,
             is_trusted: !self.store.access().requires_authentication(),
             deadline: Instant::now() + AUTHENTICATION_TIMEOUT,
         };
@@ -306,6 +309,7 @@ impl HttpConnection {
         self.slot
             .admit(&identity)
             .map_err(|limit| Refusal::new(RefusalKind::Throttled, limit.to_string()))?;
+        self.state.lock().payer = store.payer(identity.permissions());
         Ok((identity, verified))
     }
 
@@ -324,7 +328,7 @@ impl HttpConnection {
     pub fn next_number(&self) -> RequestNumber {
         let mut state = self.state.lock();
         state.requests += 1;
-        RequestNumber { session: self.session, sequence: state.requests }
+        RequestNumber { session: self.session, sequence: state.requests, payer: state.payer }
     }
 
     fn extend_deadline(&self) {

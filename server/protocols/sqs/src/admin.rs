@@ -49,7 +49,7 @@ impl Administration<'_> {
 
     /// The mode for a rare write, which has a session of its own.
     fn write_mode(&self) -> Mode {
-        Mode::Write(RequestNumber { session: self.service.port.random.bytes16(), sequence: 1 })
+        Mode::Write(RequestNumber { session: self.service.port.random.bytes16(), sequence: 1, payer: None })
     }
 
     /// Returns the next queues in the order of their names. An empty page is the last one.

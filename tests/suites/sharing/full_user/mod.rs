@@ -5,6 +5,7 @@
 
 mod aws;
 mod grpc;
+mod new_resources;
 mod redis;
 
 use std::cell::Cell;
@@ -53,6 +54,10 @@ fn by_destructiveness(name: &str) -> (bool, bool) {
     (is_deletion, ["Table", "Queue", "Bucket"].iter().any(|resource| name.ends_with(resource)))
 }
 
+fn small_disks() -> Result<Vec<Tmpfs>> {
+    (0..3).map(|_| Tmpfs::mount("full-user", DISK_BYTES)).collect()
+}
+
 async fn start(disks: &[Tmpfs], flags: &[&str]) -> Result<SharedCluster> {
     let cluster = SharedCluster::start("full-user").await?;
     for (number, (node, disk)) in (1..).zip(cluster.trial.nodes.iter().zip(disks)) {
@@ -85,8 +90,7 @@ async fn make_full(cluster: &SharedCluster, noisy: &Tenant<'_>) -> Result<()> {
 
 async fn attack(flags: &[&str]) -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let disks =
-        [(); 3].map(|()| Tmpfs::mount("full-user", DISK_BYTES)).into_iter().collect::<Result<Vec<_>>>()?;
+    let disks = small_disks()?;
     let cluster = start(&disks, flags).await?;
     let noisy = cluster
         .add_user("noisy", "all=kv:noisy* all=redis/1:* all=table:noisy all=queue:noisy all=bucket:noisy")?;

@@ -41,7 +41,7 @@ pub use requester::Requester;
 pub use sharing::{REDIS_CODE_RESOURCE, SharingChange, SharingRules, redis_databases};
 pub use user::{OldSecrets, User, UserLimits, UserSecrets};
 pub(crate) use user::{StoredAccessKey, TOKEN_PREFIX, hash_token};
-pub use write_budgets::ResourceKeys;
+pub use write_budgets::{Payer, ResourceKeys};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AccessError {

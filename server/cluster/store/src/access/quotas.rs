@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::authenticator::Authenticator;
-use super::write_budgets::{BudgetAccount, BudgetTerms, ResourceKeys, WriteBudgets, WrittenBytes};
+use super::write_budgets::{BudgetAccount, BudgetTerms, Payer, ResourceKeys, WriteBudgets, WrittenBytes};
 use crate::error::StoreError;
 use crate::node::HostNode;
 
@@ -129,6 +129,7 @@ impl Quotas {
     pub(crate) fn spend_for_rows<'a>(
         &self,
         rows: impl Iterator<Item = (&'a Bytes, Option<usize>)>,
+        payer: Option<Payer>,
     ) -> Result<Duration, StoreError> {
         if !self.are_in_use() {
             return Ok(Duration::ZERO);
@@ -136,7 +137,7 @@ impl Quotas {
         let mut accounts = HashMap::<_, WrittenBytes>::new();
         let budgets = self.budgets.lock();
         for (key, value_bytes) in rows {
-            if let Some(account) = budgets.account_of(key) {
+            if let Some(account) = budgets.account_of(key, payer) {
                 accounts.entry(account).or_default().add_row(key, value_bytes);
             }
         }

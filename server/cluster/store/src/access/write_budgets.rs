@@ -7,6 +7,7 @@
 //! Once half of the budget is used, each write is followed by a pause. A write that does not fit is refused.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,14 +41,24 @@ pub struct ResourceKeys {
     pub spans: SpanSet,
 }
 
-/// Whose budget a row uses.
+/// The user of a request, as a hash of its name.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Payer(u64);
+
+impl Payer {
+    pub(crate) fn named(user: &str) -> Self {
+        Self(BuildHasherDefault::<DefaultHasher>::new().hash_one(user))
+    }
+}
+
+/// Whose budget a row uses. Without a payer, it is that of background work and of callers with roles.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) enum BudgetAccount {
     Resource(Arc<str>),
     /// A row that defines a table, a queue or a bucket. It lies outside of the keys of its resource.
-    Definition(Bytes),
+    Definition(Bytes, Option<Payer>),
     /// The resources that the leader has not listed yet. Otherwise, a user could escape by creating its table again.
-    Unlisted,
+    Unlisted(Option<Payer>),
 }
 
 /// The disk space that the rows of one request need.
@@ -83,10 +94,15 @@ impl BudgetTerms {
     }
 }
 
+struct SpanOwner {
+    end: Bytes,
+    resource: Option<Arc<str>>,
+}
+
 pub(crate) struct WriteBudgets {
     period: Duration,
-    /// The end of each span and its resource, by the start of the span. `None` until the leader has sent the resources.
-    spans: Option<BTreeMap<Bytes, (Bytes, BudgetAccount)>>,
+    /// By the start of each span. `None` until the leader has sent the resources.
+    spans: Option<BTreeMap<Bytes, SpanOwner>>,
     buckets: HashMap<BudgetAccount, TokenBucket<Instant>>,
     /// The number of accounts at which the idle ones are dropped next.
     cleanup_at: usize,
@@ -105,23 +121,23 @@ impl WriteBudgets {
     /// The spans must not overlap.
     pub fn set_resources(&mut self, resources: &[ResourceKeys]) {
         let spans = resources.iter().flat_map(|keys| {
-            let account = keys
-                .resource
-                .as_deref()
-                .map_or(BudgetAccount::Unlisted, |it| BudgetAccount::Resource(it.into()));
-            keys.spans.iter().map(move |span| (span.start.clone(), (span.end.clone(), account.clone())))
+            let resource = keys.resource.as_deref().map(Arc::from);
+            keys.spans.iter().map(move |span| {
+                (span.start.clone(), SpanOwner { end: span.end.clone(), resource: resource.clone() })
+            })
         });
         self.spans = Some(spans.collect());
     }
 
     /// The account for a row of an adapter.
-    pub fn account_of(&self, key: &Bytes) -> Option<BudgetAccount> {
+    pub fn account_of(&self, key: &Bytes, payer: Option<Payer>) -> Option<BudgetAccount> {
         let spans = self.spans.as_ref()?;
         if key_spaces::directory_of(key).is_some() {
-            return Some(BudgetAccount::Definition(key.clone()));
+            return Some(BudgetAccount::Definition(key.clone(), payer));
         }
-        let (_, (end, account)) = spans.range::<Bytes, _>(..=key).next_back()?;
-        (end.is_empty() || key < end).then(|| account.clone())
+        let (_, SpanOwner { end, resource }) = spans.range::<Bytes, _>(..=key).next_back()?;
+        (end.is_empty() || key < end)
+            .then(|| resource.clone().map_or(BudgetAccount::Unlisted(payer), BudgetAccount::Resource))
     }
 
     /// Returns the pause after the write, or `None` if the write does not fit.
@@ -136,9 +152,9 @@ impl WriteBudgets {
             self.buckets.retain(|_, bucket| bucket.full_at() > Some(now));
             self.cleanup_at = MAX_IDLE_ACCOUNTS.max(2 * self.buckets.len());
         }
-        let has_penalty = terms.is_full || matches!(account, BudgetAccount::Definition(_));
+        let has_penalty = terms.is_full || matches!(account, BudgetAccount::Definition(..));
         // The cleanup after a deleted resource must not hold up the new ones.
-        let overhead = if account == BudgetAccount::Unlisted { 0 } else { written.overhead };
+        let overhead = if account == BudgetAccount::Unlisted(None) { 0 } else { written.overhead };
         let bytes = written.values * if has_penalty { PENALTY_FACTOR } else { 1 } + overhead;
         let rate = NonZeroU64::new(terms.budget() / self.period.as_secs()).unwrap_or(NonZeroU64::MIN);
         // Even the largest write fits into an unused budget, and leaves some of it for deletes.
@@ -166,7 +182,9 @@ mod tests {
     fn write(budgets: &mut WriteBudgets, values: u64, terms: BudgetTerms) -> (u64, u32, u32) {
         let mut now = Instant::now();
         let end = now + RETENTION;
-        let (mut accepted, mut pauses, mut refusals) = (0, 0, 0);
+        let mut accepted = 0;
+        let mut pauses = 0;
+        let mut refusals = 0;
         while now < end {
             let written = WrittenBytes { values, overhead: 0 };
             let pause = budgets.spend(BudgetAccount::Resource("a".into()), written, terms, now);
@@ -205,11 +223,11 @@ mod tests {
     fn a_row_belongs_to_its_resource_or_is_a_definition() {
         let mut budgets = WriteBudgets::new(RETENTION);
         let definition = Bytes::from_static(b"\xff\xffdtHASH");
-        assert!(budgets.account_of(&definition).is_none());
+        assert!(budgets.account_of(&definition, None).is_none());
         let spans = Span::with_prefix(b"\xff\xffr\x01").into();
         budgets.set_resources(&[ResourceKeys { resource: Some("redis/1".into()), spans }]);
-        assert!(budgets.account_of(&definition) == Some(BudgetAccount::Definition(definition)));
-        let has_account = |key: &'static [u8]| budgets.account_of(&Bytes::from_static(key)).is_some();
+        assert!(budgets.account_of(&definition, None) == Some(BudgetAccount::Definition(definition, None)));
+        let has_account = |key: &'static [u8]| budgets.account_of(&Bytes::from_static(key), None).is_some();
         assert!(
             has_account(b"\xff\xffr\x01k")
                 && !has_account(b"\xff\xffr\x00k")

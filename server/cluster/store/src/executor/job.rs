@@ -12,6 +12,7 @@ use elastickv_types::Span;
 use tokio::time::Instant;
 
 use super::transaction::Transaction;
+use crate::access::Payer;
 use crate::error::StoreError;
 use crate::groups::Group;
 
@@ -49,6 +50,11 @@ pub trait Job: Send + 'static {
     /// Whether a waiting job should run again, now that this key has changed.
     fn is_ready(&self, _rows: &Transaction, _key: &Bytes) -> bool {
         true
+    }
+
+    /// Whose write budget pays for definitions, and for the rows of new resources.
+    fn payer(&self) -> Option<Payer> {
+        None
     }
 
     /// The last run is committed. The jobs of a lane get this call in the order of their runs.

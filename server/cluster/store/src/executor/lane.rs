@@ -397,7 +397,8 @@ impl LaneJobs {
                 (None, Ok(RunOutcome::Declined(()))) => Err(JobOutcome::Done(Duration::ZERO)),
                 (None, Ok(RunOutcome::Waiting(wait))) => Err(JobOutcome::Waiting(wait, rows.timestamp())),
                 (None, Ok(RunOutcome::Done(()))) => {
-                    *outcome = JobOutcome::Done(rows.spend_write_budgets().map_err(JobOutcome::Failed)?);
+                    *outcome =
+                        JobOutcome::Done(rows.spend_write_budgets(job.payer()).map_err(JobOutcome::Failed)?);
                     rows.for_each_written_key(|key| {
                         if batch.is_awaited(key) {
                             changed_keys.push_back(key.clone());

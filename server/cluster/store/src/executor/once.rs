@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::Executor;
 use super::job::{Batch, Home, Job, RunOutcome};
 use super::transaction::{Row, Transaction};
+use crate::access::Payer;
 use crate::calls::{CallOrigin, REPEAT_WINDOW};
 use crate::error::StoreError;
 
@@ -40,6 +41,9 @@ pub struct RequestNumber {
     pub session: [u8; 16],
     /// Increases with each request of the connection. A connection has at most one request in flight for each home.
     pub sequence: u64,
+    /// See [`Store::payer`](crate::Store::payer).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payer: Option<Payer>,
 }
 
 /// The record of the last request that a connection has committed in a partition.
@@ -55,6 +59,7 @@ struct AtMostOnce<J> {
     /// `None` if the request comes from this node, and so is never repeated.
     response_key: Option<Bytes>,
     sequence: u64,
+    payer: Option<Payer>,
     is_repeated: bool,
     /// The last run has found the response of an earlier attempt.
     was_answered: bool,
@@ -67,13 +72,13 @@ impl Executor {
         &self,
         home: Home<'_>,
         origin: CallOrigin,
-        RequestNumber { session, sequence }: RequestNumber,
+        RequestNumber { session, sequence, payer }: RequestNumber,
         job: J,
     ) -> Result<Option<J::Output>, StoreError> {
         let response_key = || [home.partition, &[RESPONSE_TAG], &session].concat().into();
         let response_key = (origin != CallOrigin::Local).then(response_key);
         let is_repeated = origin == CallOrigin::Repeated && !SafetyRule::RepeatFence.is_disabled();
-        let job = AtMostOnce { job, response_key, sequence, is_repeated, was_answered: false };
+        let job = AtMostOnce { job, response_key, sequence, payer, is_repeated, was_answered: false };
         Ok(self.write(home, job).await?.flatten())
     }
 }
@@ -125,6 +130,10 @@ impl<J: Job<Output: Serialize + DeserializeOwned>> Job for AtMostOnce<J> {
 
     fn is_ready(&self, rows: &Transaction, key: &Bytes) -> bool {
         self.response_key.as_ref() == Some(key) || self.job.is_ready(rows, key)
+    }
+
+    fn payer(&self) -> Option<Payer> {
+        self.payer
     }
 
     fn committed(&mut self) {

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use super::attempts::Attempts;
 use super::job::{Batch, Job, JobNumber, RunOutcome, Wait};
 use super::transaction::{Obstacles, Transaction};
+use crate::access::Payer;
 use crate::error::StoreError;
 
 pub(super) struct QueuedJob {
@@ -42,6 +43,7 @@ pub(super) trait AnyJob: Any + Send {
     fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<RunOutcome<()>, StoreError>;
     fn time_limit(&self) -> Duration;
     fn is_ready(&self, rows: &Transaction, key: &Bytes) -> bool;
+    fn payer(&self) -> Option<Payer>;
     fn committed(&mut self);
 }
 
@@ -61,6 +63,10 @@ impl<J: Job> AnyJob for WithOutput<J> {
 
     fn is_ready(&self, rows: &Transaction, key: &Bytes) -> bool {
         self.job.is_ready(rows, key)
+    }
+
+    fn payer(&self) -> Option<Payer> {
+        self.job.payer()
     }
 
     fn committed(&mut self) {

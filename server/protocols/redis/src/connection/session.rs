@@ -105,7 +105,7 @@ impl Session {
         Request {
             kind,
             resp3: self.protocol == Protocol::Resp3,
-            number: RequestNumber { session: self.client.session_id, sequence: self.sequence },
+            number: RequestNumber { session: self.client.session_id, sequence: self.sequence, payer: None },
             permissions: self.access.use_permissions(),
             ..Request::default()
         }

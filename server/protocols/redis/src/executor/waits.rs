@@ -56,7 +56,7 @@ impl Unblock {
     }
 
     pub(super) fn key(request: &Request) -> Bytes {
-        let RequestNumber { session, sequence } = request.number;
+        let RequestNumber { session, sequence, .. } = request.number;
         [&request.home[..], &[UNBLOCK_TAG], &session, &sequence.to_be_bytes()].concat().into()
     }
 

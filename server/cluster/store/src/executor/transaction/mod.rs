@@ -28,7 +28,7 @@ use elastickv_txn::{LimitError, Limits, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::key_spaces::DYNAMODB_DATASETS;
 use elastickv_types::{GroupId, KeySpan, Span, Timestamp};
 
-use crate::access::Quotas;
+use crate::access::{Payer, Quotas};
 use crate::calls::Router;
 use crate::entries::entry_of;
 use crate::error::StoreError;
@@ -465,8 +465,8 @@ impl Transaction {
     }
 
     /// Charges the writes since the innermost savepoint to their write budgets. Returns how long the client must wait.
-    pub(super) fn spend_write_budgets(&self) -> Result<Duration, StoreError> {
-        self.quotas.spend_for_rows(self.writes.borrow().sizes_since_savepoint())
+    pub(super) fn spend_write_budgets(&self, payer: Option<Payer>) -> Result<Duration, StoreError> {
+        self.quotas.spend_for_rows(self.writes.borrow().sizes_since_savepoint(), payer)
     }
 
     pub(crate) fn has_written_since_savepoint(&self) -> bool {
