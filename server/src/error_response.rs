@@ -394,6 +394,7 @@ impl From<InboundError> for ErrorResponse {
             InboundError::Invalid(_) => Self::malformed(error),
             InboundError::Term(_) => Self::bad_request(ErrorReason::TermTooHigh, error),
             InboundError::LostEntries => Self::precondition(ErrorReason::DataDirRolledBack, error),
+            InboundError::LeaderLacksEntries { .. } => Self::stopped(&error.to_string()),
             InboundError::LostVote => Self::not_ready("LostVote", error.to_string()),
             InboundError::Full => Self::new(Code::ResourceExhausted, ErrorReason::StorageFull, error),
             InboundError::Snapshot(inner) if inner.is_full() => {

@@ -227,7 +227,7 @@ pub(crate) async fn run_until_failure(node: &Arc<Node>) -> StopReason {
 }
 
 async fn wait_for_failure(node: &Node) -> StopReason {
-    let remedy = "correct the cause, then start the node again; acknowledged writes are on the other members";
+    let remedy = "correct the cause, then start the node again";
     tokio::select! {
         fault = node.store.supervisor().wait_for_fault() => StopReason::fault("Fault", fault, remedy),
         stop = refused_as_writer(node) => stop,

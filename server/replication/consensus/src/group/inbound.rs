@@ -35,6 +35,11 @@ pub enum InboundError {
     Term(#[from] TermTooHigh),
     #[error("this replica has lost log entries that it had acknowledged")]
     LostEntries,
+    #[error(
+        "the leader lacks entry {applied}, which this replica has applied: the disks of other members have lost \
+         acknowledged writes. Keep this data directory, because it may have the only copy"
+    )]
+    LeaderLacksEntries { applied: LogId },
     /// The call had no effect and may be retried later.
     #[error("the log of this replica has lost its vote; it waits for the other voters")]
     LostVote,
@@ -64,6 +69,19 @@ impl GroupHandle {
         check_term(&self.inner.replica.clock, ids.into_iter().map(|id| id.term).fold(vote.term, Ord::max))
     }
 
+    /// A current leader has all committed entries. So its later entries also have higher indexes. If not, the group
+    /// stops, because neither history may replace the other.
+    fn check_history(&self, vote: Vote, ids: impl IntoIterator<Item = LogId>) -> Result<(), InboundError> {
+        let Some(applied) = self.replica().applied_id() else { return Ok(()) };
+        let contradicts = |id: LogId| id.term > applied.term && id.index <= applied.index;
+        if ids.into_iter().any(contradicts) && vote.term >= self.current_vote().term {
+            let error = InboundError::LeaderLacksEntries { applied };
+            self.supervisor().fail(error.to_string());
+            return Err(error);
+        }
+        Ok(())
+    }
+
     /// Returns when a leader has shown that this replica lacks entries that it had acknowledged. Its files are then an
     /// old copy, or its disk has lost synced data.
     pub async fn wait_for_lost_entries(&self) {
@@ -74,6 +92,7 @@ impl GroupHandle {
         let invalid = |error: std::io::Error| InboundError::Invalid(error.to_string());
         self.check_terms(call.vote, call.entries.iter().map(|entry| entry.id).chain(call.committed))?;
         self.check_has_vote()?;
+        self.check_history(call.vote, call.entries.iter().map(|entry| entry.id).chain(call.previous))?;
         self.check_required_snapshot(&call)?;
         let payloads = call.entries.iter().map(|entry| &*entry.payload);
         if !log_space::has_space_for(&self.inner.log, payloads.clone())
@@ -167,6 +186,7 @@ impl GroupHandle {
     ) -> Result<SnapshotOfferAnswer, InboundError> {
         self.check_terms(offer.vote, offer.last)?;
         self.check_has_vote()?;
+        self.check_history(offer.vote, offer.last)?;
         let own_vote = self.current_vote();
         if own_vote.term > offer.vote.term {
             return Ok(SnapshotOfferAnswer::HigherVote(own_vote));
@@ -192,6 +212,7 @@ impl GroupHandle {
     pub async fn handle_snapshot_install(&self, offer: &SnapshotOffer) -> Result<Vote, InboundError> {
         self.check_terms(offer.vote, offer.last)?;
         self.check_has_vote()?;
+        self.check_history(offer.vote, offer.last)?;
         let own_vote = self.current_vote();
         if own_vote.term > offer.vote.term {
             return Ok(own_vote);

@@ -26,7 +26,7 @@ use elastickv_keyring::KeyLookupError;
 use elastickv_mvcc::{AddedRows, EncryptedOnly, RecentChanges, RowLatch, SharedRowCipher};
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::task;
-use elastickv_types::{FullNodeId, GroupId, LogIndex, Purpose, Timestamp};
+use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, Purpose, Timestamp};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
@@ -227,6 +227,10 @@ impl Replica {
 
     pub(crate) fn applied(&self) -> AppliedState {
         self.published.lock().clone()
+    }
+
+    pub(crate) fn applied_id(&self) -> Option<LogId> {
+        self.published.lock().last
     }
 
     pub(crate) fn with_state<T>(&self, read: impl FnOnce(&GroupState) -> T) -> T {
