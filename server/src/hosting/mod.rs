@@ -207,7 +207,7 @@ impl Hosting {
     pub(crate) async fn shut_down(&self) -> Result<(), String> {
         let replicas = self.replicas();
         let results = join_all(replicas.iter().map(|replica| replica.handle().shutdown())).await;
-        // 0.1.0 would not remove the record before it changes the log.
+        // 0.1.0 would change the log, and leave the record marked as final.
         let records_ends = self.store.groups().has_version(ClusterVersion::SECOND);
         for (replica, result) in replicas.iter().zip(&results) {
             replica.small_files.release();

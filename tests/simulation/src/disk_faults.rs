@@ -54,6 +54,8 @@ enum DiskFault {
     BitsInAllLogs,
     /// A node loses a part of its logs while the only other copy of the last entries is down.
     LastCopyDown,
+    /// Like `LastCopyDown`, but the node was idle before its crash, and its logs lose their last page.
+    ZeroedEnds,
 }
 
 /// The value of each key whose last write was acknowledged. `None` after a deletion.
@@ -135,8 +137,17 @@ struct Round<'a> {
 
 impl Round<'_> {
     async fn run(mut self) -> Result<()> {
-        use DiskFault::{BitsInAllLogs, Failure, LastCopyDown, NoSpace, RunningDamage, StoppedDamage};
-        let faults = [Failure, Failure, NoSpace, RunningDamage, StoppedDamage, BitsInAllLogs, LastCopyDown];
+        use DiskFault::*;
+        let faults = [
+            Failure,
+            Failure,
+            NoSpace,
+            RunningDamage,
+            StoppedDamage,
+            BitsInAllLogs,
+            LastCopyDown,
+            ZeroedEnds,
+        ];
         let fault = *faults.choose(self.random).context("no faults")?;
         let cluster = self.cluster;
         let voters = cluster.nodes.get(..VOTERS).context("too few nodes")?;
@@ -166,7 +177,7 @@ impl Round<'_> {
                     cluster.start(node)?;
                 }
             }
-            LastCopyDown => self.damage_last_running_copy(voters).await?,
+            LastCopyDown | ZeroedEnds => self.damage_last_running_copy(voters, fault).await?,
         }
         wait_until_healthy(cluster).await.with_context(|| format!("after {fault:?}"))?;
         if matches!(fault, Failure) {
@@ -231,7 +242,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    async fn damage_last_running_copy(&mut self, voters: &[Node]) -> Result<()> {
+    async fn damage_last_running_copy(&mut self, voters: &[Node], fault: DiskFault) -> Result<()> {
         let mut voters = Vec::from_iter(voters);
         for at in 0..voters.len() {
             let host = voters.get(at).context("too few nodes")?.host;
@@ -245,8 +256,14 @@ impl Round<'_> {
         links.iter().for_each(|link| self.cluster.network.cut(*link));
         sleep(Duration::from_secs(2)).await;
         self.cluster.crash(leader)?;
-        self.cluster.crash(damaged)?;
-        self.damage_some_file(damaged, is_segment, &DAMAGES);
+        if matches!(fault, DiskFault::ZeroedEnds) {
+            sleep(Duration::from_secs(3)).await;
+            self.cluster.crash(damaged)?;
+            zero_ends_of_logs(damaged);
+        } else {
+            self.cluster.crash(damaged)?;
+            self.damage_some_file(damaged, is_segment, &DAMAGES);
+        }
         links.iter().for_each(|link| self.cluster.network.repair(*link, true));
         self.cluster.start(damaged)?;
         sleep(Duration::from_secs(4)).await;
@@ -269,6 +286,15 @@ impl Round<'_> {
             self.report.faults.add(&format!("damaged {kind}"), 1);
             state.was_damaged = true;
         }
+    }
+}
+
+fn zero_ends_of_logs(node: &Node) {
+    let mut state = node.state();
+    let segments = Vec::from_iter(state.disk.files().into_iter().filter(|path| is_segment(path)));
+    for log in segments.chunk_by(|left, right| left.parent() == right.parent()) {
+        let is_damaged = log.iter().rev().any(|segment| state.disk.zero_last_page(segment));
+        state.was_damaged |= is_damaged;
     }
 }
 

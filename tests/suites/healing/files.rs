@@ -19,6 +19,7 @@ use crate::backups::items;
 
 const ROWS: u64 = 36;
 const PAGE_BYTES: usize = 4096;
+const SEGMENT_HEADER_BYTES: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Damage {
@@ -81,6 +82,11 @@ impl Case {
         matches!(self.kind, FileKind::Lock | FileKind::StoreLock | FileKind::Ballast)
     }
 
+    /// The next write to the log also repairs its end file.
+    fn is_reported(self) -> bool {
+        !self.is_harmless() && self.kind != FileKind::LogEnd
+    }
+
     fn may_lose_rows(self) -> bool {
         self.nodes == 3 && matches!(self.kind, FileKind::StoreTable | FileKind::StoreValue)
     }
@@ -121,7 +127,7 @@ impl Case {
         for (node, before) in nodes.iter().zip(found_before) {
             if !self.is_running {
                 cluster.start(node.index)?;
-            } else if !self.is_harmless() {
+            } else if self.is_reported() {
                 wait::until("the scrub to find the damage", TIMEOUT, || async {
                     ensure!(damaged_files(node).await? > before, "{} has found nothing", node.name);
                     Ok(())
@@ -129,7 +135,7 @@ impl Case {
                 .await?;
             }
         }
-        if self.is_running && !self.is_harmless() {
+        if self.is_running && self.is_reported() {
             let report = admin_on_cluster(cluster, "doctor").await?.document.to_string();
             ensure!(report.contains("FilesDamaged"), "{report}");
         }
@@ -177,6 +183,20 @@ impl Case {
     }
 }
 
+/// Starts all nodes, and waits until each has opened its groups and `doctor` advises a recovery.
+async fn start_for_recovery(cluster: &Cluster) -> Result<()> {
+    cluster.start_all()?;
+    wait::until("doctor to name the recovery", TIMEOUT, || async {
+        for node in cluster.nodes() {
+            ensure!(node.client().describe().await?.groups.len() == 2, "{} is starting", node.name);
+        }
+        let report = admin_on_cluster(cluster, "doctor").await?.expect_status(9)?;
+        ensure!(report.to_string().contains("cluster recover --dry-run"), "{report}");
+        Ok(())
+    })
+    .await
+}
+
 async fn damaged_files(node: &Node) -> Result<u64> {
     let groups = node.client().describe().await?.groups;
     Ok(groups.iter().filter_map(|group| group.damage.as_ref()).map(|damage| damage.files).sum())
@@ -205,10 +225,8 @@ async fn damage_each_kind(damage: Damage) -> Result<()> {
             number += 1;
             for is_running in [true, false] {
                 let case = Case { kind, damage, nodes, is_running, number };
-                if !(is_running && kind == FileKind::LogEnd) {
-                    println!("{case:?}");
-                    case.run(&cluster).await.with_context(|| format!("{case:?}"))?;
-                }
+                println!("{case:?}");
+                case.run(&cluster).await.with_context(|| format!("{case:?}"))?;
             }
         }
     }
@@ -281,13 +299,7 @@ async fn one_store_is_enough_after_a_crash_that_destroys_all_logs() -> Result<()
         let segments = node_files(&node.data_dir)?.into_iter().filter(|file| file.kind == FileKind::Segment);
         segments.map(|file| node.data_dir.join(file.path)).try_for_each(fs::remove_file)?;
     }
-    cluster.start_all()?;
-    wait::until("doctor to name the recovery", TIMEOUT, || async {
-        let report = admin_on_cluster(&cluster, "doctor").await?.expect_status(9)?;
-        ensure!(report.to_string().contains("cluster recover --dry-run"), "{report}");
-        Ok(())
-    })
-    .await?;
+    start_for_recovery(&cluster).await?;
     let report = run_on(&cluster, &format!("cluster recover {YES}")).await?;
     let groups =
         BTreeSet::from_iter(items(&report["ranges"]).iter().map(|range| range["group_id"].to_string()));
@@ -297,6 +309,58 @@ async fn one_store_is_enough_after_a_crash_that_destroys_all_logs() -> Result<()
     case.heal(&cluster).await?;
     case.check_rows(&cluster, 0).await?;
     run_on(&cluster, &format!("encryption replace-deks {YES}")).await?;
+    cluster.finish().await
+}
+
+/// The last rows are only in the logs of the nodes that are killed.
+async fn kill_and_zero_the_ends_of_logs(cluster: &Cluster, killed: &[Node], damaged: &[Node]) -> Result<()> {
+    write(&killed[0], ROWS..ROWS + 30, |_| 20).await?;
+    cluster.kill(&Vec::from_iter(killed.iter().map(|node| node.index)))?;
+    for node in damaged {
+        let mut segments = node_files(&node.data_dir)?;
+        segments.retain(|file| file.kind == FileKind::Segment);
+        for log in segments.chunk_by(|left, right| left.path.parent() == right.path.parent()) {
+            for segment in log.iter().rev() {
+                let path = node.data_dir.join(&segment.path);
+                let end = used(&fs::read(&path)?);
+                if end > SEGMENT_HEADER_BYTES {
+                    let start = ((end - 1) / PAGE_BYTES * PAGE_BYTES).max(SEGMENT_HEADER_BYTES);
+                    fs::File::options()
+                        .write(true)
+                        .open(path)?
+                        .write_all_at(&vec![0; end - start], start as u64)?;
+                    break;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn logs_whose_ends_are_zeroed_after_a_crash_heal_or_report_the_loss() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = start("zeroed-ends").await?;
+    let nodes = cluster.nodes();
+    ensure!(cluster.terminate(nodes[2].index).await?.success());
+    kill_and_zero_the_ends_of_logs(&cluster, &nodes[..2], &nodes[1..2]).await?;
+    nodes[1..].iter().try_for_each(|node| cluster.start(node.index).map(drop))?;
+    wait::until_true("the damage to be found", TIMEOUT, async || {
+        nodes[1].process.log().contains("is damaged")
+    })
+    .await?;
+    cluster.start(nodes[0].index)?;
+    wait_until_healthy(&cluster).await?;
+    for number in ROWS..ROWS + 30 {
+        let found = nodes[2].client().get(key(number), Linearizable).await?;
+        ensure!(found == Some(value(number, 20)), "row {number} is lost");
+    }
+
+    kill_and_zero_the_ends_of_logs(&cluster, nodes, nodes).await?;
+    start_for_recovery(&cluster).await?;
+    run_on(&cluster, &format!("cluster recover {YES}")).await?;
+    wait_until_healthy(&cluster).await?;
     cluster.finish().await
 }
 

@@ -30,6 +30,8 @@ pub enum SafetyRule {
     LostEntries,
     /// A gap in a damaged log may have contained a vote.
     LostVotes,
+    /// A second file says how far a log was synced, so that zeroes at its end are damage.
+    SyncedEnd,
     /// In a compaction, the newer entry of a key replaces the older one.
     CompactionOrder,
     /// A store syncs the name of a new manifest before it removes the replaced tables, or reports a checkpoint.

@@ -22,7 +22,7 @@ use crate::preallocate::Preallocator;
 use crate::recovery::WritePosition;
 use crate::segment::{Preallocation, Segment, UsedSegment};
 use crate::segment_writer::{SegmentWriter, WriteCounters};
-use crate::{LogEntry, LogError, Vote};
+use crate::{EndFile, LogEnd, LogEntry, LogError, Vote};
 
 /// Sizes of the first and the last record of a segment.
 const OPENING_BYTES: u64 = FRAME_BYTES as u64 + 80;
@@ -39,6 +39,7 @@ const RESERVE_AFTER_PURGES: u64 = 64;
 pub(crate) struct Journal {
     pub preallocator: Preallocator,
     segment_writer: SegmentWriter,
+    end_file: Arc<EndFile>,
     metadata: LogMetadata,
     finished: VecDeque<UsedSegment>,
     current: UsedSegment,
@@ -56,12 +57,18 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub(crate) fn at(position: WritePosition, preallocator: Preallocator, stopwatch: Stopwatch) -> Self {
+    pub(crate) fn at(
+        position: WritePosition,
+        preallocator: Preallocator,
+        end_file: Arc<EndFile>,
+        stopwatch: Stopwatch,
+    ) -> Self {
         let WritePosition { metadata, finished, current, at, previous, unconfirmed } = position;
         let new_segments = finished.iter().chain([&current]).map(|used| Arc::clone(&used.segment)).collect();
-        Self {
+        let journal = Self {
             preallocator,
             segment_writer: SegmentWriter::at(Arc::clone(&current.segment), at, stopwatch),
+            end_file,
             metadata,
             finished,
             current,
@@ -71,7 +78,9 @@ impl Journal {
             confirmed_end: if unconfirmed { 0 } else { at },
             recorded_commit: metadata.committed,
             mark_attempted: false,
-        }
+        };
+        journal.update_end_file();
+        journal
     }
 
     pub(crate) fn metadata(&self) -> &LogMetadata {
@@ -332,7 +341,18 @@ impl Journal {
 
     fn sync(&mut self) -> Result<(), LogError> {
         self.mark_attempted = false;
-        self.segment_writer.sync()
+        self.segment_writer.sync()?;
+        self.update_end_file();
+        Ok(())
+    }
+
+    /// All records must be synced.
+    fn update_end_file(&self) {
+        if let LogMetadata { vote: Some(vote), last: Some(last), .. } = self.metadata {
+            let segment = self.current.segment.id;
+            let offset = self.segment_writer.synced();
+            self.end_file.update(LogEnd { vote, last, segment, offset, is_final: false });
+        }
     }
 }
 

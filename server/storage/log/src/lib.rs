@@ -22,8 +22,8 @@
 //! # Recovery
 //!
 //! Opening a log scans its segments ([`scan`]) and replays their records. Any bytes after the last record are
-//! either a torn write or damage ([`tail`], [`recovery`]). A torn write is erased; damage is an error. The caller can
-//! then build a new log from what is left ([`salvage`]). [`verify`] finds damage while the log is open.
+//! either a torn write or damage ([`tail`], [`end_file`], [`recovery`]). A torn write is erased; damage is an error. The
+//! caller can then build a new log from what is left ([`salvage`]). [`verify`] finds damage while the log is open.
 //!
 //! # Assumptions about the file system
 //!
@@ -31,6 +31,7 @@
 //! any part of an unsynced write may be present or missing.
 
 mod cache;
+mod end_file;
 mod entry;
 mod error;
 mod format;
@@ -56,10 +57,11 @@ mod tests;
 mod verify;
 mod writer;
 
+pub use end_file::{EndFile, LogEnd};
 pub use entry::{LogEntry, Vote};
 pub use error::{LogDamage, LogError};
 pub use log::Log;
-pub use notes::{LogEnd, LostRecords};
+pub use notes::LostRecords;
 pub use options::LogOptions;
 pub use salvage::DamagedLog;
 pub use state::{LogCallback, LogSpace, LogStats};

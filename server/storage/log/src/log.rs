@@ -19,7 +19,7 @@ use crate::recovery::{LogDir, RecoveredLog, recover, repair_identity};
 use crate::state::{LogCallback, LogSpace, LogState, LogStats, SharedLogState, WriterTask};
 use crate::verify::{VerifiedSegment, verify};
 use crate::writer::{LogWriter, run_callback};
-use crate::{LogEntry, LogError, LogOptions, Vote};
+use crate::{EndFile, LogEntry, LogError, LogOptions, Vote};
 
 /// A handle to the log of one group. All clones share the same log. Dropping the last handle waits for pending calls.
 #[derive(Clone)]
@@ -30,6 +30,7 @@ pub struct Log {
 struct OpenLog {
     log_dir: LogDir,
     shared: Arc<SharedLogState>,
+    end_file: Arc<EndFile>,
     max_payload: u64,
     writer: Mutex<Option<JoinHandle<()>>>,
     /// In a simulated cluster, the writer has no thread. It is taken out while it works.
@@ -66,7 +67,8 @@ impl Log {
         let preallocator =
             Preallocator::after(&newest, spares, log_dir.clone(), options.clone(), segment_created);
         let max_payload = options.max_payload_bytes;
-        let journal = Journal::at(position, preallocator, options.stopwatch.clone());
+        let end_file = Arc::new(EndFile::new(log_dir.files.clone(), dir));
+        let journal = Journal::at(position, preallocator, end_file.clone(), options.stopwatch.clone());
         let writer = LogWriter::new(Arc::clone(&shared), journal, log_dir.clone(), options)?;
         let (writer, simulated_writer) = if task::is_simulated() {
             (None, Some(writer))
@@ -75,7 +77,8 @@ impl Log {
             (Some(thread.map_err(LogError::io("starting a thread for", dir))?), None)
         };
         let (writer, simulated_writer) = (writer.into(), simulated_writer.into());
-        Ok(Self { open: Arc::new(OpenLog { log_dir, shared, max_payload, writer, simulated_writer }) })
+        let open = OpenLog { log_dir, shared, end_file, max_payload, writer, simulated_writer };
+        Ok(Self { open: Arc::new(open) })
     }
 
     /// Appends entries to the log. They are readable as soon as this call returns. `done` runs when they are durable.
@@ -234,6 +237,10 @@ impl Log {
     /// Writes the file `identity` again if it is damaged, and then returns its path.
     pub fn repair_identity(&self) -> Result<Option<PathBuf>, LogError> {
         repair_identity(&self.open.log_dir)
+    }
+
+    pub fn end_file(&self) -> &EndFile {
+        &self.open.end_file
     }
 
     /// The failure that stopped the log. It is permanent until the log is reopened.

@@ -23,7 +23,7 @@ use crate::salvage::finish_replacement;
 use crate::scan::{ScanResult, SegmentReader, SegmentScanner};
 use crate::segment::{LogFileKind, Preallocation, Segment, UsedSegment, file_name, remove_if_exists};
 use crate::tail::Tail;
-use crate::{LogDamage, LogError, LogOptions};
+use crate::{LogDamage, LogEnd, LogError, LogOptions};
 
 const IDENTITY: &str = "identity";
 const IDENTITY_LIMIT: u64 = 4096;
@@ -58,11 +58,14 @@ pub(crate) struct WritePosition {
 pub(crate) fn recover(log_dir: &LogDir, options: &LogOptions) -> Result<RecoveredLog, LogError> {
     let segments = open_segments(log_dir, options)?;
     let used = last_used(&segments)?;
+    let synced = LogEnd::read(&*log_dir.files, &log_dir.dir)?;
+    segments.iter().skip(used).try_for_each(|blank| SegmentEnd::BLANK.must_reach(synced, blank))?;
     let mut replay = LogReplay::default();
     let mut end = SegmentEnd::BLANK;
     let mut in_use = segments.iter().take(used).peekable();
     while let Some(segment) = in_use.next() {
         end = replay_segment(&mut replay, segment)?;
+        end.must_reach(synced, segment)?;
         match in_use.peek() {
             None => end.repair(segment)?,
             Some(next) => end.must_be_closed(segment, next)?,
@@ -221,6 +224,13 @@ fn replay_segment(replay: &mut LogReplay, segment: &Arc<Segment>) -> Result<Segm
 
 impl SegmentEnd {
     const BLANK: Self = Self { at: HEADER_BYTES, synced: HEADER_BYTES, data_end: HEADER_BYTES, reason: None };
+
+    fn must_reach(&self, synced: Option<LogEnd>, segment: &Segment) -> Result<(), LogError> {
+        if synced.is_some_and(|synced| synced.is_after(segment, self.at)) {
+            return Err(segment.damaged(self.at, self.reason.unwrap_or(LogDamage::MissingData)));
+        }
+        Ok(())
+    }
 
     /// Checks the bytes after the last record of the log. Erases a torn write, and reports damage as an error.
     fn repair(&self, segment: &Segment) -> Result<(), LogError> {

@@ -160,8 +160,8 @@ impl Disk {
         files.cloned().collect()
     }
 
-    /// Returns false if the file has nothing to damage. In a log, the last sync is spared: nothing shows that it was
-    /// finished, so damage there looks like a torn write.
+    /// Returns false if the file has nothing to damage. In a log, the last sync is spared: after a power failure,
+    /// damage there can look like a torn write.
     pub fn damage(&self, path: &Path, damage: Damage, random: &mut StdRng) -> bool {
         let mut state = self.state();
         let Some(content) = state.names.get(path).cloned() else { return false };
@@ -188,6 +188,14 @@ impl Disk {
             }
         }
         true
+    }
+
+    /// Zeroes the last used page of a file. Returns false if only the first page is used.
+    pub fn zero_last_page(&self, path: &Path) -> bool {
+        let Some(content) = self.state().names.get(path).cloned() else { return false };
+        let bytes = &mut content.lock().bytes;
+        let mut pages = bytes.chunks_mut(PAGE_BYTES).skip(1);
+        pages.rfind(|page| **page != [0; PAGE_BYTES]).map(|page| page.fill(0)).is_some()
     }
 
     /// The disk after a crash. It has everything that was synced, and a random share of the other changes.

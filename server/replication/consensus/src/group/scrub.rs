@@ -3,15 +3,17 @@
 use std::io;
 use std::time::Duration;
 
-use elastickv_log::{LogEnd, LogError, LostRecords};
-use elastickv_sys::task;
+use elastickv_log::{LogError, LostRecords};
 use elastickv_sys::worker::WorkerError;
+use elastickv_sys::{periodic, task};
 use tokio::sync::oneshot;
 
 use super::GroupHandle;
 use crate::log_repair::{EntriesRequest, EntriesResponse};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// After a power failure, damage to the records of this last period looks like a torn write.
+const END_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The part of a pass before the store. Only the progress in the store survives a restart.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,9 +68,14 @@ impl GroupHandle {
     }
 
     fn verify_small_files_of_log(&self) -> Result<(), LogError> {
-        let (files, dir) = (&*self.inner.files, &self.inner.log_dir);
+        let files = &*self.inner.files;
+        let dir = &self.inner.log_dir;
         if let Some(path) = self.inner.log.repair_identity()? {
             self.replica().record_damage(&path, &"it was written again");
+        }
+        let end_file = self.inner.log.end_file();
+        if end_file.repair()? {
+            self.replica().record_damage(&end_file.path(), &"it was written again");
         }
         let expected = self.inner.lost_records.lock();
         if let Some(lost) = *expected
@@ -82,8 +89,24 @@ impl GroupHandle {
 
     /// After [`Self::shutdown`]. With this record, the next start can tell what a damaged log has lost.
     pub fn record_log_end(&self) -> Result<(), LogError> {
-        let end = LogEnd::of(&self.inner.log).filter(|_| self.lost_records().is_none());
-        task::in_place(|| end.map_or(Ok(()), |end| end.write(&*self.inner.files, &self.inner.log_dir)))
+        if self.lost_records().is_some() {
+            return Ok(());
+        }
+        task::in_place(|| self.inner.log.end_file().finish())
+    }
+
+    pub(super) fn start_syncing_log_end(&self) {
+        let log = self.inner.log.clone();
+        let worker = self.worker("log end");
+        self.supervisor().start("log end", async move {
+            loop {
+                periodic::sleep(END_SYNC_INTERVAL).await;
+                if log.end_file().needs_sync() {
+                    let synced = task::in_place(|| log.end_file().sync());
+                    worker.record_round(synced.map_err(WorkerError::permanent));
+                }
+            }
+        });
     }
 
     pub fn handle_entries(&self, request: EntriesRequest) -> EntriesResponse {

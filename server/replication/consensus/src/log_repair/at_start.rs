@@ -56,7 +56,7 @@ impl OpenedLog {
         let dir = log_dir(group_dir);
         let stored = StoredGroup::read(group, engine, files, group_dir)?;
         let (covered, mut membership) = stored.newest();
-        let end = LogEnd::read(&**files, &dir)?;
+        let end = LogEnd::read(&**files, &dir)?.filter(|end| end.is_final);
         // A log that is only behind the store is refused later, because the store may be the wrong part.
         let is_outdated = |log: &Log| {
             let is_behind = |end: LogEnd| {
@@ -81,7 +81,8 @@ impl OpenedLog {
         if membership.members.is_empty() || SafetyRule::LogRepair.is_disabled() {
             return Err(damage.into());
         }
-        let (files, options) = (files.clone(), config.log.clone());
+        let files = files.clone();
+        let options = config.log.clone();
         Ok(Self::Damaged(Arc::new(LogRepair {
             group,
             files,

@@ -65,14 +65,15 @@ impl DamagedLog {
         is_outdated: bool,
     ) -> Result<Self, LogError> {
         let log_dir = LogDir { files, dir: dir.to_owned(), group };
-        let mut remains = Remains::read(&log_dir)?;
+        let end = LogEnd::read(&*log_dir.files, dir)?;
+        let mut remains = Remains::read(&log_dir, end)?;
         remains.is_vote_current &= !is_outdated;
         remains.is_last_current &= !is_outdated;
         let is_newest = |end: &LogEnd| {
             remains.vote.is_none_or(|vote| vote.term <= end.vote.term)
                 && covered.max(remains.last) <= Some(end.last)
         };
-        if let Some(end) = LogEnd::read(&*log_dir.files, dir)?.filter(is_newest) {
+        if let Some(end) = end.filter(|end| end.is_final).filter(is_newest) {
             remains.set_vote(Some(end.vote));
             remains.set_last(Some(end.last));
         }

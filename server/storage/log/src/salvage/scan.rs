@@ -16,7 +16,7 @@ use crate::format::{
 use crate::index::EntryLocation;
 use crate::recovery::{LogDir, list_segments};
 use crate::segment::{Segment, file_name};
-use crate::{LogError, Vote};
+use crate::{LogEnd, LogError, Vote};
 
 const ALIGNMENT: usize = 8;
 
@@ -32,18 +32,22 @@ pub(super) struct Remains {
     pub is_last_current: bool,
 }
 
-/// The intact frames of a segment. A record is `None` if its body is damaged.
+/// An intact frame. The record is `None` if its body is damaged.
+type ScannedRecord = (Frame, Option<LogRecord>);
+
 struct ScannedSegment {
     segment: Arc<Segment>,
-    records: Vec<(Frame, Option<LogRecord>)>,
+    records: Vec<ScannedRecord>,
     /// The header is intact, the file has its size, and all of it is readable.
     is_complete: bool,
     /// The file is readable, and at least a frame of zeroes follows the last record.
     ends_blank: bool,
+    /// The state after the last known sync, if that was in this segment.
+    synced: Option<LogEnd>,
 }
 
 impl Remains {
-    pub(super) fn read(log_dir: &LogDir) -> Result<Self, LogError> {
+    pub(super) fn read(log_dir: &LogDir, synced: Option<LogEnd>) -> Result<Self, LogError> {
         let mut remains = Self::default();
         let mut newest: Option<ScannedSegment> = None;
         let mut blank = Vec::new();
@@ -52,8 +56,8 @@ impl Remains {
                 .as_ref()
                 .filter(|it| it.segment.seq.next() == Some(seq))
                 .and_then(ScannedSegment::next);
-            match ScannedSegment::read(log_dir, seq, named)? {
-                Some(scanned) if !scanned.records.is_empty() => {
+            match ScannedSegment::read(log_dir, seq, named, synced)? {
+                Some(scanned) if !scanned.records.is_empty() || scanned.synced.is_some() => {
                     newest.replace(scanned).inspect(|older| remains.replay(older));
                 }
                 scanned => blank.extend(scanned.filter(|it| it.is_complete).map(|it| it.segment.id)),
@@ -82,14 +86,25 @@ impl Remains {
     fn replay(&mut self, scanned: &ScannedSegment) {
         // The opening record ends this gap.
         self.skip_gap();
-        let mut expected = HEADER_BYTES;
-        for (frame, record) in &scanned.records {
+        let Some(synced) = scanned.synced else {
+            return self.replay_from(HEADER_BYTES, &scanned.segment, &scanned.records);
+        };
+        let before = scanned.records.partition_point(|(frame, _)| frame.offset < synced.offset);
+        let (before, after) = scanned.records.split_at(before);
+        self.replay_from(HEADER_BYTES, &scanned.segment, before);
+        self.set_vote(Some(synced.vote));
+        self.set_last(Some(synced.last));
+        self.replay_from(synced.offset, &scanned.segment, after);
+    }
+
+    fn replay_from(&mut self, mut expected: u32, segment: &Arc<Segment>, records: &[ScannedRecord]) {
+        for (frame, record) in records {
             if frame.offset != expected {
                 self.skip_gap();
             }
             expected = end_of(frame);
             match (record, frame.kind) {
-                (Some(record), _) => self.apply(&scanned.segment, frame, *record),
+                (Some(record), _) => self.apply(segment, frame, *record),
                 (None, RecordKind::Open | RecordKind::Vote) => self.skip_gap(),
                 (None, RecordKind::Entry | RecordKind::Truncate) => self.is_last_current = false,
                 // The store or a snapshot covers what a purge has removed.
@@ -142,7 +157,12 @@ fn end_of(frame: &Frame) -> u32 {
 
 impl ScannedSegment {
     /// `named` is the id that the previous segment gives to this one. Returns `None` if nothing of the file is left.
-    fn read(log_dir: &LogDir, seq: Seq, named: Option<SegmentId>) -> Result<Option<Self>, LogError> {
+    fn read(
+        log_dir: &LogDir,
+        seq: Seq,
+        named: Option<SegmentId>,
+        synced: Option<LogEnd>,
+    ) -> Result<Option<Self>, LogError> {
         let path = log_dir.dir.join(file_name(seq));
         let files = &log_dir.files;
         let failed = || LogError::io("reading", &path);
@@ -161,6 +181,7 @@ impl ScannedSegment {
         Ok(Some(Self {
             is_complete: is_readable && header.is_some_and(|header| header.size == segment.size),
             ends_blank: is_readable && rest.is_some_and(is_blank),
+            synced: synced.filter(|synced| synced.segment == id),
             segment,
             records,
         }))
@@ -173,9 +194,10 @@ impl ScannedSegment {
         }
     }
 
-    /// A defect is a torn write if no record shows that it was synced.
+    /// A defect is a torn write if nothing shows that it was synced.
     fn drop_torn_write(&mut self) {
-        let synced = self.records.iter().map(|(frame, _)| frame.synced).max().unwrap_or(0);
+        let in_end_file = self.synced.map(|synced| synced.offset);
+        let synced = self.records.iter().map(|(frame, _)| frame.synced).chain(in_end_file).max().unwrap_or(0);
         let mut expected = HEADER_BYTES;
         let first_torn = self.records.iter().position(|(frame, record)| {
             let is_torn = expected >= synced && (frame.offset != expected || record.is_none());
@@ -199,7 +221,7 @@ fn id_in_first_frame(bytes: &[u8]) -> Option<SegmentId> {
     })
 }
 
-fn intact_records(segment: &Segment, bytes: &[u8]) -> Result<Vec<(Frame, Option<LogRecord>)>, LogError> {
+fn intact_records(segment: &Segment, bytes: &[u8]) -> Result<Vec<ScannedRecord>, LogError> {
     let mut records = Vec::new();
     let mut at = HEADER_BYTES as usize;
     while at < bytes.len() {

@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::PerformError;
-use elastickv_log::{Log, LogEnd, LogError, LostRecords, Vote};
+use elastickv_log::{Log, LogError, LostRecords, Vote};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::random::SharedRandom;
@@ -244,7 +244,7 @@ impl PreparedGroup {
     }
 
     fn adjust_log_to_snapshot(&self) -> Result<(), LogError> {
-        LogEnd::remove(&*self.parts.files, &log_dir(&self.parts.dir))?;
+        self.parts.log.end_file().start()?;
         truncate_conflicting(&self.parts.log, &self.replica, &self.snapshots)?;
         adopt_term(&self.parts.log, &self.snapshots)
     }
@@ -273,7 +273,8 @@ impl PreparedGroup {
     /// The Raft library needs a snapshot of all purged entries. Damage to the log or to the snapshot breaks that.
     async fn cover_purged_entries(&self) -> Result<(), OpenGroupError> {
         if self.parts.log.purged() > self.snapshots.current().and_then(|file| file.last()) {
-            let (snapshots, replica) = (self.snapshots.clone(), self.replica.clone());
+            let snapshots = self.snapshots.clone();
+            let replica = self.replica.clone();
             let built =
                 task::blocking(move || snapshots.build_with(&replica, 0, SnapshotContent::HeadOnly)).await;
             built.map_err(|error| OpenGroupError::Raft(error.to_string()))??;
@@ -360,6 +361,7 @@ impl PreparedGroup {
         handle.watch_for_faults();
         handle.start_periodic_snapshots();
         handle.start_log_repairs();
+        handle.start_syncing_log_end();
         handle.start_regaining_records();
         handle.snapshot_for_new_members(snapshot_wanted);
         handle.finish_changes();
