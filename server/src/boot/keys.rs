@@ -94,6 +94,10 @@ impl KeyStartup<'_> {
         for material in open {
             store.add_unwrapped(material)?;
         }
+        // The last snapshot is usually older than the end of the rewrite.
+        if replayed.control.as_deref().and_then(ControlState::rewritten).is_some() {
+            store.refuse_plaintext();
+        }
         let (keks, members) = (keks.clone(), replayed.membership);
         Ok(Some(StartedKeys { store, keks, members, control: replayed.control, rebuilds }))
     }

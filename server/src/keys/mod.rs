@@ -39,7 +39,7 @@ impl KeyManager {
         stored: Membership,
         supervisor: &Supervisor,
     ) -> Self {
-        let key_peers = KeyPeers::new(peers, stored);
+        let key_peers = KeyPeers::with_keystore(peers, stored, store.clone());
         settings.keystore.get_or_init(|| store.clone());
         let unwrapper = KeyUnwrapper::new(store.clone(), settings.keks.clone(), key_peers.clone());
         supervisor.start("key unwrapping", unwrapper.clone().run());

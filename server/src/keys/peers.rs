@@ -8,7 +8,7 @@ use std::time::Duration;
 use elastickv_consensus::{GroupHandle, Member, Membership};
 use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_kek::KekError;
-use elastickv_keyring::{KeyState, SidecarKey, WriterRegistration};
+use elastickv_keyring::{KeyState, Keystore, SidecarKey, WriterRegistration};
 use elastickv_lifecycle::{KEK_TIMEOUT, Keks};
 use elastickv_proto::v1;
 use elastickv_types::{Commitment, FullNodeId, GroupId, KeyId, LogId, Purpose, WrappedKey};
@@ -28,11 +28,18 @@ pub struct KeyPeers {
     /// The membership in the store, used until the group runs.
     stored: Membership,
     group: OnceLock<GroupHandle>,
+    /// `None` until the checks of the start have passed.
+    store: Option<Arc<Keystore>>,
 }
 
 impl KeyPeers {
     pub fn new(peers: Arc<Peers>, stored: Membership) -> Arc<Self> {
-        Arc::new(Self { peers, stored, group: OnceLock::new() })
+        Arc::new(Self { peers, stored, group: OnceLock::new(), store: None })
+    }
+
+    /// The keystore learns from the answers of the members whether the cluster still has plaintext rows.
+    pub fn with_keystore(peers: Arc<Peers>, stored: Membership, store: Arc<Keystore>) -> Arc<Self> {
+        Arc::new(Self { peers, stored, group: OnceLock::new(), store: Some(store) })
     }
 
     /// From now on, the members are taken from the running group.
@@ -101,10 +108,13 @@ impl KeyPeers {
         });
         let mut responses: FuturesUnordered<_> = calls.collect();
         while let Some((member, response)) = responses.next().await {
-            if response.is_ok() {
+            if let Ok(response) = &response {
                 responders.insert(member);
+                if let Some(store) = self.store.as_ref().filter(|_| response.is_rewritten) {
+                    store.refuse_plaintext();
+                }
             }
-            match response {
+            match response.map(|response| response.result) {
                 // This node may have been removed from the cluster. Other code detects a removal, so only log a
                 // warning.
                 Ok(Some(Err(rejected))) if rejected.reason == "UnknownMember" => {

@@ -49,6 +49,15 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The final response to the registration of a writer. A retry would have the same result.
 pub type RegistrationResult = Result<(), v1::WritersRejected>;
 
+#[derive(derive_more::Debug)]
+#[debug("RegistrationResponse")]
+pub struct RegistrationResponse {
+    /// `None` if the member is not the leader.
+    pub result: Option<RegistrationResult>,
+    /// Whether the member knows that all rows of the cluster are encrypted.
+    pub is_rewritten: bool,
+}
+
 #[derive(Debug)]
 pub struct Peers {
     pub me: NodeName,
@@ -123,12 +132,12 @@ impl Peers {
         self.wait_for_response(to, CAPABILITY_TIMEOUT, self.client(to)?.capability(request)).await
     }
 
-    /// Asks a member to register this node as a writer. Returns `None` if the member is not the leader.
+    /// Asks a member to register this node as a writer.
     pub(crate) async fn register_writers(
         &self,
         to: &Member,
         request: v1::RegisterWritersRequest,
-    ) -> Result<Option<RegistrationResult>, PeerError> {
+    ) -> Result<RegistrationResponse, PeerError> {
         let mut client = self.client(to)?;
         let envelope = Some(self.envelope(GroupId::CONTROL, to));
         let request = v1::RegisterWritersRequest { envelope, ..request };
@@ -138,17 +147,18 @@ impl Peers {
                     let (reason, message) = ("ForeignStore".to_owned(), status.message().to_owned());
                     let rejected = v1::WritersRejected { reason, message };
                     let result = Some(RegistrationAnswer::Rejected(rejected));
-                    Ok(Response::new(v1::RegisterWritersResponse { result }))
+                    Ok(Response::new(v1::RegisterWritersResponse { result, rewritten: false }))
                 }
                 response => response,
             }
         };
         let response = self.wait_for_response(to, REQUEST_TIMEOUT, call).await?;
-        Ok(match response.result.ok_or_else(|| Self::malformed(to))? {
+        let result = match response.result.ok_or_else(|| Self::malformed(to))? {
             RegistrationAnswer::Accepted(_) => Some(Ok(())),
             RegistrationAnswer::Rejected(rejected) => Some(Err(rejected)),
             RegistrationAnswer::NotLeader(_) => None,
-        })
+        };
+        Ok(RegistrationResponse { result, is_rewritten: response.rewritten })
     }
 
     /// Asks a member for the wrapped form of some keys, or of all keys.

@@ -388,7 +388,8 @@ impl Peer for PeerService {
         let (caller, request) = Caller::with_message(request);
         let (from, _) = self.check(&caller, request.envelope.as_ref())?;
         let result = registration::register(&self.node, &self.operations, &from, &request).await?;
-        Ok(Response::new(v1::RegisterWritersResponse { result: Some(result) }))
+        let rewritten = self.node.control_state().rewritten().is_some();
+        Ok(Response::new(v1::RegisterWritersResponse { result: Some(result), rewritten }))
     }
 
     async fn copy_entries(

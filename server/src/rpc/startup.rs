@@ -85,7 +85,9 @@ async fn answer_member(
             let respond = move |request: v1::RegisterWritersRequest| {
                 let not_leader = RegistrationAnswer::NotLeader(v1::OtherLeader {});
                 let result = node.objection(&actor, &request).unwrap_or(not_leader);
-                Ok(v1::RegisterWritersResponse { result: Some(result) })
+                let control = node.start_info.as_ref().and_then(|start_info| start_info.control.as_ref());
+                let rewritten = control.is_some_and(|control| control.rewritten().is_some());
+                Ok(v1::RegisterWritersResponse { result: Some(result), rewritten })
             };
             Some(unary(request, respond).await)
         }

@@ -22,6 +22,10 @@ pub enum SafetyRule {
     MembersBeforeRebuild,
     /// A replica replaces its damaged rows with the copies of other replicas.
     RowRepair,
+    /// After the rewrite of the cluster, a node accepts no plaintext row.
+    NoPlaintextRows,
+    /// A replica compares its rows with those of the voters.
+    ReplicaComparison,
     /// A node keeps a file that it can delete in order to start on a full disk.
     Ballast,
     /// A node repairs a damaged log.

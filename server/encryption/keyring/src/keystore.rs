@@ -15,10 +15,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use elastickv_crypto::{Dek, FreshNonce, KeyMaterial, NonceSource, Raft, Storage, Usage};
 use elastickv_sys::random::SharedRandom;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
 use elastickv_types::{
     Commitment, GroupId, KekLabel, KeyId, LoadToken, LocalEpoch, LogIndex, Purpose, ShortNodeId, WrappedKey,
@@ -48,6 +50,7 @@ pub struct Keystore {
     /// Notifies subscribers when a key is recorded, published or unwrapped.
     changes: watch::Sender<u64>,
     failures: DecryptionFailureCounters,
+    refuses_plaintext: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -139,6 +142,7 @@ impl Keystore {
             state,
             changes,
             failures,
+            refuses_plaintext: AtomicBool::new(false),
         })
     }
 
@@ -168,6 +172,16 @@ impl Keystore {
     /// Whether the cluster encrypts new rows.
     pub fn encrypts_rows(&self) -> bool {
         self.published.load().encrypts_rows
+    }
+
+    /// Records that the cluster has encrypted all its rows. Nothing undoes this, because an older state may be forged.
+    pub fn refuse_plaintext(&self) {
+        self.refuses_plaintext.store(!SafetyRule::NoPlaintextRows.is_disabled(), Ordering::SeqCst);
+    }
+
+    /// Whether each plaintext row is a forgery, whatever its source.
+    pub fn refuses_plaintext(&self) -> bool {
+        self.refuses_plaintext.load(Ordering::SeqCst)
     }
 
     /// Another thread may hold this lock while it syncs the sidecar.

@@ -207,12 +207,22 @@ impl NodeKeys {
     /// Activates the keys and the encryption settings of `state` on this node.
     pub fn publish(&self, state: &GroupState) -> Result<(), NodeKeysError> {
         let Some(enabled) = &self.0 else { return Ok(()) };
+        self.follow_rewrite(state);
         match enabled.table(state)? {
             Some(table) => enabled.store.publish_table(&table),
             None if state.control.is_some() => enabled.store.publish_no_keys(),
             None => {}
         }
         Ok(())
+    }
+
+    /// If `state` shows that the cluster has encrypted all its rows, all replicas of this node refuse plaintext rows.
+    pub(crate) fn follow_rewrite(&self, state: &GroupState) {
+        if let Some(store) = self.store()
+            && state.control.as_deref().and_then(ControlState::rewritten).is_some()
+        {
+            store.refuse_plaintext();
+        }
     }
 
     fn enabled(&self) -> Result<&EnabledKeys, NodeKeysError> {

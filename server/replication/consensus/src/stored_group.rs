@@ -121,7 +121,7 @@ impl StoredGroup {
     }
 }
 
-/// Applies an entry to the state if the entry contains a key command.
+/// Applies an entry to the state if the entry contains a key command, or changes the rewrite job.
 fn replay(group: GroupId, state: &mut GroupState, deks: &[Dek<Raft>], entry: LogEntry) {
     let (form, command) = match Payload::split(entry.payload) {
         Ok(Payload::Clear(command)) => (EntryForm::Clear, command),
@@ -136,7 +136,8 @@ fn replay(group: GroupId, state: &mut GroupState, deks: &[Dek<Raft>], entry: Log
         }
         Err(_) => return,
     };
-    let Some(command) = decode_command(command).ok().filter(Command::concerns_keys) else { return };
+    let is_relevant = |command: &Command| command.concerns_keys() || matches!(command, Command::Job(_));
+    let Some(command) = decode_command(command).ok().filter(is_relevant) else { return };
     let header = EntryHeader { index: entry.id.index, form };
     if let Ok(decision) = plan(state, &NoCommittedData, PlanningRules::default(), header, command) {
         decision.actions.iter().for_each(|action| state.perform(action, &mut BTreeSet::new()));

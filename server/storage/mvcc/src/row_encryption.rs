@@ -59,6 +59,7 @@ impl KeystoreCipher {
     fn decrypt_any(&self, row_key: &[u8], value: Bytes) -> Result<DecryptedRow> {
         let (header, body) = RowHeader::split(&value[..])?;
         match header.state {
+            RowState::Clear if self.keys.refuses_plaintext() => Err(RowError::PlaintextRow),
             RowState::Clear => CleartextCipher.decrypt(row_key, value),
             RowState::Encrypted => {
                 self.decrypt_envelope(row_key, header, body).inspect_err(|error| self.record_failure(error))

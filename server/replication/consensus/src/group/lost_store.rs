@@ -1,4 +1,4 @@
-//! A replica that has lost its store, and whose snapshot has no rows (ADR 81).
+//! A replica that has lost its store, and whose snapshot has no rows (ADR 81), or is damaged or forged.
 //!
 //! Its log and its vote are intact, so it has broken no promise. It only needs a snapshot from any other member before
 //! it starts. The start then continues like one after a crash during the installation of a snapshot.
@@ -27,8 +27,10 @@ impl LostStore {
     /// Returns `None` if another member cannot help. Opening the group reports any problem.
     pub(super) fn find(parts: &GroupParts, replica: &Replica, snapshots: &Snapshots) -> Option<Self> {
         let GroupParts { group, me, dir, engine, log, files, .. } = parts;
-        let snapshot =
-            snapshots.current().filter(|file| !file.has_rows() && file.last() > replica.applied().last)?;
+        let snapshot = snapshots.current().filter(|file| file.last() > replica.applied().last)?;
+        if snapshot.has_rows() && !snapshots.is_current_damaged() {
+            return None;
+        }
         // A received snapshot may be ahead of the log.
         if log.vote().is_none() || (log.last_id() < snapshot.last() && !snapshot.was_streamed()) {
             return None;

@@ -391,6 +391,7 @@ impl Replica {
                 true => self.recent_changes.record(added),
                 false => self.recent_changes.skip_to(applied.state.last_commit_ts),
             }
+            self.keys.follow_rewrite(&applied.state);
             *self.published.lock() = applied.clone();
             *state = applied;
         }

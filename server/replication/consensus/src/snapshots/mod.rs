@@ -31,6 +31,7 @@ use std::sync::{Arc, Weak};
 
 use elastickv_engine::{EngineError, KeyspaceName, LOST_VALUE};
 use elastickv_fsm::{SnapshotFileError, SnapshotHead, SnapshotReader, SnapshotSection, read_snapshot_head};
+use elastickv_mvcc::rewrite::key_of_row;
 use elastickv_mvcc::{RowError, RowKey};
 use elastickv_sys::files::{File, OpenMode, SharedFiles};
 use elastickv_sys::random::SharedRandom;
@@ -127,8 +128,28 @@ impl SnapshotFile {
 
 /// Reads a whole snapshot file.
 pub(crate) fn read_all(files: &SharedFiles, path: &Path, group: GroupId) -> Result<(), SnapshotFileError> {
+    check_rows(files, path, group, false)
+}
+
+fn check_rows(
+    files: &SharedFiles,
+    path: &Path,
+    group: GroupId,
+    refuses_plaintext: bool,
+) -> Result<(), SnapshotFileError> {
     let mut reader = SnapshotReader::open(&**files, path, group)?;
-    while content_of(path) != SnapshotContent::HeadOnly && reader.next_section()?.is_some() {}
+    while content_of(path) != SnapshotContent::HeadOnly
+        && let Some(section) = reader.next_section()?
+    {
+        let (SnapshotSection::Rows(rows) | SnapshotSection::Locks(rows)) = section else { continue };
+        if refuses_plaintext && rows.into_iter().any(|(_, value)| matches!(key_of_row(&value), Ok(None))) {
+            return Err(SnapshotFileError::Damaged {
+                file: path.display().to_string(),
+                offset: reader.offset(),
+                reason: RowError::PlaintextRow.to_string(),
+            });
+        }
+    }
     Ok(())
 }
 
@@ -322,7 +343,8 @@ impl Snapshots {
     /// Verifies the current snapshot, and returns its size.
     pub(crate) fn scrub(&self, replica: &Replica) -> Result<u64, SnapshotError> {
         let Some(file) = self.current().filter(|_| !self.is_current_damaged()) else { return Ok(0) };
-        match read_all(&self.files, &file.path, self.group) {
+        let refuses_plaintext = replica.keys.store().is_some_and(|store| store.refuses_plaintext());
+        match check_rows(&self.files, &file.path, self.group, refuses_plaintext) {
             Err(_) if self.current().is_none_or(|current| current.id != file.id) => {}
             Err(error) if is_damage(&error) => {
                 replica.record_damage(&file.path, &error);

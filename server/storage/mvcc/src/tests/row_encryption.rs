@@ -112,7 +112,7 @@ fn writes_and_reads_wait_until_the_keys_are_unwrapped() {
 }
 
 #[test]
-fn a_plaintext_row_among_encrypted_rows_is_accepted_only_from_a_snapshot() {
+fn a_snapshot_may_bring_plaintext_rows_until_the_whole_cluster_is_rewritten() {
     let (keys, _) = node();
     let encrypted_only = EncryptedOnly::default();
     let rows = KeystoreCipher::new(keys.clone(), encrypted_only.clone());
@@ -125,9 +125,13 @@ fn a_plaintext_row_among_encrypted_rows_is_accepted_only_from_a_snapshot() {
     // The plaintext row may be forged. Encrypting it would make it look authentic.
     assert!(matches!(rows.reencrypt(&key, clear.clone()), Err(RowError::PlaintextRow)));
     assert!(matches!(rows.prepare_outgoing(&key, clear.clone()), Err(RowError::PlaintextRow)));
-    let encrypted = rows.prepare_incoming(&key, clear).unwrap();
+    let encrypted = rows.prepare_incoming(&key, clear.clone()).unwrap();
     assert!(!rows.needs_encryption(&encrypted).unwrap());
     assert_eq!(&rows.decrypt(&key, encrypted).unwrap().body[..], VALUE);
+    keys.refuse_plaintext();
+    encrypted_only.set(false);
+    assert!(matches!(rows.prepare_incoming(&key, clear.clone()), Err(RowError::PlaintextRow)));
+    assert!(matches!(rows.decrypt(&key, clear), Err(RowError::PlaintextRow)));
 }
 
 /// Only the header tells whether a row is encrypted. A user's value may itself be a valid envelope.

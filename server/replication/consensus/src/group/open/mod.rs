@@ -29,7 +29,7 @@ use crate::peer_clients::PeerClients;
 use crate::peer_transport::SharedTransport;
 use crate::quorum::Quorum;
 use crate::replica::{GroupWaitReason, Replica, ReplicaError};
-use crate::snapshots::{self, SnapshotContent, SnapshotError, Snapshots};
+use crate::snapshots::{self, SnapshotContent, SnapshotError, SnapshotFile, Snapshots};
 use crate::state_machine::StateMachine;
 use crate::watchdog;
 
@@ -289,7 +289,19 @@ impl PreparedGroup {
         Box::pin(self.start_raft())
     }
 
-    async fn start_raft(self) -> Result<GroupHandle, OpenGroupError> {
+    /// Verifies the snapshot from which the store would be rebuilt. By now, the members have told this node whether the
+    /// cluster has plaintext rows.
+    fn verify_needed_snapshot(&mut self) -> Result<(), SnapshotError> {
+        let is_needed = |file: SnapshotFile| file.has_rows() && file.last() > self.replica.applied().last;
+        if self.snapshots.current().is_some_and(is_needed) {
+            self.snapshots.scrub(&self.replica)?;
+            self.lost_store = LostStore::find(&self.parts, &self.replica, &self.snapshots);
+        }
+        Ok(())
+    }
+
+    async fn start_raft(mut self) -> Result<GroupHandle, OpenGroupError> {
+        task::in_place(|| self.verify_needed_snapshot())?;
         if let Some(lost) = &self.lost_store {
             self.replace_lost_store(lost).await?;
         }
