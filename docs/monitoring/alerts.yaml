@@ -166,6 +166,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} finds no intact copy of {{ $value }} rows"
           action: "See what to restore: elastickv-admin doctor"
+      - alert: ElastickvReplicaDiffers
+        expr: elastickv_replica_differs == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has found that its data differs from that of other replicas"
+          action: "See whether it was rebuilt: elastickv-admin doctor"
       - alert: ElastickvFilesDamaged
         expr: elastickv_damaged_files_total > 0
         for: 1m

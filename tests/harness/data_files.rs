@@ -68,7 +68,9 @@ impl FileKind {
         let parent = path.parent()?.file_name().and_then(|parent| parent.to_str()).unwrap_or_default();
         Some(match (parent, name) {
             _ if path.to_str()?.contains(".aside-") => Temporary,
-            _ if [".tmp", ".new", ".damaged"].iter().any(|ending| name.ends_with(ending)) => Temporary,
+            _ if [".tmp", ".new", ".damaged", ".differing"].iter().any(|ending| name.ends_with(ending)) => {
+                Temporary
+            }
             ("log.new" | "log.old", _) | ("log", "lost.log") => Temporary,
             ("", "LOCK") => Lock,
             ("", "ballast") => Ballast,

@@ -127,7 +127,8 @@ settings! {
     GcRetention "gc-retention" WithDefault("DURATION", "10m"),
     /// Rows per second that garbage collection examines; 0 disables it.
     GcRate "gc-rate" WithDefault("N", "50000"),
-    /// Bytes per second at which the node reads its files to find damage; 0 disables this scrub.
+    /// Bytes per second at which the node reads its files to find damage, and compares its data with other replicas; 0
+    /// disables this scrub.
     ScrubRate "scrub-rate" WithDefault("SIZE", "4MiB"),
     /// Pause between two passes of the scrub.
     ScrubInterval "scrub-interval" WithDefault("DURATION", "24h"),

@@ -168,6 +168,7 @@ impl Hosting {
         handle.set_electable(super::leadership::is_electable(&obstacles));
         let group = self.store.groups().insert(self.services.coordinator(handle));
         let replica = self.services.replica(&self.store, Some(id), group, small_files);
+        self.start_comparisons(replica.handle());
         self.slots.lock().insert(replica.handle().id(), ReplicaSlot::Running(replica.clone()));
         replica
     }

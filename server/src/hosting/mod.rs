@@ -117,6 +117,7 @@ impl Hosting {
         supervisor.start("control group", hosting.clone().report_control_fault());
         supervisor.start("scrub", hosting.clone().scrub());
         supervisor.start("disk problems", hosting.clone().follow_disk_problems());
+        hosting.start_comparisons(hosting.control.handle());
         hosting.time.start(&hosting);
         Ok(hosting)
     }

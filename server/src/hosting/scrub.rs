@@ -1,8 +1,10 @@
 //! Reads all files of all replicas at a limited rate, so that damage is repaired while other copies exist (ADR 93).
+//! At the same rate, each replica compares its rows with those of the others (ADR 109).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_consensus::{ComparisonSchedule, GroupHandle};
 use elastickv_fsm::ClusterVersion;
 use elastickv_sys::worker::WorkerError;
 use elastickv_sys::{periodic, task};
@@ -15,6 +17,19 @@ const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 const MIN_STEP_BYTES: u64 = 64 << 10;
 
 impl Hosting {
+    pub(super) fn start_comparisons(&self, replica: &GroupHandle) {
+        let config = &self.opener.config;
+        let schedule = ComparisonSchedule { rate: config.scrub_rate, interval: config.scrub_interval };
+        let store = self.store.clone();
+        let comparisons = replica.clone().compare_regularly(schedule);
+        replica.supervisor().start("comparison", async move {
+            while !store.groups().has_version(ClusterVersion::SECOND) {
+                periodic::sleep(CHECK_INTERVAL).await;
+            }
+            comparisons.await;
+        });
+    }
+
     pub(super) async fn scrub(self: Arc<Self>) {
         let worker = self.store.supervisor().worker("scrub");
         loop {

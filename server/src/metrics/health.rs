@@ -74,6 +74,17 @@ impl MetricsPage {
                 help,
                 group.replica().scrubbed_ms().unwrap_or(0) / 1000,
             );
+            let comparison = group.comparison_findings();
+            self.group_gauge(
+                "replica_differs",
+                "1 if this replica has other rows than a voter, or was rebuilt for that reason since the start",
+                u64::from(comparison.rebuilds > 0 || !comparison.differs_from.is_empty()),
+            );
+            self.group_gauge(
+                "compared_unix_seconds",
+                "When a majority has last confirmed all rows of this replica, in Unix seconds; 0 if not since the start",
+                comparison.ended_ms.unwrap_or(0) / 1000,
+            );
         }
     }
 }

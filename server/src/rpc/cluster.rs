@@ -76,6 +76,7 @@ fn member_with_lag(group: &GroupHandle, status: &GroupStatus, peer: &Member) -> 
 fn damage(group: &GroupHandle) -> v1::Damage {
     let found = group.replica().damaged_files();
     let rows = group.replica().lost_rows();
+    let comparison = group.comparison_findings();
     v1::Damage {
         scrubbed_ms: group.replica().scrubbed_ms(),
         files: found.files,
@@ -83,6 +84,9 @@ fn damage(group: &GroupHandle) -> v1::Damage {
         repaired_rows: rows.repaired,
         lost_rows: rows.unrepaired,
         lost_data: Vec::new(),
+        compared_ms: comparison.ended_ms,
+        differs_from: comparison.differs_from.iter().map(ToString::to_string).collect(),
+        rebuilds: comparison.rebuilds,
     }
 }
 

@@ -320,6 +320,12 @@ impl Cluster {
             let panic: Vec<_> =
                 log.lines().skip_while(|line| !line.contains("panicked at")).take(40).collect();
             ensure!(panic.is_empty(), "{} panicked:\n{}", node.name, panic.join("\n"));
+            // A rebuild would hide the difference from all other checks.
+            ensure!(
+                !log.contains("the rows of this replica differ"),
+                "{} had other rows than a voter",
+                node.name
+            );
         }
         if self.records_nonces() {
             let report = self.nonces()?;

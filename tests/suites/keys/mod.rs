@@ -9,6 +9,7 @@ mod data_directory;
 mod disks;
 mod enabling;
 mod failpoints;
+mod forgery;
 mod gates;
 mod interrupted;
 mod joining;

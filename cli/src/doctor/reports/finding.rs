@@ -35,6 +35,7 @@ impl Severity {
             | Code::RangesUnavailable
             | Code::StorageFull
             | Code::RowsLost
+            | Code::DigestsDiffer
             | Code::NotCapable
             | Code::KeyNotUnwrapped
             | Code::StateDiffers

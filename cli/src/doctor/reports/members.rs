@@ -24,6 +24,7 @@ pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
         Finding::of(warning).with_severity(severity)
     }));
     found.extend(survey.members.iter().filter_map(damaged_files));
+    found.extend(survey.members.iter().filter_map(differing_replicas));
     found.extend(survey.members.iter().filter_map(lost_log_lines));
     found.extend(survey.health().critical_zone.map(critical_zone));
     found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
@@ -51,6 +52,35 @@ fn damaged_files(member: &SurveyedMember) -> Option<Finding> {
             damage.next()?.last_file
         ),
     ))
+}
+
+/// A difference that lasts comes before one that is being repaired.
+fn differing_replicas(member: &SurveyedMember) -> Option<Finding> {
+    let name = &member.entry.name;
+    let groups = &member.facts()?.evidence.groups;
+    let replicas = groups.iter().filter_map(|group| Some((group.group_id, group.damage.as_ref()?)));
+    let undecided = replicas.clone().filter(|(_, damage)| !damage.differs_from.is_empty());
+    let undecided = Vec::from_iter(
+        undecided.map(|(group, damage)| format!("{} in group {group}", damage.differs_from.join(" and "))),
+    );
+    if !undecided.is_empty() {
+        let text = format!("the data of {name} differs from that of {}", undecided.join(", and of "));
+        return Some(
+            Finding::new(Code::DigestsDiffer, name, text)
+                .with_means("no majority agrees, so nothing is rebuilt, and clients may get wrong values")
+                .with_try(
+                    "start all voters; if the finding stays, keep all data directories and restore a backup",
+                ),
+        );
+    }
+    let rebuilt = replicas.filter(|(_, damage)| damage.rebuilds > 0);
+    let rebuilt = Vec::from_iter(rebuilt.map(|(group, _)| format!("group {group}")));
+    let text = format!("the data of {name} differed from that of a majority in {}", rebuilt.join(", "));
+    (!rebuilt.is_empty()).then(|| {
+        Finding::new(Code::DigestsDiffer, name, text)
+            .with_means("the node replaces its data by itself, but clients may have got wrong values before")
+            .with_try("find out who can write to its disk; then restart all nodes, one at a time")
+    })
 }
 
 fn lost_log_lines(member: &SurveyedMember) -> Option<Finding> {

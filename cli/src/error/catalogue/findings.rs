@@ -7,8 +7,10 @@ super::entries! {
         hint: "{cli} cluster digest   # run it once more; if the digests still differ, keep the data directories \
                and logs of all members",
         story: "All replicas of a group must have the same data at the same index. But their digests (hashes) differ, \
-                so a replica has missing, extra or changed data. The majority is probably right, but do not delete \
-                anything before you know the cause.",
+                so a replica has missing, extra or changed data. The cause is a bug, or someone who has changed its files. \
+                The replicas also compare their data by themselves. One that differs from a majority stops serving, \
+                keeps its rows in a file `*.differing`, and gets the data of the leader. Nodes may have cached wrong \
+                data, such as a removed user, so restart them afterwards. That also ends the finding of `doctor`.",
     }
     LeakFound 2002 FaultFound {
         title: "test values (canaries) were found in files",

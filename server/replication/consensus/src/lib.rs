@@ -39,10 +39,11 @@ pub use config::GroupConfig;
 pub use convert::ApplyResult;
 pub use elastickv_log::LostRecords;
 pub use group::{
-    CopyRequest, CopyResponse, EraseError, GroupError, GroupHandle, GroupParts, GroupTimestamps,
-    InboundError, Lag, LeaderTransferError, MemberAdmission, MembershipChangeError, OpenGroupError,
-    PreparedGroup, ProposalAnswer, ProposalCallback, ProposeError, SnapshotCopy, SnapshotOfferAnswer,
-    SnapshotTaken, StartProgress, TakeSnapshotError, claimed_last, open_log,
+    ComparisonFindings, ComparisonSchedule, CopyRequest, CopyResponse, EraseError, GroupError, GroupHandle,
+    GroupParts, GroupTimestamps, InboundError, Lag, LeaderTransferError, MemberAdmission,
+    MembershipChangeError, OpenGroupError, PreparedGroup, ProposalAnswer, ProposalCallback, ProposeError,
+    SnapshotCopy, SnapshotOfferAnswer, SnapshotTaken, StartProgress, TakeSnapshotError, claimed_last,
+    open_log,
 };
 pub use log_repair::{EntriesRequest, EntriesResponse, LogRepair, OpenedLog};
 pub use member::{Member, MemberId, Membership};

@@ -30,7 +30,20 @@ impl RowReader<'_> {
     }
 
     pub fn digest_of(&self, spans: &SpanSet, up_to: Timestamp) -> Result<RowsDigest> {
+        Ok(self.digest_of_first(spans, up_to, usize::MAX)?.0)
+    }
+
+    /// Stops after about `bytes` of hashed data, and then also returns the next key. So replicas with equal data stop
+    /// at the same key, whatever garbage they have.
+    pub fn digest_of_first(
+        &self,
+        spans: &SpanSet,
+        up_to: Timestamp,
+        bytes: usize,
+    ) -> Result<(RowsDigest, Option<Bytes>)> {
         self.check_retained(up_to)?;
+        let mut hashed_bytes = 0;
+        let mut next_key = None;
         let (mut hash, mut rows, mut keys) = (Sha256::new(), 0, 0);
         let mut last_key: Option<Bytes> = None;
         // After a version at or below `oldest`, the remaining versions of the same key are garbage. This variable holds
@@ -52,7 +65,14 @@ impl RowReader<'_> {
                     continue;
                 }
             }
-            for part in [&self.decode(&row.raw_key)?.user_key, &decrypted.body] {
+            let user_key = self.decode(&row.raw_key)?.user_key;
+            let is_new_key = last_key.as_ref() != Some(&row.head);
+            if is_new_key && hashed_bytes >= bytes {
+                next_key = Some(user_key);
+                break;
+            }
+            hashed_bytes += row.raw_key.len() + decrypted.body.len();
+            for part in [&user_key, &decrypted.body] {
                 hash.update((part.len() as u64).to_be_bytes());
                 hash.update(part);
             }
@@ -60,9 +80,9 @@ impl RowReader<'_> {
             hash.update([u8::from(decrypted.tombstone)]);
             hash.update(decrypted.expire_at.to_be_bytes());
             rows += 1;
-            keys += u64::from(last_key.as_ref() != Some(&row.head));
+            keys += u64::from(is_new_key);
             last_key = Some(row.head);
         }
-        Ok(RowsDigest { hash: hash.finalize().into(), rows, keys })
+        Ok((RowsDigest { hash: hash.finalize().into(), rows, keys }, next_key))
     }
 }

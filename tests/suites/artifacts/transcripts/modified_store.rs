@@ -18,8 +18,9 @@ use super::{YES, finish, run_until_successful};
 #[ignore = "release: slow"]
 async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
     let config = ClusterConfig::new("forged").encrypted().election_timeout(Duration::from_secs(3));
-    // This test needs a membership change that cannot be committed.
-    let mut cluster = config.setting("testing-without", "reconfiguration-check").start().await?;
+    // This test needs a membership change that cannot be committed, and a modified store that stays.
+    let mut cluster =
+        config.setting("testing-without", "reconfiguration-check,replica-comparison").start().await?;
     let (first, victim) = (cluster.node_indexes()[0], cluster.node_indexes()[2]);
     cluster.transfer_leadership(first, TIMEOUT).await?;
     let mut operator = Operator::of(&cluster)?;

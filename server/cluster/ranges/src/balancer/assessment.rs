@@ -131,7 +131,7 @@ impl ReplicaFacts {
         });
         Self {
             last_log: status.last_log.max(status.snapshot),
-            lacks_rows: group.handle().replica().lacks_rows(),
+            lacks_rows: group.handle().replica().needs_copy(),
             term: status.term,
             members: status.membership.members.into_keys().collect(),
             voters: status.membership.voters,

@@ -1,4 +1,4 @@
-//! Sends data to another replica that asks for it: a snapshot, the rows of a snapshot, or single rows.
+//! Sends data to another replica that asks for it: a snapshot, the rows of a snapshot, single rows, or a digest.
 
 use bytes::Bytes;
 use elastickv_sys::task;
@@ -6,12 +6,12 @@ use elastickv_types::{FullNodeId, LogIndex};
 use serde::{Deserialize, Serialize};
 
 use super::GroupHandle;
+use super::comparison::{PartDigest, PartRequest};
 use crate::group::TakeSnapshotError;
 use crate::replica::CopiedRow;
 use crate::snapshots::{RowPage, SnapshotError, SnapshotFile, SnapshotId};
 
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
-
 pub enum CopyRequest {
     /// Finds or takes a snapshot that contains an entry.
     Snapshot {
@@ -34,10 +34,15 @@ pub enum CopyRequest {
         applied: LogIndex,
         changed: LogIndex,
     },
+    /// Needs cluster version 2.
+    Digest(PartRequest),
+    /// Asks the leader whether the receiver may drop its rows. Needs cluster version 2.
+    Rebuild {
+        receiver: FullNodeId,
+    },
 }
 
 #[derive(derive_more::Debug, Serialize, Deserialize)]
-
 pub enum CopyResponse {
     Snapshot(SnapshotCopy),
     Chunk(#[debug(skip)] Bytes),
@@ -48,6 +53,10 @@ pub enum CopyResponse {
     },
     Rows(Vec<CopiedRow>),
     Failed(String),
+    Digest(PartDigest),
+    Rebuild {
+        is_dispensable: bool,
+    },
 }
 
 /// A snapshot that can be downloaded until a newer snapshot is taken.
@@ -64,6 +73,7 @@ impl GroupHandle {
         let snapshots = self.inner.snapshots.clone();
         let replica = self.inner.replica.clone();
         let response = match request {
+            CopyRequest::Snapshot { .. } if replica.needs_copy() => Err("it needs a copy itself".to_owned()),
             CopyRequest::Snapshot { needed } if self.applied_end() <= needed => {
                 Err(format!("it has not applied index {needed}"))
             }
@@ -83,6 +93,13 @@ impl GroupHandle {
             }
             CopyRequest::Rows { keys, applied, changed } => {
                 read(move || Ok(replica.copy_rows(&keys, applied, changed)?)).await.map(CopyResponse::Rows)
+            }
+            CopyRequest::Digest(request) => {
+                let digest = self.digest_for_member(request).await;
+                digest.map(CopyResponse::Digest).ok_or_else(|| "it cannot hash these rows now".to_owned())
+            }
+            CopyRequest::Rebuild { receiver } => {
+                Ok(CopyResponse::Rebuild { is_dispensable: self.prepare_rebuild(receiver).await })
             }
         };
         response.unwrap_or_else(CopyResponse::Failed)

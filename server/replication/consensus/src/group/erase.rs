@@ -167,13 +167,15 @@ impl GroupHandle {
     }
 
     /// Deletes damaged files that were set aside, and the files of interrupted transfers. Returns their names.
-    pub async fn erase_leftovers(&self) -> Result<Vec<String>, EraseError> {
+    /// With `keeps_evidence`, the rows from before a [rebuild](super::rebuild) stay.
+    pub async fn erase_leftovers(&self, keeps_evidence: bool) -> Result<Vec<String>, EraseError> {
         let handle = self.clone();
-        task::blocking(move || handle.remove_leftovers()).await.map_err(stopped)?
+        task::blocking(move || handle.remove_leftovers(keeps_evidence)).await.map_err(stopped)?
     }
 
-    fn remove_leftovers(&self) -> Result<Vec<String>, EraseError> {
-        let mut removed = self.inner.snapshots.remove_leftovers().map_err(TakeSnapshotError::from)?;
+    fn remove_leftovers(&self, keeps_evidence: bool) -> Result<Vec<String>, EraseError> {
+        let mut removed =
+            self.inner.snapshots.remove_leftovers(keeps_evidence).map_err(TakeSnapshotError::from)?;
         removed.extend(self.inner.snapshots.remove_set_aside_stores().map_err(TakeSnapshotError::from)?);
         if let Some(keys) = self.inner.replica.keys.store().filter(|_| !self.inner.replica.is_data_group()) {
             removed.extend(keys.remove_asides()?);

@@ -1,5 +1,6 @@
 //! The handle to a running group: its state and reads.
 
+mod comparison;
 mod copy;
 mod erase;
 mod force;
@@ -11,6 +12,7 @@ mod membership;
 mod new_member;
 mod open;
 mod propose;
+mod rebuild;
 mod repair;
 mod scrub;
 mod snapshot;
@@ -54,6 +56,7 @@ use crate::replica::{ReadView, Replica};
 use crate::snapshots::Snapshots;
 use crate::state_machine::StateMachine;
 
+pub use comparison::{ComparisonFindings, ComparisonSchedule};
 pub use copy::{CopyRequest, CopyResponse, SnapshotCopy};
 pub use erase::EraseError;
 pub use inbound::{InboundError, SnapshotOfferAnswer};
@@ -116,6 +119,9 @@ struct GroupInner {
     /// Held while the lost vote is replaced.
     lost_records_lock: tokio::sync::Mutex<()>,
     scrub_stage: Mutex<scrub::ScrubStage>,
+    comparison: Mutex<comparison::ComparisonState>,
+    /// On a leader: the last member that was allowed to drop its rows, and when.
+    spared_member: Mutex<Option<(FullNodeId, tokio::time::Instant)>>,
     replica: Arc<Replica>,
     snapshots: Arc<Snapshots>,
     /// Held while a snapshot is built and handed to the Raft library.
@@ -352,7 +358,7 @@ impl GroupHandle {
 
     /// Like [`Self::stale_view`], but may block the calling thread while the store writes a batch.
     pub fn view(&self) -> Result<ReadView, GroupError> {
-        if self.replica().lacks_rows() {
+        if self.replica().needs_copy() {
             return Err(GroupError::NotLeader { leader: self.leader() });
         }
         self.inner.replica.read_view().map_err(|error| GroupError::Stopped(error.to_string()))
@@ -486,7 +492,7 @@ impl GroupHandle {
 
     pub fn is_electable(&self) -> bool {
         self.inner.is_electable.load(Ordering::SeqCst)
-            && !self.replica().lacks_rows()
+            && !self.replica().needs_copy()
             && self.lost_records().is_none()
     }
 

@@ -120,6 +120,8 @@ pub struct Replica {
     other_damage: Mutex<elastickv_engine::DamageSummary>,
     /// The rows were dropped to make room for a copy. No entry is applied until that copy is installed.
     pub(crate) lacks_rows: watch::Sender<bool>,
+    /// A majority has other rows. Nobody may read these rows, but entries are still applied.
+    pub(crate) is_outvoted: AtomicBool,
     /// Held while entries are applied.
     pub(crate) applying: tokio::sync::Mutex<()>,
     written_rows: AtomicU64,
@@ -198,6 +200,7 @@ impl Replica {
             lost_rows: Mutex::default(),
             other_damage: Mutex::default(),
             lacks_rows: watch::Sender::new(lacks_rows),
+            is_outvoted: AtomicBool::new(false),
             applying: tokio::sync::Mutex::default(),
             gc_findings: Mutex::new(GcFindings::new(applied.state.oldest)),
             keys,
@@ -257,6 +260,11 @@ impl Replica {
 
     pub fn lacks_rows(&self) -> bool {
         *self.lacks_rows.borrow()
+    }
+
+    /// Whether the rows are missing or wrong.
+    pub fn needs_copy(&self) -> bool {
+        self.is_outvoted.load(Ordering::SeqCst) || self.lacks_rows()
     }
 
     /// Also true after [`Self::drop_rows`] has failed.
@@ -484,7 +492,7 @@ impl Replica {
     }
 
     pub(crate) fn waiting(&self) -> Option<GroupWaitReason> {
-        self.activity.lock().waiting.or(self.lacks_rows().then_some(GroupWaitReason::Copy))
+        self.activity.lock().waiting.or(self.needs_copy().then_some(GroupWaitReason::Copy))
     }
 
     /// Since when the state machine has been applying entries without reporting a wait.

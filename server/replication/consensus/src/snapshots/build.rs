@@ -18,7 +18,7 @@ use crate::replica::{ReadView, Replica};
 
 /// After this many bytes, a build syncs its file and checks the free disk space. A single sync of a large snapshot
 /// would block the syncs of the log.
-const STEP_BYTES: u64 = 1 << 20;
+pub(super) const STEP_BYTES: u64 = 1 << 20;
 const STATE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Clears `in_progress` when a build ends.

@@ -7,12 +7,14 @@
 //! snapshots/<id>.building                being built; removed at the next start
 //! snapshots/<id>.incoming                being received; kept over a restart, so that the transfer can continue
 //! snapshots/<name>.damaged               a damaged snapshot that was set aside
+//! snapshots/<id>.differing               the rows of this replica when they differed from those of a majority
 //! ```
 //!
 //! `<index>` has 16 hex digits and `<id>` has 32. Only one complete snapshot is kept.
 
 mod build;
 mod download;
+mod evidence;
 mod full_members;
 mod install;
 mod key_version;
@@ -57,6 +59,7 @@ const STREAMED: &str = ".streamed";
 const BUILDING: &str = ".building";
 const INCOMING: &str = ".incoming";
 const DAMAGED: &str = ".damaged";
+const DIFFERING: &str = ".differing";
 /// A store that cannot be opened is renamed to a directory with this prefix.
 const SET_ASIDE_PREFIX: &str = "state.aside-";
 
@@ -399,13 +402,14 @@ impl Snapshots {
         self.in_progress.lock().as_ref().map(|(_, min_index)| *min_index)
     }
 
-    /// Names of files that may still contain old rows: damaged snapshots, interrupted transfers, and
+    /// Names of files that may still contain old rows: damaged snapshots, differing rows, interrupted transfers, and
     /// unfinished builds that could not be removed.
     pub fn leftovers(&self) -> Result<Vec<String>, SnapshotError> {
         let in_progress = self.in_progress.lock().as_ref().map(|(name, _)| name.clone());
         let names = self.files.list(&self.dir).map_err(|error| self.dir_error(error))?;
         let is_leftover = |name: &String| {
             name.ends_with(DAMAGED)
+                || name.ends_with(DIFFERING)
                 || name.ends_with(INCOMING)
                 || name.ends_with(BUILDING) && in_progress.as_ref() != Some(name)
         };
@@ -414,11 +418,12 @@ impl Snapshots {
 
     /// Waits until no snapshot is being built, and removes the leftovers. An incoming transfer restarts from the
     /// beginning.
-    pub fn remove_leftovers(&self) -> Result<Vec<String>, SnapshotError> {
+    pub fn remove_leftovers(&self, keeps_evidence: bool) -> Result<Vec<String>, SnapshotError> {
         let _guard = self.building.lock();
         let mut incoming = self.incoming.lock();
         *incoming = None;
-        let names = self.leftovers()?;
+        let mut names = self.leftovers()?;
+        names.retain(|name| !(keeps_evidence && name.ends_with(DIFFERING)));
         for name in &names {
             self.files.remove(&self.dir.join(name)).map_err(|error| self.dir_error(error))?;
         }

@@ -39,7 +39,8 @@ impl ErasableData for LocalRewriter {
     }
 
     async fn erase_leftovers(&self) -> Result<Vec<String>, EraseError> {
-        self.group.erase_leftovers().await
+        // A finished job runs again after each installed snapshot, and so also after a rebuild.
+        self.group.erase_leftovers(self.job().is_some_and(|job| job.phase.is_over())).await
     }
 
     fn is_cut_over(&self) -> bool {

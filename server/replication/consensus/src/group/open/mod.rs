@@ -353,6 +353,8 @@ impl PreparedGroup {
                 lost_records: Mutex::new(lost_records),
                 lost_records_lock: tokio::sync::Mutex::default(),
                 scrub_stage: Mutex::default(),
+                comparison: Mutex::default(),
+                spared_member: Mutex::default(),
                 replica,
                 snapshots,
                 snapshot_lock: tokio::sync::Mutex::default(),
