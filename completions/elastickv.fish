@@ -62,7 +62,7 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -l keep-log-entries -d
 complete -c elastickv -n "__fish_elastickv_needs_command" -l storage-reserve -d 'Free disk space below which writes are rejected [default: 256MiB]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l gc-retention -d 'How long old versions stay readable before garbage collection removes them [default: 10m]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l gc-rate -d 'Rows per second that garbage collection examines; 0 disables it [default: 50000]' -r
-complete -c elastickv -n "__fish_elastickv_needs_command" -l scrub-rate -d 'Bytes per second at which the node reads its files to find damage; 0 disables this scrub [default: 4MiB]' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l scrub-rate -d 'Bytes per second at which the node reads its files to find damage, and compares its data with other replicas; 0 disables this scrub [default: 4MiB]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l scrub-interval -d 'Pause between two passes of the scrub [default: 24h]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l shutdown-delay -d 'How long a stopping node reports "not ready" before it closes its ports. It applies only if /readyz was requested within the last minute [default: 5s]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l shutdown-timeout -d 'How long a stopping node waits for the running requests of DynamoDB, SQS and S3 clients [default: 60s]' -r
@@ -125,7 +125,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l keep-log-ent
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l storage-reserve -d 'Free disk space below which writes are rejected [default: 256MiB]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l gc-retention -d 'How long old versions stay readable before garbage collection removes them [default: 10m]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l gc-rate -d 'Rows per second that garbage collection examines; 0 disables it [default: 50000]' -r
-complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l scrub-rate -d 'Bytes per second at which the node reads its files to find damage; 0 disables this scrub [default: 4MiB]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l scrub-rate -d 'Bytes per second at which the node reads its files to find damage, and compares its data with other replicas; 0 disables this scrub [default: 4MiB]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l scrub-interval -d 'Pause between two passes of the scrub [default: 24h]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l shutdown-delay -d 'How long a stopping node reports "not ready" before it closes its ports. It applies only if /readyz was requested within the last minute [default: 5s]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l shutdown-timeout -d 'How long a stopping node waits for the running requests of DynamoDB, SQS and S3 clients [default: 60s]' -r
@@ -199,7 +199,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_s
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l storage-reserve -d 'Free disk space below which writes are rejected [default: 256MiB]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l gc-retention -d 'How long old versions stay readable before garbage collection removes them [default: 10m]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l gc-rate -d 'Rows per second that garbage collection examines; 0 disables it [default: 50000]' -r
-complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l scrub-rate -d 'Bytes per second at which the node reads its files to find damage; 0 disables this scrub [default: 4MiB]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l scrub-rate -d 'Bytes per second at which the node reads its files to find damage, and compares its data with other replicas; 0 disables this scrub [default: 4MiB]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l scrub-interval -d 'Pause between two passes of the scrub [default: 24h]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l shutdown-delay -d 'How long a stopping node reports "not ready" before it closes its ports. It applies only if /readyz was requested within the last minute [default: 5s]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l shutdown-timeout -d 'How long a stopping node waits for the running requests of DynamoDB, SQS and S3 clients [default: 60s]' -r

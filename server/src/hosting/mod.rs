@@ -72,6 +72,7 @@ pub struct Hosting {
     catalog_confirmed: OnceCell<()>,
     /// The groups for which a starting node waits.
     catching_up: Mutex<BTreeSet<GroupId>>,
+    comparison_pacing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Hosting {
@@ -104,6 +105,7 @@ impl Hosting {
             services,
             slots: Mutex::default(),
             catching_up: Mutex::default(),
+            comparison_pacing: Arc::default(),
             slot_freed: Notify::new(),
             obstacles: Arc::default(),
             catalog_confirmed: OnceCell::new(),

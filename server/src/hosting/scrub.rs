@@ -19,7 +19,11 @@ const MIN_STEP_BYTES: u64 = 64 << 10;
 impl Hosting {
     pub(super) fn start_comparisons(&self, replica: &GroupHandle) {
         let config = &self.opener.config;
-        let schedule = ComparisonSchedule { rate: config.scrub_rate, interval: config.scrub_interval };
+        let schedule = ComparisonSchedule {
+            rate: config.scrub_rate,
+            interval: config.scrub_interval,
+            pacing: self.comparison_pacing.clone(),
+        };
         let store = self.store.clone();
         let comparisons = replica.clone().compare_regularly(schedule);
         replica.supervisor().start("comparison", async move {

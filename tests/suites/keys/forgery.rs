@@ -222,6 +222,71 @@ async fn a_replica_with_dropped_rows_stops_leading_and_is_rebuilt() -> Result<()
     Ok(())
 }
 
+/// The third voter needs a snapshot, and the forged leader would give it the same wrong rows.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn disputed_rows_are_not_copied() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = start_with_dropped_rows(ClusterConfig::for_ranges("disputed-rows")).await?;
+    let [victim, honest, absent] = [0, 1, 2].map(|at| &cluster.nodes()[at]);
+    wait_for_damage(victim, GROUPS[0], |damage| !damage.differs_from.is_empty()).await?;
+    put(&cluster, "later", NEW).await?;
+    wait::until("the purge of the entries that the third voter lacks", TIMEOUT, || async {
+        victim.client().snapshot(true).await?;
+        let groups = victim.client().describe().await?.groups;
+        let control = groups.first().context("no group")?;
+        let mut members = control.members.iter().filter(|member| member.name == absent.name);
+        ensure!(
+            members
+                .all(|member| member.matched_index.is_none_or(|index| index + 1 < control.first_log_index))
+        );
+        Ok(())
+    })
+    .await?;
+    cluster.start(absent.index)?;
+    wait::until_true("the refusal", TIMEOUT, async || victim.process.log().contains("it sends no snapshot"))
+        .await?;
+
+    cluster.terminate(victim.index).await?;
+    cluster.settle(2 * TIMEOUT).await?;
+    cluster.start(victim.index)?;
+    wait_until_rebuilt(&cluster, victim).await?;
+    for node in [victim, honest, absent] {
+        ensure!(local_value(node, KEYS[0]).await? == NEW, "{} has the old value", node.name);
+    }
+    cluster.abandon();
+    Ok(())
+}
+
+/// The outvoted replica is needed for the quorum.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn writes_continue_if_a_voter_fails_during_a_rebuild() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = start(ClusterConfig::for_ranges("failed-rebuild")).await?;
+    let [leader, victim, other] = cluster.leader_and_followers().await?;
+    cluster.terminate(victim.index).await?;
+    drop_newest_version(victim, GROUPS[0], KEYS[0])?;
+    wait_for_damage(leader, GROUPS[0], |damage| damage.compared_ms.is_some()).await?;
+    cluster.start(victim.index)?;
+    wait::until_true("the verdict", TIMEOUT, async || victim.process.log().contains("rebuilding it")).await?;
+    cluster.kill(&[other.index])?;
+    for _ in 0..3 {
+        let write = || async { Ok(leader.client().put("later".into(), NEW.into(), request_id()).await?) };
+        wait::until("a write", TIMEOUT, write).await?;
+    }
+    cluster.start(other.index)?;
+    wait_until_rebuilt(&cluster, victim).await?;
+    cluster.abandon();
+    Ok(())
+}
+
+async fn wait_until_rebuilt(cluster: &Cluster, victim: &Node) -> Result<()> {
+    wait_for_damage(victim, GROUPS[0], |damage| damage.rebuilds == 1).await?;
+    wait_until_healthy(cluster).await?;
+    cluster.check_digests().await.map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: a control"]
 async fn without_comparisons_a_leader_serves_old_values() -> Result<()> {
@@ -237,7 +302,7 @@ async fn without_comparisons_a_leader_serves_old_values() -> Result<()> {
     cluster.finish().await
 }
 
-/// Each of two replicas is outvoted with the help of the other one. They must not drop their rows together.
+/// Each of two replicas is outvoted with the help of the other one. Neither may get the rows of the other.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow"]
 async fn replicas_that_differ_in_different_parts_are_rebuilt_one_after_the_other() -> Result<()> {

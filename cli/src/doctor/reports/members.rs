@@ -69,7 +69,7 @@ fn differing_replicas(member: &SurveyedMember) -> Option<Finding> {
             Finding::new(Code::DigestsDiffer, name, text)
                 .with_means("no majority agrees, so nothing is rebuilt, and clients may get wrong values")
                 .with_try(
-                    "start all voters; if the finding stays, keep all data directories and restore a backup",
+                    "start all voters; if the finding stays, stop the member with the wrong data until the others agree",
                 ),
         );
     }

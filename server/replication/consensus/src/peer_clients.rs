@@ -44,6 +44,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// A stream keeps deleted data on the disk of its sender, which may be as full as the receiver.
 const FULL_RECEIVER_BACKOFF: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const DISPUTE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
@@ -209,6 +210,14 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let peers = self.peers.clone();
         // A member that is down must not make this node copy or verify its store.
+        if peers.replica.is_disputed() {
+            let reason = "the rows of this replica are disputed, so it sends no snapshot";
+            tracing::warn!(group = peers.group.get(), to = %self.member.name, "{reason}");
+            return tokio::select! {
+                closed = cancel => Err(StreamingError::Closed(closed)),
+                () = tokio::time::sleep(DISPUTE_RETRY_INTERVAL) => Err(snapshot_error(reason)),
+            };
+        }
         let is_running = self.is_running(convert::vote(&vote)).await;
         if !is_running || !peers.snapshots.can_send(&snapshot.snapshot) {
             if is_running

@@ -102,6 +102,7 @@ impl MoveExport<'_> {
         if before.is_restoring(span.keys()) {
             return Err(RangeRejection::Restoring.into());
         }
+        self.check_undisputed()?;
         // The target accepts this command only once. So two copies cannot mix, which could bring a deleted key back.
         self.on_target(OwnershipCommand::BeginImport { id, span: span.clone() }).await?;
         let _pin = self.group.pin_oldest()?;
@@ -121,11 +122,20 @@ impl MoveExport<'_> {
             return Err(RangeRejection::Restoring.into());
         }
         self.copy_changes(&mut feed, up_to).await?;
+        self.check_undisputed()?;
 
         // The source may have dropped results during the copy, so its horizon is read last.
         let horizon = horizon.max(self.group.handle().applied().state.horizon);
         self.on_target(OwnershipCommand::Adopt { id, up_to, oldest, horizon }).await?;
         tracing::info!(%id, frozen_ms = millis(frozen.elapsed()), "the target group has adopted the ranges");
+        Ok(())
+    }
+
+    /// The target would get the rows of this replica alone.
+    fn check_undisputed(&self) -> Result<(), MoveError> {
+        if self.group.handle().replica().is_disputed() {
+            return Err(MoveError::Failed("the replicas of the source group have different data".to_owned()));
+        }
         Ok(())
     }
 

@@ -2,21 +2,24 @@
 //!
 //! Each replica checks itself. A pass goes through its keys in *parts*. The replica hashes the values of a part at one
 //! timestamp, and asks the voters to do the same. If a majority agrees on another digest, the replica is
-//! [rebuilt](super::rebuild). Without such a majority, the difference is only reported.
+//! [rebuilt](super::rebuild). Without such a majority, the difference is reported, and the replica sends no copies.
 //!
 //! A start begins a new pass, because the files may have been changed while the node was stopped.
 
 use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_mvcc::{RowError, RowReader};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
+use elastickv_sys::worker::WorkerError;
 use elastickv_types::{FullNodeId, LogIndex, NodeName, Span, Timestamp};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::GroupHandle;
 use super::copy::{CopyRequest, CopyResponse};
@@ -29,13 +32,20 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a voter may need to apply the entries that the asking replica has applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// If the other voter of a dispute stops answering for this long, the replica sends copies again. So the operator can
+/// decide a dispute by stopping a member.
+const DISPUTE_TIMEOUT: Duration = Duration::from_secs(30);
+/// After this time without a verdict, the worker fails. A forged state can prevent all verdicts.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ComparisonSchedule {
-    /// How many bytes per second a replica hashes for all comparisons of its group. `None` disables them.
+    /// How many bytes per second a node hashes for all comparisons. `None` disables them.
     pub rate: Option<NonZeroU64>,
     /// The pause between two passes.
     pub interval: Duration,
+    /// The replicas of a node hold this lock during their pauses, so that they share the rate.
+    pub pacing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// What the comparisons have found since the start of the replica.
@@ -63,8 +73,6 @@ pub(super) struct ComparisonState {
 pub struct PartRequest {
     /// After this entry, no commit has a timestamp up to `at`.
     applied: LogIndex,
-    /// The last move or restore. These replace rows below `at`.
-    changed: LogIndex,
     at: Timestamp,
     #[debug(skip)]
     start: Bytes,
@@ -74,6 +82,8 @@ pub struct PartRequest {
 #[debug("PartDigest")]
 pub struct PartDigest {
     hash: Bytes,
+    /// The last move or restore.
+    changed: LogIndex,
     /// The start of the next part.
     next: Option<Bytes>,
 }
@@ -96,12 +106,13 @@ impl PartRequest {
     fn of(read: &ReadView, start: Bytes) -> Option<Self> {
         let state = &read.applied.state;
         let at = Some(state.applied_up_to()).filter(|at| *at >= state.oldest)?;
-        Some(Self { applied: read.applied.last?.index, changed: state.ownership.changed, at, start })
+        Some(Self { applied: read.applied.last?.index, at, start })
     }
 
+    /// Whether a later view still has the rows. Garbage collection, moves and restores change rows below `at`.
     fn fits(&self, read: &ReadView) -> bool {
         let state = &read.applied.state;
-        state.oldest <= self.at && state.ownership.changed == self.changed
+        state.oldest <= self.at && state.ownership.changed <= self.applied
     }
 
     async fn digest(&self, read: ReadView) -> Option<Result<PartDigest, RowError>> {
@@ -112,7 +123,8 @@ impl PartRequest {
             // With `oldest` at the same timestamp, the digest covers only the version that a reader sees.
             let reader = RowReader { view: &**view, keyspace: rows, cipher: &**cipher, oldest: at };
             let (digest, next) = reader.digest_of_first(&rest, at, PART_BYTES)?;
-            Ok(PartDigest { hash: Bytes::copy_from_slice(&digest.hash), next })
+            let changed = applied.state.ownership.changed;
+            Ok(PartDigest { hash: Bytes::copy_from_slice(&digest.hash), changed, next })
         };
         task::blocking(hash).await.ok()
     }
@@ -151,20 +163,19 @@ impl GroupHandle {
     /// Whether a majority has confirmed all rows since the start. If not, the pass continues at full speed.
     pub(super) fn confirm_rows_soon(&self) -> bool {
         let mut state = self.inner.comparison.lock();
-        state.is_urgent = !state.is_trusted;
-        state.is_trusted
+        let is_trusted = state.is_trusted || self.replica().has_one_voter();
+        state.is_urgent = !is_trusted;
+        is_trusted
     }
 
     /// Needs cluster version 2.
     pub async fn compare_regularly(self, schedule: ComparisonSchedule) {
-        // A restart may have interrupted a rebuild.
-        self.finish_rebuild().await;
         let Some(rate) = schedule.rate.filter(|_| !SafetyRule::ReplicaComparison.is_disabled()) else {
             self.inner.comparison.lock().is_trusted = true;
             return;
         };
         loop {
-            self.compare_all_parts(rate).await;
+            self.compare_all_parts(rate, &schedule.pacing).await;
             {
                 let mut state = self.inner.comparison.lock();
                 state.is_trusted = true;
@@ -174,12 +185,18 @@ impl GroupHandle {
         }
     }
 
-    async fn compare_all_parts(&self, rate: NonZeroU64) {
+    async fn compare_all_parts(&self, rate: NonZeroU64, pacing: &tokio::sync::Mutex<()>) {
+        let worker = self.worker("comparison");
         let mut start = Bytes::new();
+        let mut last_verdict = Instant::now();
         loop {
             let membership = self.status().membership;
             let verdict = self.compare_part(&membership, start.clone()).await;
             self.record_verdict(&membership, &verdict);
+            if verdict != Verdict::Unknown {
+                last_verdict = Instant::now();
+            }
+            worker.record_round(self.check_silence(last_verdict.elapsed()));
             match verdict {
                 Verdict::Confirmed { next: None } => return,
                 Verdict::Confirmed { next: Some(next) } => {
@@ -188,6 +205,7 @@ impl GroupHandle {
                     if !is_urgent {
                         // Each voter also hashes the parts of all other members.
                         let bytes = PART_BYTES * membership.members.len();
+                        let _turn = pacing.lock().await;
                         sleep(Duration::from_secs_f64(bytes as f64 / rate.get() as f64)).await;
                     }
                 }
@@ -196,6 +214,19 @@ impl GroupHandle {
                 Verdict::Undecided(_) | Verdict::Unknown => sleep(RETRY_INTERVAL).await,
             }
         }
+    }
+
+    /// `silence` is the time since the last verdict.
+    fn check_silence(&self, silence: Duration) -> Result<(), WorkerError> {
+        if silence >= DISPUTE_TIMEOUT {
+            self.replica().is_disputed.store(false, Ordering::SeqCst);
+        }
+        if silence < VERDICT_TIMEOUT || self.replica().has_one_voter() || self.applied().last.is_none() {
+            return Ok(());
+        }
+        Err(WorkerError::permanent(
+            "cannot compare the data with that of a majority; run `elastickv-admin cluster digest`",
+        ))
     }
 
     async fn compare_part(&self, membership: &Membership, start: Bytes) -> Verdict {
@@ -242,6 +273,9 @@ impl GroupHandle {
         let group = self.id().get();
         let ComparisonState { findings, is_trusted, .. } = &mut *self.inner.comparison.lock();
         *is_trusted &= !differs;
+        if *verdict != Verdict::Unknown {
+            self.replica().is_disputed.store(differs, Ordering::SeqCst);
+        }
         match verdict {
             Verdict::Confirmed { next } => {
                 findings.differs_from.clear();
@@ -267,7 +301,7 @@ impl GroupHandle {
                 let members = voters.iter().filter_map(|voter| membership.members.get(voter));
                 findings.differs_from = members.map(|member| member.name.clone()).collect();
             }
-            Verdict::Unknown => {}
+            Verdict::Unknown => findings.differs_from.retain(|name| membership.by_name(name).is_some()),
         }
     }
 }
@@ -284,7 +318,11 @@ mod tests {
     fn verdict(voters: &[&[usize]], digests: &str) -> Verdict {
         let voters = voters.iter().map(|set| set.iter().copied().map(node).collect()).collect();
         let digest = |letter: u8| {
-            letter.is_ascii_lowercase().then(|| PartDigest { hash: vec![letter].into(), next: None })
+            letter.is_ascii_lowercase().then(|| PartDigest {
+                hash: vec![letter].into(),
+                changed: LogIndex::new(1),
+                next: None,
+            })
         };
         let others = digests.bytes().enumerate().skip(1);
         let answers = Vec::from_iter(others.filter_map(|(at, letter)| Some((node(at), digest(letter)?))));

@@ -36,7 +36,7 @@ pub enum CopyRequest {
     },
     /// Needs cluster version 2.
     Digest(PartRequest),
-    /// Asks the leader whether the receiver may drop its rows. Needs cluster version 2.
+    /// Asks the leader whether the receiver may refuse entries in order to get a snapshot. Needs cluster version 2.
     Rebuild {
         receiver: FullNodeId,
     },
@@ -73,7 +73,9 @@ impl GroupHandle {
         let snapshots = self.inner.snapshots.clone();
         let replica = self.inner.replica.clone();
         let response = match request {
-            CopyRequest::Snapshot { .. } if replica.needs_copy() => Err("it needs a copy itself".to_owned()),
+            CopyRequest::Snapshot { .. } if replica.is_disputed() => {
+                Err("its data differs from that of a voter".to_owned())
+            }
             CopyRequest::Snapshot { needed } if self.applied_end() <= needed => {
                 Err(format!("it has not applied index {needed}"))
             }

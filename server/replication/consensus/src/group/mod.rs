@@ -120,7 +120,9 @@ struct GroupInner {
     lost_records_lock: tokio::sync::Mutex<()>,
     scrub_stage: Mutex<scrub::ScrubStage>,
     comparison: Mutex<comparison::ComparisonState>,
-    /// On a leader: the last member that was allowed to drop its rows, and when.
+    /// Whether the leader lets this replica refuse entries, so that it is [rebuilt](rebuild).
+    is_spared: AtomicBool,
+    /// On a leader: the last member that got this permission, and when.
     spared_member: Mutex<Option<(FullNodeId, tokio::time::Instant)>>,
     replica: Arc<Replica>,
     snapshots: Arc<Snapshots>,

@@ -38,6 +38,9 @@ impl GroupHandle {
         if self.replica().lacks_rows() {
             self.require_snapshot(self.applied_end());
         }
+        if self.awaits_rebuild() {
+            return self.refuse_entries(call, self.applied_end());
+        }
         let raw = self.inner.required_snapshot.load(SeqCst);
         if raw == NO_SNAPSHOT {
             return Ok(());
@@ -50,10 +53,14 @@ impl GroupHandle {
             tracing::debug!(least = raw, reached = reached.is_ok(), "the required snapshot is applied");
             return Ok(());
         }
-        match call.previous.is_none_or(|id| self.inner.log.id_at(id.index) == Some(id)) {
-            true => Err(InboundError::BeforeSnapshot { least }),
-            false => Ok(()),
+        self.refuse_entries(call, least)
+    }
+
+    fn refuse_entries(&self, call: &AppendCall, least: LogIndex) -> Result<(), InboundError> {
+        if call.previous.is_none_or(|id| self.inner.log.id_at(id.index) == Some(id)) {
+            return Err(InboundError::BeforeSnapshot { least });
         }
+        Ok(())
     }
 
     /// Takes a snapshot with rows whenever a member needs one.

@@ -1,15 +1,14 @@
 //! Replaces the rows of a replica that a majority has [outvoted](super::comparison) (ADR 109).
 //!
 //! ```text
-//! 1. The replica stops serving reads, and hands over the leadership. It still acknowledges entries.
+//! 1. The replica stops serving reads, and hands over the leadership.
 //! 2. It keeps a copy of its rows as evidence.
-//! 3. It waits until the leader can spare it, and drops its rows.
-//! 4. It refuses entries, so the leader sends a snapshot.
+//! 3. While the leader can spare it, it refuses entries. The leader then sends a snapshot.
 //! ```
 //!
-//! The leader spares only one replica at a time, and never itself. Otherwise, replicas that differ in different keys
-//! could all drop their rows at the same moment. The leader also compares its own rows first. Otherwise, a second
-//! replica with wrong rows could turn them into the majority.
+//! At all other times, the replica acknowledges entries, so it still counts for the quorum. The leader spares one
+//! replica at a time. It also compares its own rows first. Otherwise, a second replica with wrong rows could turn them
+//! into the majority.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,7 +16,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_fsm::{Command, TimestampBounds};
 use elastickv_sys::task;
-use elastickv_sys::worker::WorkerError;
 use elastickv_types::FullNodeId;
 use tokio::time::{Instant, sleep};
 
@@ -25,58 +23,55 @@ use super::GroupHandle;
 use super::copy::{CopyRequest, CopyResponse};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// After this time, the leader has noticed that a spared replica refuses its entries.
-const SPARING_TIME: Duration = Duration::from_secs(30);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A spared replica asks again within this time.
+const SPARING_TIME: Duration = Duration::from_secs(5);
 
 impl GroupHandle {
     /// `start` is the first key that may differ.
     pub(super) async fn rebuild(&self, start: Bytes) {
-        self.set_outvoted(true);
-        while self.is_leader() && self.transfer_leadership().await.is_err() {
+        let replica = self.replica();
+        replica.is_outvoted.store(true, Ordering::SeqCst);
+        self.inner.raft.runtime_config().elect(self.is_electable());
+        self.leave_leadership().await;
+        self.keep_evidence(start).await;
+        // The installation of a snapshot clears the flag.
+        while replica.is_outvoted.load(Ordering::SeqCst) {
+            // An election that had begun before the verdict may have succeeded.
+            self.leave_leadership().await;
+            let is_spared = self.ask_leader_for_rebuild().await;
+            self.inner.is_spared.store(is_spared, Ordering::SeqCst);
             sleep(RETRY_INTERVAL).await;
         }
-        let group = self.clone();
-        let kept = task::blocking(move || group.inner.snapshots.keep_evidence(group.replica(), &start)).await;
-        match kept.map_err(|error| error.to_string()).and_then(|kept| kept.map_err(|error| error.to_string()))
-        {
-            Ok(file) => tracing::warn!(group = %self.id(), file = %file.display(), "kept the differing rows"),
-            Err(error) => tracing::warn!(group = %self.id(), error, "cannot keep the differing rows"),
-        }
-        let worker = self.worker("rebuild");
-        while worker.record_round(self.drop_rows_if_spared().await) != Some(true) {
-            sleep(RETRY_INTERVAL).await;
-        }
-        self.set_outvoted(false);
-        self.finish_rebuild().await;
+        self.inner.is_spared.store(false, Ordering::SeqCst);
+        self.inner.raft.runtime_config().elect(self.is_electable());
         tracing::warn!(group = %self.id(), "the replica has the rows of the leader again");
     }
 
-    fn set_outvoted(&self, is_outvoted: bool) {
-        self.replica().is_outvoted.store(is_outvoted, Ordering::SeqCst);
-        self.inner.raft.runtime_config().elect(self.is_electable());
+    /// Whether the replica refuses entries in order to get a snapshot.
+    pub(super) fn awaits_rebuild(&self) -> bool {
+        self.inner.is_spared.load(Ordering::SeqCst) && self.replica().is_outvoted.load(Ordering::SeqCst)
     }
 
-    async fn drop_rows_if_spared(&self) -> Result<bool, WorkerError> {
-        // An election that had begun before the verdict may have succeeded.
-        if self.is_leader() {
-            drop(self.transfer_leadership().await);
-        }
-        let is_spared = self.ask_leader_for_rebuild().await;
-        if is_spared {
-            self.replica().drop_rows().await.map_err(WorkerError::permanent)?;
-        }
-        Ok(is_spared)
-    }
-
-    pub(super) async fn finish_rebuild(&self) {
-        while self.replica().lacks_rows() {
-            self.ask_leader_for_rebuild().await;
+    async fn leave_leadership(&self) {
+        while self.is_leader() && self.transfer_leadership().await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Returns whether this replica may drop its rows.
+    async fn keep_evidence(&self, start: Bytes) {
+        let group = self.clone();
+        let kept =
+            task::blocking(move || match group.inner.snapshots.keep_evidence(group.replica(), &start) {
+                Ok(file) => {
+                    tracing::warn!(group = %group.id(), file = %file.display(), "kept the differing rows")
+                }
+                Err(error) => tracing::warn!(group = %group.id(), %error, "cannot keep the differing rows"),
+            });
+        drop(kept.await);
+    }
+
+    /// Returns whether the leader can spare this replica.
     async fn ask_leader_for_rebuild(&self) -> bool {
         let Some(leader) = self.leader().filter(|id| *id != self.me()).and_then(|id| self.member(id)) else {
             return false;
@@ -86,18 +81,20 @@ impl GroupHandle {
         matches!(response, Ok(CopyResponse::Rebuild { is_dispensable: true }))
     }
 
-    /// On the leader: returns whether the member may drop its rows.
+    /// On the leader: returns whether the group can commit without the member.
     pub(super) async fn prepare_rebuild(&self, member: FullNodeId) -> bool {
-        let Some(term) = self.leading_term().filter(|_| !self.replica().needs_copy()) else { return false };
-        if !self.has_current_majority_without(member) {
+        let Some(term) = self.leading_term() else { return false };
+        if !self.confirm_rows_soon() || !self.has_current_majority_without(member) || !self.spare(member) {
             return false;
         }
         // The member installs only a snapshot that is newer than its log. An idle group would never have one.
         self.propose(term, &Command::Ceiling(TimestampBounds::default()), Box::new(drop)).await;
+        true
+    }
+
+    fn spare(&self, member: FullNodeId) -> bool {
         let mut spared = self.inner.spared_member.lock();
-        let spares_another =
-            spared.is_some_and(|(other, since)| other != member && since.elapsed() < SPARING_TIME);
-        if spares_another || !self.confirm_rows_soon() {
+        if spared.is_some_and(|(other, since)| other != member && since.elapsed() < SPARING_TIME) {
             return false;
         }
         *spared = Some((member, Instant::now()));

@@ -122,6 +122,8 @@ pub struct Replica {
     pub(crate) lacks_rows: watch::Sender<bool>,
     /// A majority has other rows. Nobody may read these rows, but entries are still applied.
     pub(crate) is_outvoted: AtomicBool,
+    /// A voter has other rows, and no majority has confirmed these rows since.
+    pub(crate) is_disputed: AtomicBool,
     /// Held while entries are applied.
     pub(crate) applying: tokio::sync::Mutex<()>,
     written_rows: AtomicU64,
@@ -201,6 +203,7 @@ impl Replica {
             other_damage: Mutex::default(),
             lacks_rows: watch::Sender::new(lacks_rows),
             is_outvoted: AtomicBool::new(false),
+            is_disputed: AtomicBool::new(false),
             applying: tokio::sync::Mutex::default(),
             gc_findings: Mutex::new(GcFindings::new(applied.state.oldest)),
             keys,
@@ -260,6 +263,11 @@ impl Replica {
 
     pub fn lacks_rows(&self) -> bool {
         *self.lacks_rows.borrow()
+    }
+
+    /// Such rows must not be copied to another replica, because they would then be the majority.
+    pub fn is_disputed(&self) -> bool {
+        self.is_disputed.load(Ordering::SeqCst)
     }
 
     /// Whether the rows are missing or wrong.
@@ -344,6 +352,8 @@ impl Replica {
         *self.uncounted_until.lock() = ready.applied.state.last_commit_ts;
         self.write(ready.batch, ready.applied, Some(membership))?;
         self.return_tables(ready.tables);
+        self.is_outvoted.store(false, Ordering::SeqCst);
+        self.is_disputed.store(false, Ordering::SeqCst);
         self.lacks_rows.send_replace(false);
         Ok(())
     }

@@ -354,6 +354,7 @@ impl PreparedGroup {
                 lost_records_lock: tokio::sync::Mutex::default(),
                 scrub_stage: Mutex::default(),
                 comparison: Mutex::default(),
+                is_spared: AtomicBool::new(false),
                 spared_member: Mutex::default(),
                 replica,
                 snapshots,
