@@ -219,8 +219,7 @@ impl Cluster for ClusterService {
                 && caller.check_reads_all(elastickv_store::ResourceKind::Everything).is_ok()
                 && let Some(replica) = self.node.group_named(group.group_id)
             {
-                damage.lost_data =
-                    name_rows(&self.backups, &replica.handle().replica().lost_rows().keys).await;
+                damage.lost_data = name_rows(&self.backups, &replica.handle().replica().lost_rows()).await;
             }
         }
         Ok(Response::new(response))

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_backup::{BackupState, Backups, ContainerKind};
+use elastickv_consensus::LostRows;
 use elastickv_proto::v1::recover_response::{Group, Range, Transaction};
 use elastickv_proto::v1::recovery_server::Recovery;
 use elastickv_proto::v1::{RecoverRequest, RecoverResponse};
 use elastickv_ranges::{Assessment, LostWrites, RangesError};
 use elastickv_repository::BackupError;
 use elastickv_types::key_spaces::{
-    DYNAMODB_DEFINITIONS, NAME_SECRET, REDIS_CODE, REDIS_KEYS, S3_DIRECTORY, SQS_DIRECTORY, USERS,
+    DYNAMODB_DEFINITIONS, NAME_SECRET, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, S3_DIRECTORY, SQS_DIRECTORY,
+    USERS,
 };
 use elastickv_types::{GroupId, NodeName, Span, SpanSet, Timestamp};
 use tonic::{Request, Response};
@@ -129,16 +131,18 @@ async fn known_names(backups: &Backups) -> Vec<KnownNames> {
 }
 
 /// The keys, databases, tables, queues or buckets that a restore must select to replace these rows.
-pub(super) async fn name_rows(backups: &Backups, keys: &[Bytes]) -> Vec<String> {
+pub(super) async fn name_rows(backups: &Backups, lost: &LostRows) -> Vec<String> {
     const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
     let containers = tokio::time::timeout(LOOKUP_TIMEOUT, known_names(backups)).await.unwrap_or_default();
-    let name = |key: &Bytes| {
-        data_in(&Span::with_prefix(key), &containers)
-            .pop()
-            .unwrap_or_else(|| format!("key {}", key.escape_ascii()))
+    let name = |key: &Bytes| match data_in(&Span::with_prefix(key), &containers).pop() {
+        Some(name) => name,
+        None if key.starts_with(RESERVED_PREFIX) => "rows of an unknown or deleted resource".to_owned(),
+        None => format!("key {}", key.escape_ascii()),
     };
-    let mut names = Vec::from_iter(keys.iter().map(name));
+    let mut names = Vec::from_iter(lost.keys.iter().map(name));
+    names.sort();
     names.dedup();
+    names.extend(lost.has_more_keys.then(|| "more keys or resources".to_owned()));
     names
 }
 

@@ -25,7 +25,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const KEYS_PER_SEARCH: usize = 10_000;
 const KEYS_PER_CALL: usize = 200;
 const MAX_WAITING_READS: usize = 256;
-const MAX_NAMED_KEYS: usize = 10;
 
 impl GroupHandle {
     /// Starts the repairs, and lets reads use the copies of other replicas.
@@ -158,8 +157,7 @@ impl GroupHandle {
     fn count_current_versions(&self, row_keys: &[Bytes], lost: &mut LostRows) -> Result<(), RowError> {
         let current = self.current_user_keys(row_keys)?;
         lost.unrepaired += current.len() as u64;
-        lost.keys.extend(current);
-        lost.keys.truncate(MAX_NAMED_KEYS);
+        current.into_iter().for_each(|key| lost.add_sample(key));
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use elastickv_mvcc::{
     DecryptedRow, ReadPins, RowCipher, RowDraft, RowError, RowKey, RowReplacement, SharedRowCipher,
 };
 use elastickv_sys::task;
+use elastickv_types::key_spaces::container_of;
 use elastickv_types::{LogIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -20,6 +21,8 @@ use super::Replica;
 /// How long a read waits for the copy of a row.
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES: usize = 1 << 20;
+const MAX_SAMPLE_KEYS: usize = 10;
+const MAX_SAMPLE_CONTAINERS: usize = 200;
 
 /// What another replica knows about a row.
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
@@ -42,8 +45,26 @@ pub struct LostRows {
     pub unrepaired: u64,
     /// Whether rows have no copy, but newer versions have replaced all of them.
     pub has_only_old_versions: bool,
-    /// The first user keys of the unrepaired rows.
+    /// The first gRPC keys of the unrepaired rows, and one user key for each table, queue, bucket or Redis database.
     pub keys: Vec<Bytes>,
+    /// Whether `keys` omits a gRPC key or one of these resources.
+    pub has_more_keys: bool,
+}
+
+impl LostRows {
+    /// The keys must ascend, so that those of gRPC clients come first.
+    pub(crate) fn add_sample(&mut self, key: Bytes) {
+        let container = container_of(&key);
+        if container.is_some() && container == self.keys.last().and_then(|last| container_of(last)) {
+            return;
+        }
+        let limit = if container.is_some() { MAX_SAMPLE_CONTAINERS } else { MAX_SAMPLE_KEYS };
+        if self.keys.len() < limit {
+            self.keys.push(key);
+        } else {
+            self.has_more_keys = true;
+        }
+    }
 }
 
 /// A row key, and the channel for its value.
@@ -182,5 +203,24 @@ impl Replica {
         )?;
         self.lost_rows.lock().repaired += 1;
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_types::key_spaces::{DYNAMODB_DATASETS, S3_SHARDS, SQS_SHARDS};
+
+    use super::*;
+
+    #[test]
+    fn many_lost_rows_of_one_resource_hide_no_other_resource() {
+        for (plain_keys, has_more_keys) in [(MAX_SAMPLE_KEYS, false), (MAX_SAMPLE_KEYS + 1, true)] {
+            let mut lost = LostRows::default();
+            (0..plain_keys).for_each(|number| lost.add_sample(vec![number as u8].into()));
+            for space in [DYNAMODB_DATASETS, S3_SHARDS, SQS_SHARDS] {
+                (0..=u8::MAX).for_each(|row| lost.add_sample([space, b"RESOURCE", &[row]].concat().into()));
+            }
+            assert_eq!((lost.keys.len(), lost.has_more_keys), (MAX_SAMPLE_KEYS + 3, has_more_keys));
+        }
     }
 }
