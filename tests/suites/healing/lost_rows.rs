@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::{Layout, YES, prepare, run_on, wait_until_healthy};
 
 const INTACT_MESSAGES: usize = 9;
+const ORDERED: &str = "ordered.fifo";
 
 fn item(table: &str, key: &str, text: &str) -> Value {
     json!({"TableName": table, "Item": {"pk": {"S": key}, "text": {"S": text}}})
@@ -32,6 +33,18 @@ async fn write_large_values(cluster: &Cluster) -> Result<()> {
         }
         node.sqs().create(table, json!({"MaximumMessageSize": "1048576"})).await?;
         node.sqs().send(table, &text).await?;
+    }
+    let ordered = json!({
+        "FifoQueue": "true",
+        "ContentBasedDeduplication": "true",
+        "VisibilityTimeout": "1",
+        "MaximumMessageSize": "1048576",
+    });
+    node.sqs().create(ORDERED, ordered).await?;
+    for body in [text.as_str(), "behind the lost one"] {
+        node.sqs()
+            .run("SendMessage", ORDERED, json!({"MessageBody": body, "MessageGroupId": "group"}))
+            .await?;
     }
     for _ in 0..INTACT_MESSAGES {
         node.sqs().send("kept", "intact").await?;
@@ -119,6 +132,11 @@ async fn lost_rows_of_all_protocols_can_be_removed() -> Result<()> {
     let messages =
         node.sqs().receive("kept", json!({"MaxNumberOfMessages": 10, "WaitTimeSeconds": 20})).await?;
     ensure!(!messages.is_empty());
+    wait::until("the message behind the deleted one", TIMEOUT, || async {
+        ensure!(!node.sqs().receive(ORDERED, json!({"WaitTimeSeconds": 2})).await?.is_empty());
+        Ok(())
+    })
+    .await?;
     run_on(&cluster, &format!("backup create {}/backup", cluster.scratch().display())).await?;
     wait::until("garbage collection", TIMEOUT, || cluster.check_group_digests()).await?;
     run_on(&cluster, &format!("encryption replace-deks {YES}")).await?;

@@ -345,7 +345,9 @@ impl Receive {
                 previous = None;
                 continue;
             };
-            if queue.is_expired(old.position) {
+            // A first receive does not read the body here, because it could be large.
+            let is_deleted = old.receives > 0 && queue.shard(number)?.is_message_deleted(old.position);
+            if is_deleted || queue.is_expired(old.position) {
                 queue.shard(number)?.remove(&old)?;
             } else if self.move_dead_letter(rows, queue, number, &old)? {
                 steps += DEAD_LETTER_STEPS;

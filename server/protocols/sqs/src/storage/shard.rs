@@ -262,6 +262,11 @@ impl Shard<'_> {
         self.read(QueueRow::Body, &position.to_bytes())?.ok_or_else(Error::damaged)
     }
 
+    /// Whether an operator has deleted the lost body of a message.
+    pub fn is_message_deleted(&self, position: Position) -> bool {
+        matches!(self.rows.get_unvalidated(&self.key(QueueRow::Body, &position.to_bytes())), Ok(None))
+    }
+
     /// After [`Self::message`] has failed: whether no replica has a copy.
     pub fn is_message_lost(&self, position: Position) -> bool {
         self.rows.is_lost_or_missing(&self.key(QueueRow::Body, &position.to_bytes()))
