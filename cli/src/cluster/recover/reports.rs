@@ -186,13 +186,7 @@ impl RecoverReport {
         }
         let mut lines = Vec::new();
         for ((source, time), mut data) in by_fate {
-            lines.push(match source {
-                RangeSource::Replica if time == utc(0) => {
- Cell::new(Tone::Warn, "From a replica that knows no change. All writes, if there were any, are lost in:") }
-                RangeSource::Replica => Cell::new(Tone::Warn, format!("From a replica, whose last known change was at {time}. Later writes, if there were any, are lost in:")),
-                RangeSource::Backup => Cell::new(Tone::Warn, format!("From the backup, which is newer than any replica. Writes after {time} are lost in:")),
-                RangeSource::Nothing => Cell::new(Tone::Bad, "No replica is left. All or a part of this is lost:"),
-            });
+            lines.push(source_line(source, time));
             if data.is_empty() {
                 data.push("tables, queues or buckets that the remaining members do not know");
             }
@@ -219,6 +213,25 @@ impl RecoverReport {
             None => format!("{name} has lost all its replicas"),
         }
     }
+}
+
+/// The log of a replica can have later writes than its last known change. These survive.
+fn source_line(source: RangeSource, time: &str) -> Cell {
+    let text = match source {
+        RangeSource::Replica if time == utc(0) => {
+            "From a replica that knows no change. Any write may be lost in:".to_owned()
+        }
+        RangeSource::Replica => {
+            format!("From a replica, whose last known change was at {time}. Later writes may be lost in:")
+        }
+        RangeSource::Backup => {
+            format!("From the backup, which is newer than any replica. Writes after {time} are lost in:")
+        }
+        RangeSource::Nothing => {
+            return Cell::new(Tone::Bad, "No replica is left. All or a part of this is lost:");
+        }
+    };
+    Cell::new(Tone::Warn, text)
 }
 
 impl Report for RecoverReport {

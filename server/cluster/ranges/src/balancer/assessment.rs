@@ -232,7 +232,9 @@ fn assess_group(
         members.iter().filter_map(|(id, (name, facts))| Some((*id, name, facts.running.get(&group)?)));
     let complete = replicas.clone().filter(|(_, _, replica)| !replica.lacks_rows);
     let usable = complete.clone().filter(|(id, _, replica)| replica.members.contains(id));
-    let source = usable.clone().max_by_key(|(_, _, replica)| replica.last_log);
+    // Among equal logs, the replica that has applied the most gives the most exact report of the loss.
+    let source =
+        usable.clone().max_by_key(|(_, _, replica)| (replica.last_log, replica.after_loss.complete_up_to));
     let electable = usable
         .filter(|(id, _, it)| it.lost_entries.is_none() && it.voters.iter().any(|set| set.contains(id)));
     let best_candidate = electable.map(|(_, _, replica)| replica.last_log).max().flatten();
