@@ -17,6 +17,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Cluster;
+use crate::faults::Fault;
 use crate::healing::wait_until_healthy;
 use crate::report::{Counts, Report};
 use crate::scenario::{FAULT_PERIOD, Plan, SPREAD_PREFIXES, check_replicas, prepare};
@@ -27,6 +28,7 @@ const YEAR: Duration = Duration::from_secs(365);
 const MAX_AGE: Duration = Duration::from_secs(90);
 /// The steps of a replacement are not shortened. They need this long, beginning with the leader's judgement of health.
 const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
+const STEP_DETECTION_TIME: Duration = Duration::from_secs(10);
 
 static NONCES: AtomicU64 = AtomicU64::new(0);
 
@@ -83,11 +85,28 @@ async fn run_year(
         let injected = faults::inject(cluster, &plan.faults, FAULT_PERIOD, StdRng::from_rng(random)).await?;
         report.faults.add_all(&Counts(injected.counts));
         wait_until_healthy(cluster).await?;
+        if plan.faults.contains(&Fault::SlowClock) {
+            accept_refused_step(cluster).await?;
+        }
         sleep(REPLACEMENT_TIME).await;
         let age = oldest_age(cluster).await?;
         ensure!(age <= MAX_AGE, "a healthy cluster has an overdue DEK: {age:?}");
     }
     Ok(())
+}
+
+/// If the monotonic clocks of most voters were slow, their system clocks seem to have jumped. The policy then waits.
+/// Small corrections would end that within an hour, but the hours of this test are not shortened.
+async fn accept_refused_step(cluster: &Cluster) -> Result<()> {
+    sleep(STEP_DETECTION_TIME).await;
+    let accept = |client: NodeClient| async move {
+        let step_ms = client.describe().await?.refused_clock_step_ms;
+        if step_ms != 0 {
+            client.cluster().accept_clocks(v1::AcceptClocksRequest { step_ms }).await?;
+        }
+        Ok(())
+    };
+    cluster.call_leader("the acceptance of a step", accept).await
 }
 
 async fn keys(cluster: &Cluster) -> Result<Vec<v1::EncryptionKey>> {
