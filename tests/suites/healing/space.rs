@@ -182,12 +182,20 @@ async fn heal_follower_without_room_for_a_snapshot(config: ClusterConfig) -> Res
     let first_index =
         async || anyhow::Ok(control_group(&follower.client().describe().await?)?.first_log_index);
     let first_before = first_index().await?;
-    // Otherwise, the filler could also take the space that the node frees.
-    follower.process.suspend()?;
-    disks[2].fill()?;
-    follower.process.resume()?;
+    let fill = || {
+        // Otherwise, the filler could also take the space that the node frees.
+        follower.process.suspend()?;
+        disks[2].fill()?;
+        follower.process.resume()
+    };
+    fill()?;
     wait::until("the log to make room", TIMEOUT, || async {
-        let (first, free) = (first_index().await?, disks[2].free()?);
+        let free = disks[2].free()?;
+        let first = first_index().await?;
+        // A compaction that was still running has freed space, so the node has no reason to purge.
+        if first == first_before && free > disk_bytes() / DISK_PER_RESERVE {
+            fill()?;
+        }
         ensure!(
             first > first_before && free > disk_bytes() / DISK_PER_RESERVE,
             "the log begins at {first}, and {free} bytes are free"
