@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1::{KeyRange, ScanRequest};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::data_files::{FileKind, node_files};
 use elastickv_tests::s3::histories::check_chunks;
 use elastickv_tests::s3::{CHUNK_BYTES, Response, rows, sha256};
 use elastickv_tests::test_slots;
@@ -133,11 +134,7 @@ async fn slow_transfers_keep_their_chunks_and_failed_ones_leave_none() -> Result
 
 /// A stored chunk has a file of its own.
 fn count_large_files(dir: &Path) -> Result<usize> {
-    let count = |entry: std::fs::DirEntry| match entry.metadata()? {
-        metadata if metadata.is_dir() => count_large_files(&entry.path()),
-        metadata => Ok(usize::from((CHUNK_BYTES..CHUNK_BYTES + 4096).contains(&(metadata.len() as usize)))),
-    };
-    std::fs::read_dir(dir)?.map(|entry| count(entry?)).sum()
+    Ok(node_files(dir)?.iter().filter(|file| file.kind == FileKind::StoreValue).count())
 }
 
 #[tokio::test(flavor = "multi_thread")]
