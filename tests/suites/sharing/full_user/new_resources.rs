@@ -15,6 +15,8 @@ use super::{Protocol, SharedCluster, Tenant, small_disks, start, text};
 const VALUE_BYTES: usize = 60 << 10;
 const WRITES_PER_RESOURCE: usize = 6;
 const ATTACKERS: usize = 16;
+/// A few requests can pass even through a shared budget.
+const QUIET_RESOURCES: usize = 16;
 
 async fn create(user: &Tenant<'_>, protocol: Protocol, name: &str) -> Result<()> {
     match protocol {
@@ -59,7 +61,7 @@ async fn attack_one(
     let other_user = async {
         wait::until_true("the end of the attacker's budget", TIMEOUT, async || refusals.get() > ATTACKERS)
             .await?;
-        for number in 0..3 {
+        for number in 0..QUIET_RESOURCES {
             let result = create_and_fill(quiet, protocol, &format!("quiet{number}")).await;
             result.with_context(|| format!("a new {kind} of the other user has failed"))?;
         }
