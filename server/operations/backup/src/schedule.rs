@@ -370,7 +370,8 @@ impl Backups {
                 return Ok(due);
             }
         }
-        if RestoredKeys::of(state) != RestoredKeys::None {
+        // This round may see the end of its schedule before it is cancelled.
+        if state.schedule.as_ref() != Some(schedule) || RestoredKeys::of(state) != RestoredKeys::None {
             return Ok(AFTER_NEXT_CHANGE);
         }
         let (next, found) = self.begin_scheduled(schedule).await?;
