@@ -99,6 +99,10 @@ impl RowCache {
         }
     }
 
+    pub(super) fn remove(&self, tree: u64, key: &[u8]) {
+        self.pairs.remove(&(self.store, xxh3_64_with_seed(split_suffix(key).0, tree)));
+    }
+
     /// Removes all pairs. Views before `sequence` may still insert pairs, but these pairs are never returned.
     pub(super) fn invalidate_before(&self, sequence: SeqNo) {
         self.valid_from.store(sequence, Ordering::Release);

@@ -175,6 +175,8 @@ impl LsmStore {
             keep_first(&mut keys, limit);
         }
         keep_first(&mut keys, limit);
+        // Otherwise a lookup would find a value that scans report as lost, and nobody could delete it as lost.
+        keys.iter().for_each(|key| self.row_cache.remove(version.tree.id, key));
         Ok(keys)
     }
 }

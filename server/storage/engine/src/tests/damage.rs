@@ -186,6 +186,21 @@ fn every_reader_of_a_damaged_block_loses_only_its_values() {
 }
 
 #[test]
+fn a_lookup_does_not_return_a_lost_value_from_the_cache() {
+    let dir = temp_dir();
+    let engine = open_with(dir.path(), options(), &["rows"]);
+    put(&engine, "rows", [&b"key"[..], &[0; SUFFIX_BYTES]].concat(), "value");
+    engine.persist().unwrap();
+    let lookup = || engine.view().unwrap().first_with_prefix(&name("rows"), b"key").unwrap().unwrap().1;
+    assert_eq!(lookup(), "value");
+    fs::remove_file(dir.path().join(TABLE)).unwrap();
+    scrub(&engine, "rows");
+    engine.wait_for_background_work();
+    assert_eq!(engine.lost_values(&name("rows"), &Bytes::new(), 10).unwrap().len(), 1);
+    assert_eq!(lookup(), LOST_VALUE);
+}
+
+#[test]
 fn the_values_of_another_table_with_the_same_keys_are_not_used() {
     let dirs = [1, 2].map(|byte| {
         let dir = temp_dir();
