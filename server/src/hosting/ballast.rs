@@ -12,7 +12,7 @@ use elastickv_sys::{periodic, task};
 
 use super::Hosting;
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const FILE: &str = "ballast";
 const RESERVE_DIVISOR: u64 = 32;
