@@ -189,10 +189,10 @@ fn every_reader_of_a_damaged_block_loses_only_its_values() {
 fn a_lookup_does_not_return_a_lost_value_from_the_cache() {
     let dir = temp_dir();
     let engine = open_with(dir.path(), options(), &["rows"]);
-    put(&engine, "rows", [&b"key"[..], &[0; SUFFIX_BYTES]].concat(), "value");
+    put(&engine, "rows", [&b"key"[..], &[0; SUFFIX_BYTES]].concat(), [1; 100]);
     engine.persist().unwrap();
     let lookup = || engine.view().unwrap().first_with_prefix(&name("rows"), b"key").unwrap().unwrap().1;
-    assert_eq!(lookup(), "value");
+    assert_eq!(lookup(), [1; 100][..]);
     fs::remove_file(dir.path().join(TABLE)).unwrap();
     scrub(&engine, "rows");
     engine.wait_for_background_work();
