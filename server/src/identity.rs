@@ -113,6 +113,16 @@ impl LocalIdentity {
         self.save(&mut record, updated).map(|()| secret)
     }
 
+    pub fn has_encrypted_files(&self) -> bool {
+        self.record.lock().has_encrypted_files
+    }
+
+    pub fn record_encrypted_files(&self) -> Result<(), JoinError> {
+        let mut record = self.record.lock();
+        let updated = datadir::Identity { has_encrypted_files: true, ..record.clone() };
+        self.save(&mut record, updated)
+    }
+
     pub fn required_snapshots(&self) -> RequiredSnapshots {
         let entry = |(&group, &index): (&u64, &u64)| Some((GroupId::from_u64(group)?, LogIndex::new(index)));
         self.record.lock().begins_with.iter().filter_map(entry).collect()
@@ -239,7 +249,7 @@ mod tests {
             load(dir.path(), "n1").unwrap_err().name
         };
         assert_eq!(refusal(&good.replace("\"format\": 5", "\"format\": 4")), "DataDirFormat");
-        assert_eq!(refusal(r#"{"format": 6, "other_field": 1}"#), "DataDirFormat");
+        assert_eq!(refusal(r#"{"format": 7, "other_field": 1}"#), "DataDirFormat");
         assert_eq!(refusal(&good.replace("store_id", "stored_id")), "IdentityDamaged");
         assert_eq!(refusal(&good.replace("0101-", "0102-")), "IdentityDamaged");
         assert_eq!(refusal(""), "IdentityDamaged");

@@ -10,6 +10,8 @@ use anyhow::Result;
 use elastickv_offline::leak::{self, Canaries};
 use elastickv_offline::{ProgressCounter, RateLimiter};
 
+use crate::cluster::kek;
+
 pub const BYTES: usize = 32;
 const MAX_EXAMPLES: usize = 5;
 
@@ -26,8 +28,18 @@ impl CanarySearch {
         Ok(Self(leak::CanarySearch::new(&Canaries::numbered(canaries)?)?))
     }
 
-    /// Search every file below a directory.
+    /// Search every file below a directory, and also inside the encrypted files. So a value without its own encryption
+    /// is found.
     pub fn below(&self, dir: &Path) -> Result<FoundCanaries> {
+        let mut search = self.0.clone();
+        for encrypted in leak::CanarySearch::encrypted_dirs(dir)? {
+            search.look_inside(&encrypted.path, kek::unlock(&encrypted)?);
+        }
+        Self(search).without_keys(dir)
+    }
+
+    /// Search what a thief of the disk can read.
+    pub fn without_keys(&self, dir: &Path) -> Result<FoundCanaries> {
         Ok(FoundCanaries(self.0.below(dir, RateLimiter::unlimited(), &ProgressCounter::default())?))
     }
 }

@@ -13,6 +13,8 @@ pub enum FileKind {
     IdentityCopy,
     Sidecar,
     SidecarCopy,
+    KeyHints,
+    KeyHintsCopy,
     LoadMark,
     LoadMarkCopy,
     Replica,
@@ -34,13 +36,15 @@ pub enum FileKind {
 use FileKind::*;
 
 impl FileKind {
-    pub const ALL: [FileKind; 21] = [
+    pub const ALL: [FileKind; 23] = [
         Lock,
         Ballast,
         Identity,
         IdentityCopy,
         Sidecar,
         SidecarCopy,
+        KeyHints,
+        KeyHintsCopy,
         LoadMark,
         LoadMarkCopy,
         Replica,
@@ -76,6 +80,8 @@ impl FileKind {
             ("", "ballast") => Ballast,
             ("", "identity.json") => Identity,
             ("", "identity.json.copy") => IdentityCopy,
+            ("", "key-hints.json") => KeyHints,
+            ("", "key-hints.json.copy") => KeyHintsCopy,
             ("encryption", "keys.json") => Sidecar,
             ("encryption", "keys.json.copy") => SidecarCopy,
             (_, "log-load.copy") => LoadMarkCopy,

@@ -17,7 +17,7 @@ With --data-dir, the command examines a stopped node instead of a cluster. Run
 the command as the OS user that runs the node. Opening the store and the Raft
 log can modify their files. The command writes no other files. If you add --kek,
 the command also checks that the given key can decrypt the node's data
-encryption keys (DEKs).
+encryption keys (DEKs). Encrypted files can only be examined with --kek.
 
 Examples:
   elastickv-admin doctor

@@ -1,7 +1,6 @@
 //! Examines the data directory of a stopped node, with the checks that the server runs at startup.
 
 use std::path::Path;
-use std::time::Duration;
 
 use elastickv_crypto::WrapContext;
 use elastickv_kek::{Kek, KekError};
@@ -17,11 +16,10 @@ use crate::client::Session;
 use crate::error::{CliError, Code};
 use crate::output::amounts::bytes_text;
 use crate::runner::CommandResult;
-use crate::runner::offline::{lock_data_dir, open_kek, with_progress};
+use crate::runner::offline::{UNWRAP_TIMEOUT, lock_data_dir, open_kek, unlock_files, with_progress};
 
 /// Warn below this amount of free space. It is twice the default of `--storage-reserve`.
 const LOW_DISK_SPACE: u64 = 512 << 20;
-const UNWRAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(
     session: &Session,
@@ -32,20 +30,29 @@ pub(crate) async fn run(
     let kek = open_kek(keks)?;
     let mut examination = Examination::default();
     let shown = dir.display().to_string();
-    let locked = lock_data_dir(session, dir)?;
+    let mut locked = lock_data_dir(session, dir)?;
+    let unlocked = unlock_files(&mut locked, kek.as_ref()).await;
+    let is_readable = locked.unreadable().is_none();
     let node = locked.identity().node.to_string();
     let reading = "reading the state of the node";
     let (examined, _locked) = with_progress(session, reading, move |_| (locked.examine(), locked)).await?;
-    examination.examined(
-        "store and log",
-        check_store_and_log(&node, &examined)
-            .into_iter()
-            .chain(data_groups(&node, &examined))
-            .chain(damaged_files(&node, &examined)),
-    );
+    let what = "store and log";
+    match unlocked {
+        _ if is_readable => {
+            let control = check_store_and_log(&node, &examined).into_iter();
+            examination.examined(
+                what,
+                control.chain(data_groups(&node, &examined)).chain(damaged_files(&node, &examined)),
+            );
+        }
+        _ if kek.is_none() => examination.not_examined(what, "they are encrypted; use --kek URI"),
+        Ok(()) => examination.not_examined(what, "they are encrypted, and the node has lost its keys"),
+        Err(error) => examination.not_examined(what, format!("they are encrypted: {error}")),
+    }
     examination.examined("the sidecar", sidecar(&node, dir, &examined));
     let what = "whether sidecar, store and log are from the same time";
     match &examined.start {
+        Some(Ok(())) if !is_readable => examination.not_examined(what, "the store is encrypted"),
         Some(start) => {
             examination.examined(what, start.as_ref().err().map(|error| start_refusal(&node, dir, error)))
         }
@@ -104,7 +111,7 @@ fn store_finding(node: &str, problem: &StoreProblem) -> Option<Finding> {
     let finding = |text: String| Finding::new(Code::StoreUnfit, node, text);
     match problem {
         // A store without keys is not a problem.
-        StoreProblem::NoKeys => None,
+        StoreProblem::NoKeys | StoreProblem::Encrypted => None,
         StoreProblem::Missing { .. } | StoreProblem::Unopenable(_) => {
             Some(finding(format!("the store of {node} cannot be opened: {problem}")))
         }
@@ -162,7 +169,7 @@ fn unreadable_sidecar(node: &str, error: &KeyringError, resync: &str) -> Finding
 
 /// Reports a sidecar that is older than the store. An outdated sidecar prevents the node from starting.
 fn stale_sidecar(node: &str, sidecar: &Sidecar, own: &LocalKeyState) -> Option<Finding> {
-    let (replicated, KeyTableSource::Store) = own.key_table()? else { return None };
+    let (replicated, KeyTableSource::Store | KeyTableSource::Hints) = own.key_table()? else { return None };
     let (sidecar_index, store_index) = (sidecar.applied, replicated.table.index);
     let text = format!(
         "{node} cannot start: its sidecar is from index {sidecar_index}, but its store from index {store_index}"

@@ -53,7 +53,7 @@ pub(crate) async fn run(
         )
         .await?;
     }
-    let is_done = stage.rewritten_index.is_some();
+    let is_done = is_complete(&stage);
     session.preview([if is_done {
         "nothing changes, because all data is encrypted"
     } else {
@@ -71,6 +71,10 @@ pub(crate) async fn run(
     let has_changed = report.rewrite.is_some() || report.operations.iter().any(|it| it.changed == Some(true));
     let changed = (has_changed || problem.is_none()).then_some(has_changed);
     Ok(CommandOutput::changed(report, changed).with_problem(problem))
+}
+
+fn is_complete(stage: &v1::EncryptionStage) -> bool {
+    stage.rewritten_index.is_some() && (!stage.encrypts_files || stage.files_encrypted_index.is_some())
 }
 
 async fn perform(
@@ -99,9 +103,8 @@ async fn rewrite(
     rate: RateLimit,
     report: &mut EnableReport,
 ) -> Result<(), CliError> {
-    let is_complete = |stage: v1::EncryptionStage| stage.rewritten_index.is_some();
     for _ in 0..MAX_REWRITES {
-        if is_complete(query_stage(session, survey).await?) {
+        if is_complete(&query_stage(session, survey).await?) {
             break;
         }
         let (job, _) = start_or_find_rewrite(session, survey, rate, "enabling encryption").await?;
@@ -110,7 +113,7 @@ async fn rewrite(
         warn_all(session, ended.warnings());
         ended.problem(RESUME).map_or(Ok(()), Err)?;
     }
-    report.fully_encrypted = is_complete(query_stage(session, survey).await?);
+    report.fully_encrypted = is_complete(&query_stage(session, survey).await?);
     if report.fully_encrypted {
         return Ok(());
     }

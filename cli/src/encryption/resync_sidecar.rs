@@ -1,7 +1,8 @@
 //! `encryption resync-sidecar`
 //!
 //! Recreates the sidecar (the node's file of wrapped keys). The keys come from the node's own store. If the store
-//! cannot be read, the keys come from the leader.
+//! cannot be read, the keys come from the leader. An encrypted store needs `--kek`. Without that, the keys come from the
+//! key hints, or from the leader if it has newer ones.
 //!
 //! The sidecar also contains the node's epochs (restart counters that keep nonces unique). The leader may have the only
 //! record of the latest epochs. So the command also asks the leader for the epochs, if the leader is reachable.
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use elastickv_keyring::{KeyState, KeyTable, KeyTableEntry};
-use elastickv_offline::{DataDir, KeyTableSource, LocalKeyStateError, ReplicatedKeyTable, ResyncError};
+use elastickv_offline::{DataDir, LocalKeyStateError, ReplicatedKeyTable, ResyncError};
 use elastickv_proto::v1;
 use elastickv_sys::random::SystemRandom;
 use elastickv_types::{
@@ -24,13 +25,14 @@ use crate::error::{CliError, Code};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::leader::leader_target;
-use crate::runner::offline::{lock_data_dir, with_progress};
+use crate::runner::offline::{lock_data_dir, open_kek, unlock_files, with_progress};
 
 type LeaderKeyState = (ReplicatedKeyTable, BTreeMap<KeyId, LocalEpoch>);
 
 /// `named` is true if the operator gave the endpoints of the cluster.
 pub(crate) async fn run(session: &Session, args: &ResyncArgs, named: bool) -> CommandResult<ResyncReport> {
-    let dir = lock_data_dir(session, &args.data_dir)?;
+    let mut dir = lock_data_dir(session, &args.data_dir)?;
+    unlock_files(&mut dir, open_kek(&args.keks)?.as_ref()).await?;
     let reading = "reading the state of the node";
     let (local_state, dir) =
         with_progress(session, reading, move |_| dir.local_key_state().map(|local_state| (local_state, dir)))
@@ -41,8 +43,7 @@ pub(crate) async fn run(session: &Session, args: &ResyncArgs, named: bool) -> Co
         "a copy of the old file is kept".to_owned(),
     ])?;
     session.progress().say("writing the sidecar");
-    let outcome = dir.resync(&local_state, leader, SystemRandom::shared())?;
-    let source = local_state.key_table().map_or(KeyTableSource::Leader, |(_, source)| *source);
+    let (outcome, source) = dir.resync(&local_state, leader, SystemRandom::shared())?;
     let report = ResyncReport::of(&args.data_dir, &outcome, source, named);
     Ok(CommandOutput::changed(report, !outcome.in_order))
 }

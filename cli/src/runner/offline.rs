@@ -5,19 +5,21 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_kek::{Kek, KekUri};
-use elastickv_offline::{DataDir, ProgressCounter, RateLimiter};
+use elastickv_crypto::{KeyMaterial, WrapContext};
+use elastickv_kek::{Kek, KekError, KekUri};
+use elastickv_offline::{DataDir, EncryptedDir, ProgressCounter, RateLimiter};
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::files::SystemFiles;
 use elastickv_sys::random::SystemRandom;
 use elastickv_sys::task;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::args::KekArgs;
 use crate::client::Session;
 use crate::error::{CliError, Code};
 use crate::output::amounts::{bytes_text, duration_text};
 
+pub const UNWRAP_TIMEOUT: Duration = Duration::from_secs(10);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub fn lock_data_dir(session: &Session, dir: &Path) -> Result<DataDir, CliError> {
@@ -37,6 +39,28 @@ pub fn open_kek(args: &KekArgs) -> Result<Option<Kek>, CliError> {
         Some(previous) => kek.with_previous(open(previous)?),
         None => kek,
     }))
+}
+
+/// Unwraps the keys of the files. A closed key is left out if that fails, because the cluster may have retired it.
+pub(crate) async fn unwrap_file_keys(kek: &Kek, dir: &EncryptedDir) -> Result<Vec<KeyMaterial>, KekError> {
+    let mut unwrapped = Vec::new();
+    for (key, entry) in dir.wrapped_keys() {
+        let context = WrapContext { cluster: dir.cluster, key, purpose: entry.purpose };
+        match kek.unwrap(context, &entry.wrapped, entry.commitment, Instant::now() + UNWRAP_TIMEOUT).await {
+            Err(_) if !entry.state.may_encrypt() => {}
+            material => unwrapped.push(material?),
+        }
+    }
+    Ok(unwrapped)
+}
+
+/// Makes the files readable, if they are encrypted and there is a KEK.
+pub(crate) async fn unlock_files(dir: &mut DataDir, kek: Option<&Kek>) -> Result<(), KekError> {
+    if let Some((kek, encrypted)) = kek.zip(dir.unreadable()) {
+        let unwrapped = unwrap_file_keys(kek, encrypted).await?;
+        dir.unlock(&unwrapped);
+    }
+    Ok(())
 }
 
 pub fn rate_limiter(rate: Option<NonZeroU64>) -> RateLimiter {

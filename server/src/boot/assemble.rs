@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::{GroupHandle, GroupWaitReason, NodeKeys, PreparedGroup};
+use elastickv_datadir::EncryptedFiles;
 use elastickv_engine::StoreCaches;
 use elastickv_lifecycle::NodeRewrite;
 use elastickv_ranges::Balancer;
@@ -26,8 +27,7 @@ use crate::hosting::ballast::Ballast;
 use crate::hosting::disk_space::DiskSpaceMonitor;
 use crate::hosting::{GroupOpener, Hosting, ReplicaServices};
 use crate::identity::LocalIdentity;
-use crate::keys::KekSettings;
-use crate::keys::KeyManager;
+use crate::keys::{FileKeyManager, KekSettings, KeyManager};
 use crate::logging::LogLimit;
 use crate::node::ranges::BalancerHost;
 use crate::node::{Node, ServingState, StoreHost};
@@ -76,6 +76,7 @@ impl BootContext<'_> {
     /// step fails, everything that was opened is closed again.
     async fn try_open_group(&self, keys: &OnceCell<Option<StartedKeys>>) -> Result<OpenedGroup, StopReason> {
         let (opener, group) = (self.opener, GroupId::CONTROL);
+        let unwrapped = if keys.initialized() { None } else { self.unlock_files().await? };
         in_place(|| checks::probe_file_system(self.files, &self.config.data_dir))?;
         let engine = in_place(|| opener.open_store(group))?;
         in_place(|| checks::check_cluster_version(&*engine))?;
@@ -87,7 +88,7 @@ impl BootContext<'_> {
         let engine = in_place(|| opener.rebuild_if_only_copy(group, engine, &log))?;
         let dir = opener.dir(group);
         let key_startup = KeyStartup { context: self, group_dir: &dir, engine: &engine, log: &log };
-        let keys = keys.get_or_try_init(|| key_startup.start()).await?.clone();
+        let keys = keys.get_or_try_init(|| key_startup.start(unwrapped)).await?.clone();
         Ok((
             in_place(|| opener.prepare(group, engine, log, log_damage, self.node_keys(keys.as_ref())))?,
             keys,
@@ -99,6 +100,7 @@ impl BootContext<'_> {
         let (me, identity) = (self.config.node_name.full_id(), self.identity.clone());
         NodeKeys::held(keys.store.clone(), me, Arc::new(move || identity.cluster_id()))
             .with_compression(self.config.encryption.compression)
+            .with_file_keys(self.opener.file_keys.keys.clone())
     }
 }
 
@@ -144,7 +146,13 @@ pub(crate) async fn assemble(
     startup.set_identity(&identity, config.encryption.enabled);
     let space = DiskSpaceMonitor::new(files.clone(), dir.clone(), config.storage_reserve)
         .map_err(|error| refusal::data_dir(&dir, &error))?;
+    let file_keys = FileKeyManager::load(files.clone(), &dir, identity.clone())
+        .map_err(|error| refusal::data_dir(&dir, &error))?;
+    let file_keys = Arc::new(file_keys);
+    let files =
+        EncryptedFiles::shared(files, &dir, identity.store_id(), file_keys.keys.clone(), random.clone());
     let peers = Arc::new(Peers {
+        file_keys: file_keys.keys.clone(),
         me: config.node_name.clone(),
         identity: identity.clone(),
         connections: PeerConnections::new(
@@ -162,7 +170,8 @@ pub(crate) async fn assemble(
     startup.set_peers(&peers);
     let opener = GroupOpener {
         config: config.clone(),
-        environment: environment.clone(),
+        environment: Environment { files: files.clone(), ..environment.clone() },
+        file_keys: file_keys.clone(),
         peers: peers.clone(),
         stopwatch: Stopwatch::new(clock.clone(), metrics.stages.clone()),
         caches: StoreCaches::new(config.memory.block_cache, config.memory.row_cache),
@@ -183,7 +192,14 @@ pub(crate) async fn assemble(
     if let Some(StartedKeys { store, keks, members, control, rebuilds }) = started_keys {
         startup.set_start_info(StartInfo { token: store.load_token(), control, members: members.clone() });
         let rebuilds = rebuilds && !SafetyRule::MembersBeforeRebuild.is_disabled();
-        let keys = keys.insert(KeyManager::start(store, keks, peers.clone(), members, &startup.supervisor));
+        let keys = keys.insert(KeyManager::start(
+            store,
+            file_keys,
+            keks,
+            peers.clone(),
+            members,
+            &startup.supervisor,
+        ));
         startup.set_keys(keys);
         startup.set_waiting(rebuilds.then_some(GroupWaitReason::Majority));
         keys.writers.register_before_start(group.last_log(), rebuilds).await?;
@@ -191,7 +207,7 @@ pub(crate) async fn assemble(
     let group = start(group, &startup).await?;
     peers.control.get_or_init(|| Arc::downgrade(group.replica()));
     if let Some(keys) = &keys {
-        keys.writers.start(group.clone());
+        keys.follow(&group);
     }
     let serving_state = Arc::new(ServingState::default());
     serving_state.set_awaits_encryption(config.encryption.required);

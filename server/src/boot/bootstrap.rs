@@ -174,7 +174,7 @@ async fn identify(
 async fn invite(node: &Node, members: &[Member], cluster: &ClusterIdentity) -> Result<(), String> {
     let secret = node.identity.get_or_create_secret(&*node.random).map_err(|error| error.to_string())?;
     for member in members.iter().filter(|member| member.name != node.config.node_name) {
-        let invited = node.peers.invite(member, cluster, &secret, &RequiredSnapshots::new()).await;
+        let invited = node.peers.invite(member, cluster, &secret, &RequiredSnapshots::new(), None).await;
         invited.map_err(|error| error.to_string())?;
     }
     Ok(())

@@ -8,41 +8,32 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::{
-    GroupWaitReason, Membership, OpenGroupError, ReplayedState, StoredGroup, claimed_last, log_shows_keys,
+    Membership, OpenGroupError, ReplayedState, StoredGroup, claimed_last, log_shows_keys,
 };
-use elastickv_crypto::{KeyMaterial, WrapContext};
+use elastickv_crypto::KeyMaterial;
 use elastickv_datadir::{StoreLoadMark, log_dir, log_load_mark_path};
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::{ControlState, GroupState};
-use elastickv_kek::KekError;
-use elastickv_kek::kms::KmsService;
-use elastickv_keyring::Sidecar;
 use elastickv_keyring::{
-    CheckedStart, DataDirPart, DurableSidecar, ExhaustedEpochPolicy, KeyLookupError, Keystore, LoadMarkFile,
-    NodeStart, SidecarFile, SidecarKey, SidecarOwner, StoreAndLog, WriterRegistration,
+    CheckedStart, DataDirPart, DurableSidecar, ExhaustedEpochPolicy, Keystore, LoadMarkFile, NodeStart,
+    SidecarFile, StoreAndLog, WriterRegistration,
 };
-use elastickv_lifecycle::{Keks, RequestedRegistration};
+use elastickv_lifecycle::RequestedRegistration;
 use elastickv_log::{Log, LostRecords};
 use elastickv_sys::task::in_place;
-use elastickv_types::{GroupId, KekLabel, KeyId, LocalEpoch, Purpose};
-use futures_util::future::join_all;
+use elastickv_types::{GroupId, KeyId, LocalEpoch, Purpose};
 
 use super::BootContext;
 use super::consistency::{check_behind, check_cutovers, check_exhausted, check_short_ids};
 use crate::exit::StopReason;
 use crate::keys::KekSettings;
-use crate::keys::{KeyPeers, kek_name, later_load, registration_rejected};
-use crate::refusal::{self, OTHER_KEK};
+use crate::keys::{KeyPeers, later_load, registration_rejected};
+use crate::refusal;
 
-/// How often a locked node asks whether its KEK is back.
-const UNLOCK_INTERVAL: Duration = Duration::from_secs(3);
-/// A wait is reported only if it takes longer than this.
-const REPORT_AFTER: Duration = Duration::from_millis(500);
 /// How long the startup waits for objections from other members.
 const OBJECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -67,20 +58,37 @@ pub struct KeyStartup<'a> {
 }
 
 impl KeyStartup<'_> {
-    /// Prepares the keys for use, if the node was started with encryption. Called once per process.
-    pub(crate) async fn start(&self) -> Result<Option<StartedKeys>, StopReason> {
-        let BootContext { config, files, identity, .. } = *self.context;
-        let owner = SidecarOwner { node: config.node_name.clone(), cluster: identity.cluster_id() };
-        let file = SidecarFile::of(files.clone(), &config.data_dir, owner);
+    /// Prepares the keys for use, if the node was started with encryption. Called once per process. If the files are
+    /// encrypted, some keys are `unwrapped` already.
+    pub(crate) async fn start(
+        &self,
+        unwrapped: Option<Vec<KeyMaterial>>,
+    ) -> Result<Option<StartedKeys>, StopReason> {
+        let BootContext { files, peers, .. } = *self.context;
+        let file = self.context.sidecar_file();
         let stored = in_place(|| StoredGroup::read(GroupId::CONTROL, self.engine, files, self.group_dir));
         let stored = stored.map_err(OpenGroupError::from)?;
+        let is_empty =
+            stored.applied.last.is_none() && stored.snapshot.is_none() && self.log.last_id().is_none();
+        if is_empty && files.exists(file.path()).is_ok_and(|has_sidecar| !has_sidecar) {
+            peers.file_keys.confirm_plaintext();
+        }
         let Some(keks) = self.keks(&file, &stored)? else {
             let replayed = self.replay_log(&stored, &[])?;
             self.ask_peers(&[], replayed.membership).await?;
             return Ok(None);
         };
         let found = in_place(|| self.sidecar(&file, &stored))?;
-        let open = self.unwrap_unless_revoked(keks, found.as_ref(), &stored).await?;
+        let open = match (unwrapped, found.as_ref().map(DurableSidecar::sidecar)) {
+            (_, None) => Vec::new(),
+            (Some(mut unwrapped), Some(sidecar)) => {
+                unwrapped.retain(|key| sidecar.keys.contains_key(&key.id()));
+                unwrapped
+            }
+            (None, Some(sidecar)) => {
+                self.context.unwrap_encrypting_keys(keks, sidecar, &stored.membership).await?
+            }
+        };
         let replayed = self.replay_log(&stored, &open)?;
         let rebuilds = found.is_some() && stored.applied.last.is_none();
         let replaced = self.replaced_keys(found.as_ref(), &replayed.membership).await;
@@ -141,10 +149,7 @@ impl KeyStartup<'_> {
         stored: &StoredGroup,
     ) -> Result<Option<&Arc<KekSettings>>, StopReason> {
         if self.context.config.encryption.enabled {
-            let what = "encryption is enabled, but no KEK is set: this node could not unwrap any key";
-            let missing =
-                || StopReason::refused("KekMissing", what, "pass the KEK of the cluster with --kek");
-            return self.context.keks.map(Some).ok_or_else(missing);
+            return self.context.required_keks().map(Some);
         }
         let exists = self.context.files.exists(file.path());
         let exists = exists.map_err(|error| refusal::sidecar_io(file.path(), &error))?;
@@ -221,60 +226,6 @@ impl KeyStartup<'_> {
         used_up.into_iter().filter(is_replaced).collect()
     }
 
-    /// Unwraps the keys that this node would encrypt with. Fails if the KEK is wrong, and waits while it is revoked. If
-    /// the KEK is unavailable, the keys are unwrapped later.
-    async fn unwrap_unless_revoked(
-        &self,
-        settings: &KekSettings,
-        found: Option<&DurableSidecar>,
-        stored: &StoredGroup,
-    ) -> Result<Vec<KeyMaterial>, StopReason> {
-        let Some(sidecar) = found.map(DurableSidecar::sidecar) else { return Ok(Vec::new()) };
-        let startup = self.context.startup;
-        let is_encrypted = sidecar.storage_cutover.is_some() || !sidecar.raft_cutovers.is_empty();
-        loop {
-            let results = self.unwrap_encrypting_keys(&settings.keks.get(), sidecar, stored).await?;
-            let errors = Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()));
-            if let Some(revocation) = errors.iter().find(|error| is_encrypted && error.is_revocation()) {
-                startup.set_locked(Some(revocation.to_string()));
-            } else if errors.is_empty() || startup.locked.borrow().is_none() {
-                startup.set_locked(None);
-                errors
-                    .iter()
-                    .for_each(|error| tracing::warn!(%error, "cannot unwrap a key yet; startup continues"));
-                return Ok(results.into_iter().flatten().collect());
-            }
-            drop(results);
-            tokio::time::sleep(UNLOCK_INTERVAL).await;
-        }
-    }
-
-    async fn unwrap_encrypting_keys(
-        &self,
-        keks: &Keks,
-        sidecar: &Sidecar,
-        stored: &StoredGroup,
-    ) -> Result<Vec<Result<KeyMaterial, KekError>>, StopReason> {
-        let key_peers = KeyPeers::new(self.context.peers.clone(), stored.membership.clone());
-        let encrypting = sidecar.keys.iter().filter(|(_, entry)| entry.state.may_encrypt());
-        let first = encrypting.clone().next();
-        let waiting = first.map(|(&key, entry)| KeyLookupError::NotUnwrapped { key, purpose: entry.purpose });
-        let mut unwrapping = pin!(join_all(encrypting.map(|(&key, entry)| {
-            let context = WrapContext { cluster: sidecar.cluster, key, purpose: entry.purpose };
-            unwrap(keks, &key_peers, context, entry)
-        })));
-        let results = match tokio::time::timeout(REPORT_AFTER, &mut unwrapping).await {
-            Ok(results) => results,
-            Err(_) => {
-                self.context.startup.set_waiting(waiting.map(GroupWaitReason::Key));
-                let results = unwrapping.await;
-                self.context.startup.set_waiting(None);
-                results
-            }
-        };
-        results.into_iter().collect()
-    }
-
     fn check<'a>(
         &self,
         file: SidecarFile,
@@ -321,39 +272,4 @@ impl KeyStartup<'_> {
 fn stage_with_keys(state: &GroupState) -> Option<&'static str> {
     let stage = state.control.as_deref()?.stage;
     stage.bootstrap().map(|_| stage.as_str())
-}
-
-/// The outer error means that the KEK is wrong.
-async fn unwrap(
-    keks: &Keks,
-    key_peers: &KeyPeers,
-    context: WrapContext,
-    entry: &SidecarKey,
-) -> Result<Result<KeyMaterial, KekError>, StopReason> {
-    match key_peers.unwrap(keks, context, &entry.wrapped, entry.commitment).await {
-        Err(KekError::Mismatch { .. }) => Err(mismatch(context.key, entry, keks)),
-        Err(error) if keks.previous.is_some() => Ok(Err(keks
-            .refusal(context, &entry.wrapped, &entry.kek)
-            .await
-            .filter(KekError::is_revocation)
-            .unwrap_or(error))),
-        result => Ok(result),
-    }
-}
-
-fn mismatch(key: KeyId, entry: &SidecarKey, keks: &Keks) -> StopReason {
-    let configured: Vec<_> =
-        std::iter::once(&keks.current).chain(&keks.previous).map(|kek| kek_name(&kek.label())).collect();
-    let (purpose, wrapped_by, configured) = (entry.purpose, kek_name(&entry.kek), configured.join(" and "));
-    let text = format!("{purpose} key {key} was wrapped by {wrapped_by}, and {configured} cannot unwrap it");
-    let KekLabel { provider, key: permanent_id, .. } = &entry.kek;
-    let remedy = if provider == KmsService::Aws.scheme() {
-        format!("{OTHER_KEK}; if an alias was moved, add --kek-previous {provider}://{permanent_id}")
-    } else if provider == KmsService::Pkcs11.scheme() {
-        let uri = format!("{provider}:{permanent_id}?module-path=/LIB&pin-source=/FILE");
-        format!("{OTHER_KEK}; if a label was moved to another key, add --kek-previous '{uri}'")
-    } else {
-        OTHER_KEK.to_owned()
-    };
-    StopReason::refused("KekMismatch", text, remedy)
 }

@@ -7,6 +7,7 @@ mod config_check;
 mod consistency;
 mod keys;
 mod startup;
+mod unlock;
 
 use std::sync::Arc;
 

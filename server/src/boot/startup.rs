@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use elastickv_consensus::{GroupWaitReason, Membership};
 use elastickv_fsm::ControlState;
+use elastickv_keyring::KeyLookupError;
 use elastickv_store::MemoryBudget;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::LoadToken;
@@ -48,6 +49,8 @@ pub struct Startup {
     /// The information that this node gives to other members during its startup.
     pub starting: Mutex<Option<StartingNode>>,
     pub waiting: Mutex<Option<GroupWaitReason>>,
+    /// Why the keys of the files cannot be unwrapped.
+    key_error: Mutex<Option<String>>,
     /// While the KEK is revoked: the answer of the KMS.
     pub locked: watch::Sender<Option<String>>,
 }
@@ -63,6 +66,7 @@ impl Startup {
             node: OnceLock::new(),
             starting: Mutex::default(),
             waiting: Mutex::default(),
+            key_error: Mutex::default(),
             locked: watch::Sender::default(),
         }
     }
@@ -113,6 +117,14 @@ impl Startup {
         }
     }
 
+    /// The startup cannot continue without this key. Logs each new cause.
+    pub fn set_key_error(&self, key: KeyLookupError, cause: String) {
+        self.set_waiting(Some(GroupWaitReason::Key(key)));
+        if self.key_error.lock().replace(cause.clone()).as_ref() != Some(&cause) {
+            tracing::warn!(reason = cause, "cannot unwrap a key yet");
+        }
+    }
+
     pub fn set_locked(&self, cause: Option<String>) {
         match (self.locked.send_replace(cause.clone()), cause) {
             (None, Some(cause)) => {
@@ -138,7 +150,13 @@ impl Startup {
         match self.node() {
             Some(node) => node.reasons(),
             None => {
-                let waiting = self.waiting.lock().map(|what| NotReadyReason::waiting(what, keys));
+                let cause = self.key_error.lock().clone().filter(|_| is_authenticated && keys.is_none());
+                let waiting = self.waiting.lock().map(|what| match (what, cause) {
+                    (GroupWaitReason::Key(_), Some(cause)) => {
+                        NotReadyReason { name: "Waiting", message: format!("{what}: {cause}") }
+                    }
+                    _ => NotReadyReason::waiting(what, keys),
+                });
                 std::iter::once(NotReadyReason::starting()).chain(waiting).collect()
             }
         }

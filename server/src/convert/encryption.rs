@@ -1,6 +1,7 @@
 //! Converts between the encryption types and their protobuf messages.
 
 use bytes::Bytes;
+use elastickv_consensus::FileCounts;
 use elastickv_fsm::{
     ControlState, EncryptionStage, Fingerprint, GroupState, JobPhase, KeyRow, KeyState, OperationKind,
     OperationRecord, Rejection, RewriteJob, RunningOperation,
@@ -69,6 +70,8 @@ pub fn stage(control: &ControlState) -> v1::EncryptionStage {
         storage_index: stage.storage().map(LogIndex::get),
         raft_index: stage.raft().map(LogIndex::get),
         rewritten_index: control.rewritten().map(LogIndex::get),
+        encrypts_files: control.encrypts_files(),
+        files_encrypted_index: control.files_encrypted.map(LogIndex::get),
     }
 }
 
@@ -114,6 +117,7 @@ fn replica_from_wire(message: v1::MemberGroup) -> Option<ReplicaReport> {
         floor: message.floor.iter().map(|floor| KeyId::from_u32(floor.key_id)).collect::<Option<_>>()?,
         rewrite: message.rewrite.and_then(part_from_wire),
         counted: message.counted.as_ref().and_then(row_count_from_wire),
+        files: message.files.as_ref().and_then(file_counts_from_wire),
         older_reads: message.older_reads,
         last_encrypted: message.last_encrypted.iter().map(key_index_from_wire).collect::<Option<_>>()?,
         leftovers: message.leftovers,
@@ -128,6 +132,27 @@ fn row_count_from_wire(message: &v1::Count) -> Option<MemberRowCount> {
     let keys = message.keys.iter().map(|count| Some((KeyId::from_u32(count.key_id)?, count.rows)));
     let (begun, malformed) = (LogIndex::new(message.begun_index), message.malformed_rows);
     Some(MemberRowCount { begun, keys: keys.collect::<Option<_>>()?, malformed })
+}
+
+fn file_counts_from_wire(message: &v1::FileCounts) -> Option<FileCounts> {
+    let keys = message.keys.iter().map(|count| Some((KeyId::from_u32(count.key_id)?, count.files)));
+    Some(FileCounts {
+        current: KeyId::from_u32(message.current_key_id)?,
+        plaintext: message.plaintext_files,
+        keys: keys.collect::<Option<_>>()?,
+    })
+}
+
+pub fn file_counts(counts: &FileCounts) -> v1::FileCounts {
+    v1::FileCounts {
+        current_key_id: counts.current.get(),
+        plaintext_files: counts.plaintext,
+        keys: counts
+            .keys
+            .iter()
+            .map(|(key, files)| v1::KeyFiles { key_id: key.get(), files: *files })
+            .collect(),
+    }
 }
 
 fn key_index_from_wire(message: &v1::KeyIndex) -> Option<(KeyId, LogIndex)> {
@@ -209,6 +234,7 @@ pub fn count(count: &RowCount) -> v1::Count {
         rows: count.rows,
         took_ms: millis(count.took),
         encrypted_only: count.encrypted_only,
+        files: count.files.as_ref().map(file_counts),
     }
 }
 

@@ -94,6 +94,7 @@ impl Hosting {
             let mark = elastickv_datadir::log_load_mark_path(&opener.dir(GroupId::CONTROL));
             small_files.extend(task::in_place(|| SmallFile::fixed(&**files, mark))?);
             small_files.push(SmallFile::Sidecar(keys.clone()));
+            small_files.push(SmallFile::KeyHints(opener.file_keys.clone()));
         }
         let small_files = SmallFiles::new(files.clone(), small_files);
         let hosting = Arc::new(Self {

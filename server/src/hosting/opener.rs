@@ -18,6 +18,7 @@ use crate::config::Config;
 use crate::environment::Environment;
 use crate::exit::StopReason;
 use crate::hosting::disk_space;
+use crate::keys::FileKeyManager;
 use crate::peers::Peers;
 use crate::refusal;
 
@@ -41,7 +42,9 @@ const MIN_TABLE_BYTES: u64 = 256 << 10;
 #[derive(Debug)]
 pub struct GroupOpener {
     pub config: Config,
+    /// Its file system encrypts with `file_keys`.
     pub environment: Environment,
+    pub file_keys: Arc<FileKeyManager>,
     pub peers: Arc<Peers>,
     pub stopwatch: Stopwatch,
     /// Shared by the stores of all groups.

@@ -12,6 +12,7 @@ use elastickv_sys::small_file;
 use parking_lot::Mutex;
 
 use crate::identity::LocalIdentity;
+use crate::keys::FileKeyManager;
 
 /// The size limit of a load mark, and of the id of a replica.
 const MAX_FIXED_BYTES: u64 = 64;
@@ -26,6 +27,7 @@ pub enum SmallFile {
     },
     Identity(Arc<LocalIdentity>),
     Sidecar(Arc<Keystore>),
+    KeyHints(Arc<FileKeyManager>),
 }
 
 impl SmallFile {
@@ -35,9 +37,12 @@ impl SmallFile {
         Ok(bytes.map(|bytes| Self::Fixed { path, bytes }))
     }
 
-    /// A node without keys has no sidecar.
     fn exists(&self) -> bool {
-        !matches!(self, Self::Sidecar(keys) if keys.keyring().version().is_none())
+        match self {
+            Self::Fixed { .. } | Self::Identity(_) => true,
+            Self::Sidecar(keys) => keys.keyring().version().is_some(),
+            Self::KeyHints(manager) => manager.keys.current_key().is_some(),
+        }
     }
 
     fn with_content(&self, check: &mut dyn FnMut(&Path, &[u8]) -> io::Result<()>) -> io::Result<()> {
@@ -45,6 +50,7 @@ impl SmallFile {
             Self::Fixed { path, bytes } => check(path, bytes),
             Self::Identity(identity) => identity.with_file(check),
             Self::Sidecar(keys) => keys.with_sidecar_file(check),
+            Self::KeyHints(manager) => manager.with_file(check),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Manages the DEKs of a node that was started with encryption. Unwraps the DEKs, and registers the node as a writer (a
 //! node that may encrypt with them).
 
+mod files;
 mod peers;
 mod settings;
 mod unwrapper;
@@ -8,7 +9,7 @@ mod writers;
 
 use std::sync::Arc;
 
-use elastickv_consensus::Membership;
+use elastickv_consensus::{GroupHandle, Membership};
 use elastickv_keyring::Keystore;
 use elastickv_lifecycle::Keks;
 use elastickv_sys::supervisor::Supervisor;
@@ -16,6 +17,7 @@ use elastickv_types::KekLabel;
 
 use crate::peers::Peers;
 
+pub use files::{FileKeyManager, hinted_membership};
 pub use peers::KeyPeers;
 pub use settings::{KekSettings, read_variables};
 pub use unwrapper::KeyUnwrapper;
@@ -25,6 +27,7 @@ pub use writers::{WriterRegistrar, later_load, registration_rejected};
 #[derive(Clone, Debug)]
 pub struct KeyManager {
     pub store: Arc<Keystore>,
+    pub files: Arc<FileKeyManager>,
     pub settings: Arc<KekSettings>,
     pub unwrapper: Arc<KeyUnwrapper>,
     pub writers: Arc<WriterRegistrar>,
@@ -34,6 +37,7 @@ impl KeyManager {
     /// Starts the background tasks. `stored` is the membership in the store.
     pub fn start(
         store: Arc<Keystore>,
+        files: Arc<FileKeyManager>,
         settings: Arc<KekSettings>,
         peers: Arc<Peers>,
         stored: Membership,
@@ -44,7 +48,16 @@ impl KeyManager {
         let unwrapper = KeyUnwrapper::new(store.clone(), settings.keks.clone(), key_peers.clone());
         supervisor.start("key unwrapping", unwrapper.clone().run());
         let writers = WriterRegistrar::new(store.clone(), key_peers);
-        Self { store, settings, unwrapper, writers }
+        Self { store, files, settings, unwrapper, writers }
+    }
+
+    /// Starts the tasks that need the running control group.
+    pub fn follow(&self, control: &GroupHandle) {
+        self.writers.start(control.clone());
+        control.supervisor().start("single node", self.files.clone().notice_if_alone(control.clone()));
+        control
+            .supervisor()
+            .start("keys of files", self.files.clone().follow(self.store.clone(), control.clone()));
     }
 
     pub fn keks(&self) -> Keks {

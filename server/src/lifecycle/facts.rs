@@ -109,7 +109,8 @@ fn keys(node: &Node, own: &KeyManager, control: &ControlState) -> Vec<v1::Member
         local_epoch: u32::from(status.epoch.get()),
         encryptions: status.encryptions,
         registered_epoch: control.writers.of(status.key, node.me()).map(|row| u32::from(row.epoch.get())),
-        encrypting_key: encrypting.iter().any(|(key, _)| *key == status.key),
+        encrypting_key: encrypting.iter().any(|(key, _)| *key == status.key)
+            || node.control_group().file_key() == Some(status.key),
     };
     store.status().into_iter().map(member_key).collect()
 }

@@ -21,7 +21,7 @@ use crate::node::Node;
 pub(crate) use facts::{capability, key_wraps, member_facts};
 pub(crate) use replicas::{count_rows, last_row_count, rewrite_part};
 pub(crate) use revocation::lock_when_revoked;
-pub use sidecars::sidecar_state;
+pub use sidecars::{file_key, sidecar_state};
 
 /// Starts the task that runs encryption operations while this node is the leader. `started_ms` is the start time of the
 /// process in Unix milliseconds.

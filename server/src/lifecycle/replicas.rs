@@ -73,6 +73,7 @@ fn report(replica: &HostedReplica) -> v1::MemberGroup {
             _ => None,
         },
         counted: replica.row_counter.last().as_ref().map(encryption::count),
+        files: group.last_file_counts().as_ref().map(encryption::file_counts),
         leftovers: group.leftovers(),
         last_encrypted: applied.state.raft.last_encrypted.iter().map(key_index).collect(),
         floor: applied.state.raft.floor.iter().map(key_index).collect(),

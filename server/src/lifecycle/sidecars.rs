@@ -4,7 +4,7 @@ use bytes::Bytes;
 use elastickv_fsm::{ControlState, GroupState, KeyRow};
 use elastickv_lifecycle::ClusterView;
 use elastickv_proto::v1;
-use elastickv_types::{FullNodeId, GroupId, KeyId, LogIndex};
+use elastickv_types::{FullNodeId, GroupId, KeyId, LogIndex, Purpose};
 
 use crate::convert::encryption;
 
@@ -25,6 +25,12 @@ pub fn sidecar_state(
         keys: keys.collect(),
         cutovers: cutover.into_iter().collect(),
     })
+}
+
+/// The key that a new member needs for its files. `None` if the cluster does not encrypt them.
+pub fn file_key(control: &ControlState, node: FullNodeId) -> Option<v1::SidecarKey> {
+    let id = control.keys.active(Purpose::Storage).filter(|_| control.encrypts_files())?;
+    key(control, id, control.keys.get(id)?, node)
 }
 
 fn key(control: &ControlState, id: KeyId, row: &KeyRow, node: FullNodeId) -> Option<v1::SidecarKey> {

@@ -16,6 +16,7 @@ use elastickv_consensus::{
     TransportFuture, VoteAnswer, VoteCall,
 };
 use elastickv_datadir::ClusterSecret;
+use elastickv_keyring::FileKeys;
 use elastickv_log::Vote;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_client::PeerClient;
@@ -58,12 +59,21 @@ pub struct RegistrationResponse {
     pub is_rewritten: bool,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{node} has files without encryption, but the cluster has encrypted all its files: they are old copies or forged"
+)]
+pub struct OldFiles {
+    pub node: String,
+}
+
 #[derive(Debug)]
 pub struct Peers {
     pub me: NodeName,
     /// Set when the control group has started.
     pub control: OnceLock<Weak<Replica>>,
     pub identity: Arc<LocalIdentity>,
+    pub file_keys: Arc<FileKeys>,
     pub connections: PeerConnections,
     pub memory: elastickv_store::MemoryBudget,
     /// The member that reported that this node was removed from the cluster.
@@ -105,6 +115,7 @@ impl Peers {
         cluster: &ClusterIdentity,
         secret: &ClusterSecret,
         required: &RequiredSnapshots,
+        file_key: Option<v1::SidecarKey>,
     ) -> Result<(), PeerError> {
         let group = |(group, min_index): (&GroupId, &LogIndex)| v1::GroupBeginning {
             group_id: group.get(),
@@ -118,6 +129,7 @@ impl Peers {
             to_store: Bytes::copy_from_slice(to.store_id.as_bytes()),
             beginning: required.iter().map(group).collect(),
             cluster_secret: secret.0.clone(),
+            file_key,
         };
         self.wait_for_response(to, REQUEST_TIMEOUT, self.client(to)?.invite(request)).await.map(|_| ())
     }
@@ -129,7 +141,13 @@ impl Peers {
         probe: Option<v1::KekProbe>,
     ) -> Result<v1::CapabilityResponse, PeerError> {
         let request = v1::CapabilityRequest { envelope: Some(self.envelope(GroupId::CONTROL, to)), probe };
-        self.wait_for_response(to, CAPABILITY_TIMEOUT, self.client(to)?.capability(request)).await
+        let response =
+            self.wait_for_response(to, CAPABILITY_TIMEOUT, self.client(to)?.capability(request)).await?;
+        // The member has accepted the envelope. Without this, the leader that ends a rewrite could stay unconfirmed.
+        if to.name != self.me {
+            self.file_keys.confirm_plaintext();
+        }
+        Ok(response)
     }
 
     /// Asks a member to register this node as a writer.
@@ -201,7 +219,28 @@ impl Peers {
             to_store: Bytes::copy_from_slice(to.store_id.as_bytes()),
             group_id: group.get(),
             cluster_secret: self.identity.cluster_secret().map(|secret| secret.0).unwrap_or_default(),
+            refuses_plaintext_files: self.file_keys.refuses_plaintext(),
+            has_unconfirmed_files: self.file_keys.has_unconfirmed_plaintext(),
         }
+    }
+
+    /// Finds a node that has used plaintext files after the cluster has encrypted all its files (ADR 110). A forger can
+    /// remove each trace of that event from one disk, but not from the other members.
+    pub(crate) fn check_files(&self, envelope: &v1::Envelope) -> Result<(), OldFiles> {
+        if SafetyRule::NoOldFiles.is_disabled() {
+            return Ok(());
+        }
+        if envelope.refuses_plaintext_files && self.file_keys.has_unconfirmed_plaintext() {
+            return Err(OldFiles { node: self.me.to_string() });
+        }
+        if envelope.has_unconfirmed_files && self.file_keys.refuses_plaintext() {
+            return Err(OldFiles { node: envelope.from_node.clone() });
+        }
+        // A forged membership can make a node call itself.
+        if !envelope.refuses_plaintext_files && envelope.from_node != self.me.as_str() {
+            self.file_keys.confirm_plaintext();
+        }
+        Ok(())
     }
 
     async fn wait_for_response<T>(

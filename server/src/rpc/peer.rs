@@ -102,6 +102,7 @@ impl PeerService {
             let text = format!("this node belongs to cluster {ours}, but the request comes from {theirs}");
             return Err(ErrorResponse::precondition(ErrorReason::ForeignCluster, text));
         }
+        self.check_files(envelope)?;
         let id = GroupId::from_u64(envelope.group_id).unwrap_or(GroupId::CONTROL);
         let replica = self.node.hosting.replica(id).ok_or_else(|| wire::unknown_group(id.get()))?;
         let store = replica.id.map_or(self.node.identity.store_id(), |replica| replica_store_id(id, replica));
@@ -109,6 +110,16 @@ impl PeerService {
         let from: NodeName = envelope.from_node.parse().map_err(|_| malformed())?;
         self.check_store(replica.handle(), &from, &envelope.from_store)?;
         Ok((from, replica.handle().clone()))
+    }
+
+    /// Stops this node if its own files are the problem. Its membership may then be forged, so it is not checked first.
+    fn check_files(&self, envelope: &v1::Envelope) -> Result<(), ErrorResponse> {
+        self.node.peers.check_files(envelope).map_err(|old| {
+            if old.node == self.node.config.node_name.as_str() {
+                self.node.store.supervisor().fail(old.to_string());
+            }
+            ErrorResponse::precondition(ErrorReason::ForeignStore, old)
+        })
     }
 
     /// Fails unless the sender is a member of the cluster. That is enough for data groups too, because all members
@@ -288,6 +299,10 @@ impl Peer for PeerService {
             },
         )?;
         self.node.require_first_snapshot();
+        if let (Some(keys), Some(key)) = (&self.node.keys, &request.file_key) {
+            let encrypted = keys.encrypt_files_of_new_member(id, key, self.node.control_group()).await;
+            encrypted.map_err(|error| ErrorResponse::new(Code::Internal, ErrorReason::Fault, error))?;
+        }
         Ok(Response::new(v1::InviteResponse {}))
     }
 

@@ -21,6 +21,7 @@ use super::{RpcResult, wire};
 use crate::convert::index;
 use crate::error_response::ErrorResponse;
 use crate::identity::RequiredSnapshots;
+use crate::lifecycle;
 use crate::listener::Caller;
 use crate::node::Node;
 
@@ -235,7 +236,12 @@ impl RaftAdminService {
         })
     }
 
-    async fn invite(&self, member: &Member, versions: SupportedVersions) -> Result<(), ErrorResponse> {
+    async fn invite(
+        &self,
+        member: &Member,
+        versions: SupportedVersions,
+        file_key: Option<v1::SidecarKey>,
+    ) -> Result<(), ErrorResponse> {
         let cluster = self.node.identity.cluster().ok_or_else(|| {
             ErrorResponse::new(
                 Code::Unavailable,
@@ -251,7 +257,7 @@ impl RaftAdminService {
             min_index.map(|min_index| (group.id(), min_index)).into_iter().collect();
         let secret = self.node.identity.get_or_create_secret(&*self.node.random);
         let secret = secret.map_err(|error| ErrorResponse::new(Code::Internal, ErrorReason::Fault, error))?;
-        let invited = self.node.peers.invite(member, &cluster, &secret, &required).await;
+        let invited = self.node.peers.invite(member, &cluster, &secret, &required, file_key).await;
         invited.map_err(|error| invitation_error(member, &error))
     }
 
@@ -274,7 +280,7 @@ impl RaftAdminService {
         self.check_membership(&status, previous_index)?;
         self.wait_until_applied(&status).await?;
         let (member, versions) = self.candidate(name, address, &status).await?;
-        self.invite(&member, versions).await?;
+        self.invite(&member, versions, None).await?;
         loop {
             let admission = self.admit(&member).await?;
             check_version(&member.name, versions, admission.cluster_version)?;
@@ -288,7 +294,9 @@ impl RaftAdminService {
             // The second invitation tells the node which snapshot it must start from. In an encrypted cluster, the node
             // can encrypt only after its registration as a writer. It would have to store earlier log entries as
             // plaintext. So it must start from a snapshot that includes the registration.
-            self.invite(&member, versions).await?;
+            // Its KEK has passed the checks by now, so it also gets the key for its files.
+            self.invite(&member, versions, lifecycle::file_key(&self.node.control_state(), member.id()))
+                .await?;
             self.check_no_cutover()?;
             match group.add_learner(member.clone(), expected(previous_index), admission).await {
                 Err(MembershipChangeError::AdmissionExpired) => {}

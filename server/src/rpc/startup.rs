@@ -123,6 +123,7 @@ impl StartingNode {
         {
             return None;
         }
+        self.peers.as_ref()?.check_files(envelope).ok()?;
         let from: NodeName = envelope.from_node.parse().ok()?;
         (envelope.from_store == members.by_name(&from)?.store_id.as_bytes()[..]).then_some(from)
     }

@@ -139,6 +139,11 @@ impl ClusterConfig {
         Self { encrypted: true, ..self }
     }
 
+    /// The cluster behaves like one of 0.1.0. So it does not encrypt its files.
+    pub fn at_first_version(self) -> Self {
+        self.setting("testing-cluster-versions", "1-1")
+    }
+
     /// Encrypt from the first write on, with the KEK of another cluster. This cluster can restore its backups.
     pub fn with_kek_of(self, other: &Cluster) -> Self {
         Self { shared_kek: Some(other.kek_file()), ..self.encrypted() }

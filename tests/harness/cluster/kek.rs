@@ -2,11 +2,16 @@
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use elastickv_crypto::{WrapContext, WrappingKey};
+use elastickv_offline::EncryptedDir;
+use elastickv_offline::leak::{CanarySearch, DecryptedFiles};
+use elastickv_sys::dir_tree;
+use elastickv_sys::files::{SharedFiles, SystemFiles};
 
 use super::config::argument;
 
@@ -27,4 +32,46 @@ pub fn arguments(path: &Path) -> Vec<OsString> {
 
 pub fn uri(path: &Path) -> String {
     format!("file:{}", path.display())
+}
+
+/// A file system that reads and writes the files of a stopped node, whether they are encrypted or not.
+pub fn files_of(data_dir: &Path) -> Result<SharedFiles> {
+    EncryptedDir::find(SystemFiles::shared(), data_dir)?.map_or(Ok(SystemFiles::shared()), |dir| unlock(&dir))
+}
+
+/// The files below a directory, as someone with the KEK sees them. A segment is followed by its decrypted records.
+pub fn contents(dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>> {
+    let entries = dir_tree::list(dir).map_err(|failed| failed.error)?;
+    let encrypted = CanarySearch::encrypted_dirs(dir)?.into_iter();
+    let unlocked: Vec<_> =
+        encrypted.map(|dir| Ok((dir.path.clone(), unlock(&dir)?))).collect::<Result<_>>()?;
+    let decrypted = DecryptedFiles::new(&unlocked, &entries);
+    let mut contents = Vec::new();
+    for path in entries.iter().map(|entry| &entry.path) {
+        let mut content = Vec::new();
+        decrypted.open(path)?.read_to_end(&mut content)?;
+        if content.is_empty() || path.extension().is_some_and(|extension| extension == "log") {
+            content = [std::fs::read(path)?, content].concat();
+        }
+        contents.push((path.clone(), content));
+    }
+    Ok(contents)
+}
+
+/// Tries each file of the size of a KEK that is next to the directory, or next to its parent.
+pub fn unlock(dir: &EncryptedDir) -> Result<SharedFiles> {
+    let mut unwrapped = Vec::new();
+    for parent in dir.path.ancestors().skip(1).take(2) {
+        for entry in std::fs::read_dir(parent)?.flatten() {
+            if !entry.metadata().is_ok_and(|file| file.is_file() && file.len() == BYTES as u64) {
+                continue;
+            }
+            let kek = WrappingKey::load(|key| std::fs::File::open(entry.path())?.read_exact(key))?;
+            for (key, entry) in dir.wrapped_keys() {
+                let context = WrapContext { cluster: dir.cluster, key, purpose: entry.purpose };
+                unwrapped.extend(kek.unwrap(context, &entry.wrapped));
+            }
+        }
+    }
+    dir.unlock(&unwrapped).with_context(|| format!("no KEK next to {} opens its files", dir.path.display()))
 }

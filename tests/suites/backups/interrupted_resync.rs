@@ -68,7 +68,7 @@ impl KeySource {
             KeySource::OwnStore => None,
             KeySource::Leader(replicated) => Some(((**replicated).clone(), BTreeMap::new())),
         };
-        let resynced = locked_dir.resync(local_state, leader, SystemRandom::shared())?;
+        let (resynced, _) = locked_dir.resync(local_state, leader, SystemRandom::shared())?;
         Ok(resynced.sidecar.sidecar().keys.values().map(|key| key.epoch.get()).collect())
     }
 

@@ -16,7 +16,7 @@ use elastickv_keyring::{SidecarFile, SidecarOwner};
 use elastickv_offline::DataDir;
 use elastickv_sys::files::SystemFiles;
 use elastickv_tests::client::Consistency::Stale;
-use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::nonces;
 use elastickv_tests::operator::{AdminCommandResult, admin, admin_on_cluster};
@@ -37,9 +37,11 @@ pub fn sidecar(node: &Node) -> PathBuf {
 
 /// Returns an encrypted cluster with identical salts, and the follower that will lose its sidecar.
 pub async fn encrypted_cluster(label: &str) -> Result<(Cluster, NodeIndex)> {
-    let config = ClusterConfig::new(label)
-        .encrypted()
-        .setting("testing-without", "fresh-salts,members-before-rebuild");
+    start(ClusterConfig::new(label)).await
+}
+
+async fn start(config: ClusterConfig) -> Result<(Cluster, NodeIndex)> {
+    let config = config.encrypted().setting("testing-without", "fresh-salts,members-before-rebuild");
     let cluster = config.start().await?;
     let leader = cluster.leader(TIMEOUT).await?;
     cluster.node(leader).client().enable_storage().await?;
@@ -144,7 +146,7 @@ enum SidecarLoss {
     Damaged,
     /// The sidecar is replaced by an old copy.
     Outdated,
-    /// The sidecar, the store and the snapshots are deleted.
+    /// The sidecar, the key hints, the store and the snapshots are deleted.
     DeletedWithStore,
 }
 
@@ -160,6 +162,7 @@ impl SidecarLoss {
             Outdated => fs::write(&file, older)?,
             DeletedWithStore => {
                 fs::remove_file(&file)?;
+                fs::remove_file(node.data_dir.join("key-hints.json"))?;
                 ensure!(node.remove_state()? == 1);
                 fs::remove_dir_all(node.data_dir.join("groups/1/snapshots"))?;
             }
@@ -169,7 +172,13 @@ impl SidecarLoss {
 
     async fn repair(self, cluster: &Cluster, node: &Node) -> Result<Value> {
         match self {
-            Deleted | Outdated => resync(node).await?.expect_status(0),
+            Deleted => {
+                let (dir, kek) = (node.data_dir.display(), kek::uri(&cluster.kek_file()));
+                admin(&format!("encryption resync-sidecar --data-dir {dir} --kek {kek}"))
+                    .await?
+                    .expect_status(0)
+            }
+            Outdated => resync(node).await?.expect_status(0),
             Damaged => resync_from_leader(cluster, node).await?.expect_status(0),
             DeletedWithStore => {
                 let mut operator = Operator::at(&cluster.scratch().join("operator"))?;
@@ -203,7 +212,11 @@ async fn a_lost_or_damaged_sidecar_can_be_recreated() -> Result<()> {
         }
         write(&cluster, round + 1).await?;
         let report = loss.repair(&cluster, node).await?;
-        let source = if from_leader { "leader" } else { "store" };
+        let source = match loss {
+            Deleted => "store",
+            Damaged | Outdated => "hints",
+            DeletedWithStore => "leader",
+        };
         ensure!(report["data"]["source"] == source, "{loss:?}: {}", report["data"]);
         let kept = matches!(loss, Damaged | Outdated);
         ensure!(report["data"]["kept_aside"].is_string() == kept, "{loss:?}: {}", report["data"]);
@@ -232,7 +245,17 @@ async fn a_lost_or_damaged_sidecar_can_be_recreated() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: real processes"]
 async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Result<()> {
-    let (cluster, index) = encrypted_cluster("resync-older-table").await?;
+    resync_with_older_snapshot(ClusterConfig::new("resync-older-table"), "hints").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn without_hints_a_recreated_sidecar_begins_with_the_keys_of_the_last_snapshot() -> Result<()> {
+    resync_with_older_snapshot(ClusterConfig::new("resync-no-hints").at_first_version(), "snapshot").await
+}
+
+async fn resync_with_older_snapshot(config: ClusterConfig, source: &str) -> Result<()> {
+    let (cluster, index) = start(config).await?;
     let node = cluster.node(index);
     admin_on_cluster(&cluster, &format!("cluster snapshot --member {}", node.name))
         .await?
@@ -255,7 +278,7 @@ async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Res
     ensure!(node.remove_state()? == 1);
     check_start_refused(&cluster, index).await?;
     let report = resync(node).await?.expect_status(0)?;
-    ensure!(report["data"]["source"] == "snapshot", "{}", report["data"]);
+    ensure!(report["data"]["source"] == source, "{}", report["data"]);
     start_alone_first(&cluster, index).await?;
     cluster.settle(TIMEOUT).await?;
     wait_until_complete(node, 2).await?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use elastickv_tests::client::Consistency::{Linearizable, Stale};
-use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
 use elastickv_tests::operator::admin_on_cluster;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -16,9 +16,14 @@ use super::{Layout, YES, key, prepare, run_on, value, wait_until_healthy, write}
 const ROWS: u64 = 120;
 const FLIPPED_ROWS: u64 = 60;
 
-/// A small value fills a block of its own, and a large one has a file.
+const SMALL_BYTES: usize = 9000;
+/// A flipped bit destroys a whole page of an encrypted file.
+const PAGE_BYTES: usize = 4096;
+const PAGE_CONTENT_BYTES: usize = 4048;
+
+/// A small value fills a block of its own and at least one page. A large one has a file.
 fn bytes(number: u64) -> usize {
-    if number.is_multiple_of(8) { 260 << 10 } else { 5000 }
+    if number.is_multiple_of(8) { 260 << 10 } else { SMALL_BYTES }
 }
 
 async fn start(config: ClusterConfig, layout: Layout) -> Result<Cluster> {
@@ -46,23 +51,40 @@ fn flip(path: &Path, offset: u64) -> Result<()> {
     Ok(file.write_all_at(&[byte[0] ^ 4], offset)?)
 }
 
-/// Flips a bit of the value. A block may leave out the beginning of a key, so only its first key can be found.
-fn damage_row(node: &Node, number: u64) -> Result<bool> {
-    let is_large = bytes(number) > 5000;
-    for path in files(node, if is_large { "large" } else { "tables" })? {
-        let content = fs::read(&path)?;
-        let searched = if is_large { &content[..100] } else { &content };
-        // The index has the keys too, but there the next block begins sooner.
-        let has_value = |at: &usize| {
-            content
-                .get(*at..at + bytes(number))
-                .is_some_and(|rest| memchr::memmem::find(rest, b"LSM\x03").is_none())
-        };
-        if let Some(at) = memchr::memmem::find(searched, &key(number)).filter(has_value) {
-            return flip(&path, at as u64 + 1000).map(|()| true);
-        }
+/// The decrypted tables and value files of a stopped node.
+struct StoredRows(Vec<(PathBuf, Vec<u8>)>);
+
+impl StoredRows {
+    fn of(node: &Node) -> Result<Self> {
+        kek::contents(&node.data_dir).map(Self)
     }
-    Ok(false)
+
+    /// The file of a row, the offset of its key, and the number of bytes after its value. A block may leave out the
+    /// beginning of a key, so only its first key can be found.
+    fn find(&self, number: u64) -> Option<(&Path, usize, usize)> {
+        let is_large = bytes(number) > SMALL_BYTES;
+        let directory = if is_large { "large" } else { "tables" };
+        let mut files =
+            self.0.iter().filter(|(path, _)| path.parent().is_some_and(|it| it.ends_with(directory)));
+        files.find_map(|(path, content)| {
+            let at = memchr::memmem::find(if is_large { &content[..100] } else { content }, &key(number))?;
+            // The index has the keys too, but there the next block begins sooner.
+            let (value, rest) = content[at..].split_at_checked(bytes(number))?;
+            memchr::memmem::find(value, b"LSM\x03").is_none().then_some((path.as_path(), at, rest.len()))
+        })
+    }
+
+    /// Flips a bit in the middle of the value.
+    fn damage(&self, number: u64) -> Result<bool> {
+        let Some((path, at, _)) = self.find(number) else { return Ok(false) };
+        let middle = at + SMALL_BYTES / 2;
+        let offset = middle / PAGE_CONTENT_BYTES * PAGE_BYTES + middle % PAGE_CONTENT_BYTES;
+        flip(path, offset as u64).map(|()| true)
+    }
+}
+
+fn damage_row(node: &Node, number: u64) -> Result<bool> {
+    StoredRows::of(node)?.damage(number)
 }
 
 async fn check_rows(cluster: &Cluster, numbers: impl Iterator<Item = u64>) -> Result<()> {
@@ -81,10 +103,16 @@ async fn check_rows(cluster: &Cluster, numbers: impl Iterator<Item = u64>) -> Re
 
 /// Each row loses up to two of its three copies. Returns the number of damaged copies.
 fn damage_all_replicas(cluster: &Cluster) -> Result<u64> {
+    let stored = cluster.nodes().iter().map(StoredRows::of).collect::<Result<Vec<_>>>()?;
+    // A test also destroys the last page of each table on the first node.
+    let is_in_last_page = |number: &u64| {
+        bytes(*number) == SMALL_BYTES
+            && stored[0].find(*number).is_some_and(|(.., rest)| rest < PAGE_BYTES + 100)
+    };
     let mut flips = 0;
-    for number in 0..FLIPPED_ROWS {
-        for (_, node) in (0..).zip(cluster.nodes()).filter(|(position, _)| *position != number / 3 % 3) {
-            flips += u64::from(damage_row(node, number)?);
+    for number in (0..FLIPPED_ROWS).filter(|number| !is_in_last_page(number)) {
+        for (_, rows) in (0..).zip(&stored).filter(|(position, _)| *position != number / 3 % 3) {
+            flips += u64::from(rows.damage(number)?);
         }
     }
     ensure!(flips >= 100, "only {flips} bits are flipped");
@@ -208,11 +236,12 @@ async fn a_lost_store_is_copied_from_two_damaged_ones_without_their_plaintext() 
     cluster.start_all()?;
     wait_until_healthy(&cluster).await?;
     run_on(&cluster, "cluster digest").await?;
-    let files_with_plaintext = |node| -> Result<usize> {
-        let contents = files(node, "large")?.into_iter().map(fs::read).collect::<Result<Vec<_>, _>>()?;
+    let files_with_plaintext = |node: &Node| -> Result<usize> {
+        let mut contents = kek::contents(&node.data_dir)?;
+        contents.retain(|(path, _)| path.parent().is_some_and(|parent| parent.ends_with("large")));
         Ok(contents
             .iter()
-            .filter(|content| memchr::memmem::find(content, CANARY.as_bytes()).is_some())
+            .filter(|(_, content)| memchr::memmem::find(content, CANARY.as_bytes()).is_some())
             .count())
     };
     wait::until("the repairs", TIMEOUT, || async {

@@ -1,7 +1,6 @@
 //! Steps that many tests share.
 
 use std::ffi::OsString;
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -140,17 +139,11 @@ pub async fn refused_start(process: &Process, code: i32, name: &str) -> Result<S
     Ok(error)
 }
 
-/// Whether a file below `dir` contains the text.
+/// Whether a file below `dir` contains the text, also beneath the encryption of files.
 pub fn is_in_files(dir: &Path, text: &str) -> Result<bool> {
-    let mut found = false;
-    for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        found |= match path.is_dir() {
-            true => is_in_files(&path, text)?,
-            false => fs::read(&path)?.windows(text.len()).any(|window| window == text.as_bytes()),
-        };
-    }
-    Ok(found)
+    Ok(kek::contents(dir)?
+        .iter()
+        .any(|(_, content)| memchr::memmem::find(content, text.as_bytes()).is_some()))
 }
 
 /// Check that no file below `dir` contains the value `encrypted`. The value `plaintext` must be found, which proves

@@ -1,4 +1,5 @@
-//! A forger changes the files of a stopped node. It has no key, but it writes correct checksums.
+//! A forger changes the rows of a stopped node. It has no key for values, but it can read and write the files. So these
+//! tests cover a cluster at version 1, and defects of our own. `forged_files` covers the encryption of files.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,9 +11,8 @@ use elastickv_engine::{Batch, Direction, Engine, LsmEngine, LsmOptions};
 use elastickv_fsm::{GroupKeyspaces, SnapshotReader, SnapshotSection, SnapshotWriter, read_applied};
 use elastickv_mvcc::{CleartextCipher, RowCipher, RowDraft, RowKey, expiry};
 use elastickv_proto::v1;
-use elastickv_sys::files::SystemFiles;
 use elastickv_tests::client::{Consistency, request_id};
-use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
 use elastickv_tests::operator::admin_on_cluster;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -21,8 +21,8 @@ use elastickv_types::GroupId;
 use crate::backups::run_on;
 
 /// The first key is in the control group, and the second one in a data group.
-const KEYS: [&str; 2] = ["balance", "owner"];
-const GROUPS: [u64; 2] = [1, 2];
+pub(super) const KEYS: [&str; 2] = ["balance", "owner"];
+pub(super) const GROUPS: [u64; 2] = [1, 2];
 const OLD: &str = "old";
 const NEW: &str = "new";
 const FORGED: &str = "forged";
@@ -44,7 +44,7 @@ async fn start(config: ClusterConfig) -> Result<Cluster> {
     Ok(cluster)
 }
 
-async fn put(cluster: &Cluster, key: &'static str, value: impl Into<Bytes>) -> Result<()> {
+pub(super) async fn put(cluster: &Cluster, key: &'static str, value: impl Into<Bytes>) -> Result<()> {
     let value = value.into();
     let id = request_id();
     let client = cluster.nodes()[0].client();
@@ -75,14 +75,15 @@ fn snapshot_files(node: &Node, group: u64, extension: &str) -> Result<Vec<PathBu
 /// Gives the key a plaintext value in the snapshot, and deletes the store. The snapshot denies that there was a rewrite.
 fn forge_snapshot(node: &Node, group: u64, key: &str) -> Result<()> {
     let path = snapshot_files(node, group, "snap")?.pop().context("no snapshot")?;
-    let mut reader = SnapshotReader::open(&SystemFiles, &path, GroupId::from_u64(group).context("no id")?)?;
+    let files = kek::files_of(&node.data_dir)?;
+    let mut reader = SnapshotReader::open(&*files, &path, GroupId::from_u64(group).context("no id")?)?;
     let mut head = reader.head().clone();
     if let Some(control) = head.applied.state.control.as_mut().map(Arc::make_mut) {
         control.job = None;
         control.upkeep.rewritten = None;
     }
     fs::remove_file(&path)?;
-    let mut writer = SnapshotWriter::create(&SystemFiles, &path, &head)?;
+    let mut writer = SnapshotWriter::create(&*files, &path, &head)?;
     let draft = RowDraft { tombstone: false, expire_at: expiry::NEVER, body: FORGED.as_bytes() };
     while let Some(section) = reader.next_section()? {
         let SnapshotSection::Rows(rows) = section else { continue };
@@ -99,7 +100,8 @@ fn forge_snapshot(node: &Node, group: u64, key: &str) -> Result<()> {
 
 /// Removes the newest version of the key from the store.
 fn drop_newest_version(node: &Node, group: u64, key: &str) -> Result<()> {
-    let engine = LsmEngine::open(&group_dir(node, group).join("state"), LsmOptions::default())?;
+    let options = LsmOptions { files: kek::files_of(&node.data_dir)?, ..LsmOptions::default() };
+    let engine = LsmEngine::open(&group_dir(node, group).join("state"), options)?;
     let keyspaces = GroupKeyspaces::new(GroupId::from_u64(group).context("no id")?);
     let view = engine.view()?;
     let rows = keyspaces.rows(read_applied(&*view, &keyspaces)?.generation);

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use elastickv_proto::DekPurpose;
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::client::{CallError, NodeClient};
-use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -202,11 +202,11 @@ async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
 }
 
 /// A node without the KEK cannot encrypt, so it must give up the leadership. If two nodes lack the KEK, they must not
-/// pass the leadership back and forth forever.
+/// pass the leadership back and forth forever. Such a node starts only if its files are not encrypted.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: slow"]
 async fn leaders_without_the_kek_hand_over_to_a_node_that_can_encrypt() -> Result<()> {
-    let cluster = ClusterConfig::on_tmpfs("away-leader").encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("away-leader").encrypted().at_first_version().start().await?;
     encrypt(&cluster).await?;
     // Only one node keeps its KEK. Choose the node that a leader considers last as its successor.
     let with_kek =
@@ -269,6 +269,9 @@ async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<
     for fault in ["fail 0", "hang 0", "fail 1", "hang 1"] {
         stop_all(&cluster).await?;
         let before = failed_calls(&cluster);
+        let contents =
+            || cluster.nodes().iter().map(|node| kek::contents(&node.data_dir)).collect::<Result<Vec<_>>>();
+        let contents_before = contents()?;
         set_kek_faults(&cluster, Some(fault))?;
         cluster.start_all()?;
         let started_at = Instant::now();
@@ -285,6 +288,7 @@ async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
+        ensure!(contents()? == contents_before, "{fault}: a node without its keys has changed its files");
         set_kek_faults(&cluster, None)?;
         cluster.settle(TIMEOUT).await?;
         let failed_calls = failed_calls(&cluster) - before;
@@ -299,7 +303,8 @@ async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: slow"]
 async fn a_node_is_not_ready_until_it_can_read_values_with_an_older_key() -> Result<()> {
-    let cluster = ClusterConfig::on_tmpfs("older-key").nodes(1).encrypted().start().await?;
+    let cluster =
+        ClusterConfig::on_tmpfs("older-key").nodes(1).encrypted().at_first_version().start().await?;
     encrypt(&cluster).await?;
     put(&cluster, "kept", "value").await?;
     encryption(&cluster, "rotate-dek --purpose storage", 0).await?;

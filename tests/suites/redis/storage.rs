@@ -1,6 +1,5 @@
 //! What Redis commands leave in the store and on the disks.
 
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -8,6 +7,7 @@ use bytes::Bytes;
 use elastickv_tests::canaries::{self, Canary, CanarySearch};
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::Node;
+use elastickv_tests::cluster::kek;
 use elastickv_tests::redis::{Connection, Reply};
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -135,15 +135,9 @@ impl Secrets {
         let forms = |score: &f64| {
             [score.to_string().into_bytes(), score.to_be_bytes()[1..].into(), score.to_le_bytes()[..7].into()]
         };
-        is_in_files(&aho_corasick::AhoCorasick::new(self.scores.iter().flat_map(forms))?, dir)
+        let patterns = aho_corasick::AhoCorasick::new(self.scores.iter().flat_map(forms))?;
+        Ok(kek::contents(dir)?.iter().any(|(_, content)| patterns.is_match(content)))
     }
-}
-
-fn is_in_files(patterns: &aho_corasick::AhoCorasick, path: &Path) -> Result<bool> {
-    if !path.is_dir() {
-        return Ok(patterns.is_match(&fs::read(path)?));
-    }
-    fs::read_dir(path)?.try_fold(false, |found, entry| Ok(found || is_in_files(patterns, &entry?.path())?))
 }
 
 async fn check_key_spaces_are_separate(node: &Node) -> Result<()> {

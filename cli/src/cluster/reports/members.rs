@@ -146,6 +146,11 @@ impl Report for UpgradeReport {
         let when = if self.unchanged { "already" } else { "now" };
         Table::new()
             .line(format!("{} {when} has cluster version {}", self.cluster_name, self.cluster_version))
+            .lines(
+                (!self.unchanged).then_some(
+                    "Next: elastickv-admin encryption status   # says if the files need a rewrite",
+                ),
+            )
     }
 
     fn short(&self) -> String {

@@ -14,7 +14,7 @@ use self::rewrite::{RewriteArgs, RewriteCommand};
 use self::upkeep::{POLICY_HELP, PolicyArgs, REPLACE_KEK_HELP, ReplaceKekArgs};
 use super::scan::args::LeakArgs;
 use crate::args::sizes::RateLimit;
-use crate::args::{ChangeArgs, ConsentArgs, ExpectArgs, SafetyOptions, WatchArgs};
+use crate::args::{ChangeArgs, ConsentArgs, ExpectArgs, KekArgs, SafetyOptions, WatchArgs};
 
 const LEGEND: &str = "\
 Terms:
@@ -243,8 +243,9 @@ Examples:
     /// Recreate the sidecar of a stopped node, if it is lost, damaged or outdated
     #[command(after_help = "\
 The sidecar (encryption/keys.json) contains the wrapped DEKs, which a node needs
-to start. The command reads the DEKs from the node's own store. If the store is
-unreadable, the command asks the leader. If the cluster is running, always pass
+to start. The command reads the DEKs from the node's own store. An encrypted
+store needs --kek; without it, the command reads key-hints.json. If neither is
+readable, the command asks the leader. If the cluster is running, always pass
 --endpoint. The node's files may contain an outdated epoch (restart counter),
 and the cluster knows the latest epoch. The command keeps a copy of the old
 sidecar. Afterwards, start the node and check its sidecar in
@@ -332,6 +333,8 @@ pub struct ResyncArgs {
     /// Data directory of the stopped node
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub data_dir: PathBuf,
+    #[command(flatten)]
+    pub keks: KekArgs,
     #[command(flatten)]
     pub consent: ConsentArgs,
 }

@@ -15,10 +15,11 @@ use crate::output::{Cell, Grid, Table, Tone, states};
 use crate::report::Report;
 
 /// `retire-dek --prepare` can resolve failures of these checks. If any other check fails, `--prepare` does nothing.
-const RESOLVED_BY_PREPARE: [&str; 7] = [
+const RESOLVED_BY_PREPARE: [&str; 8] = [
     // Members that are slightly behind catch up by themselves.
     "state-in-sync",
     "no-row-under-it",
+    "no-file-under-it",
     "no-older-read",
     "no-rewrite-at-work",
     "snapshot-from-since",

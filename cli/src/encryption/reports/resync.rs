@@ -19,7 +19,7 @@ pub struct ResyncReport {
     pub node: String,
     /// True if the sidecar (the node's file of wrapped keys) was already correct. Nothing was written in this case.
     pub in_order: bool,
-    /// Where the keys were read: "store", "snapshot" or "leader".
+    /// Where the keys were read: "store", "snapshot", "hints" or "leader".
     pub source: &'static str,
     /// Whether the leader was asked for the registered epochs.
     pub leader_asked: bool,
@@ -59,6 +59,7 @@ impl ResyncReport {
             source: match source {
                 KeyTableSource::Store => "store",
                 KeyTableSource::Snapshot => "snapshot",
+                KeyTableSource::Hints => "hints",
                 KeyTableSource::Leader => "leader",
             },
             leader_asked,

@@ -27,8 +27,8 @@ pub struct SimulationReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct Unreadable {
     pub member: String,
-    /// The kind of data: "values", "reads", "snapshot", "log" or "set-aside" (leftover files). "unknown" means that any
-    /// data on the member may need the key.
+    /// The kind of data: "values", "files", "reads", "snapshot", "log" or "set-aside" (leftover files). "unknown" means
+    /// that any data on the member may need the key.
     pub what: &'static str,
     pub because: String,
     /// False if the member has not searched for this data yet.
@@ -53,6 +53,7 @@ impl Unreadable {
         let reason = finding.reason.as_deref().filter(|_| finding.blocks())?;
         let what = match reason {
             "RowsLeft" | "NotCounted" | "CountedBefore" | "RewriteAtWork" => "values",
+            "FilesLeft" => "files",
             "OlderReads" => "reads",
             "SnapshotFromBefore" | "SnapshotUnderWay" => "snapshot",
             "LogFromBefore" | "BeforeKeyFloor" => "log",

@@ -60,6 +60,8 @@ pub struct EncryptionStatusReport {
     pub raft_index: Option<Decimal>,
     /// The log index at which a rewrite finished encrypting all older data. Null if no rewrite has done this yet.
     pub rewritten_index: Option<Decimal>,
+    /// The log index from which all files are encrypted, and other files are refused. Null before that.
+    pub files_encrypted_index: Option<Decimal>,
     /// The member from which the keys and the stage were read.
     pub told_by: Option<String>,
     pub members: Vec<EncryptionMember>,
@@ -191,6 +193,7 @@ impl EncryptionStatusReport {
             storage_index: stage.and_then(|stage| stage.storage_index).map(Decimal),
             raft_index: stage.and_then(|stage| stage.raft_index).map(Decimal),
             rewritten_index: stage.and_then(|stage| stage.rewritten_index).map(Decimal),
+            files_encrypted_index: stage.and_then(|stage| stage.files_encrypted_index).map(Decimal),
             told_by: source.map(|(name, _)| name.to_owned()),
             keys: keys.iter().map(|key| standing(key, &members)).collect(),
             running: response.and_then(|response| response.running.as_ref()).map(OperationView::from),

@@ -34,6 +34,8 @@ pub struct VerifiedMember {
     pub clear_rows: Decimal,
     pub malformed_rows: Decimal,
     pub keys: Vec<VerifiedKey>,
+    /// The files of stores, snapshots and logs; null if the member does not encrypt files.
+    pub files: Option<Vec<VerifiedFiles>>,
     pub took_ms: Millis,
     /// Everything that is wrong; empty if there are no problems.
     pub findings: Vec<String>,
@@ -49,6 +51,25 @@ pub struct VerifiedKey {
     pub rows: Decimal,
     /// The key's state in the cluster; null if the cluster does not have this key.
     pub state: Option<KeyState>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct VerifiedFiles {
+    /// Null for the files that are not encrypted.
+    pub key_id: Option<u32>,
+    pub files: Decimal,
+}
+
+impl VerifiedFiles {
+    fn all_of(counts: &v1::FileCounts) -> Vec<Self> {
+        let encrypted = counts.keys.iter().map(|key| (Some(key.key_id), key.files));
+        let all = encrypted.chain([(None, counts.plaintext_files)]).filter(|(_, files)| *files > 0);
+        all.map(|(key_id, files)| Self { key_id, files: Decimal(files) }).collect()
+    }
+
+    fn text(&self) -> String {
+        format!("{} {}", self.key_id.map_or("plaintext".to_owned(), |key| key.to_string()), self.files)
+    }
 }
 
 /// The cluster's keys. The verification compares the row counts with these keys.
@@ -135,6 +156,11 @@ impl Verification {
                 Cell::new(tone(row), row.error.clone().unwrap_or_else(keys))
             })
             .may_be_cut(24)
+            .left("FILES BY KEY", IfRoom(1), |row| {
+                let text =
+                    |files: &Vec<_>| files.iter().map(VerifiedFiles::text).collect::<Vec<_>>().join(", ");
+                Cell::maybe(row.files.as_ref().map(text))
+            })
             .right("TOOK", IfRoom(2), |row| row.took_ms)
     }
 }
@@ -172,6 +198,7 @@ fn member(name: &str, count: &Result<v1::Count, String>, expected: &ExpectedKeys
         clear_rows: Decimal(count.clear_rows),
         malformed_rows: Decimal(count.malformed_rows),
         keys,
+        files: count.files.as_ref().map(VerifiedFiles::all_of),
         took_ms: Millis(count.took_ms),
         findings,
         was_encrypted,

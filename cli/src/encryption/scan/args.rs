@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
 
+use crate::args::KekArgs;
 use crate::args::sizes::rate;
 
 #[derive(Args, Debug, Clone)]
@@ -15,6 +16,9 @@ command searches for the first 16 bytes of each canary, in three forms:
 unencoded, hexadecimal and Base64. It does not search inside compressed files
 (elastickv does not compress its files). If a running node uses the directory,
 the command fails (exit 11).
+
+With --kek, the command also searches inside the encrypted files. There, names
+are readable, but values must still have their own encryption.
 
 The canary file has one canary per line: hex:DIGITS, base64:LETTERS or
 text:LETTERS. Lines that start with # are ignored.
@@ -34,4 +38,7 @@ pub struct LeakArgs {
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]
     pub rate: Option<NonZeroU64>,
+
+    #[command(flatten)]
+    pub keks: KekArgs,
 }

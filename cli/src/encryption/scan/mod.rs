@@ -12,7 +12,7 @@ use crate::client::Session;
 use crate::error::{CliError, Code, Warning};
 use crate::local_files;
 use crate::report::CommandOutput;
-use crate::runner::offline::{rate_limiter, with_progress};
+use crate::runner::offline::{open_kek, rate_limiter, unwrap_file_keys, with_progress};
 use crate::runner::{CommandResult, file_error};
 
 pub(crate) async fn run(session: &Session, args: &LeakArgs) -> CommandResult<LeakReport> {
@@ -20,7 +20,15 @@ pub(crate) async fn run(session: &Session, args: &LeakArgs) -> CommandResult<Lea
     let text =
         local_files::read_at_most(&args.canary_file, MAX_CANARY_FILE_BYTES).map_err(file_error(&file))?;
     let invalid = |error| CliError::new(Code::BadCanaries, format!("{file}: {error}"));
-    let search = CanarySearch::new(&Canaries::parse(&text).map_err(invalid)?)?;
+    let mut search = CanarySearch::new(&Canaries::parse(&text).map_err(invalid)?)?;
+    if let Some(kek) = open_kek(&args.keks)? {
+        for dir in CanarySearch::encrypted_dirs(&args.data_dir)? {
+            let files = dir.unlock(&unwrap_file_keys(&kek, &dir).await?);
+            let text =
+                format!("cannot decrypt the files in {}: the node has lost its keys", dir.path.display());
+            search.look_inside(&dir.path, files.ok_or_else(|| CliError::new(Code::SidecarMissing, text))?);
+        }
+    }
     let (dir, limit) = (args.data_dir.clone(), rate_limiter(args.rate));
     let found = with_progress(session, "searching", move |done| search.below(&dir, limit, done)).await??;
     if found.files == 0 {

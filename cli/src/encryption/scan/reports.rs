@@ -28,6 +28,7 @@ pub struct LeakReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct LeakFinding {
     pub file: String,
+    /// In the decrypted content, if the canary was found inside an encrypted file.
     pub offset: Decimal,
     /// The line of the canary in the canary file.
     pub canary_line: u64,

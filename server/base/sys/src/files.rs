@@ -6,6 +6,8 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::file_encryption::FileEncryption;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpenMode {
     /// An existing file, for reading.
@@ -36,6 +38,10 @@ pub trait File: Send + Sync + std::fmt::Debug {
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// Waits until all written data is durable, including a larger file size.
     fn sync_data(&self) -> io::Result<()>;
+    /// The unit in which reads of a damaged file fail.
+    fn page_bytes(&self) -> usize {
+        4096
+    }
 
     fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
         let mut done = 0;
@@ -83,6 +89,27 @@ pub trait Files: Send + Sync + std::fmt::Debug + 'static {
         std::time::Duration::ZERO
     }
 
+    /// Opens a file whose content is identified by `label`. An encrypted file with another label is damaged.
+    fn open_labelled(&self, path: &Path, mode: OpenMode, _label: &[u8]) -> io::Result<Arc<dyn File>> {
+        self.open(path, mode)
+    }
+
+    /// Opens a file that the caller writes from its beginning, and then cuts to its new length. The blocks of an
+    /// existing file are reused, so this can succeed on a full disk.
+    fn overwrite(&self, path: &Path, _label: &[u8]) -> io::Result<Arc<dyn File>> {
+        self.open(path, if self.exists(path)? { OpenMode::Write } else { OpenMode::New })
+    }
+
+    /// The length of a file on the disk. The content of an encrypted file is shorter.
+    fn stored_len(&self, path: &Path) -> io::Result<u64> {
+        self.open(path, OpenMode::Read)?.len()
+    }
+
+    /// `None` if no file is ever encrypted.
+    fn encryption(&self) -> Option<&dyn FileEncryption> {
+        None
+    }
+
     /// Reads a whole small file. Fails if it is longer than `limit`.
     fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>> {
         let file = self.open(path, OpenMode::Read)?;
@@ -97,15 +124,15 @@ pub trait Files: Send + Sync + std::fmt::Debug + 'static {
     }
 
     /// Reads a whole file that may be damaged. A missing file is empty, and unreadable pages are zeroes.
-    fn read_what_is_left(&self, path: &Path) -> io::Result<Vec<u8>> {
-        const PAGE_BYTES: usize = 4096;
-        let file = match self.open(path, OpenMode::Read) {
+    fn read_what_is_left(&self, path: &Path, label: &[u8]) -> io::Result<Vec<u8>> {
+        let file = match self.open_labelled(path, OpenMode::Read, label) {
             Err(error) if is_damage(&error) => return Ok(Vec::new()),
             file => file?,
         };
         let mut bytes = vec![0; file.len()? as usize];
         if file.read_exact_at(&mut bytes, 0).is_err() {
-            for (offset, page) in (0..).step_by(PAGE_BYTES).zip(bytes.chunks_mut(PAGE_BYTES)) {
+            let page_bytes = file.page_bytes();
+            for (offset, page) in (0..).step_by(page_bytes).zip(bytes.chunks_mut(page_bytes)) {
                 file.read_exact_at(page, offset)
                     .or_else(|error| if is_damage(&error) { Ok(()) } else { Err(error) })?;
             }

@@ -13,6 +13,7 @@ pub mod devices;
 pub mod dir_tree;
 #[cfg(feature = "testing")]
 pub mod failpoints;
+pub mod file_encryption;
 pub mod files;
 pub mod latency;
 pub mod memory_protection;

@@ -24,6 +24,10 @@ pub enum SafetyRule {
     RowRepair,
     /// After the rewrite of the cluster, a node accepts no plaintext row.
     NoPlaintextRows,
+    /// At cluster version 2, a node encrypts and authenticates its files.
+    FileEncryption,
+    /// The members refuse a node that has used unencrypted files after the cluster has encrypted all its files.
+    NoOldFiles,
     /// A replica compares its rows with those of the voters.
     ReplicaComparison,
     /// A node keeps a file that it can delete in order to start on a full disk.

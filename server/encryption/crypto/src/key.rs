@@ -1,12 +1,13 @@
 //! Data keys.
 //!
 //! A key starts as [`KeyMaterial`]: random bytes, or bytes that were unwrapped. A [`Dek`] is made from key material and
-//! contains only the key schedule of the cipher. The purpose of a `Dek` is part of its type, so encrypting a row with a
-//! Raft key does not compile. Neither `KeyMaterial` nor `Dek` can be cloned, printed or read.
+//! contains only the key schedule of the cipher, and a secret for files. The purpose of a `Dek` is part of its type, so
+//! encrypting a row with a Raft key does not compile. Neither `KeyMaterial` nor `Dek` can be cloned, printed or read.
 
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use elastickv_types::{Commitment, KeyId, Purpose};
 use hkdf::Hkdf;
@@ -15,6 +16,7 @@ use zeroize::Zeroizing;
 
 use crate::aead::{Aead, AwsLc, KEY_BYTES, clear_key_from_stack};
 use crate::context::{Context, EntryContext, RowContext};
+use crate::file::FileSecret;
 use crate::{CryptoError, Result};
 
 const COMMITMENT_LABEL: &[u8] = b"elastickv commit";
@@ -78,6 +80,11 @@ impl KeyMaterial {
         Commitment::new(derive(&self.secret, COMMITMENT_LABEL))
     }
 
+    /// `None` unless this is a storage key.
+    pub fn file_secret(&self) -> Option<Arc<FileSecret>> {
+        (self.purpose == Purpose::Storage).then(|| Arc::new(FileSecret::of(self)))
+    }
+
     pub(crate) fn secret(&self) -> &SecretBytes {
         &self.secret
     }
@@ -125,6 +132,8 @@ impl Usage for Raft {
 pub struct Dek<U: Usage> {
     id: KeyId,
     pub(crate) aead: Aead<AwsLc>,
+    /// Only a storage key has one.
+    files: Option<Arc<FileSecret>>,
     usage: PhantomData<fn() -> U>,
 }
 
@@ -136,10 +145,21 @@ impl<U: Usage> Dek<U> {
         if found != U::PURPOSE {
             return Err(CryptoError::OtherPurpose { key, asked: U::PURPOSE, found });
         }
-        Ok(Self { id: key, aead: Aead::new(&material.secret), usage: PhantomData })
+        Ok(Self {
+            id: key,
+            aead: Aead::new(&material.secret),
+            files: material.file_secret(),
+            usage: PhantomData,
+        })
     }
 
     pub fn id(&self) -> KeyId {
         self.id
+    }
+}
+
+impl Dek<Storage> {
+    pub fn file_secret(&self) -> Option<Arc<FileSecret>> {
+        self.files.clone()
     }
 }

@@ -19,6 +19,7 @@ mod compress;
 mod context;
 mod envelope;
 mod error;
+mod file;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::disallowed_methods, reason = "no encrypted data is stored")]
 pub mod fuzz;
@@ -41,6 +42,7 @@ pub use aead::cipher_name;
 pub use context::{EntryContext, ROW_HEADER_BYTES, RowContext};
 pub use envelope::{ENVELOPE_OVERHEAD_BYTES, EnvelopeHeader};
 pub use error::{CryptoError, Result};
+pub use file::{FILE_NONCE_BYTES, FileKey, FileSeal, FileSecret};
 pub use key::{Dek, KeyMaterial, Raft, Storage, Usage};
 pub use nonce::{FreshNonce, NONCES_PER_SOURCE, NonceSalt, NonceSource};
 pub use object::{OBJECT_SALT_BYTES, OBJECT_TAG_BYTES};

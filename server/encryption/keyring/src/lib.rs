@@ -24,6 +24,7 @@
 mod epoch;
 mod error;
 mod failures;
+mod file_keys;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod keystore;
@@ -40,6 +41,7 @@ mod tests;
 pub use epoch::{ExhaustedEpochPolicy, RecordedEpoch, WriterRegistration};
 pub use error::{KeyLookupError, KeyringError, Remedy, Result, SidecarFormatError};
 pub use failures::{DecryptionFailure, DecryptionFailureCounters};
+pub use file_keys::{FileKeys, FileSecrets};
 pub use keystore::{KeyAndNonce, KeyStatus, Keystore, PendingKey, UnpublishedKeyTable};
 pub use load_mark::{
     DataDirPart, DataDirPartError, LoadMark, LoadMarkError, LoadMarkFile, LoadRecord, MismatchedParts,
@@ -49,8 +51,8 @@ pub use load_marks::StoreAndLog;
 pub use resync::{ResyncedSidecar, SidecarResync};
 pub use ring::{Keyring, KeyringUsage, PurposeKeyring};
 pub use sidecar::{
-    ActiveKeys, DurableSidecar, EpochFloor, MAX_GROUPS, MAX_KEYS, MAX_LABEL_BYTES, SIDECAR_DIR, Sidecar,
-    SidecarFile, SidecarKey, SidecarOwner,
+    ActiveKeys, DurableSidecar, EpochFloor, HintedMember, KeyHints, MAX_GROUPS, MAX_KEYS, MAX_LABEL_BYTES,
+    SIDECAR_DIR, Sidecar, SidecarFile, SidecarKey, SidecarOwner,
 };
 pub use start::{CheckedStart, NodeStart};
 pub use table::{KeyState, KeyTable, KeyTableEntry, RegisteredEpoch};

@@ -112,6 +112,7 @@ pub struct Exposure(pub Vec<ExposureCause>);
 impl Exposure {
     pub fn judge(evidence: &ExposureEvidence<'_>) -> Self {
         let mut causes = Vec::from_iter(plaintext(evidence.control));
+        causes.extend(readable_names(evidence.control));
         if evidence.control.stage.bootstrap().is_some() {
             causes.extend(evidence.keks());
             causes.extend(evidence.stored_secrets());
@@ -169,6 +170,18 @@ fn plaintext(control: &ControlState) -> Option<ExposureCause> {
         _ => (Revealed::Everything, "values are not encrypted"),
     };
     Some(Theft::Disk.reveals(reveals, "Plaintext", message).advise("{cli} encryption enable"))
+}
+
+/// While values are readable, that is the cause to report.
+fn readable_names(control: &ControlState) -> Option<ExposureCause> {
+    control.rewritten().filter(|_| control.files_encrypted.is_none())?;
+    let (files, remedy) = if control.encrypts_files() {
+        ("older files", "{cli} encryption rewrite")
+    } else {
+        ("the files", "{cli} cluster finalize-upgrade   # then: encryption rewrite")
+    };
+    let message = format!("{files} show the names of keys and objects, and can be forged");
+    Some(Theft::Disk.reveals(Revealed::NoValues, "ReadableNames", message).advise(remedy))
 }
 
 impl ExposureEvidence<'_> {

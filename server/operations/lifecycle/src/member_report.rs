@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use elastickv_consensus::Member;
+use elastickv_consensus::{FileCounts, Member};
 use elastickv_fsm::{Fingerprint, SupportedVersions};
 use elastickv_mvcc::rewrite::RowAmount;
 use elastickv_types::{
@@ -56,6 +56,8 @@ pub struct ReplicaReport {
     pub rewrite: Option<JobPart>,
     /// The result of the last row count. `None` if a snapshot has replaced the rows after that count.
     pub counted: Option<MemberRowCount>,
+    /// The result of the last count of files.
+    pub files: Option<FileCounts>,
     /// The number of open reads that were already open when the last row count ended.
     pub older_reads: u64,
     /// For each raft key, the index of the last applied entry that is encrypted with this key.

@@ -3,12 +3,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use elastickv_crypto::KeyMaterial;
 use elastickv_datadir::{GROUPS_DIR, Identity, IdentityError, LockError, log_dir, log_load_mark_path};
 use elastickv_keyring::{LoadMarkFile, SidecarFile, SidecarOwner};
 use elastickv_log::{Log, LogError, LogOptions};
 use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::private_files::{effective_user, owner_of};
 use elastickv_types::{ClusterId, GroupId};
+
+use crate::EncryptedDir;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
@@ -34,6 +37,8 @@ pub struct DataDir {
     dir: PathBuf,
     identity: Identity,
     cluster: ClusterId,
+    /// Set while the files are encrypted and their keys are missing. No store or log may be opened then.
+    unreadable: Option<EncryptedDir>,
     _lock: FileLock,
 }
 
@@ -59,7 +64,21 @@ impl DataDir {
         let identity = elastickv_datadir::read_identity(&*files, dir)?.ok_or_else(not_a_data_dir)?;
         let (cluster, _) =
             identity.cluster.clone().ok_or_else(|| DataDirError::NoCluster { dir: dir.to_owned() })?;
-        Ok(Self { files, dir: dir.to_owned(), identity, cluster, _lock: lock })
+        let unreadable = EncryptedDir::find(files.clone(), dir).map_err(failed)?;
+        Ok(Self { files, dir: dir.to_owned(), identity, cluster, unreadable, _lock: lock })
+    }
+
+    /// The encrypted files, unless they can be read.
+    pub fn unreadable(&self) -> Option<&EncryptedDir> {
+        self.unreadable.as_ref()
+    }
+
+    /// Makes the files readable if `unwrapped` has their keys.
+    pub fn unlock(&mut self, unwrapped: &[KeyMaterial]) {
+        if let Some(files) = self.unreadable.as_ref().and_then(|encrypted| encrypted.unlock(unwrapped)) {
+            self.files = files;
+            self.unreadable = None;
+        }
     }
 
     pub fn identity(&self) -> &Identity {

@@ -5,6 +5,7 @@
 
 mod data_dir;
 mod data_dir_report;
+mod encrypted_dir;
 pub mod leak;
 mod local_key_state;
 mod rate_limiter;
@@ -12,6 +13,7 @@ mod resync;
 
 pub use data_dir::{DataDir, DataDirError};
 pub use data_dir_report::DataDirReport;
+pub use encrypted_dir::EncryptedDir;
 pub use local_key_state::{
     KeyTableSource, LocalKeyState, LocalKeyStateError, ReplicatedKeyTable, StoreProblem,
 };

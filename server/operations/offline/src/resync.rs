@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use elastickv_datadir::StoreLoadMark;
 use elastickv_keyring::{
-    DataDirPart, DataDirPartError, KeyringError, LoadRecord, ResyncedSidecar, SidecarResync, StoreAndLog,
+    DataDirPart, DataDirPartError, KeyHints, KeyringError, LoadRecord, ResyncedSidecar, SidecarResync,
+    StoreAndLog,
 };
 use elastickv_sys::random::SharedRandom;
 use elastickv_types::{KeyId, LocalEpoch};
 
 use crate::data_dir::DataDir;
-use crate::local_key_state::{LocalKeyState, LocalKeyStateError, ReplicatedKeyTable};
+use crate::local_key_state::{KeyTableSource, LocalKeyState, LocalKeyStateError, ReplicatedKeyTable};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ResyncError {
@@ -41,17 +42,25 @@ impl DataDir {
         Ok(LocalKeyState::read(self)?)
     }
 
-    /// Recreates the sidecar from the node's own key table. If the node has no table, this method uses the leader's
-    /// table. If `leader` is given, the new epochs are at least as high as the epochs that the leader knows.
+    /// Recreates the sidecar from the node's own key table, and returns the source of that table. If the node cannot read
+    /// its table, this method uses the leader's. If `leader` is given, the new epochs are at least as high as the epochs
+    /// that the leader knows.
     pub fn resync(
         &self,
         own: &LocalKeyState,
         leader: Option<(ReplicatedKeyTable, BTreeMap<KeyId, LocalEpoch>)>,
         random: SharedRandom,
-    ) -> Result<ResyncedSidecar, ResyncError> {
+    ) -> Result<(ResyncedSidecar, KeyTableSource), ResyncError> {
         let (of_leader, registered) = leader.unzip();
-        let replicated = own.key_table().map(|(found, _)| found.clone()).or(of_leader);
-        let Some(ReplicatedKeyTable { table, cutovers }) = replicated else {
+        // After a crash, the store may be behind the hints. Without the store, the hints may lack the last change.
+        let hints = KeyHints::read(&*self.files, self.path()).map_err(LocalKeyStateError::from)?;
+        let hinted =
+            hints.and_then(|hints| hints.sidecar).map(|sidecar| ((&sidecar).into(), KeyTableSource::Hints));
+        let stored = own.key_table().filter(|(_, source)| *source != KeyTableSource::Hints).cloned();
+        let of_leader = of_leader.filter(|_| stored.is_none()).map(|table| (table, KeyTableSource::Leader));
+        let newest =
+            [of_leader, hinted, stored].into_iter().flatten().max_by_key(|(found, _)| found.table.index);
+        let Some((ReplicatedKeyTable { table, cutovers }, source)) = newest else {
             let reason = own.store_problem.as_ref().map(ToString::to_string).unwrap_or_default();
             return Err(ResyncError::NoKeyTable { reason });
         };
@@ -63,6 +72,9 @@ impl DataDir {
         let store_and_log = StoreAndLog { store, log: &log };
         let file = self.sidecar();
         file.probe()?;
-        Ok(SidecarResync { file, store_and_log, random, table, cutovers, until, used, registered }.run()?)
+        Ok((
+            SidecarResync { file, store_and_log, random, table, cutovers, until, used, registered }.run()?,
+            source,
+        ))
     }
 }

@@ -39,8 +39,8 @@ pub use config::GroupConfig;
 pub use convert::ApplyResult;
 pub use elastickv_log::LostRecords;
 pub use group::{
-    ComparisonFindings, ComparisonSchedule, CopyRequest, CopyResponse, EraseError, GroupError, GroupHandle,
-    GroupParts, GroupTimestamps, InboundError, Lag, LeaderTransferError, MemberAdmission,
+    ComparisonFindings, ComparisonSchedule, CopyRequest, CopyResponse, EraseError, FileCounts, GroupError,
+    GroupHandle, GroupParts, GroupTimestamps, InboundError, Lag, LeaderTransferError, MemberAdmission,
     MembershipChangeError, OpenGroupError, PreparedGroup, ProposalAnswer, ProposalCallback, ProposeError,
     SnapshotCopy, SnapshotOfferAnswer, SnapshotTaken, StartProgress, TakeSnapshotError, claimed_last,
     open_log,

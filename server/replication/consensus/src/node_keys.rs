@@ -13,7 +13,8 @@ use elastickv_crypto::{
 };
 use elastickv_fsm::{Command, ControlState, GroupState, KeyRow, encode_encrypted, encode_payload};
 use elastickv_keyring::{
-    KeyAndNonce, KeyLookupError, KeyState, KeyTable, KeyTableEntry, KeyringError, Keystore, RegisteredEpoch,
+    FileKeys, KeyAndNonce, KeyLookupError, KeyState, KeyTable, KeyTableEntry, KeyringError, Keystore,
+    RegisteredEpoch,
 };
 use elastickv_mvcc::{CleartextCipher, EncryptedOnly, KeystoreCipher, SharedRowCipher};
 use elastickv_types::{ClusterId, FullNodeId, GroupId, KeyId, LogIndex, Purpose};
@@ -30,6 +31,7 @@ struct EnabledKeys {
     cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     me: FullNodeId,
     compression: Compression,
+    files: Arc<FileKeys>,
 }
 
 /// Why this node cannot encrypt data, decrypt data or update its sidecar.
@@ -79,12 +81,22 @@ impl NodeKeys {
         me: FullNodeId,
         cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     ) -> Self {
-        Self(Some(EnabledKeys { store, cluster, me, compression: Compression::IfSmaller }))
+        Self(Some(EnabledKeys {
+            store,
+            cluster,
+            me,
+            compression: Compression::IfSmaller,
+            files: Arc::default(),
+        }))
     }
 
     /// Applies to rows. Log entries are never compressed.
     pub fn with_compression(self, compression: Compression) -> Self {
         Self(self.0.map(|enabled| EnabledKeys { compression, ..enabled }))
+    }
+
+    pub fn with_file_keys(self, files: Arc<FileKeys>) -> Self {
+        Self(self.0.map(|enabled| EnabledKeys { files, ..enabled }))
     }
 
     pub fn store(&self) -> Option<&Arc<Keystore>> {
@@ -216,12 +228,14 @@ impl NodeKeys {
         Ok(())
     }
 
-    /// If `state` shows that the cluster has encrypted all its rows, all replicas of this node refuse plaintext rows.
+    /// If `state` shows that the cluster has encrypted all its rows or files, all replicas of this node refuse others.
     pub(crate) fn follow_rewrite(&self, state: &GroupState) {
-        if let Some(store) = self.store()
-            && state.control.as_deref().and_then(ControlState::rewritten).is_some()
-        {
-            store.refuse_plaintext();
+        let (Some(enabled), Some(control)) = (&self.0, &state.control) else { return };
+        if control.rewritten().is_some() {
+            enabled.store.refuse_plaintext();
+        }
+        if control.files_encrypted.is_some() {
+            enabled.files.refuse_plaintext();
         }
     }
 

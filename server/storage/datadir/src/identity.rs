@@ -23,6 +23,8 @@ use elastickv_types::{ClusterId, ClusterName, NodeName, StoreId};
 const FILE: &str = "identity.json";
 /// The format of the whole data directory. Within one format, the cluster version decides what a build may write.
 const FORMAT: u32 = 5;
+/// A build that cannot decrypt files must refuse the directory. Otherwise it would take them for damaged.
+const ENCRYPTED_FORMAT: u32 = 6;
 const MAX_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +37,8 @@ pub struct Identity {
     /// For each group id, the minimum index of the first snapshot. The map is empty unless the node joins an encrypted
     /// cluster.
     pub begins_with: BTreeMap<u64, u64>,
+    /// Set before the first file is encrypted.
+    pub has_encrypted_files: bool,
 }
 
 /// A random text that only invited nodes know.
@@ -50,7 +54,14 @@ impl fmt::Debug for ClusterSecret {
 impl Identity {
     /// The identity of a node that does not belong to a cluster yet.
     pub fn new(node: NodeName, store: StoreId) -> Self {
-        Self { node, store, cluster: None, cluster_secret: None, begins_with: BTreeMap::new() }
+        Self {
+            node,
+            store,
+            cluster: None,
+            cluster_secret: None,
+            begins_with: BTreeMap::new(),
+            has_encrypted_files: false,
+        }
     }
 
     /// The content of the file.
@@ -65,7 +76,7 @@ pub enum IdentityError {
     Io { path: PathBuf, error: io::Error },
     #[error("{} {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
-    #[error("the data directory {} has format {found}, but this build supports only format {FORMAT}", dir.display())]
+    #[error("the data directory {} has format {found}, but this build supports only the formats {FORMAT} and {ENCRYPTED_FORMAT}", dir.display())]
     Format { dir: PathBuf, found: u32 },
 }
 
@@ -118,7 +129,7 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Identity, IdentityError> {
     let invalid = |error| damaged(format!("is invalid: {error}"));
     // Another format may have other fields, so the number is read first.
     let FormatField { format } = serde_json::from_slice(bytes).map_err(invalid)?;
-    if format != FORMAT {
+    if !matches!(format, FORMAT | ENCRYPTED_FORMAT) {
         return Err(IdentityError::Format { dir: path.parent().unwrap_or(path).to_owned(), found: format });
     }
     let record: IdentityFile = serde_json::from_slice(bytes).map_err(invalid)?;
@@ -132,13 +143,20 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Identity, IdentityError> {
         _ => return Err(damaged("must contain both cluster id and cluster name, or neither".to_owned())),
     };
     let (node, store, begins_with) = (record.node_name, record.store_id, record.begins_with);
-    Ok(Identity { node, store, cluster, cluster_secret: record.cluster_secret, begins_with })
+    Ok(Identity {
+        node,
+        store,
+        cluster,
+        cluster_secret: record.cluster_secret,
+        begins_with,
+        has_encrypted_files: format == ENCRYPTED_FORMAT,
+    })
 }
 
 fn text(identity: &Identity) -> serde_json::Result<Vec<u8>> {
     let (cluster_id, cluster_name) = identity.cluster.clone().unzip();
     let mut record = IdentityFile {
-        format: FORMAT,
+        format: if identity.has_encrypted_files { ENCRYPTED_FORMAT } else { FORMAT },
         node_name: identity.node.clone(),
         store_id: identity.store,
         cluster_id,

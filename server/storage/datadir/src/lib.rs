@@ -1,13 +1,15 @@
-//! Identity, lock and layout of a data directory.
+//! Identity, lock, layout and encryption of a data directory.
 //!
 //! The server and the offline tools share these definitions. This crate does not know the contents of the log, the
 //! store or the other parts of the directory.
 
+mod encrypted;
 mod identity;
 mod layout;
 mod lock;
 mod store_mark;
 
+pub use encrypted::{EncryptedFiles, WrappedFileKeys, manifest_keys};
 pub use identity::{ClusterSecret, Identity, IdentityError, identity_path, read_identity, write_identity};
 pub use layout::{
     GROUPS_DIR, group_dir, has_groups, log_dir, log_load_mark_path, replica_load_mark_path, state_dir,

@@ -22,10 +22,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_sys::file_encryption::FilesByKey;
 
 pub use batch::{Batch, BatchOp};
 pub use keyspace::{KeyspaceName, KeyspaceNameError};
-pub use lsm_engine::{LsmEngine, LsmOptions, StoreCaches};
+pub use lsm_engine::{FileLabels, LsmEngine, LsmOptions, StoreCaches};
 
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
@@ -225,7 +226,8 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     fn persist(&self) -> Result<()>;
     fn view(&self) -> Result<Arc<dyn View>>;
     /// Removes from the store's files all values that were overwritten or deleted before this call. Other tasks can
-    /// read and write meanwhile. The call waits for open views, so the caller must not hold a view.
+    /// read and write meanwhile. The call waits for open views, so the caller must not hold a view. If files are
+    /// encrypted, it also replaces those that have an older key.
     fn erase(&self) -> Result<()> {
         self.erase_cancellable(&|| false)
     }
@@ -243,6 +245,10 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     fn lost_values(&self, keyspace: &KeyspaceName, after: &Bytes, limit: usize) -> Result<Vec<Bytes>>;
     fn damage(&self) -> DamageSummary;
     fn disk_bytes(&self) -> Result<u64>;
+    /// Reads the beginning of each file.
+    fn count_files(&self) -> Result<FilesByKey> {
+        Ok(FilesByKey::new())
+    }
 
     /// About how many entries and bytes a keyspace has, with its garbage. Reads no file.
     fn estimate_size(&self, keyspace: &KeyspaceName) -> Result<(u64, u64)>;

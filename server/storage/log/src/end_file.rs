@@ -7,19 +7,22 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use elastickv_sys::files::{File, Files, OpenMode, SharedFiles};
+use elastickv_sys::file_encryption::{RecordCipher, RecordTrailer};
+use elastickv_sys::files::{File, Files, OpenMode, SharedFiles, is_damage};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{FullNodeId, LogId, Term};
 use parking_lot::Mutex;
 
 use crate::format::SegmentId;
 use crate::format::fields::FixedFieldReader;
-use crate::format::header::with_preamble;
-use crate::segment::{Segment, remove_if_exists};
+use crate::format::header::{check_preamble, with_preamble};
+use crate::segment::{Segment, cipher_of, remove_if_exists};
 use crate::{LogError, Vote, notes};
 
 const MAGIC: &[u8; 8] = b"ekv-rend";
-const FILE_BYTES: usize = 80;
+const CONTENT_BYTES: usize = 80;
+/// If the log is encrypted, a trailer authenticates the content. A repair trusts the vote in it.
+const MAX_FILE_BYTES: u64 = (CONTENT_BYTES + size_of::<RecordTrailer>()) as u64;
 
 /// The state of a log after a sync. The file is outside the log's directory, so it survives the loss of that.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,8 +43,31 @@ impl LogEnd {
 
     /// Returns `None` if the file is missing or damaged.
     pub fn read(files: &dyn Files, log_dir: &Path) -> Result<Option<Self>, LogError> {
-        let end = notes::read::<_, FILE_BYTES>(files, &Self::path(log_dir), MAGIC, Self::decode)?;
+        let path = Self::path(log_dir);
+        let bytes = match files.read(&path, MAX_FILE_BYTES) {
+            Err(error) if is_damage(&error) => return Ok(None),
+            bytes => bytes.map_err(LogError::io("reading", &path))?,
+        };
+        let Some((end, content, trailer)) = Self::split(&bytes) else { return Ok(None) };
+        let is_authentic = match (cipher_of(files, &path, end.segment), trailer.try_into()) {
+            (Some(cipher), Ok(trailer)) => cipher
+                .decrypt(end.offset, content, &mut [], trailer)
+                .map_err(LogError::io("verifying", &path))?,
+            (cipher, _) => trailer.is_empty() && cipher.is_none_or(|cipher| cipher.use_plaintext()),
+        };
+        let end = is_authentic.then_some(end);
         Ok(end.filter(|end| end.is_final || !SafetyRule::SyncedEnd.is_disabled()))
+    }
+
+    /// For a tool that lacks the keys.
+    pub fn unverified_last(files: &dyn Files, log_dir: &Path) -> Option<LogId> {
+        Self::split(&files.read(&Self::path(log_dir), MAX_FILE_BYTES).ok()?).map(|(end, ..)| end.last)
+    }
+
+    /// Also returns the encoded content, and the rest of the file.
+    fn split(file: &[u8]) -> Option<(Self, &[u8], &[u8])> {
+        let (content, rest) = file.split_at_checked(CONTENT_BYTES)?;
+        Some((Self::decode(&mut check_preamble(MAGIC, notes::FORMAT, content).ok()?)?, content, rest))
     }
 
     fn decode(fields: &mut FixedFieldReader<'_>) -> Option<Self> {
@@ -56,7 +82,7 @@ impl LogEnd {
         })
     }
 
-    pub(crate) fn encode(self) -> [u8; FILE_BYTES] {
+    pub(crate) fn encode(self) -> [u8; CONTENT_BYTES] {
         let fields = [
             self.vote.term.get(),
             self.vote.voted_for.map_or(0, FullNodeId::get),
@@ -87,20 +113,27 @@ pub struct EndFile {
 #[derive(Debug, Default)]
 struct State {
     /// `None` while the log has no vote or no entry.
-    end: Option<LogEnd>,
+    end: Option<(LogEnd, Option<Arc<dyn RecordCipher>>)>,
+    content: Vec<u8>,
     file: Option<Arc<dyn File>>,
     needs_sync: bool,
 }
 
 impl State {
-    fn content(&self) -> [u8; FILE_BYTES] {
-        self.end.map_or([0; FILE_BYTES], LogEnd::encode)
+    fn set(&mut self, end: LogEnd, cipher: Option<Arc<dyn RecordCipher>>) {
+        let content = end.encode();
+        self.content = content.to_vec();
+        if let Some(cipher) = cipher.as_ref().filter(|cipher| cipher.is_active()) {
+            self.content.extend(cipher.encrypt(end.offset, &content, &mut []));
+        }
+        self.end = Some((end, cipher));
     }
 }
 
 impl EndFile {
     pub(crate) fn new(files: SharedFiles, log_dir: &Path) -> Self {
-        Self { files, log_dir: log_dir.to_owned(), state: Mutex::default() }
+        let state = State { content: vec![0; CONTENT_BYTES], ..State::default() };
+        Self { files, log_dir: log_dir.to_owned(), state: Mutex::new(state) }
     }
 
     pub fn path(&self) -> PathBuf {
@@ -118,7 +151,7 @@ impl EndFile {
         remove_if_exists(&*self.files, &path)?;
         let write = || {
             let file = self.files.open(&path, OpenMode::New)?;
-            file.write_all_at(&state.content(), 0)?;
+            file.write_all_at(&state.content, 0)?;
             file.sync_data().map(|()| file)
         };
         state.file = match write() {
@@ -129,12 +162,12 @@ impl EndFile {
     }
 
     /// Runs before the calls of a batch are answered.
-    pub(crate) fn update(&self, end: LogEnd) {
+    pub(crate) fn update(&self, end: LogEnd, segment: &Segment) {
         let mut state = self.state.lock();
-        state.end = Some(end);
+        state.set(end, segment.cipher.clone());
         if let Some(file) = &state.file {
             // After an error, the file is outdated or damaged. Both are safe, and the scrub repairs them.
-            drop(file.write_all_at(&end.encode(), 0));
+            drop(file.write_all_at(&state.content, 0));
             state.needs_sync = true;
         }
     }
@@ -156,8 +189,8 @@ impl EndFile {
     pub fn repair(&self) -> Result<bool, LogError> {
         let mut state = self.state.lock();
         let has_existed = state.file.is_some();
-        let content = self.files.read(&self.path(), FILE_BYTES as u64);
-        if has_existed && content.is_ok_and(|content| content == state.content()) {
+        let content = self.files.read(&self.path(), MAX_FILE_BYTES);
+        if has_existed && content.is_ok_and(|content| content == state.content) {
             return Ok(false);
         }
         self.create(&mut state).map(|()| has_existed)
@@ -166,7 +199,9 @@ impl EndFile {
     /// Records that the closed log has no later state.
     pub fn finish(&self) -> Result<(), LogError> {
         let mut state = self.state.lock();
-        state.end = state.end.map(|end| LogEnd { is_final: true, ..end });
+        if let Some((end, cipher)) = state.end.take() {
+            state.set(LogEnd { is_final: true, ..end }, cipher);
+        }
         self.create(&mut state)
     }
 }

@@ -88,6 +88,8 @@ pub enum LogDamage {
     BrokenChain,
     #[error("the record contains another entry than expected")]
     WrongEntry,
+    #[error("a record is not authentic")]
+    NotAuthentic,
     #[error("the disk cannot read it")]
     Unreadable,
 }

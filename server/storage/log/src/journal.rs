@@ -14,6 +14,7 @@ use bytes::Bytes;
 use elastickv_sys::latency::Stopwatch;
 use elastickv_types::{LogId, LogIndex};
 
+use crate::format::frame::TRAILER_BYTES;
 use crate::format::{
     FRAME_BYTES, HEADER_BYTES, LogMetadata, LogRecord, OpeningRecord, SegmentId, record_bytes,
 };
@@ -24,9 +25,11 @@ use crate::segment::{Preallocation, Segment, UsedSegment};
 use crate::segment_writer::{SegmentWriter, WriteCounters};
 use crate::{EndFile, LogEnd, LogEntry, LogError, Vote};
 
+/// Encryption may begin after the space of a record was reserved. So each record gets room for a trailer.
+const TRAILER_ROOM: u64 = record_bytes(TRAILER_BYTES as u64) - FRAME_BYTES as u64;
 /// Sizes of the first and the last record of a segment.
-const OPENING_BYTES: u64 = FRAME_BYTES as u64 + 80;
-const CLOSE_BYTES: u64 = FRAME_BYTES as u64 + 8;
+const OPENING_BYTES: u64 = FRAME_BYTES as u64 + 80 + TRAILER_ROOM;
+const CLOSE_BYTES: u64 = FRAME_BYTES as u64 + 8 + TRAILER_ROOM;
 
 /// The bounds for the size of the reserve, which is normally a sixteenth of the last segment.
 const MIN_RESERVE: u64 = 512;
@@ -34,7 +37,7 @@ const MAX_RESERVE: u64 = 64 * 1024;
 /// How many bytes of the reserve must stay free after a vote and after a purge. The last bytes are for one truncation.
 /// A second truncation is never needed, because a full log accepts no new entries.
 const RESERVE_AFTER_VOTES: u64 = 256;
-const RESERVE_AFTER_PURGES: u64 = 64;
+const RESERVE_AFTER_PURGES: u64 = 64 + TRAILER_ROOM;
 
 pub(crate) struct Journal {
     pub preallocator: Preallocator,
@@ -351,7 +354,8 @@ impl Journal {
         if let LogMetadata { vote: Some(vote), last: Some(last), .. } = self.metadata {
             let segment = self.current.segment.id;
             let offset = self.segment_writer.synced();
-            self.end_file.update(LogEnd { vote, last, segment, offset, is_final: false });
+            self.end_file
+                .update(LogEnd { vote, last, segment, offset, is_final: false }, &self.current.segment);
         }
     }
 }
@@ -366,9 +370,9 @@ fn reserve(size: u64) -> u64 {
 }
 
 fn entry_bytes(entry: &LogEntry) -> u64 {
-    record_bytes((crate::format::body::ENTRY_BYTES + entry.payload.len()) as u64)
+    record_bytes((crate::format::body::ENTRY_BYTES + entry.payload.len()) as u64) + TRAILER_ROOM
 }
 
 fn body_bytes(record: &LogRecord) -> u64 {
-    record_bytes(record.encode().len() as u64)
+    record_bytes(record.encode().len() as u64) + TRAILER_ROOM
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use elastickv_sys::file_encryption::FilesByKey;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::{random, task};
 use elastickv_types::{GroupId, LogId, LogIndex};
@@ -208,6 +209,15 @@ impl Log {
             cached_bytes: state.cache.bytes(),
             queued_bytes: state.queued_bytes,
             ..state.stats
+        }
+    }
+
+    /// A segment counts once for each key of its records.
+    pub fn count_segments(&self, counts: &mut FilesByKey) {
+        let state = self.state();
+        for key in state.all_segments().filter_map(|segment| segment.cipher.as_ref()).flat_map(|it| it.keys())
+        {
+            *counts.entry(key).or_default() += 1;
         }
     }
 

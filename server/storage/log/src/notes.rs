@@ -61,7 +61,14 @@ impl LostRecords {
             (2, last) => Some(Self::Vote { last: Some(last) }),
             _ => None,
         };
-        Ok(Some(read::<_, LOST_BYTES>(files, &path, LOST_MAGIC, decode)?.unwrap_or(Self::EVERYTHING)))
+        let decoded = match files.read(&path, LOST_BYTES as u64) {
+            Ok(bytes) if bytes.len() == LOST_BYTES => {
+                check_preamble(LOST_MAGIC, FORMAT, &bytes).ok().and_then(|mut fields| decode(&mut fields))
+            }
+            Err(error) if !is_damage(&error) => return Err(LogError::io("reading", &path)(error)),
+            _ => None,
+        };
+        Ok(Some(decoded.unwrap_or(Self::EVERYTHING)))
     }
 
     pub fn write(self, files: &dyn Files, log_dir: &Path) -> Result<(), LogError> {
@@ -80,21 +87,6 @@ impl LostRecords {
         remove_if_exists(files, &path)?;
         // An earlier process may have removed the file without a sync.
         sync_parent(files, &path).map_err(LogError::io("syncing the directory of", &path))
-    }
-}
-
-pub(crate) fn read<T, const FILE_BYTES: usize>(
-    files: &dyn Files,
-    path: &Path,
-    magic: &[u8; 8],
-    decode: impl FnOnce(&mut FixedFieldReader<'_>) -> Option<T>,
-) -> Result<Option<T>, LogError> {
-    match files.read(path, FILE_BYTES as u64) {
-        Ok(bytes) if bytes.len() == FILE_BYTES => {
-            Ok(check_preamble(magic, FORMAT, &bytes).ok().and_then(|mut fields| decode(&mut fields)))
-        }
-        Err(error) if !is_damage(&error) => Err(LogError::io("reading", path)(error)),
-        _ => Ok(None),
     }
 }
 

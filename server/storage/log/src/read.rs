@@ -3,12 +3,14 @@
 //! Neighbouring entries are read in one call, and their payloads share one buffer. Each record is verified again, so a
 //! damaged entry is an error and is never returned.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use elastickv_types::LogId;
 
 use crate::format::body::ENTRY_BYTES;
+use crate::format::frame::TRAILER_BYTES;
 use crate::format::{FRAME_BYTES, Frame, LogRecord, RecordKind};
 use crate::index::EntryLocation;
 use crate::segment::Segment;
@@ -45,12 +47,13 @@ impl ReadBatch {
     }
 
     pub(crate) fn read(&self, into: &mut Vec<LogEntry>) -> Result<(), LogError> {
-        let mut bytes = vec![0; (self.to - self.from) as usize];
+        // The index does not say whether the last record has a trailer.
+        let end = self.to.saturating_add(TRAILER_BYTES).min(self.segment.size).max(self.to);
+        let mut bytes = vec![0; (end - self.from) as usize];
         self.segment.read(self.from, &mut bytes)?;
         let bytes = Bytes::from(bytes);
         for &(id, location) in &self.entries {
-            let start = (location.at - self.from) as usize;
-            let record = bytes.slice(start..start + (end_of(location) - location.at) as usize);
+            let record = bytes.slice((location.at - self.from) as usize..);
             into.push(self.check(record, id, location)?);
         }
         Ok(())
@@ -63,8 +66,12 @@ impl ReadBatch {
         let frame = Frame::decode(frame, self.segment.id, location.at)
             .map_err(|_| damaged(LogDamage::FrameChecksum))?;
         body.advance(FRAME_BYTES as usize);
+        body.truncate(frame.body_bytes as usize);
         if elastickv_crc::crc32c(&body) != frame.body_checksum {
             return Err(damaged(LogDamage::BodyChecksum));
+        }
+        if let Cow::Owned(decrypted) = self.segment.content(&frame, &body)? {
+            body = decrypted.into();
         }
         if frame.kind != RecordKind::Entry
             || LogRecord::decode(RecordKind::Entry, &body) != Some(LogRecord::Entry(id))

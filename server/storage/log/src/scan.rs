@@ -74,10 +74,17 @@ impl<'a> SegmentScanner<'a> {
         if padding.iter().any(|byte| *byte != 0) {
             return Ok(ScanResult::End(LogDamage::Padding));
         }
-        let record =
-            LogRecord::decode(frame.kind, body).ok_or_else(|| self.segment.damaged(at, LogDamage::Body))?;
+        // A torn write does not have a correct checksum, so a record that is not authentic is always damage.
+        let content = self.segment.content(frame, body)?;
+        let record = LogRecord::decode(frame.kind, &content)
+            .ok_or_else(|| self.segment.damaged(at, LogDamage::Body))?;
         self.at += record_len;
-        Ok(ScanResult::Record(ScannedRecord { at, synced: frame.synced, body: frame.body_bytes, record }))
+        Ok(ScanResult::Record(ScannedRecord {
+            at,
+            synced: frame.synced,
+            body: frame.content_bytes(),
+            record,
+        }))
     }
 }
 

@@ -3,14 +3,17 @@
 //! A segment is created under a temporary name, allocated, given its header, synced and then renamed. A file with a
 //! segment's name therefore always has a complete header and its full size.
 
+use std::borrow::Cow;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use elastickv_sys::file_encryption::RecordCipher;
 use elastickv_sys::files::{File, Files, OpenMode};
 use elastickv_types::{GroupId, LogId, LogIndex};
 
-use crate::format::{HEADER_BYTES, SegmentHeader, SegmentId, Seq};
+use crate::format::frame::ENCRYPTED_VERSION;
+use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentId, Seq};
 use crate::notes::LOST_FILE;
 use crate::{LogDamage, LogError};
 
@@ -44,6 +47,8 @@ pub(crate) struct Segment {
     pub size: u32,
     pub path: PathBuf,
     pub file: Arc<dyn File>,
+    /// `None` if the file system encrypts nothing.
+    pub cipher: Option<Arc<dyn RecordCipher>>,
 }
 
 /// A segment and the range of entries written to it.
@@ -121,7 +126,8 @@ impl Segment {
         })?;
         files.rename(&unfinished, &path).map_err(LogError::io("renaming", &unfinished))?;
         files.sync_dir(dir).map_err(LogError::io("syncing", dir))?;
-        Ok(Self { seq: header.seq, id: header.id, size: header.size, path, file })
+        let cipher = cipher_of(files, &path, header.id);
+        Ok(Self { seq: header.seq, id: header.id, size: header.size, path, file, cipher })
     }
 
     /// Opens an existing segment and checks its header and its size.
@@ -146,7 +152,33 @@ impl Segment {
         if len != expected {
             return Err(damaged(len.min(expected), LogDamage::Size { found: len, expected }));
         }
-        Ok(Self { seq, id: header.id, size: header.size, path, file })
+        let cipher = cipher_of(files, &path, header.id);
+        Ok(Self { seq, id: header.id, size: header.size, path, file, cipher })
+    }
+
+    /// `None` while new records are not encrypted.
+    pub(crate) fn active_cipher(&self) -> Option<&dyn RecordCipher> {
+        self.cipher.as_deref().filter(|cipher| cipher.is_active())
+    }
+
+    /// Verifies and decrypts a body whose checksum is correct.
+    pub(crate) fn content<'b>(&self, frame: &Frame, body: &'b [u8]) -> Result<Cow<'b, [u8]>, LogError> {
+        let forged = || self.damaged(frame.offset, LogDamage::NotAuthentic);
+        if !frame.is_encrypted {
+            let is_allowed = self.cipher.as_ref().is_none_or(|cipher| cipher.use_plaintext());
+            return is_allowed.then_some(Cow::Borrowed(body)).ok_or_else(forged);
+        }
+        // A missing key is no damage.
+        let cipher = self.active_cipher().ok_or_else(|| LogError::UnknownRecord {
+            path: self.path.clone(),
+            offset: frame.offset.into(),
+            kind: frame.kind as u8,
+            version: ENCRYPTED_VERSION,
+        })?;
+        let (encrypted, trailer) = body.split_last_chunk().ok_or_else(forged)?;
+        let mut content = encrypted.to_vec();
+        let decrypted = cipher.decrypt(frame.offset, &frame.authenticated_fields(), &mut content, trailer);
+        decrypted.map_err(self.io("decrypting"))?.then_some(Cow::Owned(content)).ok_or_else(forged)
     }
 
     pub(crate) fn damaged(&self, offset: u32, reason: LogDamage) -> LogError {
@@ -160,6 +192,10 @@ impl Segment {
     pub(crate) fn read(&self, at: u32, bytes: &mut [u8]) -> Result<(), LogError> {
         self.file.read_exact_at(bytes, u64::from(at)).map_err(LogError::reading(&self.path, at))
     }
+}
+
+pub(crate) fn cipher_of(files: &dyn Files, path: &Path, id: SegmentId) -> Option<Arc<dyn RecordCipher>> {
+    files.encryption()?.record_cipher(path, id.get())
 }
 
 pub(crate) fn remove_if_exists(files: &dyn Files, path: &Path) -> Result<(), LogError> {

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_sys::file_encryption::RecordCipher;
 use elastickv_sys::latency::{Stopwatch, WriteStage};
 
 use crate::LogError;
-use crate::format::frame::padding;
-use crate::format::{Frame, HEADER_BYTES, LogRecord};
+use crate::format::frame::{TRAILER_BYTES, padding};
+use crate::format::{FRAME_BYTES, Frame, HEADER_BYTES, LogRecord, record_bytes};
 use crate::segment::Segment;
 
 /// Payloads of at least this size are written directly, without a copy into the buffer.
@@ -83,28 +84,58 @@ impl SegmentWriter {
     pub(crate) fn put(&mut self, record: &LogRecord, payload: &Bytes) -> Result<u32, LogError> {
         let at = self.next();
         let head = record.encode();
-        let body = head.len() + payload.len();
-        let frame = Frame {
+        let content_bytes = (head.len() + payload.len()) as u32;
+        let mut frame = Frame {
             kind: record.kind(),
+            is_encrypted: false,
             segment: self.segment.id,
             offset: at,
             synced: self.synced,
-            body_bytes: body as u32,
-            body_checksum: elastickv_crc::crc32c_append(elastickv_crc::crc32c(&head), payload),
+            body_bytes: content_bytes,
+            body_checksum: 0,
         };
-        self.buffer.extend_from_slice(&frame.encode());
-        self.buffer.extend_from_slice(&head);
-        if payload.len() >= MIN_DIRECT_WRITE_BYTES {
-            self.flush()?;
-            self.write(payload)?;
-        } else {
-            self.buffer.extend_from_slice(payload);
+        // In a segment of 0.1.0, the space for the closing record may lack room for a trailer.
+        let has_room =
+            u64::from(at) + record_bytes((content_bytes + TRAILER_BYTES).into()) <= self.segment.size.into();
+        let segment = self.segment.clone();
+        match segment.active_cipher().filter(|_| has_room) {
+            Some(cipher) => self.put_encrypted(cipher, &mut frame, &head, payload),
+            None => self.put_plaintext(frame, &head, payload)?,
         }
-        self.buffer.resize(self.buffer.len() + padding(body as u64), 0);
+        self.buffer.resize(self.buffer.len() + padding(frame.body_bytes.into()), 0);
         if self.buffer.len() >= BUFFER_BYTES {
             self.flush()?;
         }
         Ok(at)
+    }
+
+    fn put_plaintext(&mut self, frame: Frame, head: &[u8], payload: &[u8]) -> Result<(), LogError> {
+        self.segment.cipher.as_ref().map(|cipher| cipher.use_plaintext());
+        let body_checksum = elastickv_crc::crc32c_append(elastickv_crc::crc32c(head), payload);
+        self.buffer.extend_from_slice(&Frame { body_checksum, ..frame }.encode());
+        self.buffer.extend_from_slice(head);
+        if payload.len() >= MIN_DIRECT_WRITE_BYTES {
+            self.flush()?;
+            return self.write(payload);
+        }
+        self.buffer.extend_from_slice(payload);
+        Ok(())
+    }
+
+    fn put_encrypted(&mut self, cipher: &dyn RecordCipher, frame: &mut Frame, head: &[u8], payload: &[u8]) {
+        let start = self.buffer.len();
+        let body_start = start + FRAME_BYTES as usize;
+        self.buffer.resize(body_start, 0);
+        self.buffer.extend_from_slice(head);
+        self.buffer.extend_from_slice(payload);
+        let content = self.buffer.split_at_mut(body_start).1;
+        let trailer = cipher.encrypt(frame.offset, &frame.authenticated_fields(), content);
+        self.buffer.extend_from_slice(&trailer);
+        let (slot, body) = self.buffer.split_at_mut(start).1.split_at_mut(FRAME_BYTES as usize);
+        frame.is_encrypted = true;
+        frame.body_bytes = body.len() as u32;
+        frame.body_checksum = elastickv_crc::crc32c(body);
+        slot.copy_from_slice(&frame.encode());
     }
 
     pub(crate) fn flush(&mut self) -> Result<(), LogError> {
@@ -115,6 +146,7 @@ impl SegmentWriter {
         self.write(&buffer)?;
         self.buffer = buffer;
         self.buffer.clear();
+        self.buffer.shrink_to(2 * BUFFER_BYTES);
         Ok(())
     }
 

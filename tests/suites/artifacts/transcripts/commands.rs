@@ -232,7 +232,12 @@ async fn offline_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     operator.expect_error("EK-1406", &format!("doctor --data-dir {directory}"), 9)?;
     operator.record(&format!("encryption resync-sidecar --data-dir {directory}"), 0)?;
     damaged_directories(operator, cluster, third)?;
-    operator.expect_error("EK-1742", &format!("doctor --data-dir {directory}"), 0)?;
+    let kek = cluster.kek_file();
+    operator.expect_error(
+        "EK-1742",
+        &format!("doctor --data-dir {directory} --kek file:{}", kek.display()),
+        0,
+    )?;
     let other = another_build(cluster)?;
     let own = cluster.node(third).process.config().binary;
     cluster.node(third).process.change(|config| config.binary = other);
@@ -260,7 +265,9 @@ fn damaged_directories(operator: &mut Operator, cluster: &Cluster, index: NodeIn
         let copied = Command::new("cp").arg("-a").args([directory, &copy]).status()?;
         ensure!(copied.success(), "cannot copy {}", directory.display());
         damage(&copy)?;
-        operator.expect_error(code, &format!("doctor --data-dir {}", copy.display()), status)?;
+        let line =
+            format!("doctor --data-dir {} --kek file:{}", copy.display(), cluster.kek_file().display());
+        operator.expect_error(code, &line, status)?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use elastickv_engine::{Batch, Engine, LsmEngine, LsmOptions};
 use elastickv_fsm::{AppliedState, GroupKeyspaces, StateRecordKey, StoredRequests, read_applied};
 use elastickv_mvcc::RowKey;
-use elastickv_tests::cluster::Cluster;
+use elastickv_tests::cluster::{Cluster, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_types::{GroupId, Timestamp};
@@ -69,8 +69,9 @@ pub async fn while_stopped<T>(
     cluster.settle(TIMEOUT).await?;
     ensure!(cluster.terminate(index).await?.success());
     let result = {
-        let directory = cluster.node(index).data_dir.join("groups/1/state");
-        let engine: Arc<dyn Engine> = Arc::new(LsmEngine::open(&directory, LsmOptions::default())?);
+        let dir = &cluster.node(index).data_dir;
+        let options = LsmOptions { files: kek::files_of(dir)?, ..LsmOptions::default() };
+        let engine: Arc<dyn Engine> = Arc::new(LsmEngine::open(&dir.join("groups/1/state"), options)?);
         let keyspaces = GroupKeyspaces::new(GroupId::CONTROL);
         let applied = read_applied(&*engine.view()?, &keyspaces)?;
         action(&StoppedStore { engine, keyspaces, applied })?

@@ -52,7 +52,7 @@ impl Sender {
             to_node: to.name.clone(),
             to_store: store_of(&to.name),
             group_id,
-            cluster_secret: String::new(),
+            ..v1::Envelope::default()
         };
         let certificate = cluster.authority()?.issue("sender", &spec)?;
         Ok(Self { channel: tls_client(cluster, to, Some(&certificate))?.channel(), envelope })
@@ -123,6 +123,7 @@ impl Sender {
                     to_store,
                     cluster_secret,
                     beginning: Vec::new(),
+                    file_key: None,
                 };
                 peer.invite(request).await.map(drop)
             }

@@ -11,8 +11,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use elastickv_engine::{Direction, Engine, KeyRange, LsmEngine, LsmOptions};
 use elastickv_log::{Log, LogOptions};
-use elastickv_sys::files::SystemFiles;
-use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_sys::files::{SharedFiles, SystemFiles};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::process::{Process, ProcessConfig, describe_exit};
 use elastickv_tests::wait::TIMEOUT;
@@ -31,14 +31,17 @@ const EXIT_NOT_ADMITTED: i32 = 5;
 
 /// A cluster with encrypted rows and log entries. All nonces have the same salt, so a reused epoch repeats nonces.
 async fn encrypted_cluster(label: &str) -> Result<Cluster> {
-    let cluster =
-        ClusterConfig::on_tmpfs(label).encrypted().setting("testing-without", "fresh-salts").start().await?;
+    start(ClusterConfig::on_tmpfs(label)).await
+}
+
+async fn start(config: ClusterConfig) -> Result<Cluster> {
+    let cluster = config.encrypted().setting("testing-without", "fresh-salts").start().await?;
     encrypt(&cluster).await?;
     put(&cluster, "encrypted", "value").await?;
     Ok(cluster)
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
     }
@@ -61,8 +64,12 @@ fn hash_of(what: &(impl Hash + ?Sized)) -> u64 {
 /// change their bytes.
 fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, u64>> {
     let (state, log) = (dir.join(STORE), dir.join(LOG));
-    let mut found = pairs(&state)?;
-    found.extend(entries(&log)?);
+    let scratch = tempfile::tempdir_in(dir.parent().context("no parent")?)?;
+    let copied = scratch.path().join("copy");
+    copy(dir, &copied)?;
+    let files = kek::files_of(&copied)?;
+    let mut found = pairs(files.clone(), &copied.join(STORE))?;
+    found.extend(entries(files, &copied.join(LOG))?);
     add_files(dir, &[state, log], &mut found)?;
     Ok(found)
 }
@@ -83,11 +90,8 @@ fn add_files(dir: &Path, except: &[PathBuf], found: &mut BTreeMap<PathBuf, u64>)
     Ok(())
 }
 
-fn entries(log: &Path) -> Result<BTreeMap<PathBuf, u64>> {
-    let scratch = tempfile::tempdir()?;
-    let copied = scratch.path().join("log");
-    copy(log, &copied)?;
-    let log = Log::open(SystemFiles::shared(), &copied, GroupId::CONTROL, LogOptions::default())?;
+fn entries(files: SharedFiles, log: &Path) -> Result<BTreeMap<PathBuf, u64>> {
+    let log = Log::open(files, log, GroupId::CONTROL, LogOptions::default())?;
     let mut found = BTreeMap::from([(format!("{LOG} vote").into(), hash_of(&format!("{:?}", log.vote())))]);
     let end = log.last_id().map_or(LogIndex::default(), |id| id.index.next());
     for entry in log.read(log.first_index(), end, usize::MAX)? {
@@ -96,15 +100,12 @@ fn entries(log: &Path) -> Result<BTreeMap<PathBuf, u64>> {
     Ok(found)
 }
 
-fn pairs(state: &Path) -> Result<BTreeMap<PathBuf, u64>> {
+fn pairs(files: SharedFiles, state: &Path) -> Result<BTreeMap<PathBuf, u64>> {
     let mut found = BTreeMap::new();
     if !state.exists() {
         return Ok(found);
     }
-    let scratch = tempfile::tempdir()?;
-    let copied = scratch.path().join("state");
-    copy(state, &copied)?;
-    let engine = LsmEngine::open(&copied, LsmOptions::default())?;
+    let engine = LsmEngine::open(state, LsmOptions { files, ..LsmOptions::default() })?;
     let view = engine.view()?;
     for keyspace in engine.keyspaces()? {
         for pair in view.range(&keyspace, KeyRange::ALL, Direction::Forward)? {
@@ -332,7 +333,20 @@ async fn an_emptied_directory_cannot_use_the_name_of_a_member() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: real processes"]
 async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
-    let cluster = encrypted_cluster("sidecar").await?;
+    check_sidecar_refusals(encrypted_cluster("sidecar").await?, ["the files of this node are encrypted"; 3])
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn without_encrypted_files_their_content_shows_that_a_sidecar_is_missing() -> Result<()> {
+    let evidence =
+        ["the store shows", "the log contains entries of a cluster with keys", "the last snapshot shows"];
+    check_sidecar_refusals(start(ClusterConfig::on_tmpfs("sidecar-v1").at_first_version()).await?, evidence)
+        .await
+}
+
+async fn check_sidecar_refusals(cluster: Cluster, [in_store, in_log, in_snapshot]: [&str; 3]) -> Result<()> {
     let copies = restart_after_copy(&cluster).await?;
     let index = copies.index;
     let (node, directory) = (cluster.node(index), DataDirectory::of(cluster.node(index)));
@@ -350,10 +364,10 @@ async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
     fs::copy(foreign, &sidecar)?;
     check_refused("SidecarForeign", "").await?;
     fs::remove_file(&sidecar)?;
-    check_refused("SidecarMissing", "the store shows").await?;
+    check_refused("SidecarMissing", in_store).await?;
     // If the store is lost too, the node checks the log and the snapshot for keys.
     node.remove_state()?;
-    check_refused("SidecarMissing", "the log contains entries of a cluster with keys").await?;
+    check_refused("SidecarMissing", in_log).await?;
     fs::write(&sidecar, &newest)?;
     start_and_settle(&cluster, index).await?;
     node.client().snapshot(true).await?;
@@ -361,10 +375,10 @@ async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
     let newest = fs::read(&sidecar)?;
     fs::remove_file(&sidecar)?;
     node.remove_state()?;
-    check_refused("SidecarMissing", "the last snapshot shows").await?;
+    check_refused("SidecarMissing", in_snapshot).await?;
     // The node must also refuse to start without the encryption flags.
     replace_flags(&node.process, ENCRYPTION_FLAGS, Vec::new());
-    check_refused("EncryptionNotEnabled", "the last snapshot shows").await?;
+    check_refused("EncryptionNotEnabled", in_snapshot).await?;
     set_keks(&cluster, &cluster.kek_file(), None);
     fs::write(&sidecar, &newest)?;
     start_and_settle(&cluster, index).await?;

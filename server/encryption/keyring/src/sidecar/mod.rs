@@ -23,10 +23,12 @@ use crate::table::{KeyState, KeyTable, KeyTableEntry};
 
 mod file;
 mod format;
+mod hints;
 mod text;
 
 pub use file::{DurableSidecar, SIDECAR_DIR, SidecarFile, SidecarOwner};
 pub(crate) use format::{ParsedSidecar, decode, encode};
+pub use hints::{HintedMember, KeyHints};
 
 /// The maximum number of keys in a cluster, not counting retired keys.
 pub const MAX_KEYS: usize = 4096;

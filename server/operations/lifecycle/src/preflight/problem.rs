@@ -27,6 +27,7 @@ pub enum GateCheck {
     /// The remaining checks apply to each member before a key is closed or retired.
     EncryptingKey,
     Rows,
+    Files,
     Reads,
     Rewrite,
     Snapshot,
@@ -36,10 +37,11 @@ pub enum GateCheck {
 
 impl GateCheck {
     /// The checks that only apply when a key is closed or retired.
-    pub const KEY_CHECKS: [Self; 8] = [
+    pub const KEY_CHECKS: [Self; 9] = [
         Self::Key,
         Self::EncryptingKey,
         Self::Rows,
+        Self::Files,
         Self::Reads,
         Self::Rewrite,
         Self::Snapshot,
@@ -93,6 +95,7 @@ impl GateCheck {
             Self::Key => ("key-closed", "key is closed"),
             Self::EncryptingKey => ("not-the-encrypting-key", "key is not used for encryption"),
             Self::Rows => ("no-row-under-it", "no values under the key since it was closed"),
+            Self::Files => ("no-file-under-it", "no files under the key"),
             Self::Reads => ("no-older-read", "no reads from before the values were counted"),
             Self::Rewrite => ("no-rewrite-at-work", "no rewrite is running"),
             Self::Snapshot => ("snapshot-from-since", "snapshot was taken after the key was closed"),
@@ -171,6 +174,8 @@ pub enum GateProblem {
     CountedBefore { begun: LogIndex, closed: LogIndex },
     #[error("{rows} values are still encrypted under the key")]
     RowsLeft { rows: u64 },
+    #[error("{files} files are still encrypted under the key, or under an older one")]
+    FilesLeft { files: u64 },
     #[error("{rows} values are malformed, so their key is unknown")]
     MalformedRows { rows: u64 },
     #[error("reads from before its values were counted are still open: {reads}")]
@@ -230,6 +235,7 @@ impl GateProblem {
             GateProblem::NotCounted => "NotCounted",
             GateProblem::CountedBefore { .. } => "CountedBefore",
             GateProblem::RowsLeft { .. } => "RowsLeft",
+            GateProblem::FilesLeft { .. } => "FilesLeft",
             GateProblem::MalformedRows { .. } => "MalformedRows",
             GateProblem::OlderReads { .. } => "OlderReads",
             GateProblem::SnapshotUnderWay { .. } => "SnapshotUnderWay",

@@ -9,6 +9,7 @@
 //! Conditions for a storage key, on every member:
 //!
 //! - a row count began after the key was closed, and found no row that uses the key
+//! - a count of the files found none that uses the key, and new files get a newer key
 //! - no open read is older than this count
 //! - no rewrite is running
 //! - the snapshot was created after the key was closed, and no older snapshot is being built or sent
@@ -82,6 +83,7 @@ pub(super) fn member_problems(
         let closed = closed_at(&view.control, key);
         vec![
             (GateCheck::Rows, worst(&|it| rows(it, key, closed))),
+            (GateCheck::Files, worst(&|it| files(&view.control, it, key))),
             (GateCheck::Reads, worst(&reads)),
             (GateCheck::Rewrite, worst(&|it| rewrite(it).filter(|_| may_have_rows(it, closed)))),
             (GateCheck::Snapshot, worst(&|it| snapshot(it, closed))),
@@ -130,6 +132,18 @@ fn rows(facts: &ReplicaReport, key: KeyId, closed: Option<LogIndex>) -> Option<G
         (0, rows) => Some(GateProblem::MalformedRows { rows }),
         (rows, _) => Some(GateProblem::RowsLeft { rows }),
     }
+}
+
+fn files(control: &ControlState, facts: &ReplicaReport, key: KeyId) -> Option<GateProblem> {
+    let created = |key: KeyId| control.keys.get(key).map(|row| row.created);
+    let is_newer = |other: KeyId| created(other) > created(key);
+    let Some(counts) = facts.files.as_ref().filter(|counts| is_newer(counts.current)) else {
+        return control.encrypts_files().then_some(GateProblem::NotCounted);
+    };
+    // A file that counts as plaintext may have any key, if it is provisional or its first page is damaged.
+    let older = counts.keys.iter().filter(|(key, _)| !is_newer(**key)).map(|(_, files)| files);
+    let files = counts.plaintext + older.sum::<u64>();
+    (files > 0).then_some(GateProblem::FilesLeft { files })
 }
 
 /// A read that started before the count may still see a row encrypted with the key.
@@ -187,6 +201,10 @@ fn leftovers(facts: &ReplicaReport) -> Option<GateProblem> {
 
 #[cfg(test)]
 mod tests {
+    use elastickv_consensus::FileCounts;
+    use elastickv_fsm::{ClusterVersion, EncryptionStage, KeyRow, UnixMillis};
+    use elastickv_types::Commitment;
+
     use super::*;
     use crate::member_report::MemberRowCount;
     use crate::tests::facts;
@@ -213,6 +231,39 @@ mod tests {
         assert_eq!(check(&facts), None);
         facts.counted = Some(MemberRowCount { malformed: 1, ..count(20, 0) });
         assert_eq!(check(&facts), Some(GateProblem::MalformedRows { rows: 1 }));
+    }
+
+    #[test]
+    fn all_counted_files_and_all_later_ones_must_have_newer_keys() {
+        let row = |id: u32| KeyRow {
+            purpose: Purpose::Storage,
+            state: KeyState::Retiring,
+            created: at(id.into()),
+            created_at: UnixMillis::new(0),
+            commitment: Commitment::new([0; 32]),
+            wrapping: None,
+        };
+        let control = ControlState {
+            cluster_version: ClusterVersion::SECOND,
+            stage: EncryptionStage::StorageEncrypted { bootstrap: at(1), storage: at(2) },
+            keys: [6, 7, 8].into_iter().map(|id| (key(id), row(id))).collect(),
+            ..ControlState::default()
+        };
+        let check = |counts: Option<(u32, u32)>| {
+            let counts = counts.map(|(current, found)| FileCounts {
+                current: key(current),
+                plaintext: 0,
+                keys: [(key(found), 2)].into(),
+            });
+            files(&control, &ReplicaReport { files: counts, ..facts::replica(1) }, key(7))
+        };
+        assert_eq!(check(Some((8, 8))), None);
+        for outdated in [None, Some((6, 6)), Some((7, 8))] {
+            assert_eq!(check(outdated), Some(GateProblem::NotCounted));
+        }
+        for found in [6, 7, 99] {
+            assert_eq!(check(Some((8, found))), Some(GateProblem::FilesLeft { files: 2 }));
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use elastickv_fsm::{
 };
 use elastickv_types::{KeyId, OperationId, Purpose};
 
-use crate::member_report::MemberReport;
+use crate::member_report::{MemberReport, ReplicaReport};
 use crate::operations::{MAX_ATTEMPTS, OperationRequestError, Operations};
 use crate::ports::{CapabilityRequest, ClusterView};
 
@@ -50,20 +50,32 @@ impl Operations {
         let reports = self.ask_members(&view).await;
         let Some(under) = view.control.keys.active(Purpose::Storage) else { return };
         let Some(mut log_encrypted) = all_done(job.id(), under, &reports) else { return };
+        let mut files_encrypted = view.control.encrypts_files() && has_only_encrypted_files(&reports);
         if view.has_placement() {
             let second = self.confirm_reports(&view, &CapabilityRequest::default(), &reports).await;
-            let Some(confirmed) = second.and_then(|second| all_done(job.id(), under, &second)) else {
-                return;
-            };
+            let Some(second) = second else { return };
+            let Some(confirmed) = all_done(job.id(), under, &second) else { return };
             log_encrypted &= confirmed;
+            files_encrypted &= has_only_encrypted_files(&second);
         }
         let actor = ActorName::truncated("elastickv");
         let reason = ReasonText::truncated("all members have completed their part");
-        let change = JobChange::Finish { log_encrypted, membership, under };
-        if let Err(error) = self.change_job(job.id(), (actor, reason), change).await {
-            tracing::warn!(%error, "cannot record the end of the rewrite yet");
+        let is_new = files_encrypted && view.control.files_encrypted.is_none();
+        let confirmation = is_new.then_some(JobChange::ConfirmFiles { membership });
+        for change in confirmation.into_iter().chain([JobChange::Finish { log_encrypted, membership, under }])
+        {
+            if let Err(error) = self.change_job(job.id(), (actor.clone(), reason.clone()), change).await {
+                return tracing::warn!(%error, "cannot record the end of the rewrite yet");
+            }
         }
     }
+}
+
+/// Every replica must have counted its files, even an empty one. After the confirmation, its other files are damage.
+fn has_only_encrypted_files(reports: &[MemberReport]) -> bool {
+    let is_encrypted =
+        |replica: &ReplicaReport| replica.files.as_ref().is_some_and(|files| files.plaintext == 0);
+    reports.iter().all(|report| report.answer.as_ref().is_ok_and(|facts| facts.replicas().all(is_encrypted)))
 }
 
 /// Returns `None` until every member has rewritten its rows with the active key. After that, this function returns

@@ -1,4 +1,4 @@
-//! Counts the rows of one replica, grouped by the key that encrypts them. Each row is read.
+//! Counts the rows and the files of one replica, grouped by the key that encrypts them. Each row is read.
 //!
 //! The last count is kept, because a key can be retired only if a recent count found no rows that use it. A count
 //! becomes invalid when a snapshot replaces the rows.
@@ -7,7 +7,7 @@ use std::num::{NonZeroU64, NonZeroUsize};
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_consensus::{GroupHandle, RewriteError};
+use elastickv_consensus::{FileCounts, GroupHandle, RewriteError};
 use elastickv_mvcc::rewrite::RowsByKey;
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::task::blocking;
@@ -26,6 +26,8 @@ pub struct RowCount {
     pub encrypted_only: bool,
     pub tally: RowsByKey,
     pub rows: u64,
+    /// `None` while files are not encrypted.
+    pub files: Option<FileCounts>,
     pub took: Duration,
 }
 
@@ -37,6 +39,9 @@ impl RowCount {
         self.tally.malformed += other.tally.malformed;
         for (key, amount) in other.tally.keys {
             self.tally.keys.entry(key).or_default().add(amount);
+        }
+        if let (Some(total), Some(files)) = (&mut self.files, &other.files) {
+            total.add(files);
         }
         Self { rows: self.rows + other.rows, took: self.took + other.took, ..self }
     }
@@ -102,6 +107,7 @@ impl RowCounter {
             encrypted_only: scan.encrypted_only,
             rows: rows_of(&scan.tally),
             tally: scan.tally,
+            files: self.group.count_files().await.map_err(aborted)?,
             took: self.clock.now().since(began),
         };
         self.group.replica().mark_scan_end();

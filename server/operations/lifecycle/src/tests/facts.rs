@@ -42,6 +42,7 @@ pub fn replica(group: u64) -> ReplicaReport {
         floor: Default::default(),
         rewrite: None,
         counted: None,
+        files: None,
         older_reads: 0,
         last_encrypted: Default::default(),
         leftovers: Vec::new(),

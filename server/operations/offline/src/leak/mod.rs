@@ -8,10 +8,12 @@
 //! lets the search find truncated copies.
 
 mod canaries;
+mod decrypted;
 mod encoding;
 mod search;
 
 pub use canaries::{Canaries, CanaryError, MAX_CANARY_FILE_BYTES};
+pub use decrypted::DecryptedFiles;
 pub use encoding::CanaryEncoding;
 pub use search::{CanaryMatch, CanarySearch, CanarySearchResult, LeakError, MAX_LISTED_MATCHES};
 

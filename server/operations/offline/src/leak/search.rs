@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
-use elastickv_datadir::{LOCK_FILE, LockError};
+use elastickv_datadir::{LOCK_FILE, LockError, identity_path};
 use elastickv_sys::dir_tree::{self, TreeEntry, TreeError};
-use elastickv_sys::files::{File, FileLock, Files, OpenMode, SystemFiles};
+use elastickv_sys::files::{File, FileLock, Files, OpenMode, SharedFiles, SystemFiles};
 use elastickv_sys::private_files::FileType;
 
 use super::canaries::{Canaries, CanaryError};
+use super::decrypted::DecryptedFiles;
 use super::encoding::{CanaryEncoding, encodings_of};
 use crate::rate_limiter::ReadMeter;
-use crate::{ProgressCounter, RateLimiter};
+use crate::{EncryptedDir, ProgressCounter, RateLimiter};
 
 /// Maximum number of listed findings. Further findings are only counted.
 pub const MAX_LISTED_MATCHES: usize = 1000;
@@ -37,12 +38,14 @@ impl From<TreeError> for LeakError {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct CanarySearch {
     automaton: AhoCorasick,
     /// The canary and the encoding of each pattern.
     patterns: Vec<(usize, CanaryEncoding)>,
     sought: usize,
+    /// Data directories, each with a file system that decrypts its files.
+    unlocked: Vec<(PathBuf, SharedFiles)>,
 }
 
 /// A canary that was found in a file.
@@ -83,7 +86,26 @@ impl CanarySearch {
             }
         }
         let automaton = AhoCorasick::builder().kind(Some(AhoCorasickKind::ContiguousNFA)).build(encoded)?;
-        Ok(Self { automaton, patterns, sought: canaries.count() })
+        Ok(Self { automaton, patterns, sought: canaries.count(), unlocked: Vec::new() })
+    }
+
+    /// The data directories with encrypted files that are below `dir`, or contain it.
+    pub fn encrypted_dirs(dir: &Path) -> Result<Vec<EncryptedDir>, LeakError> {
+        let entries = dir_tree::list(dir)?;
+        let below = entries
+            .iter()
+            .filter_map(|entry| entry.path.parent().filter(|it| identity_path(it) == entry.path));
+        let mut found = Vec::new();
+        for candidate in dir.ancestors().skip(1).chain(below) {
+            let failed = |error| LeakError::Read { path: candidate.to_owned(), error };
+            found.extend(EncryptedDir::find(SystemFiles::shared(), candidate).map_err(failed)?);
+        }
+        Ok(found)
+    }
+
+    /// Also searches the decrypted files of this directory. That shows whether their values have their own encryption.
+    pub fn look_inside(&mut self, dir: &Path, decrypting: SharedFiles) {
+        self.unlocked.push((dir.to_owned(), decrypting));
     }
 
     /// Searches all files below `dir`. Any data directories below `dir` are locked during the search.
@@ -98,9 +120,10 @@ impl CanarySearch {
         progress.add_total(entries.iter().map(|entry| entry.len).sum());
         let mut found = CanarySearchResult { sought: self.sought, ..CanarySearchResult::default() };
         let mut meter = ReadMeter { limiter, progress };
+        let decrypted = DecryptedFiles::new(&self.unlocked, &entries);
         for TreeEntry { path, kind, .. } in entries {
             match kind {
-                FileType::File => self.search_file(&path, &mut meter, &mut found)?,
+                FileType::File => self.search_file(&path, &decrypted, &mut meter, &mut found)?,
                 FileType::Directory => found.closed.push(path),
                 _ => found.skipped.push(path),
             }
@@ -111,15 +134,23 @@ impl CanarySearch {
     fn search_file(
         &self,
         path: &Path,
+        decrypted: &DecryptedFiles<'_>,
         meter: &mut ReadMeter<'_>,
         found: &mut CanarySearchResult,
     ) -> Result<(), LeakError> {
         let failed = |error| LeakError::Read { path: path.to_owned(), error };
         let file = SystemFiles.open(path, OpenMode::Read).map_err(failed)?;
         let mut reader = ThrottledReader { file, offset: 0, meter };
+        self.search(path, &mut reader, found).map_err(failed)?;
+        found.files += 1;
+        found.bytes += reader.offset;
+        self.search(path, decrypted.open(path).map_err(failed)?, found).map_err(failed)
+    }
+
+    fn search(&self, path: &Path, content: impl Read, found: &mut CanarySearchResult) -> io::Result<()> {
         // The automaton keeps its state between buffers, so it also finds matches that span two buffers.
-        for hit in self.automaton.stream_find_iter(&mut reader) {
-            let hit = hit.map_err(failed)?;
+        for hit in self.automaton.stream_find_iter(content) {
+            let hit = hit?;
             let Some(&(canary, encoding)) = self.patterns.get(hit.pattern().as_usize()) else { continue };
             found.hits += 1;
             found.canaries.insert(canary);
@@ -128,8 +159,6 @@ impl CanarySearch {
                 found.findings.push(CanaryMatch { file, offset, canary, encoding });
             }
         }
-        found.files += 1;
-        found.bytes += reader.offset;
         Ok(())
     }
 }

@@ -1,5 +1,5 @@
 //! Reads the keys of a cluster from the files of one node. The keys come from the store. If the store has no keys, they
-//! come from the last snapshot.
+//! come from the last snapshot. If these files are encrypted and the KEK is missing, they come from the key hints.
 
 mod used_epochs;
 
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use elastickv_consensus::{NodeKeysError, StoredGroup, differing_cutovers, key_table};
 use elastickv_engine::{EngineError, LsmEngine, LsmOptions, SharedEngine};
 use elastickv_fsm::{GroupState, PerformError};
-use elastickv_keyring::KeyTable;
+use elastickv_keyring::{KeyTable, Sidecar};
 use elastickv_log::LogError;
 use elastickv_mvcc::RowError;
 use elastickv_types::{ClusterId, FullNodeId, GroupId, LogIndex};
@@ -42,6 +42,7 @@ impl ReplicatedKeyTable {
 pub enum KeyTableSource {
     Store,
     Snapshot,
+    Hints,
     Leader,
 }
 
@@ -67,6 +68,8 @@ pub enum StoreProblem {
     /// The store is intact, but the cluster never had keys.
     #[error("it contains no keys")]
     NoKeys,
+    #[error("it is encrypted, and its keys are not unwrapped")]
+    Encrypted,
     #[error("{} does not exist", dir.display())]
     Missing { dir: PathBuf },
     /// The store cannot be opened. At its next start, the server renames this store and creates a new store.
@@ -107,9 +110,18 @@ impl LocalKeyStateError {
     }
 }
 
+impl From<&Sidecar> for ReplicatedKeyTable {
+    fn from(sidecar: &Sidecar) -> Self {
+        Self { table: sidecar.key_table(), cutovers: sidecar.raft_cutovers.clone() }
+    }
+}
+
 impl LocalKeyState {
     /// Reads the state. A store that cannot be opened is not an error, because the server rebuilds it at startup.
     pub(crate) fn read(dir: &DataDir) -> Result<Self, LocalKeyStateError> {
+        if let Some(encrypted) = dir.unreadable() {
+            return Ok(Self::of_hints(dir, encrypted.hints.sidecar.as_ref()));
+        }
         let mut state = Self::read_control_group(dir)?;
         state.damaged_files.extend(state.engine.as_ref().and_then(|engine| engine.damage().last_file));
         for group in dir.data_groups()? {
@@ -118,6 +130,18 @@ impl LocalKeyState {
             state.data_group_problems.extend(problem.map(|problem| (group, problem)));
         }
         Ok(state)
+    }
+
+    fn of_hints(dir: &DataDir, sidecar: Option<&Sidecar>) -> Self {
+        Self {
+            engine: None,
+            replicated: sidecar.map(|sidecar| (sidecar.into(), KeyTableSource::Hints)),
+            store_problem: Some(StoreProblem::Encrypted),
+            used_epochs: UsedEpochs::of_hints(dir, sidecar),
+            contradiction: None,
+            data_group_problems: BTreeMap::new(),
+            damaged_files: Vec::new(),
+        }
     }
 
     fn read_data_group(

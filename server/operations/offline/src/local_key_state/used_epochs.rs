@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use elastickv_crypto::{EnvelopeHeader, Raft, Storage, Usage};
 use elastickv_engine::{Direction, KeyRange, LOST_VALUE, SharedEngine};
 use elastickv_fsm::{Generation, GroupKeyspaces, Payload};
-use elastickv_log::LogError;
+use elastickv_keyring::Sidecar;
+use elastickv_log::{LogEnd, LogError};
 use elastickv_mvcc::{RowHeader, RowState};
 use elastickv_types::{GroupId, KeyId, LocalEpoch, LogIndex, ShortNodeId};
 
@@ -45,6 +46,17 @@ impl UsedEpochs {
         }
         used.last = used.scan_log(dir, GroupId::CONTROL)?;
         Ok(used)
+    }
+
+    /// Without the keys, only the load mark knows the last epochs.
+    pub fn of_hints(dir: &DataDir, sidecar: Option<&Sidecar>) -> Self {
+        let keys = sidecar.iter().flat_map(|sidecar| &sidecar.keys);
+        Self {
+            node: dir.identity().node.full_id().short(),
+            epochs: keys.map(|(id, key)| (*id, key.epoch)).collect(),
+            last: LogEnd::unverified_last(&*dir.files, &elastickv_datadir::log_dir(&dir.control_dir()))
+                .map_or(LogIndex::new(u64::MAX), |last| last.index),
+        }
     }
 
     pub fn scan_rows(

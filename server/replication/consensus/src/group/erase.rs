@@ -24,7 +24,6 @@ use elastickv_log::{Log, LogError};
 use elastickv_sys::task;
 use elastickv_sys::worker::WorkerError;
 use elastickv_types::LogIndex;
-use tokio::sync::oneshot;
 
 use super::{GroupHandle, TakeSnapshotError};
 use crate::entry;
@@ -77,7 +76,7 @@ impl EraseError {
     }
 }
 
-fn stopped(error: impl std::fmt::Display) -> EraseError {
+pub(super) fn stopped(error: impl std::fmt::Display) -> EraseError {
     EraseError::Stopped(error.to_string())
 }
 
@@ -125,9 +124,7 @@ impl GroupHandle {
     pub async fn erase_log(&self) -> Result<bool, EraseError> {
         let log = self.inner.log.clone();
         let Some(end) = log.last_id() else { return Ok(true) };
-        let (rolled, done) = oneshot::channel();
-        log.roll(Box::new(move |result| drop(rolled.send(result))));
-        done.await.map_err(stopped)??;
+        self.begin_log_segment().await?;
         // More entries may have reached the old segment before the new segment started. The purge must include these
         // entries, or the old segment cannot be deleted.
         let last_in_old_segment = log.last_id().unwrap_or(end);

@@ -3,6 +3,7 @@
 mod comparison;
 mod copy;
 mod erase;
+mod file_counts;
 mod force;
 mod inbound;
 mod lag;
@@ -59,6 +60,7 @@ use crate::state_machine::StateMachine;
 pub use comparison::{ComparisonFindings, ComparisonSchedule};
 pub use copy::{CopyRequest, CopyResponse, SnapshotCopy};
 pub use erase::EraseError;
+pub use file_counts::FileCounts;
 pub use inbound::{InboundError, SnapshotOfferAnswer};
 pub use lag::Lag;
 pub use lost_records::claimed_last;
@@ -118,6 +120,7 @@ struct GroupInner {
     lost_records: Mutex<Option<LostRecords>>,
     /// Held while the lost vote is replaced.
     lost_records_lock: tokio::sync::Mutex<()>,
+    file_counts: Mutex<Option<FileCounts>>,
     scrub_stage: Mutex<scrub::ScrubStage>,
     comparison: Mutex<comparison::ComparisonState>,
     /// Whether the leader lets this replica refuse entries, so that it is [rebuilt](rebuild).

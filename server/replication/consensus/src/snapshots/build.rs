@@ -160,7 +160,7 @@ impl Snapshots {
             writer.lock(&key, &outgoing.prepare(&key, value)?)?;
         }
         if content == SnapshotContent::Streamed {
-            return Ok((head, writer.finish()?.bytes, outgoing));
+            return Ok((head, writer.finish_without_all_rows()?.bytes, outgoing));
         }
         let mut checked = 0;
         for pair in read.view.range(&read.rows, KeyRange::ALL, Direction::Forward)? {

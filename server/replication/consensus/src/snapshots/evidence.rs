@@ -48,7 +48,7 @@ impl Snapshots {
                 writer.sync()?;
             }
         }
-        writer.finish()?;
+        writer.finish_without_all_rows()?;
         Ok(())
     }
 }

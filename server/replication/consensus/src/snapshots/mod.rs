@@ -35,6 +35,7 @@ use elastickv_engine::{EngineError, KeyspaceName, LOST_VALUE};
 use elastickv_fsm::{SnapshotFileError, SnapshotHead, SnapshotReader, SnapshotSection, read_snapshot_head};
 use elastickv_mvcc::rewrite::key_of_row;
 use elastickv_mvcc::{RowError, RowKey};
+use elastickv_sys::file_encryption::{FilesByKey, count_files};
 use elastickv_sys::files::{File, OpenMode, SharedFiles};
 use elastickv_sys::random::SharedRandom;
 use elastickv_types::{GroupId, KeyId, LogId, LogIndex};
@@ -134,13 +135,21 @@ pub(crate) fn read_all(files: &SharedFiles, path: &Path, group: GroupId) -> Resu
     check_rows(files, path, group, false)
 }
 
+/// The name of a file is not authenticated, so its content must confirm that it has the rows.
+fn reader_of(mut reader: SnapshotReader, path: &Path) -> SnapshotReader {
+    if content_of(path) == SnapshotContent::Rows {
+        reader.require_all_rows();
+    }
+    reader
+}
+
 fn check_rows(
     files: &SharedFiles,
     path: &Path,
     group: GroupId,
     refuses_plaintext: bool,
 ) -> Result<(), SnapshotFileError> {
-    let mut reader = SnapshotReader::open(&**files, path, group)?;
+    let mut reader = reader_of(SnapshotReader::open(&**files, path, group)?, path);
     while content_of(path) != SnapshotContent::HeadOnly
         && let Some(section) = reader.next_section()?
     {
@@ -431,6 +440,13 @@ impl Snapshots {
         Ok(names)
     }
 
+    pub(crate) fn count_files(&self, counts: &mut FilesByKey) -> Result<(), SnapshotError> {
+        let names = self.files.list(&self.dir).map_err(|error| self.dir_error(error))?;
+        // The leftovers have their own check.
+        let paths = names.iter().filter(|name| finished_id(name).is_some()).map(|name| self.dir.join(name));
+        count_files(&*self.files, paths, counts).map_err(|error| self.dir_error(error))
+    }
+
     pub fn set_aside_stores(&self) -> Result<Vec<String>, SnapshotError> {
         let names = self.files.list(self.group_dir()).map_err(|error| self.dir_error(error))?;
         Ok(names.into_iter().filter(|name| name.starts_with(SET_ASIDE_PREFIX)).collect())
@@ -498,7 +514,7 @@ impl Snapshots {
 
     /// Verifies all sections and rows. Returns the checksum of the file.
     fn verify(&self, path: &Path, file: &Arc<dyn File>, replica: &Replica) -> Result<u32, SnapshotError> {
-        let mut reader = SnapshotReader::from_file(file.clone(), path, self.group)?;
+        let mut reader = reader_of(SnapshotReader::from_file(file.clone(), path, self.group)?, path);
         while let Some(section) = reader.next_section()? {
             let (SnapshotSection::Rows(rows) | SnapshotSection::Locks(rows)) = section else { continue };
             for (key, value) in rows.into_iter().filter(|(_, value)| value != LOST_VALUE) {

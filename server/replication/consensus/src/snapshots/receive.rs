@@ -1,10 +1,12 @@
 //! Receives a snapshot in chunks. An interrupted transfer continues after the last durable chunk.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use elastickv_fsm::{SnapshotFileError, SnapshotHead, read_snapshot_head};
+use elastickv_sys::file_encryption::is_outdated;
 use elastickv_sys::files::{File, OpenMode};
 use elastickv_sys::safety_rules::SafetyRule;
 
@@ -45,14 +47,26 @@ impl Snapshots {
         *incoming = None;
         let path = self.dir.join(format!("{id}{INCOMING}"));
         self.remove_other_incoming(id)?;
-        let exists = self.files.exists(&path).map_err(|error| self.dir_error(error))?;
-        let mode = if exists { OpenMode::Write } else { OpenMode::New };
-        let file = self.files.open(&path, mode).map_err(|error| self.dir_error(error))?;
-        let len = file.len().map_err(|error| self.dir_error(error))?;
-        // The last chunk may be incomplete after a crash.
-        let durable = len.min(bytes).saturating_sub(1) / CHUNK_BYTES * CHUNK_BYTES;
+        let (file, durable) = self.continue_or_create(&path, bytes).map_err(|error| self.dir_error(error))?;
         *incoming = Some(IncomingSnapshot { id, path, file, durable });
         Ok(durable)
+    }
+
+    /// Also returns the offset at which the transfer continues.
+    fn continue_or_create(&self, path: &Path, bytes: u64) -> io::Result<(Arc<dyn File>, u64)> {
+        if self.files.exists(path)? {
+            let file = self.files.open(path, OpenMode::Write)?;
+            // The last chunk may be incomplete after a crash. In an encrypted file, it shares a page with the one before.
+            let durable = file.len()?.min(bytes).saturating_sub(1) / CHUNK_BYTES * CHUNK_BYTES;
+            if durable > 0
+                && file.read_exact_at(&mut [0], durable - 1).is_ok()
+                && !is_outdated(&*self.files, path)
+            {
+                return Ok((file, durable));
+            }
+            self.files.remove(path)?;
+        }
+        Ok((self.files.open(path, OpenMode::New)?, 0))
     }
 
     fn remove_other_incoming(&self, id: SnapshotId) -> Result<(), SnapshotError> {

@@ -37,4 +37,8 @@ pub enum JobChange {
         /// the meantime, the command is rejected.
         under: KeyId,
     },
+    /// No member of `membership` has a file without encryption. Needs cluster version 2.
+    ConfirmFiles {
+        membership: LogId,
+    },
 }

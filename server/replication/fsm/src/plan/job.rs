@@ -34,6 +34,14 @@ pub fn plan(state: &GroupState, at: LogIndex, command: &JobCommand) -> Result<Pl
             must_have_purpose(under, must_be_active(control, under)?, Purpose::Storage)?;
             set_phase(control, at, id, JobPhase::Finished { log_encrypted, under })
         }
+        JobChange::ConfirmFiles { membership } => {
+            if let Some(confirmed) = control.files_encrypted {
+                return Ok(PlannedChange::already_made(confirmed));
+            }
+            membership_in_effect(state, membership)?;
+            unfinished(control, id)?;
+            Ok(PlannedChange::new(at, vec![PlannedAction::ConfirmFiles { at }]))
+        }
     }
 }
 

@@ -44,6 +44,8 @@ pub(crate) const TAG_REQUESTS: u8 = 0x03;
 pub(crate) const TAG_TRANSACTIONS: u8 = 0x04;
 pub(crate) const TAG_LOCKS: u8 = 0x05;
 pub(crate) const TAG_END: u8 = 0xff;
+/// May follow the counts in the end section.
+const OMITS_ROWS: u8 = 1;
 /// Size of a section's tag, length and checksum.
 pub(crate) const FRAME_BYTES: u64 = 1 + 8 + 4;
 /// The size of a transaction outcome: its kind, a commit timestamp and an index.

@@ -9,8 +9,8 @@ use elastickv_sys::files::{File, Files, OpenMode};
 use elastickv_types::{GroupId, LogIndex, RequestId, Timestamp};
 
 use super::{
-    FRAME_BYTES, HEADER_V2_LEN, MAGIC_V1, MAGIC_V2, MAX_SECTION_LEN, OUTCOME_BYTES, SnapshotFileError,
-    SnapshotHead, TAG_END, TAG_LOCKS, TAG_REQUESTS, TAG_ROWS, TAG_STATE, TAG_TRANSACTIONS,
+    FRAME_BYTES, HEADER_V2_LEN, MAGIC_V1, MAGIC_V2, MAX_SECTION_LEN, OMITS_ROWS, OUTCOME_BYTES,
+    SnapshotFileError, SnapshotHead, TAG_END, TAG_LOCKS, TAG_REQUESTS, TAG_ROWS, TAG_STATE, TAG_TRANSACTIONS,
 };
 use crate::command::request_created_at;
 use crate::perform::read_lock;
@@ -52,6 +52,7 @@ struct ContentChecker {
     last_key: Option<Bytes>,
     rows: u64,
     sections: u64,
+    needs_all_rows: bool,
 }
 
 /// The verified rows of one section, as keys and stored values. The rows are decoded one at a time. A decoded
@@ -132,6 +133,11 @@ impl SnapshotReader {
             return Err(damaged("header and state have different ceilings".to_owned()));
         }
         Ok(Self { file, offset, head, checker: ContentChecker { sections: 1, ..ContentChecker::default() } })
+    }
+
+    /// Makes the end section fail if the writer has left rows out.
+    pub fn require_all_rows(&mut self) {
+        self.checker.needs_all_rows = true;
     }
 
     pub fn head(&self) -> &SnapshotHead {
@@ -265,6 +271,9 @@ impl ContentChecker {
                 "it contains {found_rows} rows in {found} sections instead of {rows} rows in {sections}"
             ));
         }
+        if self.needs_all_rows && body.first() == Some(&OMITS_ROWS) {
+            return Err("it was written without its rows".to_owned());
+        }
         if trailing_bytes > 0 {
             return Err(format!("it has {trailing_bytes} additional bytes after its end"));
         }
@@ -335,6 +344,7 @@ impl SectionFile {
         let mut bytes = vec![0; len];
         self.file.read_exact_at(&mut bytes, *offset).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => self.damaged(*offset, format!("it ends in the middle of {what}")),
+            io::ErrorKind::InvalidData => self.damaged(*offset, format!("cannot read {what}: {error}")),
             _ => SnapshotFileError::Io { file: self.name.clone(), error },
         })?;
         *offset += len as u64;

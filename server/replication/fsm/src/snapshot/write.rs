@@ -9,8 +9,9 @@ use elastickv_sys::files::{File, Files, OpenMode};
 use elastickv_types::{RequestId, Timestamp};
 
 use super::{
-    HEADER_V2_LEN, MAGIC_V1, MAGIC_V2, MAX_SECTION_LEN, OUTCOME_BYTES, SECTION_BYTES, SnapshotFileError,
-    SnapshotHead, SnapshotSummary, TAG_END, TAG_LOCKS, TAG_REQUESTS, TAG_ROWS, TAG_STATE, TAG_TRANSACTIONS,
+    HEADER_V2_LEN, MAGIC_V1, MAGIC_V2, MAX_SECTION_LEN, OMITS_ROWS, OUTCOME_BYTES, SECTION_BYTES,
+    SnapshotFileError, SnapshotHead, SnapshotSummary, TAG_END, TAG_LOCKS, TAG_REQUESTS, TAG_ROWS, TAG_STATE,
+    TAG_TRANSACTIONS,
 };
 use crate::state::{CommitPosition, TransactionOutcome};
 
@@ -93,10 +94,19 @@ impl SnapshotWriter {
     }
 
     /// Writes the end section and syncs the file.
-    pub fn finish(mut self) -> Result<SnapshotSummary, SnapshotFileError> {
+    pub fn finish(self) -> Result<SnapshotSummary, SnapshotFileError> {
+        self.end(&[])
+    }
+
+    /// Like [`Self::finish`], if rows are missing on purpose. A new name then cannot turn the file into a full copy.
+    pub fn finish_without_all_rows(self) -> Result<SnapshotSummary, SnapshotFileError> {
+        self.end(&[OMITS_ROWS])
+    }
+
+    fn end(mut self, flags: &[u8]) -> Result<SnapshotSummary, SnapshotFileError> {
         self.flush()?;
         let sections = self.sections + 1;
-        self.section(TAG_END, &[self.rows.to_be_bytes(), sections.to_be_bytes()].concat())?;
+        self.section(TAG_END, &[&self.rows.to_be_bytes(), &sections.to_be_bytes(), flags].concat())?;
         self.sync()?;
         Ok(SnapshotSummary { rows: self.rows, bytes: self.offset, crc32c: self.crc32c })
     }

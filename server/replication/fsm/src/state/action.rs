@@ -84,6 +84,10 @@ pub enum PlannedAction {
     #[debug("RaiseVersion({_0})")]
     RaiseVersion(ClusterVersion),
     ChangeUpkeep(UpkeepChange),
+    #[debug("ConfirmFiles(at {at})")]
+    ConfirmFiles {
+        at: LogIndex,
+    },
     #[debug("SetStage({})", _0.as_str())]
     SetStage(EncryptionStage),
     #[debug("PutKey({key} {} {})", row.purpose, row.state)]
@@ -202,6 +206,10 @@ impl GroupState {
             PlannedAction::RaiseVersion(version) => {
                 self.control_mut().cluster_version = *version;
                 touched.extend([StateRecordKey::Control, StateRecordKey::ClusterVersion]);
+            }
+            PlannedAction::ConfirmFiles { at } => {
+                self.control_mut().files_encrypted = Some(*at);
+                touched.insert(StateRecordKey::FilesEncrypted);
             }
             PlannedAction::ChangeUpkeep(change) => {
                 let upkeep = &mut self.control_mut().upkeep;

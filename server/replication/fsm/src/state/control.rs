@@ -1,5 +1,6 @@
 //! State that only the control group has.
 
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{FullNodeId, KeyId, LocalEpoch, LogIndex, OperationId, Purpose};
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,9 @@ pub struct ControlState {
     pub job: Option<RewriteJob>,
     #[serde(skip)]
     pub upkeep: KeyUpkeep,
+    /// The index from which no member has a file without encryption (ADR 110).
+    #[serde(skip)]
+    pub files_encrypted: Option<LogIndex>,
     pub history: OperationHistory,
     /// The index of the last entry that changed the keys or the encryption stage. A node uses this index to
     /// check whether its local key file is up to date. Other entries, such as registrations and rejected
@@ -48,6 +52,13 @@ impl ControlState {
             JobPhase::Finished { log_encrypted, .. } => log_encrypted.then_some(job.changed),
             _ => self.upkeep.rewritten,
         }
+    }
+
+    /// Whether the members encrypt their new files.
+    pub fn encrypts_files(&self) -> bool {
+        self.cluster_version >= ClusterVersion::SECOND
+            && self.stage.storage().is_some()
+            && !SafetyRule::FileEncryption.is_disabled()
     }
 
     /// The stage name for operators. A cluster is shown as `fully-encrypted` only after a rewrite has encrypted

@@ -110,7 +110,7 @@ impl LsmStore {
         let mut entries = step.without_garbage(moved.into_iter().merge_by(older, is_first));
         if !edit(&mut entries)?
             && step.source.is_empty()
-            && !replaced.iter().any(|table| table.file.is_damaged())
+            && !replaced.iter().any(|table| table.file.is_damaged() || table.file.is_outdated())
         {
             return Ok(None);
         }
@@ -169,7 +169,7 @@ impl<'a> CompactionStep<'a> {
             || table.is_partly_moved()
             || table.file.is_damaged()
             || table.file.info.garbage_bytes > 0;
-        (is_alone && !needs_copy).then_some(table)
+        (is_alone && !needs_copy && !table.file.is_outdated()).then_some(table)
     }
 
     /// The table of the target level that covers the first key, and its neighbours if they are small.

@@ -2,7 +2,8 @@
 //!
 //! 1. Wait until all older views are closed, and flush the memtables.
 //! 2. Move the entries of each level into the next one. An old value is dropped when its successor reaches it.
-//! 3. Rewrite the tables of the last level and the value files, if any of their values changes.
+//! 3. Rewrite the tables of the last level and the value files, if any of their values changes, or if the files
+//!    are not encrypted with the current key.
 //! 4. Wait until the old files are removed.
 //!
 //! Background compactions run between the steps. They cannot undo the progress, because entries only move down.
@@ -15,15 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_sys::task;
+use elastickv_sys::{file_encryption, task};
 
 use super::compaction::Source;
 use super::entries::Entry;
 use super::levels::{LAST_LEVEL, Table};
+use super::manifest;
 use super::store::LsmStore;
 use super::tree::KeyspaceTree;
 use super::value_files::StoredValue;
-use crate::{CancellationCheck, EngineError, KeyRange, Result, ValueRewriter};
+use crate::{CancellationCheck, EngineError, KeyRange, LOST_VALUE, Result, ValueRewriter};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -46,12 +48,15 @@ impl Erasure<'_> {
         store.flush()?;
         let compacted = self.store.keyspace_trees().into_iter().try_for_each(|tree| {
             self.move_down(&tree, |_| true)?;
-            self.rewriter.map_or(Ok(()), |rewriter| self.rewrite_the_rest(&tree, rewriter))
+            self.rewrite_the_rest(&tree)
         });
         // The values have changed without a write, so the cache cannot notice it.
         store.row_cache.invalidate_before(store.sequence.next() + 1);
         store.start_compaction();
         compacted?;
+        if file_encryption::is_outdated(&*store.options.files, &store.dir.join(manifest::FILE)) {
+            store.change(|| store.commit(|_| {}))?;
+        }
         let unused_files =
             || self.unused_files().map_err(|error| store.context.system("listing its files", &error));
         let old_files = unused_files()?;
@@ -167,10 +172,26 @@ impl Erasure<'_> {
         Ok(has_changed)
     }
 
-    fn rewrite_the_rest(&self, tree: &Arc<KeyspaceTree>, rewriter: &dyn ValueRewriter) -> Result<()> {
-        self.compact_level(tree, LAST_LEVEL, |_| true)?;
+    fn rewrite_the_rest(&self, tree: &Arc<KeyspaceTree>) -> Result<()> {
+        if self.rewriter.is_some() {
+            self.compact_level(tree, LAST_LEVEL, |_| true)?;
+        } else {
+            self.compact_level(tree, LAST_LEVEL, |table| table.file.is_outdated())?;
+            if !tree
+                .values
+                .has_outdated_file()
+                .map_err(|error| tree.context.system("listing its files", &error))?
+            {
+                return Ok(());
+            }
+        }
         let rewrite = |key: &Bytes, number, value: Bytes| {
-            let Some(changed) = rewriter.rewrite(tree.name.as_str(), key, &value) else { return Ok(()) };
+            let changed =
+                self.rewriter.and_then(|rewriter| rewriter.rewrite(tree.name.as_str(), key, &value));
+            let needs_copy = || value != LOST_VALUE && tree.values.is_outdated(number);
+            let Some(changed) = changed.or_else(|| needs_copy().then(|| value.clone())) else {
+                return Ok(());
+            };
             tree.values
                 .replace(number, key, &changed)
                 .map_err(|error| tree.context.system("rewriting a value file", &error))

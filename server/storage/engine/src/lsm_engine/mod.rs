@@ -21,6 +21,7 @@ mod erase;
 mod error_context;
 mod gaps;
 mod key_list;
+mod labels;
 mod levels;
 mod manifest;
 mod options;
@@ -44,10 +45,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_sys::file_encryption::FilesByKey;
 use elastickv_sys::files::Files;
 use elastickv_sys::task;
 use parking_lot::{Mutex, MutexGuard};
 
+pub use labels::FileLabels;
 pub use options::{LsmOptions, StoreCaches};
 
 use erase::Erasure;
@@ -175,6 +178,10 @@ impl Engine for LsmEngine {
         let in_tables = version.levels.tables().map(|table| (table.file.info.entries, table.file.info.bytes));
         let add = |(entries, bytes), (more_entries, more_bytes)| (entries + more_entries, bytes + more_bytes);
         Ok(in_memory.chain(in_tables).fold((0, version.tree.values.bytes()), add))
+    }
+
+    fn count_files(&self) -> Result<FilesByKey> {
+        self.store.count_files().map_err(|error| self.store.context.system("counting its files", &error))
     }
 
     fn disk_bytes(&self) -> Result<u64> {

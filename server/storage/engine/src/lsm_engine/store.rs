@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use elastickv_sys::file_encryption::{FilesByKey, count_files};
 use elastickv_sys::files::FileLock;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
@@ -26,7 +27,7 @@ use super::options::LsmOptions;
 use super::prefix_lookup::WantedFilters;
 use super::row_cache::RowCache;
 use super::scrub::DamagedFiles;
-use super::tree::{KEYSPACES, KeyspaceTree, SealedTree, TreeVersion, Trees};
+use super::tree::{KEY_LISTS, KEYSPACES, KeyspaceTree, SealedTree, TABLES, TreeVersion, Trees, VALUES};
 use super::value_files::{FlushedValues, StoredValue};
 use super::view::OpenViews;
 use super::write_pacing::WritePacing;
@@ -151,6 +152,27 @@ impl LsmStore {
             .filter(|id| trees.values().all(|version| version.tree.id != *id))
             .map(|id| self.tree_dir(id))
             .collect())
+    }
+
+    /// Also counts the files that the manifest does not list.
+    pub(super) fn count_files(&self) -> io::Result<FilesByKey> {
+        let files = &*self.options.files;
+        let mut counts = FilesByKey::new();
+        count_files(
+            files,
+            [manifest::FILE, manifest::TEMPORARY_FILE].map(|name| self.dir.join(name)),
+            &mut counts,
+        )?;
+        let keyspaces = self.dir.join(KEYSPACES);
+        for keyspace in files.list(&keyspaces)? {
+            for dir in [TABLES, KEY_LISTS, VALUES].map(|name| keyspaces.join(&keyspace).join(name)) {
+                match files.list(&dir) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    names => count_files(files, names?.iter().map(|name| dir.join(name)), &mut counts)?,
+                }
+            }
+        }
+        Ok(counts)
     }
 
     pub(super) fn trees(&self) -> Arc<Trees> {

@@ -7,10 +7,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, Bytes};
-use elastickv_sys::files::{OpenMode, SharedFiles};
+use elastickv_sys::file_encryption;
+use elastickv_sys::files::{File, OpenMode, SharedFiles};
 use lsm_tree::SeqNo;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -24,6 +26,8 @@ const TAG_INLINE: u8 = 0;
 const TAG_FILE: u8 = 1;
 pub(super) const REFERENCE_BYTES: usize = MARK.len() + 1 + size_of::<u64>();
 const TEMPORARY_FILE: &str = "rewritten.tmp";
+/// The content of a file has its number and its key, so these need not be in the label.
+pub(super) const LABEL: &[u8] = b"value";
 
 /// A value as the tree has it.
 pub(super) enum StoredValue {
@@ -156,28 +160,47 @@ impl ValueFiles {
     }
 
     fn disk_bytes(&self, number: u64) -> io::Result<u64> {
-        Ok(self.files.open(&self.path(number), OpenMode::Read)?.len()?.next_multiple_of(PAGE_BYTES))
+        Ok(self.files.stored_len(&self.path(number))?.next_multiple_of(PAGE_BYTES))
+    }
+
+    fn open(&self, number: u64) -> io::Result<Arc<dyn File>> {
+        self.files.open_labelled(&self.path(number), OpenMode::Read, LABEL)
+    }
+
+    /// Whether a copy would have another key.
+    pub(super) fn is_outdated(&self, number: u64) -> bool {
+        file_encryption::is_outdated(&*self.files, &self.path(number))
+    }
+
+    pub(super) fn has_outdated_file(&self) -> io::Result<bool> {
+        Ok(self
+            .files
+            .list(&self.dir)?
+            .iter()
+            .filter_map(|name| name.parse().ok())
+            .any(|number| self.is_outdated(number)))
     }
 
     /// The first bytes of a value, unverified.
     pub(super) fn head(&self, number: u64, key: &[u8], length: usize) -> io::Result<Bytes> {
         let mut bytes = vec![0; length];
         let offset = (size_of::<u64>() + size_of::<u32>() + key.len()) as u64;
-        self.files.open(&self.path(number), OpenMode::Read)?.read_exact_at(&mut bytes, offset)?;
+        self.open(number)?.read_exact_at(&mut bytes, offset)?;
         Ok(bytes.into())
     }
 
     pub(super) fn read(&self, number: u64, key: &[u8]) -> io::Result<Bytes> {
-        let content = self.files.read(&self.path(number), u32::MAX.into())?;
+        let file = self.open(number)?;
+        let length = u32::try_from(file.len()?).map_err(|_| io::ErrorKind::InvalidData)?;
+        let mut content = vec![0; length as usize];
+        file.read_exact_at(&mut content, 0)?;
         decode_file(content.into(), number, key).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
     /// Writes and syncs a file. Returns its size on the disk.
     fn write(&self, name: &str, number: u64, key: &[u8], value: &[u8]) -> io::Result<u64> {
         let path = self.dir.join(name);
-        let file = self
-            .files
-            .open(&path, if self.files.exists(&path)? { OpenMode::Write } else { OpenMode::New })?;
+        let file = self.files.overwrite(&path, LABEL)?;
         let head = [&number.to_be_bytes()[..], &(key.len() as u32).to_be_bytes(), key].concat();
         let (mut hasher, mut length) = (Xxh3Default::new(), 0);
         hasher.update(&head);
@@ -187,7 +210,8 @@ impl ValueFiles {
             length += part.len() as u64;
         }
         file.set_len(length)?;
-        file.sync_data().map(|()| length.next_multiple_of(PAGE_BYTES))
+        file.sync_data()?;
+        Ok(self.files.stored_len(&path)?.next_multiple_of(PAGE_BYTES))
     }
 
     /// Returns the number of the new file. Only one flush runs at a time.

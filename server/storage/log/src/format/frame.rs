@@ -3,7 +3,7 @@
 //! ```text
 //! 0   checksum       u32 CRC32C of the other 28 bytes
 //! 4   kind           u8
-//! 5   version        u8  1
+//! 5   version        u8  1, or 2 if the body is encrypted and ends with a trailer
 //! 6   zero           2
 //! 8   segment id     u64 the id in the segment's header
 //! 16  offset         u32 where in the segment this record begins
@@ -17,16 +17,19 @@
 //! only unsynced data. If a later record shows that the invalid bytes were already synced, the cause is damage.
 
 use bytes::{Buf, BufMut};
+use elastickv_sys::file_encryption::RecordTrailer;
 
 use super::SegmentId;
 
 pub(crate) const FRAME_BYTES: u32 = 32;
 const ALIGNMENT: u32 = 8;
 pub(crate) const VERSION: u8 = 1;
+pub(crate) const ENCRYPTED_VERSION: u8 = 2;
+pub(crate) const TRAILER_BYTES: u32 = size_of::<RecordTrailer>() as u32;
 
 /// The size of a record with a body of this length.
-pub(crate) fn record_bytes(body: u64) -> u64 {
-    u64::from(FRAME_BYTES) + body.next_multiple_of(u64::from(ALIGNMENT))
+pub(crate) const fn record_bytes(body: u64) -> u64 {
+    FRAME_BYTES as u64 + body.next_multiple_of(ALIGNMENT as u64)
 }
 
 /// The number of zeroes after a body of this length.
@@ -55,6 +58,7 @@ impl RecordKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Frame {
     pub kind: RecordKind,
+    pub is_encrypted: bool,
     pub segment: SegmentId,
     pub offset: u32,
     pub synced: u32,
@@ -82,7 +86,7 @@ impl Frame {
     pub(crate) fn encode(&self) -> [u8; FRAME_BYTES as usize] {
         let mut bytes = [0; FRAME_BYTES as usize];
         let mut out = bytes.split_at_mut(4).1;
-        out.put_slice(&[self.kind as u8, VERSION, 0, 0]);
+        out.put_slice(&[self.kind as u8, if self.is_encrypted { ENCRYPTED_VERSION } else { VERSION }, 0, 0]);
         out.put_u64(self.segment.get());
         for word in [self.offset, self.synced, self.body_bytes, self.body_checksum] {
             out.put_u32(word);
@@ -111,10 +115,30 @@ impl Frame {
         if written_for != (segment.get(), offset) || synced > offset {
             return Err(BadFrame::Misplaced);
         }
-        let known = RecordKind::from_u8(kind).filter(|_| (version, zero) == (VERSION, 0));
+        let known =
+            RecordKind::from_u8(kind).filter(|_| matches!(version, VERSION | ENCRYPTED_VERSION) && zero == 0);
         let kind = known.ok_or(BadFrame::Unknown { kind, version, synced })?;
         let (body_bytes, body_checksum) = (fields.get_u32(), fields.get_u32());
-        Ok(Self { kind, segment, offset, synced, body_bytes, body_checksum })
+        Ok(Self {
+            kind,
+            is_encrypted: version == ENCRYPTED_VERSION,
+            segment,
+            offset,
+            synced,
+            body_bytes,
+            body_checksum,
+        })
+    }
+
+    /// The length of the body without its trailer.
+    pub(crate) fn content_bytes(&self) -> u32 {
+        self.body_bytes.saturating_sub(if self.is_encrypted { TRAILER_BYTES } else { 0 })
+    }
+
+    /// What the tag of an encrypted body covers, in addition to the segment and the offset.
+    pub(crate) fn authenticated_fields(&self) -> [u8; 5] {
+        let [a, b, c, d] = self.synced.to_be_bytes();
+        [self.kind as u8, a, b, c, d]
     }
 
     /// Returns the `synced` field of an intact frame, even if the kind or the version of the frame is unknown.
@@ -137,7 +161,7 @@ mod tests {
 
     fn frame(kind: RecordKind) -> Frame {
         let segment = SegmentId::from_random(3);
-        Frame { kind, segment, offset: 64, synced: 64, body_bytes: 24, body_checksum: 9 }
+        Frame { kind, is_encrypted: false, segment, offset: 64, synced: 64, body_bytes: 24, body_checksum: 9 }
     }
 
     #[test]
@@ -159,7 +183,7 @@ mod tests {
     #[test]
     fn an_unknown_kind_or_version_is_reported() {
         let frame = frame(RecordKind::Mark);
-        for (at, value, kind, version) in [(4, 9, 9, 1), (5, 2, 6, 2)] {
+        for (at, value, kind, version) in [(4, 9, 9, 1), (5, 3, 6, 3)] {
             let mut other = frame.encode();
             other[at] = value;
             let checksum = elastickv_crc::crc32c(&other[4..]).to_be_bytes();

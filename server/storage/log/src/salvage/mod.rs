@@ -16,6 +16,7 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{GroupId, LogId, LogIndex, Term};
 
 use self::scan::Remains;
+pub use self::scan::decrypted_records;
 use crate::index::EntryLocation;
 use crate::notes::sync_parent;
 use crate::read::ReadBatch;

@@ -1,9 +1,10 @@
 //! Finds the intact records of a damaged log, and what the gaps between them may have contained.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
-use elastickv_sys::files::{OpenMode, is_damage};
+use elastickv_sys::files::{Files, OpenMode, is_damage};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{LogId, LogIndex};
 
@@ -15,7 +16,7 @@ use crate::format::{
 };
 use crate::index::EntryLocation;
 use crate::recovery::{LogDir, list_segments};
-use crate::segment::{Segment, file_name};
+use crate::segment::{Segment, cipher_of, file_name};
 use crate::{LogEnd, LogError, Vote};
 
 const ALIGNMENT: usize = 8;
@@ -107,6 +108,8 @@ impl Remains {
                 (Some(record), _) => self.apply(segment, frame, *record),
                 (None, RecordKind::Open | RecordKind::Vote) => self.skip_gap(),
                 (None, RecordKind::Entry | RecordKind::Truncate) => self.is_last_current = false,
+                // A forger can give this kind to any frame, for example to that of a truncation.
+                (None, _) if segment.active_cipher().is_some() => self.is_last_current = false,
                 // The store or a snapshot covers what a purge has removed.
                 (None, RecordKind::Purge | RecordKind::Mark | RecordKind::Close) => {}
             }
@@ -120,7 +123,7 @@ impl Remains {
                 self.set_last(opening.metadata.last);
             }
             LogRecord::Entry(id) => {
-                let payload = frame.body_bytes - ENTRY_BYTES as u32;
+                let payload = frame.content_bytes() - ENTRY_BYTES as u32;
                 let location = EntryLocation { seq: segment.seq, at: frame.offset, payload };
                 let previous = self.last.filter(|last| self.is_last_current && last.index.next() == id.index);
                 self.add(id, SalvagedEntry { previous, payload: Payload::Stored(segment.clone(), location) });
@@ -167,14 +170,17 @@ impl ScannedSegment {
         let files = &log_dir.files;
         let failed = || LogError::io("reading", &path);
         let (bytes, is_readable) = match files.read(&path, u32::MAX.into()) {
-            Err(error) if is_damage(&error) => (files.read_what_is_left(&path).map_err(failed())?, false),
+            Err(error) if is_damage(&error) => {
+                (files.read_what_is_left(&path, &[]).map_err(failed())?, false)
+            }
             read => (read.map_err(failed())?, true),
         };
         let header = bytes.first_chunk().and_then(|header| SegmentHeader::decode(header).ok());
         let id = header.map(|header| header.id).or(named).or_else(|| id_in_first_frame(&bytes));
         let Some(id) = id else { return Ok(None) };
         let file = files.open(&path, OpenMode::Read).map_err(failed())?;
-        let segment = Arc::new(Segment { seq, id, size: bytes.len() as u32, path, file });
+        let cipher = cipher_of(&**files, &path, id);
+        let segment = Arc::new(Segment { seq, id, size: bytes.len() as u32, path, file, cipher });
         let records = intact_records(&segment, &bytes)?;
         let rest = bytes.get(records.last().map_or(HEADER_BYTES, |(frame, _)| end_of(frame)) as usize..);
         let is_blank = |rest: &[u8]| rest.len() >= FRAME_BYTES as usize && rest.iter().all(|byte| *byte == 0);
@@ -221,6 +227,27 @@ fn id_in_first_frame(bytes: &[u8]) -> Option<SegmentId> {
     })
 }
 
+/// The decrypted records of a segment, one after the other. Empty if the file is no segment.
+pub fn decrypted_records(files: &dyn Files, path: &Path) -> Result<Vec<u8>, LogError> {
+    let bytes = files.read_what_is_left(path, &[]).map_err(LogError::io("reading", path))?;
+    let Some(id) = id_in_first_frame(&bytes) else { return Ok(Vec::new()) };
+    let file = files.open(path, OpenMode::Read).map_err(LogError::io("reading", path))?;
+    let cipher = cipher_of(files, path, id);
+    let segment =
+        Segment { seq: Seq::FIRST, id, size: bytes.len() as u32, path: path.to_owned(), file, cipher };
+    let mut decrypted = Vec::new();
+    for (frame, record) in intact_records(&segment, &bytes)? {
+        if let Some(body) = body_of(&frame, &bytes).filter(|_| frame.is_encrypted && record.is_some()) {
+            decrypted.extend_from_slice(&segment.content(&frame, body)?);
+        }
+    }
+    Ok(decrypted)
+}
+
+fn body_of<'b>(frame: &Frame, segment: &'b [u8]) -> Option<&'b [u8]> {
+    segment.get(frame.offset as usize + FRAME_BYTES as usize..)?.get(..frame.body_bytes as usize)
+}
+
 fn intact_records(segment: &Segment, bytes: &[u8]) -> Result<Vec<ScannedRecord>, LogError> {
     let mut records = Vec::new();
     let mut at = HEADER_BYTES as usize;
@@ -228,11 +255,13 @@ fn intact_records(segment: &Segment, bytes: &[u8]) -> Result<Vec<ScannedRecord>,
         let own = frame_at(bytes, at).filter(|(_, id)| *id == segment.id);
         match own.map(|(frame, id)| Frame::decode(frame, id, at as u32)) {
             Some(Ok(frame)) => {
-                let body = bytes
-                    .get(at + FRAME_BYTES as usize..)
-                    .and_then(|rest| rest.get(..frame.body_bytes as usize));
+                let body = body_of(&frame, bytes);
                 let intact = body.filter(|body| elastickv_crc::crc32c(body) == frame.body_checksum);
-                records.push((frame, intact.and_then(|body| LogRecord::decode(frame.kind, body))));
+                let content = match intact.map(|body| segment.content(&frame, body)).transpose() {
+                    Err(error) if error.damaged_file().is_some() => None,
+                    content => content?,
+                };
+                records.push((frame, content.and_then(|content| LogRecord::decode(frame.kind, &content))));
                 at += record_bytes(frame.body_bytes.into()) as usize;
             }
             Some(Err(BadFrame::Unknown { kind, version, .. })) => {

@@ -18,12 +18,17 @@ use elastickv_types::{KeyId, OperationId};
 
 use super::{LocalRewriter, POLL_INTERVAL, should_continue};
 
+/// A file may have been written while the key changed. If it stays, it is damaged, and must not block the job.
+const MAX_REPETITIONS: u32 = 3;
+
 /// The data to erase. Work stops if the job is paused or cancelled.
 pub(super) trait ErasableData {
     fn erase_store(&self, job: OperationId) -> impl Future<Output = Result<(), EraseError>> + Send;
     /// Erases the log. Returns `true` if the log is now free of plaintext user entries.
     fn erase_log(&self) -> impl Future<Output = Result<bool, EraseError>> + Send;
     fn erase_leftovers(&self) -> impl Future<Output = Result<Vec<String>, EraseError>> + Send;
+    /// The number of files that are not encrypted with the current key.
+    fn count_outdated_files(&self) -> impl Future<Output = Result<u64, EraseError>> + Send;
     fn is_cut_over(&self) -> bool;
     fn should_continue(&self, job: OperationId) -> bool;
 }
@@ -43,6 +48,10 @@ impl ErasableData for LocalRewriter {
         self.group.erase_leftovers(self.job().is_some_and(|job| job.phase.is_over())).await
     }
 
+    async fn count_outdated_files(&self) -> Result<u64, EraseError> {
+        Ok(self.group.count_files().await?.map_or(0, |counts| counts.outdated()))
+    }
+
     fn is_cut_over(&self) -> bool {
         self.group.applied().state.raft.cutover.is_some()
     }
@@ -58,7 +67,7 @@ pub(super) enum Erased {
         /// The log contains no plaintext user entries.
         log_encrypted: bool,
     },
-    /// The job was paused or cancelled. The rest is erased when the job continues.
+    /// The job was paused or cancelled, or files with an older key are left. The next step continues.
     NotYet,
 }
 
@@ -80,6 +89,8 @@ impl From<&RewriteProgress> for RewritePass {
 #[derive(Default)]
 pub(super) struct Erasing {
     store: Option<RewritePass>,
+    /// How often the erasure was repeated, because files with an older key were left.
+    repetitions: u32,
 }
 
 impl Erasing {
@@ -125,6 +136,17 @@ impl Erasing {
         if !removed.is_empty() {
             tracing::info!(removed = removed.join(", "), "removed leftover files");
         }
+        let outdated = data.count_outdated_files().await?;
+        if outdated > 0 && self.repetitions < MAX_REPETITIONS {
+            self.store = None;
+            self.repetitions += 1;
+            return Ok(Erased::NotYet);
+        } else if outdated > 0 {
+            tracing::warn!(
+                files = outdated,
+                "cannot encrypt some files with the current key; they may be damaged"
+            );
+        }
         Ok(Erased::Everything { log_encrypted })
     }
 }
@@ -137,7 +159,7 @@ impl LocalRewriter {
         erasing: &mut Erasing,
     ) -> Duration {
         let erased = match SafetyRule::EraseAfterRewrite.is_disabled() {
-            true => Ok(Erased::Everything { log_encrypted: true }),
+            true => self.count_outdated_files().await.map(|_| Erased::Everything { log_encrypted: true }),
             false => erasing.erase(self, (&at).into(), |activity| self.set_activity(job, activity)).await,
         };
         let replica = self.group.replica();
@@ -188,12 +210,13 @@ mod tests {
         /// The job is paused after this number of calls.
         pauses_after: usize,
         cut_over: bool,
+        outdated_files: u64,
     }
 
     impl FakeData {
         fn with(logs: Vec<Result<bool, EraseError>>) -> Self {
             let (calls, logs) = (Mutex::default(), Mutex::new(logs));
-            Self { calls, logs, pauses_after: usize::MAX, cut_over: true }
+            Self { calls, logs, pauses_after: usize::MAX, cut_over: true, outdated_files: 0 }
         }
     }
 
@@ -215,6 +238,10 @@ mod tests {
         async fn erase_leftovers(&self) -> Result<Vec<String>, EraseError> {
             self.calls.lock().push("leftovers");
             Ok(Vec::new())
+        }
+
+        async fn count_outdated_files(&self) -> Result<u64, EraseError> {
+            Ok(self.outdated_files)
         }
 
         fn is_cut_over(&self) -> bool {
@@ -253,6 +280,18 @@ mod tests {
             assert_eq!(erase(&mut erasing, &data, other).await, done);
             assert_eq!(data.calls.into_inner(), ["store", "log", "leftovers"]);
         }
+    }
+
+    #[tokio::test]
+    async fn files_with_an_older_key_repeat_the_erasure_a_few_times() {
+        let mut erasing = Erasing::default();
+        let data = FakeData { outdated_files: 1, ..FakeData::with((0..4).map(|_| Ok(true)).collect()) };
+        for _ in 0..MAX_REPETITIONS {
+            assert_eq!(erase(&mut erasing, &data, pass(1, 4, 9)).await, Some(Erased::NotYet));
+        }
+        let done = Some(Erased::Everything { log_encrypted: true });
+        assert_eq!(erase(&mut erasing, &data, pass(1, 4, 9)).await, done);
+        assert_eq!(data.calls.into_inner(), ["store", "log", "leftovers"].repeat(4));
     }
 
     /// Each run of the loop pauses the job after a different call.

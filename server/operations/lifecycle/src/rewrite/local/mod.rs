@@ -169,7 +169,9 @@ impl LocalRewriter {
         }
         let status = self.status.lock().clone();
         let status = Some(status).filter(|status| status.job == Some(job.id()));
-        Some(JobPart::of(&job, at, status.unwrap_or_default()))
+        let mut part = JobPart::of(&job, at, status.unwrap_or_default());
+        part.done &= job.phase != JobPhase::Running || !self.lacks_file_counts();
+        Some(part)
     }
 
     /// Returns the recorded progress, or `None` if the work must start again. The work starts again after a key
@@ -186,6 +188,7 @@ impl LocalRewriter {
     }
 
     async fn run_step(self: &Arc<Self>, memory: &mut RewriteMemory) -> Duration {
+        self.count_files_once().await;
         let Some(job) = self.job().filter(has_work) else { return POLL_INTERVAL };
         if let Some((name, text)) = self.obstacle() {
             self.set_waiting(&job, name, text);
@@ -208,6 +211,10 @@ impl LocalRewriter {
                 }
                 self.erase(&job, at, &mut memory.erasing).await
             }
+            // The count is lost after a restart. Files may also have been plaintext until the cluster version was raised.
+            RewritePhase::Done { .. } if job.phase == JobPhase::Running && self.lacks_file_counts() => {
+                self.erase(&job, at, &mut memory.erasing).await
+            }
             RewritePhase::Done { .. } => {
                 self.set_activity(&job, "done");
                 POLL_INTERVAL
@@ -215,11 +222,34 @@ impl LocalRewriter {
         }
     }
 
+    /// A new replica has files before it has rows. It must not block a retirement or the end of a rewrite until someone
+    /// asks it to count them. A running job counts the files of the other replicas, after it has replaced them.
+    async fn count_files_once(&self) {
+        let is_left_to_job =
+            || self.job().is_some_and(|job| !job.phase.is_over()) && self.group.applied().last.is_some();
+        if self.lacks_file_counts()
+            && !is_left_to_job()
+            && let Err(error) = self.group.count_files().await
+        {
+            tracing::debug!(%error, "cannot count the files");
+        }
+    }
+
+    fn encrypts_files(&self) -> bool {
+        self.node.control.applied().state.control.is_some_and(|control| control.encrypts_files())
+    }
+
+    fn lacks_file_counts(&self) -> bool {
+        self.encrypts_files() && self.group.last_file_counts().is_none()
+    }
+
     /// Why a replica cannot work on the job yet.
     fn obstacle(&self) -> Option<(&'static str, &'static str)> {
         let (own, control) = (self.group.applied(), self.node.control.applied());
         if self.group.replica().lacks_rows() {
             Some(("NoData", "the replica has not received its data yet"))
+        } else if self.encrypts_files() && self.group.file_key() != self.group.replica().rewrite_key() {
+            Some(("NoEncryptingKey", NO_ENCRYPTING_KEY))
         } else if own.state.control.is_some() {
             None
         } else if own.last.is_none() {

@@ -352,6 +352,7 @@ impl PreparedGroup {
                 damaged_entries,
                 lost_records: Mutex::new(lost_records),
                 lost_records_lock: tokio::sync::Mutex::default(),
+                file_counts: Mutex::default(),
                 scrub_stage: Mutex::default(),
                 comparison: Mutex::default(),
                 is_spared: AtomicBool::new(false),

@@ -100,6 +100,7 @@ impl StateLoader {
             StateRecordKey::Upkeep => control?.upkeep = decode(raw)?,
             StateRecordKey::ClusterVersion => control?.cluster_version = decode(raw)?,
             StateRecordKey::Ranges(key) => self.read_range_record(key, raw)?,
+            StateRecordKey::FilesEncrypted => control?.files_encrypted = Some(decode(raw)?),
         }
         Ok(())
     }

@@ -13,8 +13,8 @@ use super::KeyUpkeep;
 use super::{ClusterVersion, GroupState};
 use crate::encoding::{self, encode};
 
-/// Records are loaded in the order of the variants. The variants from `Control` to `ClusterVersion` exist only in the
-/// control group.
+/// Records are loaded in the order of the variants. The variants from `Control` to `ClusterVersion`, and
+/// `FilesEncrypted`, exist only in the control group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum StateRecordKey {
     Cutover,
@@ -28,6 +28,7 @@ pub enum StateRecordKey {
     Upkeep,
     ClusterVersion,
     Ranges(RangeRecordKey),
+    FilesEncrypted,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -94,6 +95,7 @@ impl GroupState {
             .chain(self.raft.last_encrypted.keys().copied().map(Encrypted))
             .chain(control)
             .chain(ranges.map(StateRecordKey::Ranges))
+            .chain(self.control.is_some().then_some(StateRecordKey::FilesEncrypted))
     }
 
     pub fn record(&self, key: StateRecordKey) -> Option<Bytes> {
@@ -115,6 +117,7 @@ impl GroupState {
                 (version != ClusterVersion::FIRST).then(|| encode(&version))
             }
             StateRecordKey::Ranges(key) => self.range_record(key),
+            StateRecordKey::FilesEncrypted => control?.files_encrypted.as_ref().map(encode),
         }
     }
 

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use elastickv_sys::file_encryption;
 use elastickv_sys::files::OpenMode;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
@@ -113,14 +114,14 @@ impl TableFile {
         let bytes = encode::encode(table.info.id, entries)?;
         table.info.checksum = checksum(&bytes);
         table.write(&bytes)?;
-        manifest::overwrite(tree.files(), &table.path(KEY_LISTS), &key_list)?;
+        manifest::overwrite(tree.files(), &table.path(KEY_LISTS), table.label(KEY_LISTS), &key_list)?;
         table.measure();
         table.reader = Some(table.open_reader()?);
         Ok(table)
     }
 
     fn write(&self, bytes: &[u8]) -> io::Result<()> {
-        let file = self.tree.files().open(&self.path(TABLES), OpenMode::New)?;
+        let file = self.tree.files().open_labelled(&self.path(TABLES), OpenMode::New, self.label(TABLES))?;
         for (offset, part) in (0..).step_by(BYTES_PER_SYNC).zip(bytes.chunks(BYTES_PER_SYNC)) {
             file.write_all_at(part, offset)?;
             file.sync_data()?;
@@ -129,7 +130,7 @@ impl TableFile {
     }
 
     fn measure(&mut self) {
-        let length = |directory| self.tree.files().open(&self.path(directory), OpenMode::Read)?.len();
+        let length = |directory| self.tree.files().stored_len(&self.path(directory));
         let lengths = [TABLES, KEY_LISTS].map(length).into_iter().flatten();
         self.disk_bytes = lengths.map(|length| length.next_multiple_of(PAGE_BYTES)).sum();
         self.tree.disk_bytes.fetch_add(self.disk_bytes, Ordering::Relaxed);
@@ -141,6 +142,16 @@ impl TableFile {
 
     fn path(&self, directory: &str) -> PathBuf {
         self.tree.dir.join(directory).join(self.info.id.to_string())
+    }
+
+    /// Binds an encrypted file to the manifest, which has its checksum. So no other file can take its place.
+    fn label(&self, directory: &str) -> &[u8] {
+        if directory == TABLES { &self.info.checksum } else { &self.info.key_list_checksum }
+    }
+
+    /// Whether a copy would have another key. Reads both files.
+    pub(super) fn is_outdated(&self) -> bool {
+        [TABLES, KEY_LISTS].iter().any(|it| file_encryption::is_outdated(self.tree.files(), &self.path(it)))
     }
 
     pub(super) fn cache_key(&self) -> (u64, u64) {
@@ -255,7 +266,7 @@ impl TableFile {
         let path = self.path(directory);
         self.tree
             .files()
-            .read_what_is_left(&path)
+            .read_what_is_left(&path, self.label(directory))
             .map_err(|error| self.tree.context.system(&path.display().to_string(), &error))
     }
 }

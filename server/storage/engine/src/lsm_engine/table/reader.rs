@@ -30,6 +30,7 @@ pub(super) struct TableReader {
     tree: Arc<KeyspaceTree>,
     id: u64,
     path: PathBuf,
+    label: [u8; 16],
     /// Lists the index blocks, which list the data blocks.
     top_index: IndexBlock,
     filter_index: IndexBlock,
@@ -41,7 +42,7 @@ fn invalid() -> io::Error {
 
 impl TableReader {
     pub(super) fn open(tree: &Arc<KeyspaceTree>, info: &TableInfo, path: PathBuf) -> io::Result<Self> {
-        let file = tree.files().open(&path, OpenMode::Read)?;
+        let file = tree.files().open_labelled(&path, OpenMode::Read, &info.checksum)?;
         let contents = read_toc(&*file)?;
         let section = |name: &str, kind| {
             let section = contents.toc().section(name.as_bytes()).ok_or_else(invalid)?;
@@ -63,6 +64,7 @@ impl TableReader {
             tree: tree.clone(),
             id: info.id,
             path,
+            label: info.checksum,
         })
     }
 
@@ -104,12 +106,14 @@ impl TableReader {
     }
 
     fn block(&self, handle: BlockHandle, kind: BlockType) -> io::Result<Block> {
-        let Self { tree, id, path, .. } = self;
+        let Self { tree, id, path, label, .. } = self;
         let cache = &tree.options.caches.blocks;
         if let Some(block) = cache.get_block((tree.cache_id, *id).into(), handle.offset()) {
             return Ok(block);
         }
-        let file = tree.open_files.get_or_insert_with(id, || tree.files().open(path, OpenMode::Read))?;
+        let file = tree
+            .open_files
+            .get_or_insert_with(id, || tree.files().open_labelled(path, OpenMode::Read, label))?;
         let block = read_block(&*file, handle, kind)?;
         cache.insert_block((tree.cache_id, *id).into(), handle.offset(), block.clone());
         Ok(block)
