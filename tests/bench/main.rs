@@ -20,6 +20,7 @@ mod compare;
 mod comparison;
 mod dynamodb;
 mod elastickv;
+mod encryption;
 mod etcd;
 mod failover;
 mod grpc;
@@ -61,10 +62,12 @@ struct Arguments {
 
 #[derive(Subcommand, Debug)]
 enum Benchmark {
-    /// Measure all figures of docs/performance.md, and update that page, which takes about 12 minutes
+    /// Measure all figures of docs/performance.md, and update that page, which takes about 16 minutes
     Page,
     /// Compare throughput and latency with etcd
     Compare(compare::CompareOptions),
+    /// Compare an encrypted cluster with a plaintext one, and update docs/performance.md, which takes about 4 minutes
+    Encryption,
     /// Check the performance targets of the Redis protocol, which takes about 4 minutes
     Redis(redis::RedisOptions),
     /// Compare the DynamoDB protocol with dynalite and dynoxide, which takes about 4 minutes
@@ -87,6 +90,7 @@ impl Arguments {
         match self.benchmark {
             Benchmark::Page => page::run().await,
             Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
+            Benchmark::Encryption => encryption::run().await,
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,
             Benchmark::Sqs(options) => sqs::run(options, &file("sqs")).await,

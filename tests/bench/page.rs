@@ -10,7 +10,7 @@ use crate::comparison::TurnSeries;
 use crate::medium::Medium;
 use crate::report::Row;
 use crate::scale_out::ScaleOutOptions;
-use crate::{chart, compare, dynamodb, machine, redis, s3, scale_out, sqs};
+use crate::{chart, compare, dynamodb, encryption, machine, redis, s3, scale_out, sqs};
 
 const ROUNDS: u32 = 6;
 /// These turns are longer.
@@ -28,6 +28,7 @@ pub async fn run() -> Result<()> {
         ),
         ("growth", table(&Vec::from_iter(growth.iter().map(growth_row)))),
         ("grpc", comparison(&Box::pin(compare::throughput()).await?)),
+        ("encryption", Box::pin(encryption::measure()).await?),
         ("redis", comparison(&Box::pin(redis::throughput(ROUNDS)).await?)),
         (
             "dynamodb",
@@ -37,15 +38,21 @@ pub async fn run() -> Result<()> {
         ("lister", table(&Box::pin(s3::beside_a_lister()).await?)),
         ("s3", comparison(&Box::pin(s3::throughput(S3_ROUNDS)).await?)),
     ];
-    let docs = workspace::root().join("docs");
-    let page = fs::read_to_string(docs.join("performance.md"))?;
-    let page = parts.iter().try_fold(page, |page, (name, text)| replace_part(&page, name, text))?;
-    fs::write(docs.join("performance.md"), page)?;
+    update(&parts)?;
 
     let bars =
         Vec::from_iter(growth.iter().map(|row| (row.workload.title(), row.nine_nodes / row.three_nodes)));
     let chart = chart::ratios("Capacity of nine nodes, relative to three", &bars);
-    Ok(fs::write(docs.join("images/growth.svg"), chart)?)
+    Ok(fs::write(workspace::root().join("docs/images/growth.svg"), chart)?)
+}
+
+/// Replaces the parts with these names.
+pub fn update(parts: &[(&str, String)]) -> Result<()> {
+    let path = workspace::root().join("docs/performance.md");
+    let page = parts
+        .iter()
+        .try_fold(fs::read_to_string(&path)?, |page, (name, text)| replace_part(&page, name, text))?;
+    Ok(fs::write(path, page)?)
 }
 
 fn replace_part(page: &str, name: &str, text: &str) -> Result<String> {
@@ -76,7 +83,7 @@ fn comparison(all: &[TurnSeries]) -> String {
     table(&Vec::from_iter(rows))
 }
 
-fn table(rows: &[Row]) -> String {
+pub fn table(rows: &[Row]) -> String {
     let headings = Vec::from_iter(rows.iter().take(1).flatten().map(|(heading, _)| *heading));
     let mut text = format!("| {} |\n{}|\n", headings.join(" | "), "|---".repeat(headings.len()));
     for row in rows {
