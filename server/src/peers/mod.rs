@@ -144,9 +144,7 @@ impl Peers {
         let response =
             self.wait_for_response(to, CAPABILITY_TIMEOUT, self.client(to)?.capability(request)).await?;
         // The member has accepted the envelope. Without this, the leader that ends a rewrite could stay unconfirmed.
-        if to.name != self.me {
-            self.file_keys.confirm_plaintext();
-        }
+        self.file_keys.confirm_plaintext();
         Ok(response)
     }
 
