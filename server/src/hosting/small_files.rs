@@ -8,7 +8,7 @@ use std::sync::Arc;
 use elastickv_consensus::Replica;
 use elastickv_keyring::Keystore;
 use elastickv_sys::files::{Files, SharedFiles};
-use elastickv_sys::small_file;
+use elastickv_sys::{small_file, task};
 use parking_lot::Mutex;
 
 use crate::identity::LocalIdentity;
@@ -71,7 +71,17 @@ struct State {
 
 impl SmallFiles {
     pub fn new(files: SharedFiles, list: Vec<SmallFile>) -> Self {
-        Self { files, state: Mutex::new(State { list, is_verified: false, copies: BTreeSet::new() }) }
+        let mut copies = BTreeSet::new();
+        for file in &list {
+            // The first check repairs the other copies, and reports errors.
+            drop(file.with_content(&mut |path, bytes| {
+                let copy = small_file::copy_path(path);
+                let is_intact = task::in_place(|| files.read(&copy, bytes.len() as u64))? == bytes;
+                copies.extend(is_intact.then_some(copy));
+                Ok(())
+            }));
+        }
+        Self { files, state: Mutex::new(State { list, is_verified: false, copies }) }
     }
 
     /// Whether the files need a check before the next pass of the scrub. Reads no file.

@@ -2,11 +2,12 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use elastickv_client::{Client, Config};
 
 use crate::canaries::CanarySearch;
 use crate::client::NodeClient;
+use crate::data_files::{FileKind, node_files};
 use crate::dynamodb::DynamoClient;
 use crate::fault_points::FaultPoints;
 use crate::http;
@@ -15,7 +16,7 @@ use crate::process::Process;
 use crate::redis::Connection;
 use crate::s3::S3Client;
 use crate::sqs::SqsClient;
-use crate::wait::TIMEOUT;
+use crate::wait::{self, TIMEOUT};
 
 /// A node of a test cluster. Its process may be running or not.
 #[derive(Debug)]
@@ -94,6 +95,26 @@ impl Node {
     pub fn disk_contains(&self, text: &str) -> Result<bool> {
         let canary = text.as_bytes().last_chunk().context("the text is too short")?;
         Ok(CanarySearch::of(&[*canary])?.below(&self.data_dir)?.canaries() > 0)
+    }
+
+    /// Wait until each small file equals its second copy. A node repairs them shortly after its start.
+    pub async fn wait_for_copies(&self) -> Result<()> {
+        use FileKind::*;
+        wait::until(&format!("the copies of the small files of {}", self.name), TIMEOUT, || async {
+            for file in node_files(&self.data_dir)? {
+                let path = self.data_dir.join(&file.path);
+                let twin = match file.kind {
+                    Identity | Sidecar | KeyHints | LoadMark | Replica => path.with_added_extension("copy"),
+                    IdentityCopy | SidecarCopy | KeyHintsCopy | LoadMarkCopy | ReplicaCopy => {
+                        path.with_extension("")
+                    }
+                    _ => continue,
+                };
+                ensure!(fs::read(&path)? == fs::read(twin)?, "{} differs", path.display());
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Delete the second copies of the small files. Afterwards, the damage of such a file is beyond repair.

@@ -111,6 +111,7 @@ impl Case {
         run_on(cluster, "cluster snapshot --all").await?;
         let mut found_before = Vec::new();
         for node in &nodes {
+            node.wait_for_copies().await?;
             found_before.push(damaged_files(node).await?);
             if !self.is_running {
                 ensure!(cluster.terminate(node.index).await?.success());

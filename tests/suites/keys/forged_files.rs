@@ -107,6 +107,7 @@ impl Scene {
 
     /// Stops the victim, whose copy from before the last writes is `earlier`.
     async fn prepare(&mut self) -> Result<()> {
+        self.victim().wait_for_copies().await?;
         self.write_next_version().await?;
         self.copy_running(self.victim(), "earlier")?;
         self.write_next_version().await?;
