@@ -46,14 +46,21 @@ pub fn contents(dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>> {
     let unlocked: Vec<_> =
         encrypted.map(|dir| Ok((dir.path.clone(), unlock(&dir)?))).collect::<Result<_>>()?;
     let decrypted = DecryptedFiles::new(&unlocked, &entries);
-    let mut contents = Vec::new();
-    for path in entries.iter().map(|entry| &entry.path) {
+    let read = |path: &Path| {
         let mut content = Vec::new();
         decrypted.open(path)?.read_to_end(&mut content)?;
         if content.is_empty() || path.extension().is_some_and(|extension| extension == "log") {
             content = [std::fs::read(path)?, content].concat();
         }
-        contents.push((path.clone(), content));
+        std::io::Result::Ok(content)
+    };
+    let mut contents = Vec::new();
+    for entry in &entries {
+        match read(&entry.path) {
+            // A running node has removed it.
+            Err(_) if !entry.path.exists() => {}
+            content => contents.push((entry.path.clone(), content?)),
+        }
     }
     Ok(contents)
 }

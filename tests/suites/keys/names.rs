@@ -110,6 +110,10 @@ fn unencrypted_files(node: &Node) -> Result<BTreeSet<String>> {
     let encryption = files.encryption().context("no file is encrypted")?;
     let mut found = BTreeSet::new();
     for file in node_files(&node.data_dir)? {
+        // The end of the process may have interrupted a compaction.
+        if file.bytes == 0 && file.path.iter().any(|name| name == "keyspaces") {
+            continue;
+        }
         if !file.kind.is_temporary()
             && !matches!(encryption.key_of(&node.data_dir.join(&file.path)), Ok(Some(_)))
         {

@@ -197,11 +197,15 @@ impl StepsRun {
     /// Stop all nodes, and search all files that they have written, including their server logs.
     async fn finish(self, kek: &Path, kek_bytes: &[Canary]) -> Result<FoundCanaries> {
         stop_all(&self.cluster).await?;
-        fs::remove_file(kek)?;
         let dir = self.cluster.scratch().to_owned();
         let found = CanarySearch::of(&self.written.canaries)?.below(&dir)?;
         let early = CanarySearch::of(&self.early.canaries)?.below(&dir)?;
-        let keys = CanarySearch::of(kek_bytes)?.below(&dir)?;
+        for node in self.cluster.nodes() {
+            let keys = CanarySearch::of(kek_bytes)?.below(&node.data_dir)?;
+            ensure!(keys.canaries() == 0, "found KEKs inside encrypted files: {keys}");
+        }
+        fs::remove_file(kek)?;
+        let keys = CanarySearch::of(kek_bytes)?.without_keys(&dir)?;
         ensure!(keys.canaries() == 0, "found KEKs in files: {keys}");
         ensure!(early.per_cent() >= MIN_FOUND_PERCENT, "the search does not find plaintext: {early}");
         let (summary, acknowledged) = (RunSummary::of(&self.operations, &[]), scale::pick(3_000, 20_000));

@@ -15,6 +15,7 @@ use crate::keys::common::start_and_settle;
 /// At this failpoint, the content of a snapshot is fixed, but no row is written yet.
 const SNAPSHOT_BEGUN: &str = "snapshot-begun";
 const ROWS_CHECK: &str = "no-row-under-it";
+const FILES_CHECK: &str = "no-file-under-it";
 const READS_CHECK: &str = "no-older-read";
 const REWRITE_CHECK: &str = "no-rewrite-at-work";
 const SNAPSHOT_CHECK: &str = "snapshot-from-since";
@@ -34,7 +35,10 @@ pub async fn storage(test: &mut RetirementTest) -> Result<()> {
     check_unknown_and_active_keys(test, active).await?;
     let not_counted = on_all_members(ROWS_CHECK, "NotCounted");
     let not_closed = on_member("", "key-closed", "KeyNotClosed");
-    ensure!(test.simulate(old).await? == union([not_closed, not_counted]), "before any preparation");
+    // The members may have counted their files before the rotation, or after it.
+    let (files, others): (BTreeSet<_>, _) =
+        test.simulate(old).await?.into_iter().partition(|(_, check, _)| check == FILES_CHECK);
+    ensure!(files.len() == 3 && others == union([not_closed, not_counted]), "before any preparation");
 
     let backup = test.cluster.scratch().join("backup");
     admin(&test.cluster, &format!("backup create {}", backup.display()), 0).await?;
@@ -86,6 +90,7 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
 
     let expected = union([
         on_all_members(ROWS_CHECK, "CountedBefore"),
+        on_all_members(FILES_CHECK, "FilesLeft"),
         on_member("n1", SNAPSHOT_CHECK, "SnapshotFromBefore"),
         on_member("n2", SNAPSHOT_CHECK, "SnapshotFromBefore"),
         on_member("n3", SNAPSHOT_CHECK, "SnapshotUnderWay"),
@@ -123,10 +128,11 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
     wait::until("the members to pause or complete their parts", TIMEOUT, || async {
         let found = test.simulate(old).await?;
         let others: BTreeSet<_> = found.difference(&working).cloned().collect();
-        let missing_is_old_snapshot =
-            expected.difference(&others).all(|(_, _, problem)| problem == "SnapshotFromBefore");
+        let missing_is_erased = expected
+            .difference(&others)
+            .all(|(_, _, problem)| problem == "SnapshotFromBefore" || problem == "FilesLeft");
         ensure!(
-            others.is_subset(&expected) && missing_is_old_snapshot,
+            others.is_subset(&expected) && missing_is_erased,
             "found {found:?}, expected {expected:?} and the rewrite"
         );
         ensure!(found.len() > others.len(), "the rewrite is not reported");
@@ -173,7 +179,9 @@ async fn check_simulation(test: &RetirementTest, old: u32) -> Result<()> {
     let need = &document["data"]["backup_keks"][0];
     ensure!(need["unmanaged"][0].is_string() && need["kek"]["provider"] == "file", "{document}");
     let unreadable = document["data"]["unreadable"].as_array().context("no list of unreadable data")?;
-    for (member, what) in [("n1", "values"), ("n2", "set-aside"), ("n3", "reads"), ("n3", "snapshot")] {
+    for (member, what) in
+        [("n1", "values"), ("n1", "files"), ("n2", "set-aside"), ("n3", "reads"), ("n3", "snapshot")]
+    {
         let is_listed = unreadable.iter().any(|entry| entry["member"] == member && entry["what"] == what);
         ensure!(is_listed, "the {what} of {member} are missing: {document}");
     }
@@ -192,8 +200,11 @@ async fn solve_problems(
     test.run("rewrite cancel").await?;
     // The paused snapshot began before the key was closed, so another snapshot is needed.
     admin(cluster, "cluster snapshot --all", 0).await?;
-    let expected =
-        union([on_all_members(ROWS_CHECK, "RowsLeft"), on_member("n2", LEFTOVERS_CHECK, "Leftovers")]);
+    let expected = union([
+        on_all_members(ROWS_CHECK, "RowsLeft"),
+        on_all_members(FILES_CHECK, "FilesLeft"),
+        on_member("n2", LEFTOVERS_CHECK, "Leftovers"),
+    ]);
     // Members check only from time to time whether the rewrite was canceled.
     test.wait_for_problems(old, &expected).await?;
 
@@ -205,15 +216,14 @@ async fn solve_problems(
     ensure!(blocking.iter().any(|problem| problem["member"] == "n2"), "{refused}");
     start_and_settle(cluster, WITH_LEFTOVERS).await?;
     cluster.transfer_leadership(LEADER, TIMEOUT).await?;
-    let found = test.simulate(old).await?;
     let expected = union([
+        on_all_members(FILES_CHECK, "FilesLeft"),
         on_member("n1", ROWS_CHECK, "RowsLeft"),
         on_member("n2", ROWS_CHECK, "NotCounted"),
         on_member("n3", ROWS_CHECK, "RowsLeft"),
         on_member("n2", LEFTOVERS_CHECK, "Leftovers"),
     ]);
-    ensure!(found == expected, "found {found:?}, expected {expected:?}");
-    Ok(())
+    test.wait_for_problems(old, &expected).await
 }
 
 /// After all preparations for the retirement, a member installs a snapshot. The snapshot replaces the member's rows, so

@@ -39,9 +39,10 @@ const PAUSED: NodeIndex = NodeIndex(2);
 const IN_SYNC_CHECK: &str = "state-in-sync";
 /// All reasons for which a cluster with healthy members can refuse a retirement. `MalformedRows` is not listed, because
 /// it needs a damaged store. Unit tests cover that reason.
-const REASONS: [&str; 15] = [
+const REASONS: [&str; 16] = [
     "BeforeKeyFloor",
     "CountedBefore",
+    "FilesLeft",
     "KeyInUse",
     "KeyNotClosed",
     "Leftovers",

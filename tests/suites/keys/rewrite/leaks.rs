@@ -35,8 +35,12 @@ pub async fn scan(cluster: &Cluster, indexes: &[NodeIndex], canaries: &[Canary])
 
 async fn scan_one(cluster: &Cluster, index: NodeIndex, file: &Path) -> Result<LeakScan> {
     let node = cluster.node(index);
-    let line =
-        format!("encryption scan --data-dir {} --canary-file {}", node.data_dir.display(), file.display());
+    let line = format!(
+        "encryption scan --data-dir {} --canary-file {} --kek file:{}",
+        node.data_dir.display(),
+        file.display(),
+        cluster.kek_file().display()
+    );
     let (status, document) = json_output(admin_command(&endpoints(cluster), &line)?).await?;
     let canaries = number(&document["data"]["canaries_found"]).with_context(|| document.to_string())?;
     let example = &document["data"]["findings"][0];
