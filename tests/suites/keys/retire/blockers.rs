@@ -8,14 +8,16 @@ use elastickv_tests::cluster::{Cluster, control_group};
 use elastickv_tests::wait::{self, TIMEOUT};
 use tokio::task::JoinHandle;
 
-use super::{LEADER, PAUSED, RetirementTest, WITH_LEFTOVERS, on_all_members, on_member, problems_in, union};
+use super::{
+    FILES_CHECK, LEADER, PAUSED, RetirementTest, WITH_LEFTOVERS, on_all_members, on_member, problems_in,
+    union,
+};
 use crate::keys::admin::{CONFIRM_FLAGS, admin, admin_command, blocker, encryption, only_key, output_of};
 use crate::keys::common::start_and_settle;
 
 /// At this failpoint, the content of a snapshot is fixed, but no row is written yet.
 const SNAPSHOT_BEGUN: &str = "snapshot-begun";
 const ROWS_CHECK: &str = "no-row-under-it";
-const FILES_CHECK: &str = "no-file-under-it";
 const READS_CHECK: &str = "no-older-read";
 const REWRITE_CHECK: &str = "no-rewrite-at-work";
 const SNAPSHOT_CHECK: &str = "snapshot-from-since";
@@ -179,9 +181,7 @@ async fn check_simulation(test: &RetirementTest, old: u32) -> Result<()> {
     let need = &document["data"]["backup_keks"][0];
     ensure!(need["unmanaged"][0].is_string() && need["kek"]["provider"] == "file", "{document}");
     let unreadable = document["data"]["unreadable"].as_array().context("no list of unreadable data")?;
-    for (member, what) in
-        [("n1", "values"), ("n1", "files"), ("n2", "set-aside"), ("n3", "reads"), ("n3", "snapshot")]
-    {
+    for (member, what) in [("n1", "values"), ("n2", "set-aside"), ("n3", "reads"), ("n3", "snapshot")] {
         let is_listed = unreadable.iter().any(|entry| entry["member"] == member && entry["what"] == what);
         ensure!(is_listed, "the {what} of {member} are missing: {document}");
     }
@@ -200,11 +200,8 @@ async fn solve_problems(
     test.run("rewrite cancel").await?;
     // The paused snapshot began before the key was closed, so another snapshot is needed.
     admin(cluster, "cluster snapshot --all", 0).await?;
-    let expected = union([
-        on_all_members(ROWS_CHECK, "RowsLeft"),
-        on_all_members(FILES_CHECK, "FilesLeft"),
-        on_member("n2", LEFTOVERS_CHECK, "Leftovers"),
-    ]);
+    let expected =
+        union([on_all_members(ROWS_CHECK, "RowsLeft"), on_member("n2", LEFTOVERS_CHECK, "Leftovers")]);
     // Members check only from time to time whether the rewrite was canceled.
     test.wait_for_problems(old, &expected).await?;
 
@@ -217,7 +214,6 @@ async fn solve_problems(
     start_and_settle(cluster, WITH_LEFTOVERS).await?;
     cluster.transfer_leadership(LEADER, TIMEOUT).await?;
     let expected = union([
-        on_all_members(FILES_CHECK, "FilesLeft"),
         on_member("n1", ROWS_CHECK, "RowsLeft"),
         on_member("n2", ROWS_CHECK, "NotCounted"),
         on_member("n3", ROWS_CHECK, "RowsLeft"),

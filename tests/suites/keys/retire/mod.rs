@@ -37,6 +37,7 @@ const WITH_LEFTOVERS: NodeIndex = NodeIndex(1);
 const PAUSED: NodeIndex = NodeIndex(2);
 /// The name of the check that compares a member's keys and stage with those of the leader.
 const IN_SYNC_CHECK: &str = "state-in-sync";
+const FILES_CHECK: &str = "no-file-under-it";
 /// All reasons for which a cluster with healthy members can refuse a retirement. `MalformedRows` is not listed, because
 /// it needs a damaged store. Unit tests cover that reason.
 const REASONS: [&str; 16] = [
@@ -134,10 +135,12 @@ impl RetirementTest {
         self.problems(key, "--dry-run").await
     }
 
-    /// Wait until `--dry-run` reports exactly these problems.
+    /// Wait until `--dry-run` reports exactly these problems. Files are ignored, because an interrupted rewrite may or
+    /// may not have replaced them.
     async fn wait_for_problems(&self, key: u32, expected: &RetireBlockers) -> Result<()> {
         wait::until("the expected problems", TIMEOUT, || async {
-            let found = self.simulate(key).await?;
+            let mut found = self.simulate(key).await?;
+            found.retain(|(_, check, _)| check != FILES_CHECK);
             ensure!(found == *expected, "found {found:?}, expected {expected:?}");
             Ok(())
         })
