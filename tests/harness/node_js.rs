@@ -19,7 +19,7 @@ pub struct NodeJs {
 impl NodeJs {
     /// Install the packages of `package-lock.json` in a directory below `tests`.
     pub fn install(directory: &str) -> Result<Self> {
-        let npm = conda::find_or_install("npm", "nodejs=22")?;
+        let npm = conda::find_or_install("npm", "nodejs=26")?;
         let (program, source) = (npm.with_file_name("node"), workspace::root().join("tests").join(directory));
         let locked = fs::read_to_string(source.join("package-lock.json"))?;
         let name = format!("{}-packages", directory.replace('/', "-"));

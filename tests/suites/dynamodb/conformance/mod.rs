@@ -45,7 +45,7 @@ async fn we_pass_the_tests_that_moto_passes() -> Result<()> {
 #[ignore = "release: foreign suite"]
 async fn each_failure_in_the_suite_of_dynalite_is_explained() -> Result<()> {
     let checkout = checkout("architect/dynalite", "v4.0.0")?;
-    let node = conda::find_or_install("node", "nodejs=22")?;
+    let node = conda::find_or_install("node", "nodejs=26")?;
     let mocha = || {
         let mut mocha = Command::new(&node);
         mocha.arg("node_modules/.bin/mocha");
@@ -83,7 +83,7 @@ async fn each_failure_in_the_suite_of_dynalite_is_explained() -> Result<()> {
 #[ignore = "release: foreign suite"]
 async fn each_failure_in_the_parity_suite_is_explained() -> Result<()> {
     let checkout = checkout("nubo-db/dynamodb-conformance", "0ba4393")?;
-    let mut vitest = Command::new(conda::find_or_install("node", "nodejs=22")?);
+    let mut vitest = Command::new(conda::find_or_install("node", "nodejs=26")?);
     vitest.arg("node_modules/.bin/vitest");
     vitest.current_dir(&checkout).args(["run", "--reporter"]).arg(script("parity_reporter.mjs"));
     let run = async |server| runner::run(vitest.env("DYNAMODB_ENDPOINT", format!("http://{server}"))).await;
@@ -104,7 +104,7 @@ async fn with_server<T>(run: impl AsyncFnOnce(SocketAddr) -> Result<T>) -> Resul
 
 /// Clones a suite and installs its dependencies. The packages on npm have no tests.
 fn checkout(repository: &str, revision: &str) -> Result<PathBuf> {
-    let npm = conda::find_or_install("npm", "nodejs=22")?;
+    let npm = conda::find_or_install("npm", "nodejs=26")?;
     workspace::install_once(&repository.replace('/', "-"), revision, |dir| {
         let url = format!("https://github.com/{repository}");
         process::run(Command::new("git").args(["clone", &url]).arg(dir).as_std_mut())?;
