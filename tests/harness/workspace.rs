@@ -42,8 +42,10 @@ pub fn install_once(name: &str, version: &str, install: impl FnOnce(&Path) -> Re
 /// `debug` otherwise.
 pub fn profile() -> &'static str {
     let executable = std::env::current_exe().unwrap_or_default();
-    let directory = executable.ancestors().skip(1).find(|directory| !directory.ends_with("deps"));
-    if directory.is_some_and(|directory| directory.ends_with("release")) { "release" } else { "debug" }
+    // A program is in the directory of its profile, and a test is in a subdirectory.
+    let mut names = executable.ancestors().filter_map(|directory| directory.file_name()?.to_str());
+    let profile = names.find(|name| ["release", "debug", "long-tests"].contains(name));
+    if profile == Some("release") { "release" } else { "debug" }
 }
 
 /// The server with the feature `testing`.

@@ -65,12 +65,12 @@ fn misuse_does_not_compile() {
 }
 
 fn compile(body: &str) -> Result<(), String> {
-    let libraries = std::env::current_exe().unwrap().with_file_name("");
+    let outputs = output_directories();
     let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or("rustc".into()))
         .args(["-", "--edition=2024", "--crate-type=lib", "--emit=metadata", "--error-format=short"])
         .args(["--cap-lints=allow", "--out-dir", env!("CARGO_TARGET_TMPDIR")])
-        .arg(format!("-Ldependency={}", libraries.display()))
-        .arg(format!("--extern=elastickv_crypto={}", newest_build(&libraries).display()))
+        .args(outputs.iter().map(|output| format!("-Ldependency={}", output.display())))
+        .arg(format!("--extern=elastickv_crypto={}", newest_build(&outputs).display()))
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -80,12 +80,23 @@ fn compile(body: &str) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }
 
-/// Finds the newest build of this crate. Cargo keeps one build for each set of features.
-fn newest_build(libraries: &Path) -> PathBuf {
-    let files = libraries.read_dir().unwrap().map(|entry| entry.unwrap().path());
+fn entries(directory: impl AsRef<Path>) -> impl Iterator<Item = PathBuf> {
+    directory.as_ref().read_dir().into_iter().flatten().map(|entry| entry.unwrap().path())
+}
+
+/// Cargo writes each library, and also this test, to `build/PACKAGE/HASH/out`.
+fn output_directories() -> Vec<PathBuf> {
+    let executable = std::env::current_exe().unwrap();
+    let build = executable.ancestors().nth(4).unwrap();
+    entries(build).flat_map(entries).map(|unit| unit.join("out")).collect()
+}
+
+/// Finds the metadata of the newest build of this crate. Cargo keeps one build for each set of features.
+fn newest_build(outputs: &[PathBuf]) -> PathBuf {
+    let files = outputs.iter().flat_map(entries);
     let builds = files.filter(|path| {
         let name = path.file_name().unwrap().to_string_lossy();
         name.starts_with("libelastickv_crypto-") && name.ends_with(".rlib")
     });
-    builds.max_by_key(|path| path.metadata().unwrap().modified().unwrap()).unwrap()
+    builds.max_by_key(|path| path.metadata().unwrap().modified().unwrap()).unwrap().with_extension("rmeta")
 }
