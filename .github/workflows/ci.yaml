@@ -29,7 +29,7 @@ jobs:
     timeout-minutes: 90
     # The tests need Debian, and mount file systems.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 8g
     steps:
       - uses: actions/checkout@v5
@@ -43,7 +43,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: cargo run --bin quickstart
       - run: cargo test --workspace --locked --no-fail-fast
 
@@ -57,7 +57,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -78,7 +78,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: cargo install --locked cargo-audit
       - run: packaging/release
       - run: ./install.sh --archive target/dist/*.tar.gz --prefix "$RUNNER_TEMP/installed"

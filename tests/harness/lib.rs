@@ -58,3 +58,6 @@ pub mod wait;
 pub mod workload;
 pub mod workspace;
 pub mod written_canaries;
+
+// These only enable features of other libraries. See Cargo.toml.
+use {assert_cmd as _, proptest as _, stateright as _};

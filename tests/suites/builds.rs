@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use elastickv_tests::{conda, process, workspace};
 
 const PROGRAMS: [&str; 6] = ["-p", "elastickv", "-p", "elastickv-admin", "--features", "pkcs11"];
+/// The newest version with these libraries on conda-forge. It is older than the `rust-version` of this project.
 const CROSS_TOOLCHAIN: &str = "rust=1.96.0 rust-src=1.96.0 rust-std-aarch64-apple-darwin=1.96.0";
 /// Replaces the C compiler, so only Rust code is checked. The C libraries need headers from Apple's SDK, and `cargo check`
 /// does not read their objects.
@@ -77,7 +78,7 @@ fn cross_check(target: &str) -> Result<Command> {
     fs::set_permissions(&compiler, fs::Permissions::from_mode(0o755))?;
 
     let mut cargo = Command::new(toolchain.join("cargo"));
-    cargo.args(["check", "--locked", "--target", target]);
+    cargo.args(["check", "--locked", "--ignore-rust-version", "--target", target]);
     cargo.env("RUSTC", toolchain.join("rustc")).env("TARGET_CC", compiler).env("TARGET_AR", "ar");
     cargo.env("CARGO_TARGET_DIR", workspace::target_dir().join("platforms"));
     Ok(cargo)

@@ -1,6 +1,6 @@
 //! Line charts as SVG. The labels are HTML, so they keep their size in any window.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::cluster::activity::reports::{INTERVAL_MS, Series, Unit};
 use crate::output::amounts::Millis;
@@ -21,7 +21,7 @@ impl Charts {
         Self { width: WIDTHS.into_iter().find(|width| *width >= count).unwrap_or(count) }
     }
 
-    pub fn draw(&self, title: &str, unit: Unit, lines: &[(&str, &Series)]) -> Markup {
+    pub fn draw(&self, title: &str, unit: Unit, lines: &[(&str, &Series)]) -> Html {
         let highest = lines.iter().filter_map(|(_, series)| series.highest()).fold(0.0, f64::max);
         let top = axis_end(highest, unit);
         let colored = || lines.iter().zip((0..COLORS).cycle());

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use elastickv_types::key_spaces::RESERVED_PREFIX;
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::Console;
@@ -58,7 +58,7 @@ impl LoadHistory {
         self.0.borrow().back().cloned()
     }
 
-    pub fn heat_map(&self, rate: fn(LoadView) -> u64) -> Markup {
+    pub fn heat_map(&self, rate: fn(LoadView) -> u64) -> Html {
         let history = self.0.borrow();
         let reports = Vec::from_iter(history.iter().map(|run| run.report::<HotKeysReport>()));
         let sections = [("Hot keys", key_rows(&reports, rate)), ("Ranges", span_rows(&reports, rate))];
@@ -99,7 +99,7 @@ impl HeatRow {
         self.rates.iter().copied().max().unwrap_or(0)
     }
 
-    fn draw(&self, peak: u64, columns: usize, gaps: &[bool]) -> Markup {
+    fn draw(&self, peak: u64, columns: usize, gaps: &[bool]) -> Html {
         let now = self.rates.last().copied().unwrap_or(0);
         let cells = self.rates.iter().zip(gaps).zip(columns - self.rates.len()..);
         html! {

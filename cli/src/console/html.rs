@@ -1,7 +1,7 @@
 //! The parts that all pages use. `maud` escapes every text.
 
 use comfy_table::CellAlignment;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::client::survey::natural_sort_key;
 use crate::error::{CliError, Warning};
@@ -31,16 +31,16 @@ pub fn url(page: &str, parameters: &[(&str, &str)]) -> String {
     if query.is_empty() { format!("./{page}") } else { format!("./{page}?{query}") }
 }
 
-pub fn badge(tone: Tone, text: &str) -> Markup {
+pub fn badge(tone: Tone, text: &str) -> Html {
     html! { span class={ "badge " (tone_class(tone)) } { (text) } }
 }
 
-pub fn tile(label: &str, value: impl Into<Cell>, detail: &str) -> Markup {
+pub fn tile(label: &str, value: impl Into<Cell>, detail: &str) -> Html {
     let Cell { text, tone } = value.into();
     html! { div.tile { h2 { (label) } p class={ "figure " (tone_class(tone)) } { (text) } p.dim { (detail) } } }
 }
 
-pub fn empty(text: &str) -> Markup {
+pub fn empty(text: &str) -> Html {
     html! { p.empty { (text) } }
 }
 
@@ -49,12 +49,12 @@ pub fn time(utc: &str) -> String {
     format!("{} UTC", utc.get(..19).unwrap_or(utc).replace('T', " "))
 }
 
-pub fn table(table: &Table) -> Markup {
+pub fn table(table: &Table) -> Html {
     table_with_links(table, |_| None)
 }
 
 /// `link` adds a last cell to each row of the first grid.
-pub fn table_with_links(table: &Table, link: impl Fn(usize) -> Option<Markup>) -> Markup {
+pub fn table_with_links(table: &Table, link: impl Fn(usize) -> Option<Html>) -> Html {
     let first_grid = table.blocks.iter().position(|block| matches!(block, Block::Grid(_)));
     html! {
         @for (position, block) in table.blocks.iter().enumerate() {
@@ -70,7 +70,7 @@ pub fn table_with_links(table: &Table, link: impl Fn(usize) -> Option<Markup>) -
 }
 
 /// Like a terminal, the page drops the least important columns. A narrow window drops more of them.
-fn grid(columns: &[Column], link: &dyn Fn(usize) -> Option<Markup>) -> Markup {
+fn grid(columns: &[Column], link: &dyn Fn(usize) -> Option<Html>) -> Html {
     let columns =
         Vec::from_iter(columns.iter().filter(|column| column.visibility <= ColumnVisibility::IfRoom(7)));
     let rows = columns.first().map_or(0, |column| column.cells.len());
@@ -94,7 +94,7 @@ fn grid(columns: &[Column], link: &dyn Fn(usize) -> Option<Markup>) -> Markup {
     }
 }
 
-fn cell(Cell { text, tone }: &Cell) -> Markup {
+fn cell(Cell { text, tone }: &Cell) -> Html {
     let shown: String = text.chars().take(MAX_CELL_CHARACTERS).collect();
     let is_short = text.len() <= SHORT_CHARACTERS;
     if is_short && matches!(tone, Tone::Good | Tone::Warn | Tone::Bad) {
@@ -106,7 +106,7 @@ fn cell(Cell { text, tone }: &Cell) -> Markup {
     }
 }
 
-pub fn progress_bars(mut bars: Vec<MemberProgressBar>) -> Markup {
+pub fn progress_bars(mut bars: Vec<MemberProgressBar>) -> Html {
     bars.sort_by_cached_key(|bar| natural_sort_key(&bar.name));
     html! {
         @for bar in bars { div.bar {
@@ -117,7 +117,7 @@ pub fn progress_bars(mut bars: Vec<MemberProgressBar>) -> Markup {
     }
 }
 
-pub fn error(error: &CliError, cli: &str) -> Markup {
+pub fn error(error: &CliError, cli: &str) -> Html {
     html! {
         div.notice.bad {
             p { strong { (error.code()) } " " (error.message()) }
@@ -130,12 +130,12 @@ pub fn error(error: &CliError, cli: &str) -> Markup {
     }
 }
 
-pub fn warning(warning: &Warning) -> Markup {
+pub fn warning(warning: &Warning) -> Html {
     html! { div.notice.warn { p { strong { (warning.code) } " " (warning.message) } } }
 }
 
 /// Links of which one is the current page.
-pub fn tabs<'a>(label: &str, tabs: impl IntoIterator<Item = (&'a str, String, bool)>) -> Markup {
+pub fn tabs<'a>(label: &str, tabs: impl IntoIterator<Item = (&'a str, String, bool)>) -> Html {
     html! {
         nav.tabs aria-label=(label) {
             @for (title, href, is_current) in tabs { a href=(href) aria-current=[is_current.then_some("page")] { (title) } }

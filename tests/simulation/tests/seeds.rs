@@ -1,7 +1,6 @@
 //! Runs the simulation. Each control run disables one safety rule, and tries seeds until a checker notices.
 
 #![cfg(target_os = "linux")]
-#![expect(clippy::print_stdout, reason = "the output shows what the simulation has done")]
 
 use std::process::Command;
 

@@ -205,7 +205,7 @@ impl Visit<'_> for Collector {
 
     fn visit_item_impl(&mut self, item: &syn::ItemImpl) {
         visit::visit_item_impl(self, item);
-        let implemented = item.trait_.as_ref().and_then(|(_, path, _)| path.segments.last());
+        let implemented = item.trait_.as_ref().and_then(|(path, _)| path.segments.last());
         let Some(kind) =
             implemented.map(|last| text(&last.ident)).filter(|name| CALL_TRAITS.contains(&&**name))
         else {

@@ -1,6 +1,6 @@
 //! The last hour of the cluster, and the page of one node.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ConsolePage, FormParameters, LIVE, OFTEN, Panel, Problems, View, panel};
 use crate::cluster::activity::reports::{ActivityReport, NodeActivity, ProtocolActivity, Series, Unit};
@@ -33,7 +33,7 @@ fn charts(report: &ActivityReport) -> Charts {
     Charts::for_samples(report.nodes.iter().map(|node| node.lag_ms.0.len()).max().unwrap_or(0))
 }
 
-fn request_charts(report: &ActivityReport) -> Markup {
+fn request_charts(report: &ActivityReport) -> Html {
     if report.protocols.is_empty() {
         return empty("No request is recorded for the last hour.");
     }
@@ -51,7 +51,7 @@ fn request_charts(report: &ActivityReport) -> Markup {
     } }
 }
 
-fn node_charts(report: &ActivityReport) -> Markup {
+fn node_charts(report: &ActivityReport) -> Html {
     let chart = |title, unit, series: fn(&NodeActivity) -> &Series| {
         charts(report).draw(
             title,
@@ -69,7 +69,7 @@ fn node_charts(report: &ActivityReport) -> Markup {
 }
 
 /// The part of the overview.
-pub(super) async fn summary(view: &View<'_>) -> Markup {
+pub(super) async fn summary(view: &View<'_>) -> Html {
     let run = view.run("cluster activity", Problems::InReport).await;
     let Some(report) = run.report::<ActivityReport>() else { return html! {} };
     html! {
@@ -80,7 +80,7 @@ pub(super) async fn summary(view: &View<'_>) -> Markup {
     }
 }
 
-async fn activity(view: &View<'_>) -> Markup {
+async fn activity(view: &View<'_>) -> Html {
     let line = CommandLine::new("cluster activity").option("--node", view.parameters.get("node"));
     let run = view.run(line, Problems::InReport).await;
     let Some(report) = run.report::<ActivityReport>() else { return html! {} };
@@ -116,7 +116,7 @@ fn lag_cause(member: &MemberView) -> String {
     }
 }
 
-async fn node(view: &View<'_>) -> Markup {
+async fn node(view: &View<'_>) -> Html {
     let run = view.run("cluster status", Problems::InReport).await;
     let name = view.parameters.get("node");
     let status = run.report::<StatusReport>();

@@ -1,6 +1,6 @@
 //! The backups, and the times that can be restored.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ConsolePage, OFTEN, Panel, Problems, View, panel};
 use crate::backup::reports::{BackupView, BackupsReport, ClusterBackups, KekNeed};
@@ -13,7 +13,7 @@ pub fn page() -> ConsolePage {
     ConsolePage::new("backups", "Backups", [panel!("backups", "", OFTEN, backups)])
 }
 
-pub fn age_tile(report: &BackupsReport) -> Markup {
+pub fn age_tile(report: &BackupsReport) -> Html {
     let Some(cluster) = report.cluster.as_ref().filter(|_| !report.backups.is_empty()) else {
         return tile("Last backup", Cell::new(Tone::Warn, "None"), "The cluster knows no complete backup");
     };
@@ -24,7 +24,7 @@ pub fn age_tile(report: &BackupsReport) -> Markup {
     tile("Last backup", Cell::new(tone, format!("{} ago", cluster.age_ms)), &detail)
 }
 
-async fn backups(view: &View<'_>) -> Markup {
+async fn backups(view: &View<'_>) -> Html {
     let run = view.run("backup list", Problems::InReport).await;
     let Some(report) = run.report::<BackupsReport>() else { return html! {} };
     let gaps = match report.windows.len() {
@@ -74,7 +74,7 @@ fn table(report: &BackupsReport, cluster: &ClusterBackups) -> Table {
 }
 
 /// A bar for the times of each backup, from the oldest time until now.
-fn timeline(report: &BackupsReport, now_ms: u64) -> Option<Markup> {
+fn timeline(report: &BackupsReport, now_ms: u64) -> Option<Html> {
     /// A backup without increments covers only one moment, and must still be visible.
     const MIN_PERCENT: f64 = 0.5;
     let shown = Vec::from_iter(

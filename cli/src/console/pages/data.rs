@@ -3,7 +3,7 @@
 //! The parameter `in` names the container, and `show` asks for the value of `key`. Keys are in the notation `escaped`.
 
 use elastickv_types::Span;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ConsolePage, FormParameters, OFTEN, Panel, Problems, View, panel};
 use crate::console::html::{self, empty, tabs, url};
@@ -63,18 +63,18 @@ pub fn page(parameters: &FormParameters) -> Option<ConsolePage> {
 }
 
 impl View<'_> {
-    fn link(&self, title: &str, added: &[(&str, &str)]) -> Markup {
+    fn link(&self, title: &str, added: &[(&str, &str)]) -> Html {
         let kept = ["protocol", "in", "filter"].map(|name| (name, self.parameters.get(name)));
         let parameters = [&kept, added].concat();
         html! { a href=(url("data", &parameters)) { (title) } }
     }
 
-    fn value_link(&self, key: &[u8]) -> Markup {
+    fn value_link(&self, key: &[u8]) -> Html {
         self.link("Show value", &[("key", &Notation::Escaped.show(key)), ("show", "value")])
     }
 }
 
-async fn keys(view: &View<'_>) -> Markup {
+async fn keys(view: &View<'_>) -> Html {
     let (prefix, from) = (view.parameters.get("filter"), view.parameters.get("after"));
     let line = CommandLine::new("kv list --keys-only").option("--limit", PAGE_KEYS + 1);
     let line = match Notation::Escaped.read(prefix.as_ref()) {
@@ -96,7 +96,7 @@ async fn keys(view: &View<'_>) -> Markup {
     }
 }
 
-async fn containers(view: &View<'_>) -> Markup {
+async fn containers(view: &View<'_>) -> Html {
     let (command, title) = match view.parameters.get("protocol") {
         "dynamodb" => ("dynamodb list", "List items"),
         "sqs" => ("sqs list", "Show messages"),
@@ -112,7 +112,7 @@ async fn containers(view: &View<'_>) -> Markup {
     html! { @if let Some(outcome) = run.outcome() { (html::table_with_links(&outcome.table, link)) } }
 }
 
-async fn entries(view: &View<'_>) -> Markup {
+async fn entries(view: &View<'_>) -> Html {
     let [protocol, container, filter, after] =
         ["protocol", "in", "filter", "after"].map(|it| view.parameters.get(it));
     let line = match protocol {
@@ -128,7 +128,7 @@ async fn entries(view: &View<'_>) -> Markup {
     }
 }
 
-async fn value(view: &View<'_>) -> Markup {
+async fn value(view: &View<'_>) -> Html {
     let [protocol, container, key] = ["protocol", "in", "key"].map(|name| view.parameters.get(name));
     let line = match protocol {
         "" => CommandLine::new("kv show").option("--limit", VERSIONS).argument(key),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::{join, join_all};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ConsolePage, LIVE, OFTEN, Panel, Problems, RARELY, View, panel};
 use crate::backup::reports::BackupsReport;
@@ -80,7 +80,7 @@ fn step_url(step: &GuidedStep) -> String {
     url("step", &[("step", step.id)])
 }
 
-async fn stage(view: &View<'_>) -> Markup {
+async fn stage(view: &View<'_>) -> Html {
     let run = view.run(STATUS, Problems::Shown).await;
     let Some(status) = run.report::<EncryptionStatusReport>() else { return html! {} };
     let keys = status.keys.iter().map(|standing| (standing.key.key_id, standing.key.state.to_string()));
@@ -126,7 +126,7 @@ async fn stage(view: &View<'_>) -> Markup {
     }
 }
 
-async fn rewrite(view: &View<'_>) -> Markup {
+async fn rewrite(view: &View<'_>) -> Html {
     let run = view.run("encryption rewrite status", Problems::Shown).await;
     let Some(JobReport { job, .. }) = run.report() else { return html! {} };
     let Some(job) = job else { return empty("No rewrite has run yet.") };
@@ -147,7 +147,7 @@ async fn rewrite(view: &View<'_>) -> Markup {
 }
 
 /// A count reads all data, so it runs only on request.
-async fn values(view: &View<'_>) -> Markup {
+async fn values(view: &View<'_>) -> Html {
     let runs = view.console.steps.newest_first();
     let last = runs.iter().find(|it| it.step.id == COUNT.id);
     html! {
@@ -194,7 +194,7 @@ fn count_table(counts: &Verification) -> Table {
     Table::new().grid(grid.right("ALL", Always, |it| count(&it.error, Tone::Plain, it.rows)))
 }
 
-async fn timeline(view: &View<'_>) -> Markup {
+async fn timeline(view: &View<'_>) -> Html {
     let run = view.run("encryption report", Problems::InReport).await;
     let Some(report) = run.report::<EvidenceReport>() else { return html! {} };
     // Operations run one at a time, so an entry belongs to the first operation that has ended after it.
@@ -236,7 +236,7 @@ async fn timeline(view: &View<'_>) -> Markup {
     }
 }
 
-async fn retirement(view: &View<'_>) -> Markup {
+async fn retirement(view: &View<'_>) -> Html {
     let run = view.run("encryption keys list", Problems::InReport).await;
     let Some(KeysReport { keys, .. }) = run.report() else { return html! {} };
     let replaced = Vec::from_iter(keys.iter().filter(|key| is_replaced(key)));
@@ -263,7 +263,7 @@ async fn retirement(view: &View<'_>) -> Markup {
     }
 }
 
-async fn previous_kek(view: &View<'_>) -> Markup {
+async fn previous_kek(view: &View<'_>) -> Html {
     let (status, backups) =
         join(view.run(STATUS, Problems::InReport), view.run("backup list", Problems::InReport)).await;
     let (verdict, reasons) = match status.report().zip(backups.report()) {
@@ -310,7 +310,7 @@ fn kek_verdict(status: &EncryptionStatusReport, backups: &BackupsReport) -> (Cel
     (verdict, in_use.into_iter().chain(reasons).chain(conclusion.map(str::to_owned)).collect())
 }
 
-async fn preflight(view: &View<'_>) -> Markup {
+async fn preflight(view: &View<'_>) -> Html {
     let status = view.console.query(STATUS.into()).await;
     let step = status
         .report()
@@ -321,7 +321,7 @@ async fn preflight(view: &View<'_>) -> Markup {
     html! { p.line.dim { "For the step: " (step.title) } (super::steps::checks(view, check).await) }
 }
 
-async fn members(view: &View<'_>) -> Markup {
+async fn members(view: &View<'_>) -> Html {
     let run = view.run(STATUS, Problems::InReport).await;
     let grids =
         run.outcome().into_iter().flat_map(|it| &it.table.blocks).filter(|it| matches!(it, Block::Grid(_)));
@@ -348,7 +348,7 @@ fn applies(step: &GuidedStep, status: &EncryptionStatusReport) -> bool {
     }
 }
 
-async fn steps(view: &View<'_>) -> Markup {
+async fn steps(view: &View<'_>) -> Html {
     let status = view.console.query(STATUS.into()).await;
     let offered = STEPS.iter().filter(|step| status.report().is_some_and(|status| applies(step, status)));
     let runs = view.console.steps.newest_first();

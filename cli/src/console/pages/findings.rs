@@ -3,7 +3,7 @@
 //! Full quotas and hot keys are no findings of `doctor`, because its report goes into support bundles.
 
 use futures_util::future::join;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::activity::node_url;
 use super::{Problems, View};
@@ -26,10 +26,10 @@ const MAX_QUOTAS: usize = 5;
 pub struct LoadFinding {
     pub message: String,
     means: String,
-    link: Markup,
+    link: Html,
 }
 
-fn link(href: &str, title: &str) -> Markup {
+fn link(href: &str, title: &str) -> Html {
     html! { a href=(href) { (title) } }
 }
 
@@ -75,7 +75,7 @@ fn hot_key(report: &HotKeysReport) -> Option<LoadFinding> {
     })
 }
 
-fn details(finding: &Finding, session: &Session) -> Option<Markup> {
+fn details(finding: &Finding, session: &Session) -> Option<Html> {
     let subject = finding.subject.as_str();
     Some(match subject {
         _ if session.facts().members.iter().any(|member| member.id == subject) => {
@@ -97,7 +97,7 @@ fn details(finding: &Finding, session: &Session) -> Option<Markup> {
     })
 }
 
-fn of_doctor(finding: &Finding, session: &Session) -> Markup {
+fn of_doctor(finding: &Finding, session: &Session) -> Html {
     let tone = match finding.severity {
         Severity::Fault => Tone::Bad,
         Severity::Warning => Tone::Warn,
@@ -116,7 +116,7 @@ fn of_doctor(finding: &Finding, session: &Session) -> Markup {
     } }
 }
 
-pub(super) async fn panel(view: &View<'_>) -> Markup {
+pub(super) async fn panel(view: &View<'_>) -> Html {
     let (run, (load, unknown)) = join(view.run("doctor", Problems::InReport), of_load(view.console)).await;
     let Some((doctor, session)) = run.report::<DoctorReport>().zip(run.session()) else { return html! {} };
     let (problems, notes) = doctor.findings.split_at(doctor.faults + doctor.warnings);

@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use tokio::time::timeout;
 
 use super::run::{CommandLine, CommandRun};
@@ -49,11 +49,11 @@ struct ConsolePage {
     /// The entry of the navigation.
     section: &'static str,
     /// This part is never loaded again, so it can have input fields.
-    head: Markup,
+    head: Html,
     panels: Vec<Panel>,
 }
 
-type Draw = for<'a> fn(&'a View<'a>) -> LocalBoxFuture<'a, Markup>;
+type Draw = for<'a> fn(&'a View<'a>) -> LocalBoxFuture<'a, Html>;
 
 struct Panel {
     id: &'static str,
@@ -121,7 +121,7 @@ impl View<'_> {
     }
 
     /// Shows a report as the terminal does.
-    async fn table(&self, line: impl Into<CommandLine>, problems: Problems) -> Markup {
+    async fn table(&self, line: impl Into<CommandLine>, problems: Problems) -> Html {
         let run = self.run(line, problems).await;
         html! { @if let Some(outcome) = run.outcome() { (html::table(&outcome.table)) } }
     }
@@ -131,7 +131,7 @@ impl View<'_> {
     }
 }
 
-fn problems(run: &CommandRun, problems: Problems, cli: &str) -> Markup {
+fn problems(run: &CommandRun, problems: Problems, cli: &str) -> Html {
     let Some(outcome) = run.outcome() else { return html! {} };
     let is_shown = problems == Problems::Shown || outcome.table.blocks.is_empty();
     html! {
@@ -142,13 +142,13 @@ fn problems(run: &CommandRun, problems: Problems, cli: &str) -> Markup {
     }
 }
 
-fn command(cli: &str, line: &CommandLine) -> Markup {
+fn command(cli: &str, line: &CommandLine) -> Html {
     html! { code.command { (cli) " " (line) } }
 }
 
 impl Console<'_> {
     /// The whole page, or only one panel if the parameter `panel` names it.
-    pub(super) async fn render(&self, name: &str, parameters: &FormParameters) -> Option<Markup> {
+    pub(super) async fn render(&self, name: &str, parameters: &FormParameters) -> Option<Html> {
         let page = match name {
             "" => overview::page(),
             "encryption" => encryption::page(),
@@ -173,7 +173,7 @@ impl Console<'_> {
         Some(self.layout(&page, join_all(page.panels.iter().map(first_load)).await))
     }
 
-    async fn draw(&self, panel: &Panel, parameters: &FormParameters) -> Markup {
+    async fn draw(&self, panel: &Panel, parameters: &FormParameters) -> Html {
         let view = View { console: self, parameters, runs: RefCell::default(), state: RefCell::default() };
         let body = (panel.draw)(&view).await;
         let (mut runs, now) = (view.runs.take(), utc(self.unix_ms()));
@@ -194,7 +194,7 @@ impl Console<'_> {
         }
     }
 
-    fn layout(&self, page: &ConsolePage, panels: Vec<Markup>) -> Markup {
+    fn layout(&self, page: &ConsolePage, panels: Vec<Html>) -> Html {
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -236,7 +236,7 @@ impl Console<'_> {
     }
 }
 
-fn placeholder(panel: &Panel) -> Markup {
+fn placeholder(panel: &Panel) -> Html {
     html! {
         div.panel.card[!panel.title.is_empty()] id=(panel.id) data-refresh="0" {
             @if !panel.title.is_empty() { h2 { (panel.title) } }

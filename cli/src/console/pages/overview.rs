@@ -1,7 +1,7 @@
 //! The members, and what needs attention.
 
 use futures_util::future::{join_all, join3};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     ConsolePage, LIVE, OFTEN, Panel, Problems, RARELY, View, activity, backups, encryption, findings, panel,
@@ -60,14 +60,14 @@ fn warning_codes(run: &CommandRun) -> String {
 }
 
 /// The badge on every page.
-pub(crate) async fn health(view: &View<'_>) -> Markup {
+pub(crate) async fn health(view: &View<'_>) -> Html {
     let run = view.console.query(CommandLine::new("cluster status")).await;
     let Cell { text, tone } = run.report().map_or(Cell::new(Tone::Bad, "No member answers"), verdict);
     view.state.replace(format!("{text} {}", warning_codes(&run)));
     badge(tone, &text)
 }
 
-async fn cluster(view: &View<'_>) -> Markup {
+async fn cluster(view: &View<'_>) -> Html {
     let run = view.run("cluster status", Problems::InReport).await;
     let Some(status) = run.report::<StatusReport>() else { return html! {} };
     let answering = status.members.iter().filter(|member| member.answered).count();
@@ -106,7 +106,7 @@ async fn cluster(view: &View<'_>) -> Markup {
     }
 }
 
-async fn protection(view: &View<'_>) -> Markup {
+async fn protection(view: &View<'_>) -> Html {
     let (status, backups, (load, unknown)) = join3(
         view.run("encryption status", Problems::InReport),
         view.run("backup list", Problems::InReport),
@@ -130,7 +130,7 @@ async fn protection(view: &View<'_>) -> Markup {
     }
 }
 
-async fn jobs(view: &View<'_>) -> Markup {
+async fn jobs(view: &View<'_>) -> Html {
     let commands = ["encryption status", "encryption rewrite status", "backup list", "cluster status"];
     let runs = join_all(commands.map(|command| view.console.query_if_permitted(command))).await;
     let mut bars = Vec::new();

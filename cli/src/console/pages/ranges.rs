@@ -1,6 +1,6 @@
 //! Where the data is, what is moving, and where the load is.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ConsolePage, FormParameters, LIVE, OFTEN, Panel, Problems, View, panel};
 use crate::cluster::placement::reports::{GroupHealth, GroupPlacementView, ReplicaState};
@@ -28,7 +28,7 @@ pub fn page(parameters: &FormParameters) -> ConsolePage {
     ConsolePage { head, ..ConsolePage::new("ranges", "Ranges", panels) }
 }
 
-async fn heat_map(view: &View<'_>) -> Markup {
+async fn heat_map(view: &View<'_>) -> Html {
     if let Some(last) = view.console.load.last() {
         view.cite(last, Problems::InReport);
     }
@@ -40,12 +40,12 @@ async fn heat_map(view: &View<'_>) -> Markup {
 }
 
 /// The last column of the heat map.
-async fn hot_keys(view: &View<'_>) -> Markup {
+async fn hot_keys(view: &View<'_>) -> Html {
     let Some(run) = view.console.load.last() else { return empty("Waiting for the first sample…") };
     html! { @if let Some(outcome) = view.cite(run, Problems::Shown).outcome() { (html::table(&outcome.table)) } }
 }
 
-async fn placement(view: &View<'_>) -> Markup {
+async fn placement(view: &View<'_>) -> Html {
     let run = view.run("cluster status", Problems::InReport).await;
     let Some(status) = run.report::<StatusReport>() else { return html! {} };
     let Some(placement) = &status.placement else {
@@ -80,7 +80,7 @@ async fn placement(view: &View<'_>) -> Markup {
     html::table(&placement.append_to(Table::new()).grid(groups))
 }
 
-async fn list(view: &View<'_>) -> Markup {
+async fn list(view: &View<'_>) -> Html {
     let run = view.run("range list", Problems::Shown).await;
     let Some(report) = run.report::<RangeListReport>() else { return html! {} };
     let pages = Vec::from_iter(report.ranges.chunks(PAGE_RANGES));

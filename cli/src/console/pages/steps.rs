@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ConsolePage, FormParameters, Panel, Problems, RARELY, View, command, panel, problems};
 use crate::console::Console;
@@ -42,7 +42,7 @@ pub fn start_page(console: &Console<'_>, parameters: &FormParameters) -> Option<
     Some(ConsolePage { head, ..ConsolePage::new("encryption", step.title, panels) })
 }
 
-async fn preflight(view: &View<'_>) -> Markup {
+async fn preflight(view: &View<'_>) -> Html {
     match GuidedStep::find(view.parameters.get("step")).and_then(|step| step.check) {
         Some(check) => checks(view, check).await,
         None => html! {},
@@ -50,7 +50,7 @@ async fn preflight(view: &View<'_>) -> Markup {
 }
 
 /// Shows the problems of a dry run, and folds its table.
-pub(super) async fn checks(view: &View<'_>, command: &'static str) -> Markup {
+pub(super) async fn checks(view: &View<'_>, command: &'static str) -> Html {
     let run = view.run(command, Problems::InReport).await;
     let Some((CheckReport { judgement, .. }, outcome)) = run.report().zip(run.outcome()) else {
         return html! {};
@@ -70,7 +70,7 @@ pub fn run_page(console: &Console<'_>, parameters: &FormParameters) -> Option<Co
     Some(ConsolePage::new("encryption", started.step.title, [panel!("run", "Progress", REFRESH, run)]))
 }
 
-pub fn state_badge(run: &CommandRun) -> Markup {
+pub fn state_badge(run: &CommandRun) -> Html {
     match (run.outcome(), run.error()) {
         (None, _) if run.question().is_some() => badge(Tone::Warn, "waits for your confirmation"),
         (None, _) => badge(Tone::Plain, "running"),
@@ -79,12 +79,12 @@ pub fn state_badge(run: &CommandRun) -> Markup {
     }
 }
 
-pub fn progress(run: &CommandRun) -> Markup {
+pub fn progress(run: &CommandRun) -> Html {
     let (text, bars) = run.session().map(|session| session.progress().current()).unwrap_or_default();
     html! { p.line { (text) } (html::progress_bars(bars)) }
 }
 
-async fn run(view: &View<'_>) -> Markup {
+async fn run(view: &View<'_>) -> Html {
     let Some(started) = view.console.steps.get(view.parameters.get("run")) else { return html! {} };
     let (run, question) = (&started.run, started.run.question());
     if run.outcome().is_some() || question.is_some() {

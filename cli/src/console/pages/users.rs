@@ -1,7 +1,7 @@
 //! The users, and the quotas that limit them.
 
 use futures_util::future::join;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ConsolePage, OFTEN, Panel, Problems, View, panel};
 use crate::console::html::{self, empty};
@@ -19,7 +19,7 @@ pub fn page() -> ConsolePage {
     ConsolePage::new("users", "Users", panels)
 }
 
-async fn users(view: &View<'_>) -> Markup {
+async fn users(view: &View<'_>) -> Html {
     let (run, quotas) =
         join(view.run("user list", Problems::Shown), view.console.query_if_permitted("quota list")).await;
     let Some(UsersReport { users, .. }) = run.report() else { return html! {} };
@@ -63,7 +63,7 @@ fn writes_to(grant: &str, resource: &str) -> bool {
         && (covers(granted, resource) || covers(resource, granted) || is_inside || is_in_all_databases)
 }
 
-async fn quotas(view: &View<'_>) -> Markup {
+async fn quotas(view: &View<'_>) -> Html {
     view.table("quota list", Problems::Shown).await
 }
 

@@ -21,7 +21,6 @@ mod envelope;
 mod error;
 mod file;
 #[cfg(any(test, feature = "testing"))]
-#[expect(clippy::disallowed_methods, reason = "no encrypted data is stored")]
 pub mod fuzz;
 mod key;
 mod nonce;
@@ -34,7 +33,6 @@ mod object;
 mod raft;
 mod storage;
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "no encrypted data is stored")]
 mod tests;
 mod wrapping;
 

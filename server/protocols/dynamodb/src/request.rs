@@ -346,7 +346,7 @@ fn has_name_characters(text: &str) -> bool {
 pub fn enveloped(error: Error) -> Error {
     match error.exception {
         Exception::Validation if !error.message.starts_with("Supplied AttributeValue") => {
-            violations_error(&[error.message.to_string()])
+            violations_error(&[error.message])
         }
         _ => error,
     }

@@ -1,6 +1,10 @@
 //! The hash slots of Redis Cluster. Keys with the same hash tag have the same slot, and so the same group.
 
+use std::ops::RangeInclusive;
+use std::slice;
+
 pub const SLOTS: u16 = 16384;
+pub(crate) const ALL_SLOTS: &[RangeInclusive<u16>] = slice::from_ref(&(0..=SLOTS - 1));
 
 pub fn slot_of(key: &[u8]) -> u16 {
     elastickv_crc::crc16_xmodem(hash_tag(key).unwrap_or(key)) % SLOTS

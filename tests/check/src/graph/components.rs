@@ -36,7 +36,6 @@ pub(super) fn cyclic<W: Copy>(graph: &Graph<W>, follow: impl Fn(W) -> bool) -> V
     found
 }
 
-#[expect(clippy::indexing_slicing, reason = "all vectors have an element for each node")]
 impl ComponentSearch {
     fn is_new(&self, node: u32) -> bool {
         self.order[node as usize] == UNVISITED

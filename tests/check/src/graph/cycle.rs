@@ -50,7 +50,6 @@ struct CycleSearch<'g, W> {
     visited_edges: usize,
 }
 
-#[expect(clippy::indexing_slicing, reason = "nodes are below the length of each vector, by Graph::new")]
 impl<'g, W: Copy> CycleSearch<'g, W> {
     fn new(graph: &'g Graph<W>) -> Self {
         let nodes = graph.nodes();

@@ -70,7 +70,7 @@ impl Txn for LossyProxy {
     async fn commit(&self, request: Request<CommitRequest>) -> Answer<CommitResponse> {
         let answer = TxnClient::new(self.real.clone()).commit(request.into_inner()).await?;
         let lose = |left: usize| left.checked_sub(1);
-        if self.to_lose.fetch_update(Ordering::SeqCst, Ordering::SeqCst, lose).is_ok() {
+        if self.to_lose.try_update(Ordering::SeqCst, Ordering::SeqCst, lose).is_ok() {
             self.lost.fetch_add(1, Ordering::SeqCst);
             return Err(Status::unavailable("the response was dropped"));
         }

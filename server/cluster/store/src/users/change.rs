@@ -281,7 +281,7 @@ impl UserRegistry {
             UserChange::SuspendScripts => user.are_scripts_suspended = true,
             UserChange::Remove => {}
         }
-        let user = Some(user).filter(|_| !matches!(change, UserChange::Remove));
+        let user = (!matches!(change, UserChange::Remove)).then_some(user);
         self.check_administrator_remains(all, name, user.as_ref())?;
         Ok(ChangedUser { has_changed: user.as_ref() != old, user, secrets, unconfirmed: Vec::new() })
     }

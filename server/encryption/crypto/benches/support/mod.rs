@@ -65,7 +65,7 @@ pub fn text(len: usize) -> Vec<u8> {
     let words: Vec<&str> = WORDS.split_whitespace().collect();
     let picks = random(len + 16);
     let mut out = Vec::with_capacity(len + 16);
-    for pick in picks.chunks_exact(2) {
+    for pick in picks.as_chunks::<2>().0 {
         let at = usize::from(pick[0]) * usize::from(pick[1]) * words.len() / (256 * 256);
         out.extend_from_slice(words[at].as_bytes());
         out.push(b' ');
@@ -81,8 +81,8 @@ pub fn text(len: usize) -> Vec<u8> {
 pub fn json(len: usize) -> Vec<u8> {
     let digits = random(len + 16);
     let mut out = Vec::with_capacity(len + 256);
-    for (at, pick) in digits.chunks_exact(8).enumerate() {
-        let number = u64::from_le_bytes(pick.try_into().expect("eight bytes"));
+    for (at, pick) in digits.as_chunks::<8>().0.iter().enumerate() {
+        let number = u64::from_le_bytes(*pick);
         let record = format!(
             "{{\"id\":{},\"user\":\"user-{:06}\",\"email\":\"u{:x}@example.com\",\"created_at\":\"2026-04-{:02}T{:02}:{:02}:00Z\",\"active\":{},\"balance\":{}.{:02},\"tags\":[\"a{}\",\"beta\"]}},",
             1000 + at,

@@ -8,7 +8,9 @@ use futures_util::future::{BoxFuture, join};
 use http::Request;
 use http::request::Builder;
 use reqsign_core::{ProvideCredential, Signer};
-use reqsign_google::{Credential, DefaultCredentialProvider, RequestSigner, VmMetadataCredentialProvider};
+use reqsign_google::{
+    Credential, DefaultCredentialProvider, RequestSigner, ServiceAccount, VmMetadataCredentialProvider,
+};
 use serde_json::json;
 
 use super::error::{KmsError, KmsProblem, KmsResult};
@@ -71,13 +73,14 @@ impl GcpKms {
 
     async fn account(&self) -> Option<String> {
         let used = self.signer.credential_for(None).await.ok()?;
-        if let Some(email) = used.service_account.map(|account| account.client_email).or(used.signer_email) {
-            return Some(email);
+        if let Some(email) = used.service_account().map(ServiceAccount::client_email).or(used.signer_email())
+        {
+            return Some(email.to_owned());
         }
         // Report the service account of the machine only if the token in use comes from the metadata server.
         let (provider, context) = (VmMetadataCredentialProvider::new(), signing::context(&self.http));
-        if provider.provide_credential(&context).await.ok()??.token?.access_token != used.token?.access_token
-        {
+        let of_machine = provider.provide_credential(&context).await.ok()??;
+        if of_machine.token()?.access_token() != used.token()?.access_token() {
             return None;
         }
         let host = variable("GCE_METADATA_HOST").unwrap_or_else(|| "metadata.google.internal".to_owned());

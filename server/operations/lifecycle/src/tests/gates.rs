@@ -296,8 +296,8 @@ proptest! {
         let gate = Gate::EnableRaft;
         let judgement = case.judge(gate);
         let is_faulty = |position: usize| problems.iter().any(|(of, _)| *of == position);
-        for position in 0..4 {
-            let name = &case.reports[position].member.name;
+        for (position, report) in case.reports.iter().enumerate() {
+            let name = &report.member.name;
             let blocked = judgement.blockers().any(|found| found.member.as_ref() == Some(name));
             prop_assert_eq!(blocked, is_faulty(position), "{}: {:?}", name, judgement);
         }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::{Command, CommandTable, Scheduling};
 use crate::reply::{Protocol, Reply};
-use crate::slots::{SLOTS, slot_of};
+use crate::slots::{ALL_SLOTS, SLOTS, slot_of};
 use crate::storage::{Cursor, DATABASES, partition, partition_at, root_key};
 
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -174,7 +174,7 @@ impl Request {
             start: partition(database, *slots.start()),
             end: partition(database, slots.end() + 1),
         };
-        let spans = self.listed_slots.as_deref().unwrap_or(&[0..=SLOTS - 1]).iter().map(span).collect();
+        let spans = self.listed_slots.as_deref().unwrap_or(ALL_SLOTS).iter().map(span).collect();
         self.permissions
             .allows(Action::Read, Resource::all(ResourceKind::Redis(Some(database))))
             .then_some(spans)

@@ -13,9 +13,7 @@ use super::layout::{self, ROOT_TAG, RootValue, TREES};
 use super::{KeyType, RootKey, Storage};
 use crate::error::{Result, WRONG_TYPE};
 use crate::grants;
-use crate::slots::SLOTS;
-
-const ALL_SLOTS: &[RangeInclusive<u16>] = &[0..=SLOTS - 1];
+use crate::slots::ALL_SLOTS;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyInfo {

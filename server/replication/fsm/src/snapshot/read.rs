@@ -182,8 +182,8 @@ impl ContentChecker {
 
     fn split_transactions(&mut self, body: &[u8]) -> Result<Vec<(Timestamp, TransactionOutcome)>, String> {
         self.begin(SectionKind::Transactions)?;
-        let chunks = body.chunks_exact(TRANSACTION_BYTES);
-        if !chunks.remainder().is_empty() {
+        let (chunks, rest) = body.as_chunks::<TRANSACTION_BYTES>();
+        if !rest.is_empty() {
             return Err("it contains an incomplete transaction".to_owned());
         }
         self.transactions += chunks.len();
@@ -191,7 +191,7 @@ impl ContentChecker {
             return Err("it contains too many transactions".to_owned());
         }
         let mut all = Vec::with_capacity(chunks.len());
-        for mut chunk in chunks {
+        for mut chunk in chunks.iter().map(|chunk| chunk.as_slice()) {
             let start_ts = Timestamp::from_u64(chunk.get_u64());
             if self.last_transaction.replace(start_ts).is_some_and(|last| last >= start_ts) {
                 return Err("its transactions are not in order".to_owned());

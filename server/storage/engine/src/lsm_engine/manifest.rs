@@ -65,7 +65,8 @@ pub(super) fn overwrite(files: &dyn Files, path: &Path, label: &[u8], bytes: &[u
 
 /// Zeroes after the entries make the length a multiple of `unit`.
 pub(super) fn encode(entries: &[ManifestEntry], unit: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = postcard::to_extend(entries, MAGIC.to_vec()).map_err(io::Error::other)?;
+    let mut bytes = MAGIC.to_vec();
+    postcard::to_extend(entries, &mut bytes).map_err(io::Error::other)?;
     bytes.resize((bytes.len() + size_of::<u128>()).next_multiple_of(unit) - size_of::<u128>(), 0);
     bytes.extend(xxh3_128(&bytes).to_be_bytes());
     Ok(bytes)
