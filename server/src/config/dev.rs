@@ -78,6 +78,8 @@ pub fn banner(config: &Config) -> Option<String> {
         "\
 elastickv is ready. This node is for development: it has no replicas and no
 authentication, and its KEK is stored beside its data.{exposure}
+For test suites, it accepts KMS keys, policies and recovery periods that have
+no effect. Other nodes refuse them.
 
   gRPC     {listen}
   Redis    {redis}

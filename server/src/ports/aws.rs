@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_aws::{HttpHandler, Port, PortStatistics};
+use elastickv_aws::{HttpHandler, Port, PortStatistics, Protection};
 use elastickv_dynamodb::DynamodbService;
 use elastickv_s3::{S3Service, S3Settings};
 use elastickv_sqs::{SqsService, SqsSettings};
@@ -26,8 +26,9 @@ pub struct AwsServer {
 
 impl AwsServer {
     pub fn start(node: &Node) -> Self {
-        let port = |statistics: Arc<dyn PortStatistics>| {
-            Port::new(node.store.clone(), node.clock.clone(), node.random.clone(), statistics)
+        let port = |service, statistics: Arc<dyn PortStatistics>| {
+            let protection = Protection::new(node.store.clone(), service, node.config.dev_dir.is_some());
+            Port::new(node.store.clone(), node.clock.clone(), node.random.clone(), statistics, protection)
         };
         let uses_tls = node.config.tls.is_some();
         let sqs = SqsSettings { uses_tls, measurements: node.metrics.queues.clone() };
@@ -38,9 +39,10 @@ impl AwsServer {
             gc_retention: node.config.gc_retention,
             statistics: node.metrics.buckets.clone(),
         };
-        let dynamodb = DynamodbService::start(port(node.metrics.dynamodb.clone()), node.config.gc_retention);
-        let sqs = SqsService::start(port(node.metrics.sqs.clone()), sqs);
-        let s3 = S3Service::start(port(node.metrics.s3.clone()), s3, sqs.clone());
+        let dynamodb =
+            DynamodbService::start(port("dynamodb", node.metrics.dynamodb.clone()), node.config.gc_retention);
+        let sqs = SqsService::start(port("sqs", node.metrics.sqs.clone()), sqs);
+        let s3 = S3Service::start(port("s3", node.metrics.s3.clone()), s3, sqs.clone());
         Self { dynamodb, sqs, s3, acceptors: Vec::new() }
     }
 

@@ -25,7 +25,7 @@ type Items = BTreeMap<String, Json>;
 #[ignore = "release: slow"]
 async fn background_work_survives_the_leader_and_leaves_nothing_behind() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let cluster = steady_config("dynamodb-tables").start().await?;
+    let cluster = steady_config("dynamodb-tables").setting("gc-retention", "27h").start().await?;
     let [leader, node, _] = cluster.leader_and_followers().await?;
     let (mut client, mut items) = (node.dynamodb(), Items::new());
     check_expiry_skips_junk_rows(leader).await?;

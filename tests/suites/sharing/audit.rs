@@ -100,7 +100,7 @@ async fn check_queues(user: &Tenant<'_>, log: &AuditLog<'_>) -> Result<()> {
     let mut client = user.sqs(0);
     let id = log.resolve(&format!("queue:{NAME}"), "id")?;
     let body = json!({"QueueName": NAME, "SourceArn": arn(NAME), "Attributes": {"DelaySeconds": "0"}, "Tags": {"a": "b"},
-    "TagKeys": ["a"], "Label": "a", "AWSAccountIds": ["1"], "Actions": ["*"]});
+    "TagKeys": ["a"], "Label": "a", "AWSAccountIds": ["123456789012"], "Actions": ["*"]});
     let operations = Vec::from_iter(
         rows(SQS_OPERATIONS).filter(|row| row.get(1) == Some(&"Definition")).map(|row| row[0]),
     );

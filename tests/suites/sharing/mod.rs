@@ -8,6 +8,7 @@ mod ports;
 mod previews;
 mod public_data;
 mod quotas;
+mod settings;
 
 use std::fs;
 use std::ops::Deref;

@@ -68,6 +68,8 @@ pub enum SafetyRule {
     Roles,
     /// A user needs a grant for each key, channel, table, queue and object that it uses.
     Grants,
+    /// The protocols of AWS refuse a setting that promises a protection which the cluster does not give.
+    EffectiveSettings,
     /// With `require-encryption`, a node accepts no write until the cluster encrypts it.
     RequiredEncryption,
     /// The memory of incomplete requests is limited.

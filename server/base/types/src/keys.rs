@@ -174,14 +174,15 @@ pub struct KekLabel {
 }
 
 impl KekLabel {
+    /// Whether the nodes read the KEK themselves, instead of calling a KMS.
+    pub fn is_local(&self) -> bool {
+        matches!(self.provider.as_str(), "file" | "env")
+    }
+
     /// Equal for the same KEK. The version of a local KEK is its fingerprint, and its name can differ between members.
     pub fn identity(&self) -> String {
         let Self { provider, key, version } = self;
-        if matches!(provider.as_str(), "file" | "env") {
-            version.clone()
-        } else {
-            format!("{provider}:{key}:{version}")
-        }
+        if self.is_local() { version.clone() } else { format!("{provider}:{key}:{version}") }
     }
 }
 

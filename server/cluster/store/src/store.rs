@@ -4,11 +4,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::ClusterVersion;
+use elastickv_fsm::{ClusterVersion, KeyState};
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_txn::MemoryBudget;
+use elastickv_types::KekLabel;
 
 use crate::access::{AccessControl, Authenticator, Payer, Permissions, Quotas};
 use crate::calls::{Router, Transport};
@@ -139,5 +140,12 @@ impl Store {
     pub fn encrypts_new_data(&self) -> bool {
         let control = self.groups().control().handle().applied().state.control.clone();
         control.is_some_and(|control| control.stage.storage().is_some() && control.stage.raft().is_some())
+    }
+
+    /// The KEK that wraps the DEKs. `None` until the cluster has DEKs.
+    pub fn kek(&self) -> Option<KekLabel> {
+        let control = self.groups().control().handle().applied().state.control?;
+        let (_, active) = control.keys.iter().find(|(_, key)| key.state == KeyState::Active)?;
+        Some(active.wrapping.as_ref()?.kek().clone())
     }
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_fsm::{KeyState, PlacementSettings};
+use elastickv_fsm::PlacementSettings;
 use elastickv_repository::{
     Backup, ClockLead, Description, Digest, DraftManifest, ErrorKind, Listed, Manifest, Placement,
     Repository, Result, Summary,
@@ -20,7 +20,7 @@ use elastickv_repository::{
 use elastickv_store::{HoldId, NameHasher, ReadAt, Requester};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::key_spaces::NAME_SECRET;
-use elastickv_types::{GroupId, KekLabel, SpanSet, Timestamp};
+use elastickv_types::{GroupId, SpanSet, Timestamp};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -59,13 +59,6 @@ pub(crate) fn step_bytes(rate: Option<NonZeroU64>) -> u64 {
 }
 
 impl Backups {
-    /// The KEK that wraps the DEKs. `None` until the cluster has DEKs.
-    pub(crate) fn cluster_kek(&self) -> Option<KekLabel> {
-        let control = self.store().groups().control().handle().applied().state.control?;
-        let (_, active) = control.keys.iter().find(|(_, key)| key.state == KeyState::Active)?;
-        Some(active.wrapping.as_ref()?.kek().clone())
-    }
-
     /// A timestamp at or above all acknowledged writes.
     pub(crate) async fn cluster_timestamp(&self) -> Result<Timestamp> {
         self.store().kv().begin(Requester::INTERNAL, ReadAt::Newest).await.map_err(unavailable)
@@ -97,7 +90,7 @@ impl Backups {
         // If the state cannot be decoded, a new backup by hand must still work.
         let is_own = |found: &&Description| {
             self.state().is_ok_and(|state| state.begun_by_hand.contains(&found.header_checksum))
-                && found.header.key.is_some() == self.cluster_kek().is_some()
+                && found.header.key.is_some() == self.store().kek().is_some()
         };
         if let Some(found) = existing.iter().rfind(|found| is_unfinished(found, false)).filter(is_own) {
             match self.complete_by_hand(job, self.growing_backup(target, found), now, options).await {
@@ -173,7 +166,7 @@ impl Backups {
                 .map_err(unavailable)?;
             repository.delete(&old.header.id).await?;
         }
-        let kek = match (self.cluster_kek(), self.kek()) {
+        let kek = match (self.store().kek(), self.kek()) {
             (Some(_), None) => return Err(self.here(ErrorKind::KekRefused.with("the node has no KEK"))),
             (Some(_), Some(kek)) => Some(kek),
             (None, _) => None,
@@ -223,7 +216,7 @@ impl Backups {
             reference: BackupRef::new(target, description),
             is_published: true,
             deferred: None,
-            cluster_kek: self.cluster_kek(),
+            cluster_kek: self.store().kek(),
         }
     }
 

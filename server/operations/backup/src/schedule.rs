@@ -328,7 +328,7 @@ impl Backups {
 
     /// Once the cluster has DEKs, no more data may go into a backup that is not encrypted.
     fn may_continue(&self, growing: &GrowingBackup) -> bool {
-        growing.known.kek.is_some() || self.cluster_kek().is_none()
+        growing.known.kek.is_some() || self.store().kek().is_none()
     }
 
     /// Begins or continues a full copy if the schedule needs one. Returns the time of the next round.
@@ -362,7 +362,7 @@ impl Backups {
     ) -> Result<Timestamp> {
         // The owner of the old KEK may know the key of the current backup.
         if let Some(current) = &state.current
-            && current.cluster_kek == self.cluster_kek()
+            && current.cluster_kek == self.store().kek()
             && !self.has_leaked_kek(current)
         {
             let due = current.known.from.saturating_add_ms(millis(schedule.full_every));

@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::{Refusal, RefusalKind, Signature};
+use crate::{Protection, Refusal, RefusalKind, Signature};
 
 /// A new connection is closed unless it sends a request with a valid signature within this time.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,6 +79,7 @@ pub struct Port {
     pub clock: SharedClock,
     pub random: SharedRandom,
     pub statistics: Arc<dyn PortStatistics>,
+    pub protection: Protection,
     /// Each connection has a receiver.
     closing: watch::Sender<bool>,
     keeps_alive: AtomicBool,
@@ -157,12 +158,14 @@ impl Port {
         clock: SharedClock,
         random: SharedRandom,
         statistics: Arc<dyn PortStatistics>,
+        protection: Protection,
     ) -> Arc<Self> {
         Arc::new(Self {
             store,
             clock,
             random,
             statistics,
+            protection,
             closing: watch::Sender::new(false),
             keeps_alive: true.into(),
         })

@@ -6,6 +6,7 @@
 mod commands;
 mod connection;
 mod json;
+mod protection;
 mod signature;
 
 pub use commands::{CommandEntry, CommandSet, Commands, LeaderCommand, Mode};
@@ -14,6 +15,7 @@ pub use connection::{
     RequestBody, Transfer, is_local_host, serve,
 };
 pub use json::{ParseError, ParsedBody, parse_json};
+pub use protection::{IneffectiveSetting, Protection};
 pub use signature::{ChunkVerifier, S3Signature, Service, Signature, header, query_parameters};
 
 /// The account in ARNs and URLs. A cluster has only one.

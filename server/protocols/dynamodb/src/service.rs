@@ -20,7 +20,7 @@ impl DynamodbService {
     /// Every node must start this service, even without a listener, because a leader executes the operations of all
     /// nodes. `gc_retention` limits point-in-time recovery.
     pub fn start(port: Arc<Port>, gc_retention: Duration) -> Arc<Self> {
-        let executor = RunOperation::start(port.store.clone(), port.random.clone(), gc_retention);
+        let executor = RunOperation::start(&port, gc_retention);
         maintenance::start(executor.clone());
         Arc::new(Self { port, executor })
     }

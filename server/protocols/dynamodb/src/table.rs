@@ -37,7 +37,7 @@ pub struct TableSettings {
     pub attributes: Vec<KeyAttribute>,
     pub capacity: Capacity,
     pub table_class: Option<String>,
-    /// Only reported. The keys of the cluster encrypt all tables.
+    /// The name under which the client knows the encryption of the cluster.
     pub kms_key: Option<String>,
     pub deletion_protection: bool,
     pub ttl_attribute: Option<String>,

@@ -31,11 +31,10 @@ use crate::storage::{BucketId, ShardId};
 use crate::xml::element;
 
 /// The beginnings of the headers that ask for something that we do not enforce.
-const UNSUPPORTED_HEADERS: [(&str, &str); 9] = [
+const UNSUPPORTED_HEADERS: [(&str, &str); 8] = [
     ("x-amz-server-side-encryption-customer-", "keys of clients (SSE-C)"),
     ("x-amz-copy-source-server-side-encryption-", "keys of clients (SSE-C)"),
-    ("x-amz-server-side-encryption-aws-kms-", "keys of single objects (SSE-KMS)"),
-    ("x-amz-server-side-encryption-context", "keys of single objects (SSE-KMS)"),
+    ("x-amz-server-side-encryption-context", "encryption contexts"),
     ("x-amz-grant-", "grants in ACLs"),
     ("x-amz-mfa", "MFA"),
     ("x-amz-write-offset-", "appends to objects"),

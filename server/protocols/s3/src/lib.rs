@@ -24,6 +24,7 @@ mod access;
 mod api;
 mod checksum;
 mod chunks;
+mod encryption;
 mod entries;
 mod error;
 mod events;

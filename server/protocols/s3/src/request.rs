@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use elastickv_aws::{HttpConnection, LeaderCommand, Mode};
+use elastickv_aws::{HttpConnection, LeaderCommand, Mode, Protection};
 use elastickv_store::{AuditedCall, MemoryCharge, Store};
 use elastickv_sys::task;
 use http::HeaderMap;
@@ -18,11 +18,12 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use crate::access::Caller;
 use crate::api::S3Operation;
 use crate::checksum::{Checksum, Hashers};
+use crate::encryption::{self, CIPHER_HEADER, KEY_HEADER};
 use crate::error::{Code, Error, Result};
 use crate::payload::{ByteStream, Payload};
 use crate::service::S3Service;
 use crate::settings::Expiration;
-use crate::storage::{BucketId, Object, ObjectKey, VersionId};
+use crate::storage::{Attributes, BucketId, Object, ObjectKey, VersionId};
 use crate::xml::{self, Element};
 
 const MAX_KEY_BYTES: usize = 1024;
@@ -134,6 +135,10 @@ pub fn quoted_etag(md5: &Checksum) -> String {
 }
 
 impl S3Request<'_> {
+    pub fn protection(&self) -> &Protection {
+        &self.service.port.protection
+    }
+
     pub fn store(&self) -> &Store {
         &self.service.port.store
     }
@@ -273,8 +278,9 @@ impl S3Reply {
         self.header_if("x-amz-expiration", expiration.map(text))
     }
 
-    pub fn encryption(self, is_encrypted: bool) -> Self {
-        self.header_if("x-amz-server-side-encryption", is_encrypted.then_some("AES256"))
+    pub fn encryption(self, request: &S3Request<'_>, attributes: &Attributes) -> Self {
+        let (cipher, key) = encryption::of_object(request.protection(), attributes);
+        self.header_if(CIPHER_HEADER, cipher).header_if(KEY_HEADER, key)
     }
 
     pub fn checksum(self, checksum: &Checksum, object: &Object) -> Self {

@@ -5,9 +5,10 @@
 //! value cannot be parsed, the row is damaged.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use elastickv_aws::ACCOUNT;
+use elastickv_aws::{ACCOUNT, Protection};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -155,7 +156,6 @@ impl QueueAttributes {
             let value = match &*name {
                 REDRIVE if !value.is_empty() => normal_redrive_policy(queue, &value)?,
                 REDRIVE_ALLOW if !value.is_empty() => check_allow_policy(&value).map(|()| value)?,
-                POLICY if !value.is_empty() => check_denies_nothing(&value).map(|()| value)?,
                 FIFO if value != "true" => {
                     return Err(invalid(FIFO, " Reason: Modifying queue type is not supported."));
                 }
@@ -170,6 +170,46 @@ impl QueueAttributes {
             ));
         }
         Ok(parsed)
+    }
+
+    /// Refuses the attributes of a change that would promise something false.
+    pub fn check_effects(&mut self, protection: &Protection) -> Result<()> {
+        let refuse = |name, reason: &dyn Display| invalid(name, &format!(" Reason: {reason}"));
+        if let Some(policy) = self.document(POLICY)? {
+            protection.check_policy(&policy).map_err(|error| refuse(POLICY, &error))?;
+        }
+        if protection.is_lenient() {
+            return Ok(());
+        }
+        if !["", DEFAULT_KMS_REUSE].contains(&self.get(KMS_REUSE)) {
+            return Err(refuse(
+                KMS_REUSE,
+                &"elastickv does not have data keys for single queues. Omit the attribute.",
+            ));
+        }
+        match (self.get(KMS_KEY), self.get(MANAGED_SSE)) {
+            ("", "true") => protection.check_encryption(None).map_err(|error| refuse(MANAGED_SSE, &error)),
+            ("", "false") if protection.may_report_encryption() => {
+                Err(refuse(MANAGED_SSE, &"This cluster encrypts all queues. Omit the attribute."))
+            }
+            ("", _) => {
+                // The cluster decides this attribute, so `CreateQueue` must not compare it with the stored one.
+                self.0.remove(MANAGED_SSE);
+                Ok(())
+            }
+            (key, _) => protection.check_encryption(Some(key)).map_err(|error| refuse(KMS_KEY, &error)),
+        }
+    }
+
+    /// Replaces the stored attributes about encryption with what is true now.
+    pub fn reported(mut self, protection: &Protection) -> BTreeMap<String, String> {
+        if !protection.is_lenient() {
+            let is_encrypted = protection.may_report_encryption();
+            let has_key = is_encrypted && protection.accepts_key(self.get(KMS_KEY));
+            self.0.insert(MANAGED_SSE.to_owned(), (is_encrypted && !has_key).to_string());
+            self.0.retain(|name, _| has_key || (name != KMS_KEY && name != KMS_REUSE));
+        }
+        self.0
     }
 
     /// Merges a change, and checks the rules that involve several attributes. After an error, `self` must be
@@ -303,19 +343,4 @@ fn check_allow_policy(text: &str) -> Result<()> {
             "Use allowAll, denyAll, or byQueue with 1 to 10 sourceQueueArns.",
         )),
     }
-}
-
-/// A policy is stored, but only grants decide. Its author must not believe that a `Deny` protects the queue.
-fn check_denies_nothing(text: &str) -> Result<()> {
-    let policy: Json = serde_json::from_str(text).map_err(|_| invalid(POLICY, ""))?;
-    let statements = policy
-        .get("Statement")
-        .map_or(&[][..], |json| json.as_array().map_or(std::slice::from_ref(json), Vec::as_slice));
-    if statements.iter().filter_map(|statement| statement.get("Effect")).all(|effect| effect == "Allow") {
-        return Ok(());
-    }
-    Err(invalid(
-        POLICY,
-        " Reason: elastickv does not enforce Deny statements. Use `elastickv-admin user revoke`.",
-    ))
 }

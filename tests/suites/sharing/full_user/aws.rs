@@ -38,7 +38,7 @@ pub async fn prepare(user: &Tenant<'_>) -> Result<Value> {
 }
 
 fn policy(action: &str, resource: &str) -> String {
-    let statement = json!({"Sid": text(7000), "Effect": "Deny", "Principal": "*", "Action": action, "Resource": resource});
+    let statement = json!({"Sid": text(7000), "Effect": "Allow", "Principal": {"AWS": "123456789012"}, "Action": action, "Resource": resource});
     json!({"Version": "2012-10-17", "Statement": [statement]}).to_string()
 }
 
@@ -111,7 +111,7 @@ fn queue_request(number: u32, receipt: &Value) -> Value {
         "Tags": Map::from_iter((0..50).map(|tag| (tag.to_string(), text(256).into()))),
         "TagKeys": [number.to_string()],
         "Label": format!("label{}", number % 5),
-        "AWSAccountIds": ["1"],
+        "AWSAccountIds": ["123456789012"],
         "Actions": ["*"],
         "SourceArn": sqs::arn("noisy"),
     })

@@ -96,7 +96,7 @@ impl Backups {
 
     pub(crate) fn check_encrypted(&self, repository: &Repository, description: &Description) -> Result<()> {
         let id = &description.header.id;
-        if description.header.key.is_none() && self.cluster_kek().is_some() {
+        if description.header.key.is_none() && self.store().kek().is_some() {
             let text = format!("backup {id} in {repository} is not encrypted, so it may be forged");
             return Err(ErrorKind::BackupNotEncrypted.with(text));
         }

@@ -10,12 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_aws::{ParsedBody, parse_json};
+use elastickv_aws::{ParsedBody, Port, parse_json};
 use elastickv_store::{
     Batch, CallKind, Executor, Freshness, Home, Job, Permissions, Procedure, ReadPace, RequestNumber,
     RunOutcome, Store, StoreError, Transaction,
 };
-use elastickv_sys::random::SharedRandom;
 use elastickv_types::Span;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -97,8 +96,9 @@ impl From<Error> for OperationResponse {
 }
 
 impl RunOperation {
-    pub fn start(store: Store, random: SharedRandom, gc_retention: Duration) -> Arc<Self> {
-        let shared = Arc::new(DatabaseContext::new(random, gc_retention, store.request_timeout()));
+    pub fn start(port: &Port, gc_retention: Duration) -> Arc<Self> {
+        let store = port.store.clone();
+        let shared = Arc::new(DatabaseContext::new(port, gc_retention));
         let executor = Executor::new(store.executors(), "dynamodb-writer");
         let tables = TableCache::start(&store, executor.clone(), shared.clone());
         let procedure = Arc::new(Self { store, executor, shared, tables, schema_changes: Notify::new() });

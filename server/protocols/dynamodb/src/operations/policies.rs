@@ -16,9 +16,8 @@ use crate::storage::Database;
 use crate::table::{Policy, Table};
 
 pub const OPERATIONS: &[Operation] = &[
-    Operation::new("PutResourcePolicy", TableAccess::Schema, put_policy).limits(
-        "Only for tables. The policy is stored, but it grants nothing. A policy with a `Deny` statement is refused.",
-    ),
+    Operation::new("PutResourcePolicy", TableAccess::Schema, put_policy)
+        .limits("Only for tables. A policy is refused unless it only allows the own account. Use grants."),
     Operation::new("GetResourcePolicy", TableAccess::Read, get_policy),
     Operation::new("DeleteResourcePolicy", TableAccess::Schema, delete_policy),
 ];
@@ -49,7 +48,7 @@ fn delete_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
 }
 
 pub fn next_revision(db: &Database<'_>, old: Option<Policy>, document: &str) -> Result<Policy> {
-    check_document(document)?;
+    check_document(db, document)?;
     let revision = match old {
         Some(old) if old.document == document => old.revision,
         Some(old) => db.now_ms().max(old.revision.saturating_add(1)),
@@ -58,29 +57,19 @@ pub fn next_revision(db: &Database<'_>, old: Option<Policy>, document: &str) -> 
     Ok(Policy { document: document.to_owned(), revision })
 }
 
-fn check_document(document: &str) -> Result<()> {
+fn check_document(db: &Database<'_>, document: &str) -> Result<()> {
     if document.len() > MAX_POLICY_BYTES {
         return Err(Error::invalid_parameter(format_args!(
             "Maximum policy size of {MAX_POLICY_BYTES} bytes exceeded"
         )));
     }
     let policy: Json = serde_json::from_str(document).unwrap_or_default();
-    let statements = match policy.get("Statement") {
-        Some(Json::Array(statements)) => statements.as_slice(),
-        Some(statement) => std::slice::from_ref(statement),
-        None => {
-            return Err(Error::invalid_parameter(
-                "Invalid policy document: It must be a JSON object with a Statement",
-            ));
-        }
-    };
-    match statements.iter().all(|statement| statement.get("Effect").is_some_and(|effect| effect == "Allow")) {
-        true => Ok(()),
-        false => Err(Error::validation(
-            "elastickv does not enforce policies, so the Effect of each statement must be Allow. To limit access, \
-             use `elastickv-admin user grant`",
-        )),
+    if policy.get("Statement").is_none() {
+        return Err(Error::invalid_parameter(
+            "Invalid policy document: It must be a JSON object with a Statement",
+        ));
     }
+    db.shared.protection.check_policy(&policy).map_err(|error| Error::validation(error.to_string()))
 }
 
 fn table_with_expected_revision(db: &Database<'_>, request: &RequestReader<'_>) -> Result<Table> {

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_aws::ACCOUNT;
+use elastickv_aws::{Port, Protection};
 use elastickv_store::{
     Action, Direction, Permissions, Resource, ResourceKind, Row, Transaction, UNRESTRICTED,
 };
@@ -45,6 +46,7 @@ const DELETED_ROWS_PER_STEP: NonZeroUsize = NonZeroUsize::new(512).unwrap();
 #[debug("DatabaseContext")]
 pub struct DatabaseContext {
     random: SharedRandom,
+    pub protection: Protection,
     /// How long the store keeps old versions.
     pub gc_retention: Duration,
     /// The time limit for one operation of a client. Writes run one at a time, so a slow write delays all others.
@@ -76,8 +78,14 @@ pub struct DroppedDataset {
 struct Deadline(Option<Instant>);
 
 impl DatabaseContext {
-    pub fn new(random: SharedRandom, gc_retention: Duration, time_limit: Duration) -> Self {
-        Self { random, gc_retention, time_limit, tables: ParsedTables::default() }
+    pub fn new(port: &Port, gc_retention: Duration) -> Self {
+        Self {
+            random: port.random.clone(),
+            protection: port.protection.clone(),
+            gc_retention,
+            time_limit: port.store.request_timeout(),
+            tables: ParsedTables::default(),
+        }
     }
 }
 

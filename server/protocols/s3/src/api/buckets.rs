@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use elastickv_store::{Action, Resource, ResourceKind};
 
-use super::{SETTING_BYTES, acl, writes};
+use super::{SETTING_BYTES, acl};
+use crate::encryption;
 use crate::error::{Code, Error, Result};
 use crate::events::test_message;
 use crate::request::{S3Reply, S3Request, xml_time};
@@ -172,12 +173,16 @@ pub(crate) async fn delete_policy(request: &mut S3Request<'_>) -> Result<S3Reply
 }
 
 pub(crate) async fn get_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
-    let default = (setting == Setting::Encryption && request.store().encrypts_new_data()).then(|| {
-        let cipher = element("ApplyServerSideEncryptionByDefault").with("SSEAlgorithm", "AES256");
-        element(setting.root()).child(element("Rule").child(cipher).with("BucketKeyEnabled", false))
-    });
-    let stored = request.find_bucket().await?.documents.remove(&setting);
-    let document = stored.or(default).map_or_else(|| setting.when_absent(), Ok)?;
+    let mut document = request.find_bucket().await?.documents.remove(&setting);
+    if setting == Setting::Encryption {
+        // A restore or a new KEK can make the stored setting false.
+        let stored =
+            document.filter(|stored| encryption::check_setting(request.protection(), stored).is_ok());
+        let default =
+            || request.store().encrypts_new_data().then(|| encryption::default_setting(setting.root()));
+        document = stored.or_else(default);
+    }
+    let document = document.map_or_else(|| setting.when_absent(), Ok)?;
     let (name, value) = TRANSITION_HEADER;
     Ok(S3Reply::xml(&document).header_if(name, (setting == Setting::Lifecycle).then_some(value)))
 }
@@ -200,10 +205,10 @@ async fn read_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<E
 
 pub(crate) async fn put_setting(request: &mut S3Request<'_>, setting: Setting) -> Result<S3Reply> {
     check_grants(request, setting, false)?;
-    if setting == Setting::Encryption {
-        writes::require_encryption(request)?;
-    }
     let document = read_setting(request, setting).await?;
+    if setting == Setting::Encryption {
+        encryption::check_setting(request.protection(), &document)?;
+    }
     let is_empty = setting == Setting::Tags && document.children.iter().all(|set| set.children.is_empty());
     let change = BucketChange::Document(setting, (!is_empty).then_some(document));
     let reply = request.change_bucket(change, if setting == Setting::Tags { 204 } else { 200 }).await?;

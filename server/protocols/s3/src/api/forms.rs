@@ -76,7 +76,7 @@ fn success_reply(request: &S3Request<'_>, fields: &FormFields, stored: &FoundObj
         let separator = if url.contains('?') { '&' } else { '?' };
         let target =
             format!("{url}{separator}bucket={}&key={key}&etag={}", request.bucket, url_encoded(&etag));
-        return writes::describe(S3Reply::new(303), stored).header("location", target);
+        return writes::describe(request, S3Reply::new(303), stored).header("location", target);
     }
     let reply = match fields.get("success_action_status").map(String::as_str) {
         Some("200") => S3Reply::new(200),
@@ -86,7 +86,7 @@ fn success_reply(request: &S3Request<'_>, fields: &FormFields, stored: &FoundObj
         }
         _ => S3Reply::new(204),
     };
-    writes::describe(reply, stored).header("location", location)
+    writes::describe(request, reply, stored).header("location", location)
 }
 
 /// Checks the fields against the policy. Returns the least and the greatest size of the file.

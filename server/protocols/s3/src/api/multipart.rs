@@ -12,6 +12,7 @@ use super::listings::storage_class;
 use super::writes::CopySource;
 use super::{LIST_BYTES, reads, writes};
 use crate::checksum::{Algorithm, Checksum, kind_name};
+use crate::encryption::{CIPHER_HEADER, DEFAULT_CIPHER};
 use crate::error::{Code, Error, Result};
 use crate::events::EventOrigin;
 use crate::payload::{checksum_header, wrong_checksum};
@@ -49,17 +50,22 @@ pub(crate) async fn create(request: &mut S3Request<'_>) -> Result<S3Reply> {
     };
     request.check_quota(0)?;
     let attributes = writes::attributes(request).await?;
-    let is_encrypted = attributes.is_encrypted;
     let random = request.service.port.random.bytes16();
     let id = request
-        .write(CreateUpload { object: request.object(), random, attributes, algorithm, is_composite })
+        .write(CreateUpload {
+            object: request.object(),
+            random,
+            attributes: attributes.clone(),
+            algorithm,
+            is_composite,
+        })
         .await?;
     let result =
         element("InitiateMultipartUploadResult").with("Bucket", &request.bucket).with("Key", &request.key);
     Ok(S3Reply::xml(&result.with("UploadId", hex::encode(id)))
         .header_if("x-amz-checksum-algorithm", algorithm)
         .header_if("x-amz-checksum-type", algorithm.map(|_| kind_name(is_composite)))
-        .encryption(is_encrypted))
+        .encryption(request, &attributes))
 }
 
 /// Also returns the checksum that the client has chosen.
@@ -82,8 +88,9 @@ fn part_etag(part: &Part) -> Result<String> {
 
 pub(crate) async fn put_part(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let (part, checksum) = store_part(request).await?;
-    let mut reply =
-        S3Reply::new(200).header("etag", part_etag(&part)?).encryption(request.store().encrypts_new_data());
+    let mut reply = S3Reply::new(200)
+        .header("etag", part_etag(&part)?)
+        .header_if(CIPHER_HEADER, request.store().encrypts_new_data().then_some(DEFAULT_CIPHER));
     if let Some(checksum) = checksum {
         reply = reply.header(&checksum.algorithm.header(), checksum);
     }
@@ -179,7 +186,7 @@ pub(crate) async fn complete(request: &mut S3Request<'_>) -> Result<S3Reply> {
     Ok(S3Reply::xml(&result)
         .version(stored.version)
         .expiration(stored.expiration.as_ref())
-        .encryption(attributes.is_encrypted))
+        .encryption(request, attributes))
 }
 
 /// This node computes the checksums. The commit only checks that no part was replaced meanwhile.

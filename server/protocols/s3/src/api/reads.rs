@@ -18,6 +18,7 @@ use super::locks;
 use super::writes::STORED_HEADERS;
 use crate::checksum::Checksum;
 use crate::chunks::NO_RECORD;
+use crate::encryption;
 use crate::error::{Code, Error, Result};
 use crate::payload::ByteStream;
 use crate::request::{ReplyBody, S3Reply, S3Request, http_time, is_modified_since, quoted_etag};
@@ -199,7 +200,9 @@ fn reserve_for_stranger(store: &Store, size: u64) -> Result<Arc<MemoryCharge>> {
 
 /// The stored headers, and those that the parameters `response-*` replace.
 fn stored_headers(request: &S3Request<'_>, found: &FoundObject, mut reply: S3Reply) -> Result<S3Reply> {
-    for (name, value) in &found.object.attributes.headers {
+    for (name, value) in
+        found.object.attributes.headers.iter().filter(|(name, _)| !encryption::is_header(name))
+    {
         reply.head = reply.head.header(name, &value[..]);
     }
     for name in STORED_HEADERS {
@@ -247,7 +250,7 @@ pub(crate) async fn get(request: &mut S3Request<'_>, with_body: bool) -> Result<
         .header_if("x-amz-tagging-count", Some(object.attributes.tags.len()).filter(|count| *count > 0))
         .header_if("x-amz-storage-class", object.attributes.storage_class.as_ref())
         .expiration(found.expiration.as_ref())
-        .encryption(object.attributes.is_encrypted);
+        .encryption(request, &object.attributes);
     if !with_body {
         return Ok(reply);
     }

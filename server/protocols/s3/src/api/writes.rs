@@ -22,11 +22,12 @@ use super::{SETTING_BYTES, acl, locks, reads};
 use crate::access::PublicAccess;
 use crate::checksum::{Algorithm, Checksums, Hashers};
 use crate::chunks::Destination;
+use crate::encryption::{self, CIPHER_HEADER, KEY_HEADER};
 use crate::error::{Code, Error, Result};
 use crate::events::EventOrigin;
 use crate::payload::Payload;
 use crate::request::{S3Reply, S3Request, check_key, is_bucket_name, quoted_etag, xml_time};
-use crate::settings::{EventKind, MAX_OBJECT_TAGS, PublicRead, check_cipher, check_tags, parse_tags};
+use crate::settings::{EventKind, MAX_OBJECT_TAGS, PublicRead, check_tags, parse_tags};
 use crate::storage::{
     Attributes, BacklogId, BeginBlob, BegunBlob, Blob, ChangeObject, Condition, FoundObject, GetObject, Id,
     NewContent, Object, ObjectChange, ObjectKey, Part, PutObject,
@@ -50,28 +51,22 @@ pub const STORED_HEADERS: [&str; 6] = [
 const STORAGE_CLASSES: [&str; 6] =
     ["STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR"];
 
-pub fn require_encryption(request: &S3Request<'_>) -> Result<()> {
-    let text = "This cluster is not encrypted. An operator can run `elastickv-admin encryption enable`.";
-    if request.store().encrypts_new_data() { Ok(()) } else { Err(Code::NotImplemented.with(text)) }
-}
-
 /// What the headers of a request say about a new object.
 pub(crate) async fn attributes(request: &S3Request<'_>) -> Result<Attributes> {
-    if let Some(cipher) = request.header("x-amz-server-side-encryption") {
-        check_cipher(cipher)?;
-        require_encryption(request)?;
-    }
+    let cipher = request.header(CIPHER_HEADER);
+    let key = request.header(KEY_HEADER);
+    encryption::check(request.protection(), cipher, key)?;
     let storage_class = request.header("x-amz-storage-class").unwrap_or("STANDARD");
     if !STORAGE_CLASSES.contains(&storage_class) {
         return Err(Code::InvalidStorageClass.detail("StorageClassRequested", storage_class));
     }
     let tags = form_urlencoded::parse(request.header("x-amz-tagging").unwrap_or_default().as_bytes());
     let attributes = Attributes {
-        headers: headers_to_store(request)?,
+        headers: [headers_to_store(request)?, encryption::headers_to_store(cipher, key)].concat(),
         tags: check_tags(tags.into_owned().collect(), MAX_OBJECT_TAGS)?,
         storage_class: (storage_class != "STANDARD").then(|| storage_class.to_owned()),
         is_public: acl::is_public(request)?,
-        is_encrypted: request.store().encrypts_new_data(),
+        is_encrypted: cipher.is_some() || request.store().encrypts_new_data(),
         lock: locks::of_upload(request).await?,
     };
     if attributes.is_public {
@@ -275,14 +270,14 @@ pub(crate) async fn put_body(request: &mut S3Request<'_>, event: EventKind) -> R
 }
 
 /// Adds the headers that describe a new object.
-pub fn describe(reply: S3Reply, stored: &FoundObject) -> S3Reply {
+pub fn describe(request: &S3Request<'_>, reply: S3Reply, stored: &FoundObject) -> S3Reply {
     let Object { etag, checksum, attributes, .. } = &stored.object;
     reply
         .header("etag", quoted_etag(etag))
         .checksum(checksum, &stored.object)
         .version(stored.version)
         .expiration(stored.expiration.as_ref())
-        .encryption(attributes.is_encrypted)
+        .encryption(request, attributes)
 }
 
 pub(crate) async fn put(request: &mut S3Request<'_>) -> Result<S3Reply> {
@@ -291,7 +286,8 @@ pub(crate) async fn put(request: &mut S3Request<'_>) -> Result<S3Reply> {
             Code::InvalidArgument.with("This operation does not accept a version-id or a part number.")
         );
     }
-    Ok(describe(S3Reply::new(200), &put_body(request, EventKind::Put).await?))
+    let stored = put_body(request, EventKind::Put).await?;
+    Ok(describe(request, S3Reply::new(200), &stored))
 }
 
 #[derive(Debug)]
@@ -391,12 +387,8 @@ pub(crate) async fn copy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let mut attributes = attributes(request).await?;
     let replaces_metadata = replaces(request, "x-amz-metadata-directive")?;
     let CopySource { key: source, found, names_version } = find_source(request).await?;
-    let changes = [
-        "x-amz-storage-class",
-        "x-amz-website-redirect-location",
-        "x-amz-server-side-encryption",
-        "x-amz-checksum-algorithm",
-    ];
+    let changes =
+        ["x-amz-storage-class", "x-amz-website-redirect-location", CIPHER_HEADER, "x-amz-checksum-algorithm"];
     if source == request.object()
         && !names_version
         && !replaces_metadata
@@ -408,11 +400,13 @@ pub(crate) async fn copy(request: &mut S3Request<'_>) -> Result<S3Reply> {
         ));
     }
     if !replaces_metadata {
-        let is_redirect = |(name, _): &(String, Bytes)| name == "x-amz-website-redirect-location";
-        attributes.headers.retain(is_redirect);
-        attributes
-            .headers
-            .extend(found.object.attributes.headers.iter().filter(|header| !is_redirect(header)).cloned());
+        let is_never_copied = |(name, _): &(String, Bytes)| {
+            name == "x-amz-website-redirect-location" || encryption::is_header(name)
+        };
+        attributes.headers.retain(is_never_copied);
+        attributes.headers.extend(
+            found.object.attributes.headers.iter().filter(|header| !is_never_copied(header)).cloned(),
+        );
     }
     if !replaces(request, "x-amz-tagging-directive")? {
         attributes.tags.clone_from(&found.object.attributes.tags);
@@ -433,7 +427,7 @@ pub(crate) async fn copy(request: &mut S3Request<'_>) -> Result<S3Reply> {
     let reply = S3Reply::xml(&result)
         .version(version)
         .expiration(expiration.as_ref())
-        .encryption(object.attributes.is_encrypted);
+        .encryption(request, &object.attributes);
     Ok(reply.header_if("x-amz-copy-source-version-id", source_version))
 }
 

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Result};
 use crate::storage::Bucket;
 use crate::xml::{Element, element, malformed};
 pub use cors::cors_headers;
@@ -103,11 +103,8 @@ impl Setting {
                 let known = ["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"];
                 ownership(&document).filter(|name| known.contains(name)).ok_or_else(malformed)?;
             }
-            Self::Encryption => {
-                let rule =
-                    document.find("Rule").and_then(|rule| rule.find("ApplyServerSideEncryptionByDefault"));
-                check_cipher(rule.ok_or_else(malformed)?.required("SSEAlgorithm")?)?;
-            }
+            // Its check needs the state of the cluster.
+            Self::Encryption => {}
         }
         Ok(document)
     }
@@ -128,20 +125,6 @@ fn complete_access_block(document: &Element) -> Result<Element> {
 
 fn ownership(document: &Element) -> Option<&str> {
     document.find("Rule")?.text_of("ObjectOwnership")
-}
-
-pub fn check_cipher(name: &str) -> Result<()> {
-    match name {
-        "AES256" => Ok(()),
-        "aws:kms" | "aws:kms:dsse" => {
-            Err(Error::unsupported("keys of single objects or buckets; use AES256"))
-        }
-        _ => Err(Error::argument(
-            "x-amz-server-side-encryption",
-            name,
-            "The encryption method specified is not supported",
-        )),
-    }
 }
 
 impl Bucket {

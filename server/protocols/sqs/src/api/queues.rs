@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use elastickv_aws::Protection;
 use elastickv_store::{Action, Resource, ResourceKind};
 use serde_json::json;
 
@@ -36,6 +37,10 @@ const SHARED_ACTIONS: [&str; 9] = [
 ];
 
 impl Client<'_> {
+    fn protection(&self) -> &Protection {
+        &self.admin.service.port.protection
+    }
+
     async fn change(&self, parameters: &SqsParameters, action: Action, change: QueueChange) -> Result<Json> {
         let queue = self.queue(parameters, action).await?;
         self.calls().run(ChangeQueue(queue.id, change), self.write_mode()).await?;
@@ -48,7 +53,8 @@ impl Client<'_> {
         queue: &str,
         given: BTreeMap<String, String>,
     ) -> Result<QueueAttributes> {
-        let parsed = QueueAttributes::parse(queue, given)?;
+        let mut parsed = QueueAttributes::parse(queue, given)?;
+        parsed.check_effects(self.protection())?;
         if let Some(policy) = parsed.redrive_policy()? {
             self.admin.queue(queue, Action::Write).await?;
             self.admin.queue(&policy.queue, Action::Write).await?;
@@ -155,7 +161,7 @@ pub(crate) async fn get_attributes(client: Client<'_>, parameters: SqsParameters
     let seconds = |unix_ms: u64| (unix_ms / 1000).to_string();
     let read_only =
         [seconds(queue.created_ms), seconds(queue.modified_ms), attributes::arn(client.region, &name.name)];
-    let mut all = queue.attributes.0;
+    let mut all = queue.attributes.reported(client.protection());
     all.extend(READ_ONLY.map(str::to_owned).into_iter().zip(read_only));
     if COUNTS.into_iter().any(is_wanted) {
         let depth = client.calls().measure(name.id).await?;
@@ -247,6 +253,8 @@ pub(crate) async fn add_permission(client: Client<'_>, parameters: SqsParameters
         "Action": one_or_list(actions.iter().map(|action| format!("SQS:{action}")).collect()),
         "Resource": arn,
     });
+    let checked = client.protection().check_policy(&json!({"Statement": statement}));
+    checked.map_err(|error| Error::invalid("PrincipalId", account_ids.join(","), error))?;
     let change = QueueChange::AddPermission { label, statement: statement.to_string(), arn };
     client.change(&parameters, Action::Manage, change).await
 }

@@ -77,7 +77,14 @@ fn names_in_tables(page: &str) -> impl Iterator<Item = &str> {
 }
 
 fn config(label: &str) -> ClusterConfig {
-    ClusterConfig::for_ranges(label).with_tls().with_redis().with_dynamodb().with_sqs().with_s3()
+    // Only a missing grant may be the reason for a refusal.
+    ClusterConfig::for_ranges(label)
+        .setting("testing-without", "effective-settings")
+        .with_tls()
+        .with_redis()
+        .with_dynamodb()
+        .with_sqs()
+        .with_s3()
 }
 
 #[tokio::test(flavor = "multi_thread")]

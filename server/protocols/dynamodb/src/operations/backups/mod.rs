@@ -30,8 +30,7 @@ pub const OPERATIONS: &[Operation] = &[
     Operation::new("RestoreTableToPointInTime", TableAccess::Schema, restore::to_point_in_time)
         .limits("See `UpdateContinuousBackups`. Restoring the current state works for every table."),
     Operation::new("UpdateContinuousBackups", TableAccess::Schema, recovery::update).limits(
-        "Recovery reaches back only nine tenths of `--gc-retention`, even if `RecoveryPeriodInDays` is longer. \
-         `EarliestRestorableDateTime` shows the real limit.",
+        "Nine tenths of `--gc-retention` must cover `RecoveryPeriodInDays`. The default is the longest such period.",
     ),
     Operation::new("DescribeContinuousBackups", TableAccess::Read, recovery::describe),
 ];
@@ -193,7 +192,7 @@ fn description(db: &Database<'_>, backup: &Backup, status: &str) -> Result<Json>
             "LocalSecondaryIndexes": indexes(false),
             "StreamDescription": describe_stream(table),
             "TimeToLiveDescription": settings.ttl_attribute.as_ref().map(|_| describe_ttl(settings)),
-            "SSEDescription": describe_encryption(settings),
+            "SSEDescription": describe_encryption(db, settings),
         },
     }})))
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::source_table;
 use crate::Json;
 use crate::error::{Error, Exception, Result};
-use crate::operations::tables::description::seconds;
+use crate::operations::tables::description::{seconds, without_nulls};
 use crate::request::RequestReader;
 use crate::storage::Database;
 use crate::table::{Recovery, Table};
@@ -28,12 +28,20 @@ pub fn update(db: &Database<'_>, body: &Json) -> Result<Json> {
     let name = request.string("TableName").table_name().required();
     let member = "PointInTimeRecoverySpecification";
     let days = request.structure(member, member).not_null().optional().and_then(|wanted| {
-        let days = wanted.integer("RecoveryPeriodInDays").range(1..=MAX_DAYS).optional().unwrap_or(MAX_DAYS);
-        wanted.boolean("PointInTimeRecoveryEnabled").required().then_some(days.cast_unsigned())
+        let days = wanted.integer("RecoveryPeriodInDays").range(1..=MAX_DAYS).optional();
+        let days = days.map_or_else(|| possible_days(db).max(1), i64::cast_unsigned);
+        wanted.boolean("PointInTimeRecoveryEnabled").required().then_some(days)
     });
     request.finish()?;
 
     let mut table = source_table(db, name)?;
+    if let Some(days) = days.filter(|days| *days > possible_days(db)) {
+        let hours = (days * 24 * 10).div_ceil(9);
+        return Err(Error::validation(format!(
+            "elastickv does not keep old versions for {days} day(s). An operator can start the nodes with \
+             `--gc-retention {hours}h`, or run `elastickv-admin backup schedule`, which can restore a table to any time."
+        )));
+    }
     let enabled_ms = table.settings.recovery.map_or(db.now_ms(), |recovery| recovery.enabled_ms);
     table.settings.recovery = days.map(|days| Recovery { enabled_ms, days });
     db.save_table(&table)?;
@@ -54,20 +62,31 @@ pub fn timestamp(db: &Database<'_>, table: &Table, time_ms: u64) -> Result<Times
 }
 
 /// Excludes the oldest tenth of the retention period, so that a restore can start before garbage collection.
+fn possible_ms(db: &Database<'_>) -> u64 {
+    millis(db.shared.gc_retention) / 10 * 9
+}
+
+fn possible_days(db: &Database<'_>) -> u64 {
+    let limit = MAX_DAYS.cast_unsigned();
+    if db.shared.protection.is_lenient() { limit } else { limit.min(possible_ms(db) / DAY_MS) }
+}
+
 fn earliest_ms(db: &Database<'_>, recovery: Recovery) -> u64 {
-    let period = (millis(db.shared.gc_retention) / 10 * 9).min(recovery.days.saturating_mul(DAY_MS));
+    let period = possible_ms(db).min(recovery.days.saturating_mul(DAY_MS));
     recovery.enabled_ms.max(db.now_ms().saturating_sub(period))
 }
 
 fn description(db: &Database<'_>, table: &Table) -> Json {
     let recovery = table.settings.recovery.map_or(json!({"PointInTimeRecoveryStatus": "DISABLED"}), |recovery| {
         let earliest = earliest_ms(db, recovery);
-        json!({
+        // The retention may have been shortened since. AWS has no period below one day.
+        let days = Some(recovery.days.min(possible_days(db))).filter(|days| *days > 0);
+        without_nulls(json!({
             "PointInTimeRecoveryStatus": "ENABLED",
-            "RecoveryPeriodInDays": recovery.days,
+            "RecoveryPeriodInDays": days,
             "EarliestRestorableDateTime": seconds(earliest),
             "LatestRestorableDateTime": seconds(earliest.max(db.now_ms().saturating_sub(REPORTED_LAG_MS))),
-        })
+        }))
     });
     json!({"ContinuousBackupsDescription": {
         "ContinuousBackupsStatus": "ENABLED",

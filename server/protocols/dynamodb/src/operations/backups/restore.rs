@@ -116,7 +116,7 @@ impl<'a> TargetTable<'a> {
         }
         remove_unused_attributes(&mut table);
         if let Some(encryption) = self.encryption {
-            encryption.apply(db, &mut table.settings);
+            encryption.apply(db, &mut table.settings)?;
         }
         Ok(table)
     }

@@ -57,7 +57,7 @@ pub fn describe(db: &Database<'_>, table: &Table, status: Status) -> Result<Json
         "StreamSpecification": describe_stream(table),
         "LatestStreamArn": stream.map(|stream| db.arn(&stream.resource(&table.name))),
         "LatestStreamLabel": stream.map(|stream| stream.label()),
-        "SSEDescription": describe_encryption(settings),
+        "SSEDescription": describe_encryption(db, settings),
         "TableClassSummary": settings.table_class.as_ref().map(|class| json!({"TableClass": class})),
         "DeletionProtectionEnabled": settings.deletion_protection,
         "RestoreSummary": settings.restore.as_ref().map(|restore| describe_restore(db, restore)),
@@ -100,11 +100,11 @@ pub fn describe_stream(table: &Table) -> Option<Json> {
     Some(json!({"StreamEnabled": true, "StreamViewType": stream.view_type}))
 }
 
-pub fn describe_encryption(settings: &TableSettings) -> Option<Json> {
-    settings
-        .kms_key
-        .as_ref()
-        .map(|key| json!({"Status": "ENABLED", "SSEType": "KMS", "KMSMasterKeyArn": key}))
+pub fn describe_encryption(db: &Database<'_>, settings: &TableSettings) -> Option<Json> {
+    let protection = &db.shared.protection;
+    let stored = settings.kms_key.as_ref().filter(|_| protection.may_report_encryption())?;
+    let key = if protection.accepts_key(stored) { stored } else { &protection.default_key_arn(db.region) };
+    Some(json!({"Status": "ENABLED", "SSEType": "KMS", "KMSMasterKeyArn": key}))
 }
 
 pub fn describe_ttl(settings: &TableSettings) -> Json {

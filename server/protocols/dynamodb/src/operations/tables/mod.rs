@@ -19,13 +19,15 @@ use crate::table::{Table, name_of};
 
 pub const OPERATIONS: &[Operation] = &[
     Operation::new("CreateTable", TableAccess::Schema, create::create_table).limits(
-        "The table is usable at once. Throughput, table class and `SSESpecification` are stored, but have no effect. \
+        "The table is usable at once. Throughput and table class are stored, but have no effect. \
+         `SSESpecification` needs an encrypted cluster. \
          No vector indexes and no global tables.",
     ),
     Operation::new("UpdateTable", TableAccess::Schema, update::update_table)
         .limits("As `CreateTable`. A deleted index disappears at once."),
     Operation::new("DeleteTable", TableAccess::Schema, delete_table).limits("The table disappears at once."),
-    Operation::new("DescribeTable", TableAccess::Read, describe_table).limits("Item counts and sizes are always current."),
+    Operation::new("DescribeTable", TableAccess::Read, describe_table)
+        .limits("Item counts and sizes are always current."),
     Operation::new("ListTables", TableAccess::Scan, list_tables),
 ];
 

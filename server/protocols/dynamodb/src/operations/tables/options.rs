@@ -1,6 +1,5 @@
 //! The members that `CreateTable` and `UpdateTable` have in common, apart from keys and throughput.
 
-use elastickv_aws::ACCOUNT;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -68,7 +67,7 @@ impl<'a> Options<'a> {
         settings.table_class = self.table_class.map(str::to_owned).or(settings.table_class.take());
         settings.deletion_protection = self.deletion_protection.unwrap_or(settings.deletion_protection);
         if let Some(encryption) = self.encryption {
-            encryption.apply(db, settings);
+            encryption.apply(db, settings)?;
         }
         match self.stream {
             None => Ok(()),
@@ -91,8 +90,13 @@ impl<'a> Encryption<'a> {
         Some(Self { is_enabled: encryption.boolean("Enabled").optional().unwrap_or(false), key })
     }
 
-    pub fn apply(self, db: &Database<'_>, settings: &mut TableSettings) {
-        let default_key = || format!("arn:aws:kms:{}:{ACCOUNT}:alias/aws/dynamodb", db.region);
+    pub fn apply(self, db: &Database<'_>, settings: &mut TableSettings) -> Result<()> {
+        let protection = &db.shared.protection;
+        if self.is_enabled {
+            protection.check_encryption(self.key).map_err(|error| Error::validation(error.to_string()))?;
+        }
+        let default_key = || protection.default_key_arn(db.region);
         settings.kms_key = self.is_enabled.then(|| self.key.map_or_else(default_key, str::to_owned));
+        Ok(())
     }
 }

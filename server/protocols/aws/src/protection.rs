@@ -1,0 +1,159 @@
+//! Settings that promise encryption or access. Such a setting has its effect, or is refused (ADR 111).
+
+use elastickv_store::Store;
+use elastickv_sys::safety_rules::SafetyRule;
+use serde_json::Value as Json;
+
+use crate::ACCOUNT;
+
+/// Why the cluster cannot keep the promise of a setting.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum IneffectiveSetting {
+    #[error("This cluster is not encrypted. An operator can run `elastickv-admin encryption enable`.")]
+    NotEncrypted,
+    #[error(
+        "elastickv does not have keys for single resources. Omit the key, or use alias/aws/{0} or the KEK of the cluster."
+    )]
+    OtherKey(&'static str),
+    #[error("elastickv does not enforce Deny statements. Use `elastickv-admin user revoke`.")]
+    Denial,
+    #[error("elastickv does not give access through policies. Use `elastickv-admin user grant`.")]
+    OtherPrincipal,
+}
+
+/// Compares the settings of clients with the state of the cluster.
+#[derive(Clone, Debug)]
+pub struct Protection {
+    store: Store,
+    /// The name of the protocol in the alias of its default key.
+    service: &'static str,
+    is_development: bool,
+}
+
+impl Protection {
+    pub fn new(store: Store, service: &'static str, is_development: bool) -> Self {
+        Self { store, service, is_development }
+    }
+
+    /// A development node stores and returns settings without effect, because test suites use invented keys.
+    pub fn is_lenient(&self) -> bool {
+        self.is_development || SafetyRule::EffectiveSettings.is_disabled()
+    }
+
+    /// Whether an answer may say that data is encrypted.
+    pub fn may_report_encryption(&self) -> bool {
+        self.is_lenient() || self.store.encrypts_new_data()
+    }
+
+    /// Checks a request for encryption, with the given key or the default key.
+    pub fn check_encryption(&self, key: Option<&str>) -> Result<(), IneffectiveSetting> {
+        if !self.may_report_encryption() {
+            return Err(IneffectiveSetting::NotEncrypted);
+        }
+        if key.is_some_and(|key| !self.accepts_key(key)) {
+            return Err(IneffectiveSetting::OtherKey(self.service));
+        }
+        Ok(())
+    }
+
+    /// A stored key id can become false, for example when the KEK is replaced. So answers check it again.
+    pub fn accepts_key(&self, key: &str) -> bool {
+        let is_kek = || self.store.kek().is_some_and(|kek| !kek.is_local() && names_key(key, &kek.key));
+        self.is_lenient() || is_default_key(key, self.service) || is_kek()
+    }
+
+    pub fn default_key_arn(&self, region: &str) -> String {
+        format!("arn:aws:kms:{region}:{ACCOUNT}:alias/aws/{}", self.service)
+    }
+
+    /// Checks the policy of a table or a queue. Only grants decide about access, so it must not say anything else.
+    pub fn check_policy(&self, policy: &Json) -> Result<(), IneffectiveSetting> {
+        let statements = one_or_many(policy.get("Statement"));
+        if statements.iter().any(|statement| statement.get("Effect").is_some_and(|effect| effect != "Allow"))
+        {
+            return Err(IneffectiveSetting::Denial);
+        }
+        if !self.is_lenient() && !statements.iter().all(allows_nothing_new) {
+            return Err(IneffectiveSetting::OtherPrincipal);
+        }
+        Ok(())
+    }
+}
+
+fn is_default_key(key: &str, service: &str) -> bool {
+    let alias = key.strip_prefix("arn:").and_then(|arn| arn.splitn(5, ':').nth(4)).unwrap_or(key);
+    alias.strip_prefix("alias/aws/") == Some(service)
+}
+
+/// AWS accepts the ARN of a key, and the id at its end.
+fn names_key(given: &str, kek: &str) -> bool {
+    given == kek || kek.split_once(":key/").is_some_and(|(_, id)| id == given)
+}
+
+fn one_or_many(json: Option<&Json>) -> &[Json] {
+    json.map_or(&[], |json| json.as_array().map_or(std::slice::from_ref(json), Vec::as_slice))
+}
+
+/// On AWS, a statement for the own account leaves the decision to IAM, as ours leaves it to the grants. A queue needs a
+/// statement there to receive the events of S3, which we deliver too.
+fn allows_nothing_new(statement: &Json) -> bool {
+    let is_for_events = || {
+        let conditions = statement.get("Condition").and_then(Json::as_object).into_iter().flatten();
+        let mut sources = conditions
+            .filter(|(operator, _)| {
+                ["ArnEquals", "ArnLike", "StringEquals", "StringLike"].contains(&operator.as_str())
+            })
+            .flat_map(|(_, keys)| one_or_many(keys.get("aws:SourceArn")))
+            .peekable();
+        let is_bucket = |arn: &Json| arn.as_str().is_some_and(|arn| arn.starts_with("arn:aws:s3:"));
+        sources.peek().is_some() && sources.all(is_bucket)
+    };
+    let own_account = format!("arn:aws:iam::{ACCOUNT}:root");
+    let is_known = |name: &Json| name == ACCOUNT || *name == own_account || name == "s3.amazonaws.com";
+    let names_only_known = match statement.get("Principal") {
+        Some(Json::Object(kinds)) => kinds.values().flat_map(|names| one_or_many(Some(names))).all(is_known),
+        Some(_) => false,
+        None => statement.get("NotPrincipal").is_none(),
+    };
+    names_only_known || is_for_events()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_are_recognized_in_each_form_of_aws() {
+        assert!(is_default_key("alias/aws/sqs", "sqs"));
+        assert!(is_default_key("arn:aws:kms:eu-west-1:123456789012:alias/aws/sqs", "sqs"));
+        for other in ["alias/aws/s3", "alias/my/alias/aws/sqs", "aws/sqs", ""] {
+            assert!(!is_default_key(other, "sqs"), "{other}");
+        }
+        let kek = "arn:aws:kms:eu-west-1:111122223333:key/1234abcd";
+        assert!(names_key(kek, kek) && names_key("1234abcd", kek));
+        for other in ["abcd", "", "arn:aws:kms:us-east-1:111122223333:key/1234abcd"] {
+            assert!(!names_key(other, kek), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_statement_may_name_only_the_own_account_and_the_events_of_s3() {
+        let from =
+            |operator: &str, arn| json!({"Principal": "*", "Condition": {operator: {"aws:SourceArn": arn}}});
+        for (statement, expected) in [
+            (json!({"Principal": {"AWS": "arn:aws:iam::123456789012:root"}}), true),
+            (json!({"Principal": {"Service": ["s3.amazonaws.com"]}}), true),
+            (from("ArnLike", "arn:aws:s3:::photos"), true),
+            (from("ArnNotLike", "arn:aws:s3:::photos"), false),
+            (from("ArnLike", "arn:aws:sns:us-east-1:123456789012:topic"), false),
+            (json!({"Principal": "*"}), false),
+            (json!({"Principal": {"AWS": ["123456789012", "111122223333"]}}), false),
+            (json!({"Principal": {"AWS": "arn:aws:iam::123456789012:role/reader"}}), false),
+            (json!({"NotPrincipal": {"AWS": "123456789012"}}), false),
+        ] {
+            assert_eq!(allows_nothing_new(&statement), expected, "{statement}");
+        }
+    }
+}
