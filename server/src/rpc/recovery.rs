@@ -47,19 +47,26 @@ impl RecoveryService {
         if !assessment.groups.contains_key(&GroupId::CONTROL) {
             assessment = self.node.balancer.assess_completely(lost).await?;
         }
-        let names = known_names(&self.backups).await;
-        let mut response = report(assessment, &names);
-        if let Some(url) = request.backup_url.filter(|_| !response.ranges.is_empty()) {
+        let mut names = known_names(&self.backups).await;
+        let mut newest_backup = None;
+        let mut backup_problem = String::new();
+        if let Some(url) = request.backup_url.filter(|_| !assessment.lost_writes.is_empty()) {
             let [url, id] = [url, request.backup_id].map(|text| Some(text).filter(|text| !text.is_empty()));
             let until = (request.backup_until > 0).then_some(Timestamp::from_u64(request.backup_until));
             match self.backups.newest_backup(url, id.as_deref(), until).await {
-                Ok(newest) => {
-                    response.newest_backup = newest.map(|it| known_backup(&BackupState::default(), &it))
+                Ok(Some(backup)) => {
+                    newest_backup = Some(known_backup(&BackupState::default(), &backup.known));
+                    for (kind, name, spans) in backup.names {
+                        if let Some(known) = names.iter_mut().find(|known| known.kind == kind) {
+                            known.names.push((name, spans));
+                        }
+                    }
                 }
-                Err(error) => response.backup_problem = error.message,
+                Ok(None) => {}
+                Err(error) => backup_problem = error.message,
             }
         }
-        Ok(response)
+        Ok(RecoverResponse { newest_backup, backup_problem, ..report(assessment, &names) })
     }
 
     async fn run(
@@ -160,7 +167,7 @@ fn data_in(span: &Span, containers: &[KnownNames]) -> Vec<String> {
     data.extend(has(REDIS_CODE).then(|| "Redis scripts and functions".to_owned()));
     for KnownNames { kind, directory, names } in containers {
         let inside = names.iter().filter(|(_, spans)| spans.overlaps(span.keys()));
-        data.extend(inside.map(|(name, _)| format!("{kind} {name}")));
+        data.extend(BTreeSet::from_iter(inside.map(|(name, _)| format!("{kind} {name}"))));
         data.extend(has(directory).then(|| format!("the list of {kind}s")));
     }
     data.extend(has(USERS).then(|| "the users".to_owned()));

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use elastickv_proto::v1;
 use elastickv_tests::client::CONTROL_GROUP;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
+use elastickv_tests::dynamodb::simple_table;
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::operator::{admin, admin_on_cluster};
 use elastickv_tests::test_slots::{self, TestSlot};
@@ -289,10 +290,13 @@ async fn two_of_three_replicas_are_lost() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow"]
 async fn all_replicas_are_lost_and_their_ranges_come_from_the_backup() -> Result<()> {
-    let config = ClusterConfig::for_ranges("lost-group").with_redis();
+    let config = ClusterConfig::for_ranges("lost-group").with_redis().with_dynamodb().with_sqs().with_s3();
     let (cluster, _slot) = start(config, 6, &[ALL_THREE, LEARNERS]).await?;
     let dir = cluster.scratch().join("backups");
     cluster.nodes()[0].redis().await?.run("SET name backed-up").await?;
+    cluster.nodes()[0].dynamodb().create_table(simple_table("orders")).await?;
+    cluster.nodes()[0].sqs().create("jobs", serde_json::json!({})).await?;
+    cluster.nodes()[0].s3().run("PUT /photos", "").await?;
     schedule(&cluster, &dir, "").await?;
     let pairs = Pairs::during(&cluster, async |pairs| {
         pairs.wait_for_more().await?;
@@ -313,6 +317,10 @@ async fn all_replicas_are_lost_and_their_ranges_come_from_the_backup() -> Result
     let report =
         recover_while_serving(&cluster, &format!("{recover} --backup file://{}", dir.display())).await?;
     ensure!(report["groups"][0]["source"].is_null() && items(&report["ranges"]).len() == 1, "{report}");
+    // No survivor has the definitions.
+    for resource in ["table orders", "queue jobs", "bucket photos"] {
+        ensure!(report["ranges"][0].to_string().contains(resource), "{resource} is missing: {report}");
+    }
     pairs.check(&cluster, &report, number(&report["restored"]["at_ts"])?).await?;
     ensure!(cluster.nodes()[1].redis().await?.run("GET name").await?.text()? == "backed-up");
     ensure!(

@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 pub use formats::{ContainerKind, RowFormats};
 pub use jobs::{Activity, JobOutcome, JobStatus};
+pub use recovery::RecoveryBackup;
 pub use restore::{RestoreRequest, RestoreScope};
 pub use rewrap::RewrappedBackups;
 pub use service::{BackupParts, Backups};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_mvcc::Selection;
-use elastickv_repository::{Backup, BackupRow, ErrorKind, Moment, Result};
+use elastickv_repository::{Backup, BackupRow, Contents, ErrorKind, Moment, Result};
 use elastickv_store::restore::{RowMap, RowSource, SelectResult};
 use elastickv_store::{Call, Procedure, Router, StoreError};
 use elastickv_sys::safety_rules::SafetyRule;
@@ -16,7 +16,7 @@ use elastickv_types::{Span, SpanSet, Timestamp};
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
-use crate::cluster_rows::{read_page, row_map};
+use crate::cluster_rows::{read_page, row_map, source_error};
 use crate::formats::ContainerKind;
 use crate::retry::unavailable;
 use crate::service::Backups;
@@ -73,6 +73,28 @@ impl RowSource for SurvivingRows<'_> {
     }
 }
 
+struct RowsOfBackup {
+    backup: Backup,
+    contents: Contents,
+}
+
+impl RowSource for RowsOfBackup {
+    fn read(&self, span: Span) -> BoxFuture<'_, SelectResult<RowMap>> {
+        Box::pin(async move {
+            let rows = self.backup.values(&self.contents, &span.into()).await.map_err(source_error)?;
+            Ok(row_map(rows.into_values()))
+        })
+    }
+}
+
+/// The backup from which a recovery would restore.
+#[derive(Debug)]
+pub struct RecoveryBackup {
+    pub known: KnownBackup,
+    /// Its tables, queues and buckets, with their keys. The survivors may have lost their definitions.
+    pub names: Vec<(ContainerKind, String, SpanSet)>,
+}
+
 impl Backups {
     /// The tables, queues or buckets that the survivors know, with their keys. The list may be incomplete.
     pub async fn surviving_names(&self, kind: ContainerKind) -> Vec<(String, SpanSet)> {
@@ -85,7 +107,7 @@ impl Backups {
         url: Option<String>,
         id: Option<&str>,
         until: Option<Timestamp>,
-    ) -> Result<Option<KnownBackup>> {
+    ) -> Result<Option<RecoveryBackup>> {
         let urls = if url.is_some() { url.into_iter().collect() } else { self.state()?.last_urls() };
         let mut found = Vec::new();
         for target in urls.into_iter().map(BackupTarget::Shared) {
@@ -93,7 +115,7 @@ impl Backups {
             let newest = timeout(TIME_LIMIT, self.newest_in(&target, id, until)).await.unwrap_or_else(silent);
             found.push(newest.map_err(|error| self.here(error))?);
         }
-        Ok(found.into_iter().max_by_key(|backup| backup.summary.until))
+        Ok(found.into_iter().max_by_key(|backup| backup.known.summary.until))
     }
 
     async fn newest_in(
@@ -101,7 +123,7 @@ impl Backups {
         target: &BackupTarget,
         id: Option<&str>,
         until: Option<Timestamp>,
-    ) -> Result<KnownBackup> {
+    ) -> Result<RecoveryBackup> {
         // A damaged state must not prevent a recovery.
         let state = self.state().unwrap_or_default();
         let moment = until.map_or(Moment::Newest, Moment::Timestamp);
@@ -113,13 +135,25 @@ impl Backups {
             state.check_newest(target, &description)?;
         }
         let backup = Backup::open(repository, description, self.kek().as_ref()).await?;
-        // A long backup must not prevent the recovery. The restore reads the manifests in any case.
-        if let Ok(contents) = timeout(TIME_LIMIT / 2, backup.contents(moment)).await {
-            contents?;
-        }
         let mut known = KnownBackup::new(target, backup.description());
         known.summary.until = until.unwrap_or(known.summary.until);
-        Ok(known)
+        // A long backup must not prevent the recovery. The restore reads the manifests in any case.
+        let names = timeout(TIME_LIMIT / 2, self.names_in(backup, moment)).await.unwrap_or(Ok(Vec::new()))?;
+        Ok(RecoveryBackup { known, names })
+    }
+
+    async fn names_in(
+        &self,
+        backup: Backup,
+        moment: Moment,
+    ) -> Result<Vec<(ContainerKind, String, SpanSet)>> {
+        let rows = RowsOfBackup { contents: backup.contents(moment).await?, backup };
+        let mut all = Vec::new();
+        for kind in [ContainerKind::Table, ContainerKind::Queue, ContainerKind::Bucket] {
+            let names = self.parts.formats.names(&rows, kind).await.unwrap_or_default();
+            all.extend(names.into_iter().map(|(name, spans)| (kind, name, spans)));
+        }
+        Ok(all)
     }
 
     fn may_lack_own_state(&self) -> bool {
