@@ -8,7 +8,6 @@ use elastickv_proto::RawScanAtRequest;
 use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, S3_CHUNKS, S3_SHARDS, SQS_SHARDS};
 
 use crate::client::{CallResult, NodeClient, RangeAdmin};
-use crate::redis::Connection;
 
 const SLOTS: usize = 16384;
 const BUCKETS: usize = 64;
@@ -23,9 +22,9 @@ pub fn redis_slot(slot: u16) -> Bytes {
     [REDIS_KEYS, &[0], &slot.to_be_bytes()].concat().into()
 }
 
-/// The prefix of the slot of a key in database 0.
-pub async fn redis_slot_of(connection: &mut Connection, key: &str) -> Result<Bytes> {
-    Ok(redis_slot(connection.run(&format!("CLUSTER KEYSLOT {key}")).await?.integer()?.try_into()?))
+/// The prefix of the slot of a key without a hash tag, in database 0.
+pub fn redis_slot_of(key: &str) -> Bytes {
+    redis_slot(elastickv_crc::crc16_xmodem(key.as_bytes()) % 16384)
 }
 
 /// The first keys of equal parts of database 0.

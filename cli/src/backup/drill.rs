@@ -112,6 +112,7 @@ fn start_node(
         data_dir: None,
         also_hosts: Vec::new(),
         redis_port: 0,
+        redis_cluster_port: 0,
         dynamodb_port: 0,
         sqs_port: 0,
         s3_port: 0,

@@ -125,6 +125,9 @@ pub struct InitArgs {
     /// Port for Redis clients; 0 turns it off
     #[arg(long, value_name = "PORT", default_value_t = 6379)]
     pub redis_port: u16,
+    /// Port for Redis Cluster clients; 0 turns it off, and so does --redis-port 0
+    #[arg(long, value_name = "PORT", default_value_t = 7379)]
+    pub redis_cluster_port: u16,
     /// Port for DynamoDB clients; 0 turns it off
     #[arg(long, value_name = "PORT", default_value_t = 8000)]
     pub dynamodb_port: u16,

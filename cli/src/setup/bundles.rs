@@ -49,6 +49,8 @@ pub struct ClusterPlan {
     pub also_hosts: Vec<String>,
     /// Zero turns a port off.
     pub redis_port: u16,
+    #[serde(default)]
+    pub redis_cluster_port: u16,
     pub dynamodb_port: u16,
     pub sqs_port: u16,
     pub s3_port: u16,
@@ -253,13 +255,14 @@ impl ClusterPlan {
         let default_data_dir = if node.is_local() { "data" } else { "/var/lib/elastickv" };
         let founders: Vec<_> =
             self.nodes.iter().map(|node| format!("{}={}", node.name, node.address)).collect();
-        let settings: [(&str, Value); 18] = [
+        let settings: [(&str, Value); 19] = [
             ("node-name", node.name.as_str().into()),
             ("cluster-name", self.name.to_string().into()),
             ("data-dir", self.data_dir.as_deref().unwrap_or(default_data_dir).into()),
             ("advertise", node.address.as_str().into()),
             ("listen", listen(own_port).into()),
             ("redis-listen", listen(node.port(self.redis_port)).into()),
+            ("redis-cluster-listen", listen(node.port(self.redis_cluster_port)).into()),
             ("dynamodb-listen", listen(node.port(self.dynamodb_port)).into()),
             ("sqs-listen", listen(node.port(self.sqs_port)).into()),
             ("s3-listen", listen(node.port(self.s3_port)).into()),

@@ -72,6 +72,7 @@ fn plan(args: &InitArgs) -> Result<ClusterPlan, CliError> {
         data_dir: args.data_dir.clone(),
         also_hosts: args.also_host.clone(),
         redis_port: args.redis_port,
+        redis_cluster_port: if args.redis_port == 0 { 0 } else { args.redis_cluster_port },
         dynamodb_port: args.dynamodb_port,
         sqs_port: args.sqs_port,
         s3_port: args.s3_port,

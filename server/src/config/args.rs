@@ -13,6 +13,7 @@ use crate::exit::{ServerExitCode, StopReason};
 use crate::testing::TestingSettings;
 
 const DEFAULT_REDIS_PORT: u16 = 6379;
+const DEFAULT_REDIS_CLUSTER_PORT: u16 = 7379;
 const DEFAULT_DYNAMODB_PORT: u16 = 8000;
 const DEFAULT_SQS_PORT: u16 = 9324;
 const DEFAULT_S3_PORT: u16 = 9000;
@@ -93,6 +94,9 @@ struct DevFlags {
     /// Port for Redis clients [default: 6379, or any free port if 6379 is in use].
     #[arg(long, value_name = "PORT")]
     redis_port: Option<u16>,
+    /// Port for Redis Cluster clients [default: 7379, or any free port if 7379 is in use].
+    #[arg(long, value_name = "PORT")]
+    redis_cluster_port: Option<u16>,
     /// Port for DynamoDB clients [default: 8000, or any free port if 8000 is in use].
     #[arg(long, value_name = "PORT")]
     dynamodb_port: Option<u16>,
@@ -144,6 +148,7 @@ impl DevFlags {
         };
         Ok(Config {
             redis: Some(port(self.redis_port, DEFAULT_REDIS_PORT)),
+            redis_cluster: Some(port(self.redis_cluster_port, DEFAULT_REDIS_CLUSTER_PORT)),
             dynamodb: Some(port(self.dynamodb_port, DEFAULT_DYNAMODB_PORT)),
             sqs: Some(port(self.sqs_port, DEFAULT_SQS_PORT)),
             s3: Some(port(self.s3_port, DEFAULT_S3_PORT)),

@@ -66,6 +66,7 @@ pub fn banner(config: &Config) -> Option<String> {
     let (listen, http_listen, redis) = (config.listen, config.http_listen?, config.redis.as_ref()?.listen);
     let (dynamodb, sqs) = (config.dynamodb.as_ref()?.listen, config.sqs.as_ref()?.listen);
     let s3 = config.s3.as_ref()?.listen;
+    let redis_cluster = reachable(config.redis_cluster.as_ref()?.listen);
     let exposure = if listen.ip().is_loopback() {
         String::new()
     } else {
@@ -82,7 +83,7 @@ For test suites, it accepts KMS keys, policies and recovery periods that have
 no effect. Other nodes refuse them.
 
   gRPC     {listen}
-  Redis    {redis}
+  Redis    {redis} (Cluster clients: {redis_cluster})
   DynamoDB http://{dynamodb}
   SQS      http://{sqs}
   S3       http://{s3}

@@ -20,6 +20,8 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     user.add_placeholder(http, "127.0.0.1:50080");
     user.add_placeholder(redis, "127.0.0.1:6379");
     user.add_placeholder(dynamodb, "127.0.0.1:8000");
+    let redis_cluster = ports::free()?;
+    user.add_placeholder(redis_cluster, "127.0.0.1:7379");
     let sqs = ports::free()?;
     user.add_placeholder(sqs, "127.0.0.1:9324");
     let s3 = ports::free()?;
@@ -32,13 +34,14 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     let start_server = async || {
         let options = format!(
             "dev --port {} --http-port {} --redis-port {} --dynamodb-port {} --sqs-port {} --s3-port {} \
-             --bucket photos --queue jobs,orders.fifo",
+             --redis-cluster-port {} --bucket photos --queue jobs,orders.fifo",
             address.port(),
             http.port(),
             redis.port(),
             dynamodb.port(),
             sqs.port(),
-            s3.port()
+            s3.port(),
+            redis_cluster.port()
         );
         let line = [program.display().to_string()].into_iter().chain(options.split(' ').map(str::to_owned));
         let server = Terminal::run(&line.collect::<Vec<_>>(), |command| {

@@ -92,7 +92,7 @@ async fn start(config: ClusterConfig) -> Result<(Cluster, Vec<u64>)> {
         leader.dynamodb().create_table(simple_table(name)).await?;
         let earlier = std::mem::replace(&mut tables, partitions::datasets(&leader.client()).await?);
         let table = tables.difference(&earlier).next().context("no new table")?.clone();
-        starts.push([name.into(), table, partitions::redis_slot_of(&mut leader.redis().await?, name).await?]);
+        starts.push([name.into(), table, partitions::redis_slot_of(name)]);
     }
     admin.pause().await?;
     let ends = starts.iter().flatten().map(|start| Bytes::from([&start[..], &[0xff]].concat()));

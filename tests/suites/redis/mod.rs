@@ -11,6 +11,7 @@ mod histories;
 mod hostile;
 mod import;
 mod notifications;
+mod one_server;
 mod reserved_keys;
 mod storage;
 mod writers;

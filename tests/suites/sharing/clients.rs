@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use elastickv_tests::node_js::NodeJs;
 use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
-use elastickv_tests::{conda, debian, python, test_slots, workspace};
+use elastickv_tests::{conda, debian, ports, python, test_slots, workspace};
 
 use super::{HOSTS, SharedCluster, Tenant};
 
@@ -41,6 +41,37 @@ async fn redis_frameworks_run_their_jobs() -> Result<()> {
     let arguments = ["trial", &port, "/dev/stdout"];
     let bullmq = launcher.start("bullmq", &node.program, "node/bullmq_jobs.js", &arguments)?;
     wait_for_jobs(&bullmq, "done ").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs HAProxy and Node.js"]
+async fn socket_io_and_bullmq_find_their_peers_behind_haproxy() -> Result<()> {
+    debian::require("haproxy", "haproxy")?;
+    let node = NodeJs::install("node")?;
+    let _slot = test_slots::acquire().await?;
+    let cluster = SharedCluster::start("shared-balanced").await?;
+    let user = cluster.add_user("apps", "write=redis:* write=channel:* write=scripts")?;
+    let mut stranger = cluster.add_user("stranger", "read=redis:*")?.redis(1).await?;
+    stranger.run("CLIENT SETNAME hidden").await?;
+    let mut own = user.redis(2).await?;
+    own.run("CLIENT SETNAME visible").await?;
+    let listed = user.redis(0).await?.run("CLIENT LIST").await?.text()?;
+    ensure!(listed.contains("name=visible") && !listed.contains("hidden"), "{listed}");
+
+    let address = format!("{}:{}", HOSTS[0], ports::free()?.port());
+    let servers = HOSTS.map(|host| format!("server {host} {host}:{}\n", cluster.trial.redis_port)).concat();
+    let config = cluster.trial.operator.home().join("haproxy.cfg");
+    fs::write(&config, format!("listen redis\nmode tcp\nbalance roundrobin\nbind {address}\n{servers}"))?;
+    let mut haproxy = tokio::process::Command::new("haproxy");
+    let _haproxy = haproxy.args(["-n", "100", "-f"]).arg(config).kill_on_drop(true).spawn()?;
+    wait::until("HAProxy", TIMEOUT, || async { Ok(tokio::net::TcpStream::connect(&address).await?) }).await?;
+
+    let url = format!("rediss://apps:{}@{address}", user.token);
+    let program =
+        Launcher::new(&user, &node).start("balanced", &node.program, "node/balanced.js", &[&url])?;
+    wait::until_true("the program to end", TIMEOUT, || async { program.ended().is_some() }).await?;
+    ensure!(program.log().contains("found 2 sockets and 2 workers"), "{}", program.log_tail());
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -97,6 +97,7 @@ data-dir: $data/$name
 advertise: $host:50051
 listen: 0.0.0.0:50051
 redis-listen: 0.0.0.0:6379
+redis-cluster-listen: 0.0.0.0:7379
 dynamodb-listen: 0.0.0.0:8000
 sqs-listen: 0.0.0.0:9324
 s3-listen: 0.0.0.0:9000

@@ -8,6 +8,7 @@ spec:
   ports:
     - { name: grpc, port: 50051 }
     - { name: redis, port: 6379 }
+    - { name: redis-cluster, port: 7379 }
     - { name: dynamodb, port: 8000 }
     - { name: sqs, port: 9324 }
     - { name: s3, port: 9000 }

@@ -76,6 +76,7 @@ spec:
           ports:
             - { name: grpc, containerPort: 50051 }
             - { name: redis, containerPort: 6379 }
+            - { name: redis-cluster, containerPort: 7379 }
             - { name: dynamodb, containerPort: 8000 }
             - { name: sqs, containerPort: 9324 }
             - { name: s3, containerPort: 9000 }

@@ -70,6 +70,8 @@ pub enum SafetyRule {
     Grants,
     /// The protocols of AWS refuse a setting that promises a protection which the cluster does not give.
     EffectiveSettings,
+    /// On the ordinary Redis port, `PUBSUB` and `CLIENT` cover all nodes.
+    OneRedisServer,
     /// With `require-encryption`, a node accepts no write until the cluster encrypts it.
     RequiredEncryption,
     /// The memory of incomplete requests is limited.

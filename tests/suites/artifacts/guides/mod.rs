@@ -66,7 +66,7 @@ async fn run(function: &str, paths: &[&str], mut environment: Vec<(String, OsStr
     for block in blocks(paths)?.into_iter().filter(|block| block.runs) {
         fs::write(pending.join(block.name), block.script)?;
     }
-    for name in ["GRPC", "GRPC2", "GRPC3", "HTTP", "REDIS", "DYNAMODB", "SQS", "S3"] {
+    for name in ["GRPC", "GRPC2", "GRPC3", "HTTP", "REDIS", "REDIS_CLUSTER", "DYNAMODB", "SQS", "S3"] {
         environment.push((format!("{name}_PORT"), ports::free()?.port().to_string().into()));
     }
     let script = workspace::root().join("tests/suites/artifacts/guides/run.sh");

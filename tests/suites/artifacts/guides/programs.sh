@@ -3,7 +3,7 @@
 set -euo pipefail
 
 ports=(--http-port "$HTTP_PORT" --redis-port "$REDIS_PORT" --dynamodb-port "$DYNAMODB_PORT"
-    --sqs-port "$SQS_PORT" --s3-port "$S3_PORT")
+    --sqs-port "$SQS_PORT" --s3-port "$S3_PORT" --redis-cluster-port "$REDIS_CLUSTER_PORT")
 
 # Adds the free ports, ends the commands that wait for Ctrl-C, and confirms changes of the cluster in CONFIRM.
 admin() {

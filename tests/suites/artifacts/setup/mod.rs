@@ -29,6 +29,7 @@ pub struct Trial {
     pub operator: Operator,
     pub port: u16,
     pub redis_port: u16,
+    pub redis_cluster_port: u16,
     pub dynamodb_port: u16,
     pub sqs_port: u16,
     pub s3_port: u16,
@@ -52,11 +53,13 @@ impl Trial {
         let (port, redis_port, dynamodb_port, http_port) =
             (free_port(50051)?, free_port(6379)?, free_port(8000)?, free_port(50080)?);
         let (sqs_port, s3_port) = (free_port(9324)?, free_port(9000)?);
+        let redis_cluster_port = free_port(7379)?;
         Ok(Self {
             nodes: Vec::new(),
             operator,
             port,
             redis_port,
+            redis_cluster_port,
             dynamodb_port,
             sqs_port,
             s3_port,
@@ -81,11 +84,11 @@ impl Trial {
     }
 
     pub fn init_line_with(&self, name: &str, nodes: usize, kek_flags: &str) -> String {
-        let Self { redis_port, dynamodb_port, sqs_port, s3_port, http_port, .. } = self;
+        let Self { redis_port, redis_cluster_port, dynamodb_port, sqs_port, s3_port, http_port, .. } = self;
         let nodes = Vec::from_iter((1..=nodes).map(|number| self.node(number))).join(" ");
         let ports = format!(
             "--redis-port {redis_port} --dynamodb-port {dynamodb_port} --sqs-port {sqs_port} --s3-port {s3_port} \
-             --http-port {http_port}"
+             --http-port {http_port} --redis-cluster-port {redis_cluster_port}"
         );
         format!("cluster init {name} {nodes} {kek_flags} {ports}")
     }

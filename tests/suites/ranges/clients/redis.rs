@@ -28,8 +28,7 @@ async fn a_transaction_has_no_effect_if_one_of_its_ranges_is_unavailable() -> Re
         v1::ConfigurePlacementRequest { replicas: Some(1), paused: Some(true), ..Default::default() };
     admin.configure(settings).await?;
     let mut connection = node.redis().await?;
-    let (frozen, next) =
-        (redis_slot_of(&mut connection, "b").await?, redis_slot_of(&mut connection, "c").await?);
+    let (frozen, next) = (redis_slot_of("b"), redis_slot_of("c"));
     admin.split(&[&frozen, &next]).await?;
     node.fault_points.pause_at(point, 1)?;
     let transfer = async {

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use elastickv_store::{Identity, MemoryAccount, MemoryCharge};
 use elastickv_tls::PresentedCertificate;
+use elastickv_types::ShortNodeId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -30,6 +31,7 @@ pub struct ClientOrigin {
 #[derive(derive_more::Debug)]
 #[debug("Client({id})")]
 pub struct Client {
+    /// Unique among the connections of all nodes, because it ends with the id of the node.
     pub id: u64,
     /// Identifies the connection in the whole cluster.
     pub session_id: [u8; 16],
@@ -89,7 +91,10 @@ impl Client {
     }
 }
 
+#[derive(derive_more::Debug)]
+#[debug("Clients")]
 pub struct Clients {
+    node: ShortNodeId,
     registry: Mutex<Registry>,
     statistics: Arc<Statistics>,
     client_removed: Notify,
@@ -97,14 +102,14 @@ pub struct Clients {
 
 struct Registry {
     by_id: BTreeMap<u64, Arc<Client>>,
-    last_id: u64,
+    accepted: u64,
     limit: usize,
 }
 
 impl Clients {
-    pub fn new(limit: usize, statistics: Arc<Statistics>) -> Self {
-        let registry = Mutex::new(Registry { by_id: BTreeMap::new(), last_id: 0, limit });
-        Self { registry, statistics, client_removed: Notify::new() }
+    pub fn new(node: ShortNodeId, limit: usize, statistics: Arc<Statistics>) -> Self {
+        let registry = Mutex::new(Registry { by_id: BTreeMap::new(), accepted: 0, limit });
+        Self { node, registry, statistics, client_removed: Notify::new() }
     }
 
     /// Returns `None` if there are too many clients.
@@ -119,9 +124,9 @@ impl Clients {
             self.statistics.rejected_connections.fetch_add(1, Relaxed);
             return None;
         }
-        registry.last_id += 1;
+        registry.accepted += 1;
         let client = Arc::new(Client {
-            id: registry.last_id,
+            id: registry.accepted << u16::BITS | u64::from(self.node.get()),
             session_id,
             origin,
             connected_at: Instant::now(),
@@ -142,10 +147,6 @@ impl Clients {
         self.registry.lock().by_id.remove(&client.id);
         self.statistics.connected_clients.fetch_sub(1, Relaxed);
         self.client_removed.notify_one();
-    }
-
-    pub fn get(&self, id: u64) -> Option<Arc<Client>> {
-        self.registry.lock().by_id.get(&id).cloned()
     }
 
     /// The clients that are not closing, oldest first.

@@ -1,4 +1,4 @@
-//! The Redis addresses of all members, for clients that use the protocols of Redis Cluster or Sentinel.
+//! The Redis addresses of all members, for clients that use the protocol of Sentinel.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

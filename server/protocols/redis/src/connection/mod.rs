@@ -4,6 +4,7 @@
 //! buffered commands before it writes. So a pipeline needs only one request to the leader and one write to the socket.
 
 mod access;
+mod client_queries;
 mod clients;
 mod codec;
 mod commands;

@@ -44,7 +44,7 @@ pub struct RedisService {
     pub(crate) store: Store,
     pub(crate) settings: RedisSettings,
     pub(crate) executor: Arc<RunRequest>,
-    pub(crate) clients: Clients,
+    pub(crate) clients: Arc<Clients>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) slots: Arc<SlotDirectory>,
     pub(crate) key_counter: Arc<KeyCounter>,

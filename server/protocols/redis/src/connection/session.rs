@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{ErrorKind, RequestNumber, Store, StoreError};
+use elastickv_sys::safety_rules::SafetyRule;
 use tokio::time::Instant;
 
 use super::access::Access;
@@ -16,7 +17,7 @@ use crate::args::Args;
 use crate::context::Command;
 use crate::error::{CommandError, Result};
 use crate::executor::{Request, RequestKind};
-use crate::pubsub::{SubscriptionKind, Subscriptions};
+use crate::pubsub::{Scope, SubscriptionKind, Subscriptions};
 use crate::reply::{Protocol, Reply};
 
 /// Which replies the client has turned off with `CLIENT REPLY`.
@@ -66,6 +67,12 @@ impl Session {
             service,
             client,
         }
+    }
+
+    /// The ordinary port is one server, whichever node a client has reached.
+    pub fn scope(&self) -> Scope {
+        let is_single_node = self.client.origin.is_cluster_port || SafetyRule::OneRedisServer.is_disabled();
+        if is_single_node { Scope::ThisNode } else { Scope::AllNodes }
     }
 
     pub fn store(&self) -> &Store {

@@ -12,7 +12,7 @@ use elastickv_sys::periodic;
 use elastickv_types::{GroupId, LogIndex, PeerAddress, Term};
 use parking_lot::RwLock;
 
-use super::directory::{Endpoint, Topology};
+use super::directory::Endpoint;
 use crate::slots::SLOTS;
 use crate::storage::partition;
 
@@ -38,14 +38,6 @@ pub struct SlotDirectory {
 }
 
 impl SlotMap {
-    pub fn with_one_shard(topology: &Topology) -> Self {
-        Self {
-            nodes: topology.endpoints().map(|(node, _)| node.clone()).collect(),
-            spans: vec![(0..=SLOTS - 1, 0)],
-            is_outdated: false,
-        }
-    }
-
     pub fn slots_of(&self, node: usize) -> impl Iterator<Item = RangeInclusive<u16>> {
         self.spans.iter().filter(move |(_, owner)| *owner == node).map(|(slots, _)| slots.clone())
     }

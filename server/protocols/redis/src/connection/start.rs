@@ -29,12 +29,15 @@ impl RedisService {
         let executor = RunRequest::start(&store, &COMMAND_TABLE, settings.allows_scripts);
         let directory = Arc::new(Directory::new(settings.advertise.clone()));
         store.register(directory.clone());
+        let clients =
+            Arc::new(Clients::new(store.me().short(), settings.max_clients, settings.statistics.clone()));
+        store.register(clients.clone());
         Arc::new(Self {
             slots: SlotDirectory::start(&store, settings.advertise_cluster.clone()),
             key_counter: KeyCounter::start(&store),
             store,
             executor,
-            clients: Clients::new(settings.max_clients, settings.statistics.clone()),
+            clients,
             directory,
             parameters: Parameters::default(),
             slow_log: SlowLog::default(),

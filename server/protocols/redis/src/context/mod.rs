@@ -30,7 +30,7 @@ pub use table::CommandTable;
 use crate::args::Args;
 use crate::error::{CommandError, Result};
 use crate::notifications::events_of;
-use crate::pubsub::PublishedMessage;
+use crate::pubsub::{PublishedMessage, RemoteReceivers, Topic};
 use crate::reply::{Protocol, Reply};
 use crate::storage::{Database, Storage};
 
@@ -56,6 +56,9 @@ pub struct Context<'t> {
     pub listed_slots: Option<&'t [RangeInclusive<u16>]>,
     /// These messages are published after the commit.
     pub messages: RefCell<Vec<PublishedMessage>>,
+    pub remote_receivers: &'t RemoteReceivers,
+    /// The topics of the messages that `remote_receivers` lacks.
+    pub uncounted_topics: RefCell<BTreeSet<Topic>>,
     /// The audited commands that a script has run, with their subjects.
     pub audited: RefCell<BTreeSet<(String, String)>>,
     /// The script of a user, while it runs.

@@ -11,7 +11,7 @@ use super::request::{
 };
 use crate::context::{Context, ScriptPermit, SharedState};
 use crate::error::{BlockedCommand, CommandError, Result};
-use crate::pubsub::PublishedMessage;
+use crate::pubsub::{PublishedMessage, RemoteReceivers};
 use crate::reply::Reply;
 use crate::storage::{Storage, root_key};
 
@@ -20,6 +20,8 @@ const MAX_REPLY_BYTES: usize = 64 << 20;
 /// A pipeline is interrupted when its replies reach this size.
 const PIPELINE_REPLY_BYTES: usize = 512 << 10;
 
+static NO_RECEIVERS: RemoteReceivers = RemoteReceivers::new();
+
 /// Executes the commands of one request, step by step. A step is one command of a pipeline, or a whole transaction.
 #[derive(Debug)]
 pub struct Execution<'t> {
@@ -27,6 +29,7 @@ pub struct Execution<'t> {
     pub shared: &'t SharedState,
     pub scripts: Option<ScriptPermit<'t>>,
     pub request: &'t Request,
+    pub remote_receivers: &'t RemoteReceivers,
     pub response: Response,
 }
 
@@ -53,7 +56,14 @@ impl<'t> Execution<'t> {
         scripts: Option<ScriptPermit<'t>>,
         request: &'t Request,
     ) -> Self {
-        Self { rows, shared, scripts, request, response: Response::default() }
+        Self {
+            rows,
+            shared,
+            scripts,
+            request,
+            remote_receivers: &NO_RECEIVERS,
+            response: Response::default(),
+        }
     }
 
     /// Executes a request that does not write.
@@ -101,6 +111,8 @@ impl<'t> Execution<'t> {
             resume_at: self.request.resume_at.clone().filter(|_| self.response.replies.is_empty()),
             listed_slots: self.request.listed_slots.as_deref(),
             messages: Default::default(),
+            remote_receivers: self.remote_receivers,
+            uncounted_topics: Default::default(),
             audited: Default::default(),
             running_script: Default::default(),
         };
@@ -113,6 +125,7 @@ impl<'t> Execution<'t> {
             Ok(())
         });
         rows.meter().release();
+        self.response.uncounted_topics.append(&mut context.uncounted_topics.take());
         if result.is_err() {
             self.response.replies.truncate(answered);
         } else {

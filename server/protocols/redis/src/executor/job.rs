@@ -13,12 +13,14 @@ use super::request::{Outcome, Request, Response};
 use super::waits::{Unblock, Waits};
 use crate::context::{ScriptPermit, SharedState};
 use crate::error::{BlockedCommand, CommandError};
-use crate::pubsub::PublishedMessage;
+use crate::pubsub::{PublishedMessage, RemoteReceivers};
 use crate::reply::Reply;
 use crate::storage::{KeyType, root_type};
 
 /// The clocks of two nodes differ by less than this.
 const MAX_CLOCK_DIFFERENCE_MS: u64 = 1_000;
+/// A script can choose other channels in each run. After this many rounds, it gets only the local count for new ones.
+const MAX_COUNTING_ROUNDS: u32 = 2;
 
 /// The trial run of a slow script in the first step.
 #[derive(Clone, Debug)]
@@ -29,6 +31,13 @@ pub enum Trial {
     Failed(Reply),
 }
 
+/// What the leader has learned from the other nodes about the subscribers that a request reaches.
+#[derive(Clone, Default, Debug)]
+pub struct CountedReceivers {
+    pub counts: RemoteReceivers,
+    pub rounds: u32,
+}
+
 #[derive(derive_more::Debug)]
 #[debug("RequestJob")]
 pub struct RequestJob {
@@ -36,6 +45,7 @@ pub struct RequestJob {
     waits: Arc<Waits>,
     request: Arc<Request>,
     trial: Trial,
+    receivers: CountedReceivers,
     /// Set after the command has waited for a key.
     blocked: Option<Blocked>,
     /// The messages of the last run.
@@ -49,13 +59,20 @@ struct Blocked {
 }
 
 impl RequestJob {
-    pub fn new(shared: Arc<SharedState>, waits: Arc<Waits>, request: Arc<Request>, trial: Trial) -> Self {
-        Self { shared, waits, request, trial, blocked: None, messages: Vec::new() }
+    pub fn new(
+        shared: Arc<SharedState>,
+        waits: Arc<Waits>,
+        request: Arc<Request>,
+        trial: Trial,
+        receivers: CountedReceivers,
+    ) -> Self {
+        Self { shared, waits, request, trial, receivers, blocked: None, messages: Vec::new() }
     }
 
     /// Returns an interruption only if it concerns the first step. A later step is left for the next request.
     fn run_steps(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Response, Interruption> {
         let mut execution = Execution::new(rows, &self.shared, None, &self.request);
+        execution.remote_receivers = &self.receivers.counts;
         loop {
             let is_first = execution.response.replies.is_empty();
             let has_passed = is_first && matches!(self.trial, Trial::Passed);
@@ -74,6 +91,12 @@ impl RequestJob {
             }
         }
         Ok(execution.response)
+    }
+
+    fn needs_receivers(&self, response: &Response) -> bool {
+        !response.uncounted_topics.is_empty()
+            && self.receivers.rounds < MAX_COUNTING_ROUNDS
+            && self.shared.store.members().len() > 1
     }
 
     /// The response after `CLIENT UNBLOCK`, if the client has been unblocked.
@@ -129,6 +152,15 @@ impl Job for RequestJob {
         }
         let declined = |outcome| RunOutcome::Declined(Response::new(outcome, Vec::new()));
         Ok(match self.run_steps(rows, batch) {
+            Ok(response) if self.needs_receivers(&response) => {
+                self.messages.clear();
+                let uncounted_topics = response.uncounted_topics;
+                RunOutcome::Declined(Response {
+                    outcome: Outcome::NeedsReceivers,
+                    uncounted_topics,
+                    ..Response::default()
+                })
+            }
             Ok(response) => RunOutcome::Done(response),
             Err(Interruption::Blocked(command)) => self.block(rows, *command)?,
             Err(Interruption::ScriptTimedOut) if matches!(self.trial, Trial::Passed) => {

@@ -22,7 +22,7 @@ use crate::context::{Command, CommandTable, Scheduling, SharedState};
 use crate::storage::collect_orphans;
 use execution::Execution;
 use expiries::report_expiries;
-use job::{RequestJob, Trial};
+use job::{CountedReceivers, RequestJob, Trial};
 use script_threads::ScriptThreads;
 
 /// The time limit for a read that visits a whole database, such as `KEYS`.
@@ -65,11 +65,18 @@ impl RunRequest {
         request: &Arc<Request>,
     ) -> Result<Response, StoreError> {
         let mut trial = Trial::NotMade;
+        let mut receivers = CountedReceivers::default();
         loop {
-            let job = RequestJob::new(self.shared.clone(), self.waits.clone(), request.clone(), trial);
+            let job = RequestJob::new(
+                self.shared.clone(),
+                self.waits.clone(),
+                request.clone(),
+                trial.clone(),
+                receivers.clone(),
+            );
             let response = self.executor.write_once(home, origin, request.number, job).await?;
             let response = response.unwrap_or_else(|| Response::new(Outcome::RepliesLost, Vec::new()));
-            trial = match response.outcome {
+            match response.outcome {
                 Outcome::ReadOnlyScript => {
                     return Box::pin(
                         self.script_threads
@@ -77,9 +84,14 @@ impl RunRequest {
                     )
                     .await;
                 }
-                Outcome::NeedsTrial => Box::pin(self.script_threads.trial(home, request)).await?,
+                Outcome::NeedsTrial => trial = Box::pin(self.script_threads.trial(home, request)).await?,
+                Outcome::NeedsReceivers => {
+                    let counting = self.shared.pubsub.count_remote_receivers(response.uncounted_topics);
+                    receivers.counts.extend(Box::pin(counting).await);
+                    receivers.rounds += 1;
+                }
                 _ => return Ok(response),
-            };
+            }
         }
     }
 

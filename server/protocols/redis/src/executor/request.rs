@@ -1,5 +1,6 @@
 //! What a connection sends to the leader of a group.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use elastickv_types::{FullNodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::context::{Command, CommandTable, Scheduling};
+use crate::pubsub::Topic;
 use crate::reply::{Protocol, Reply};
 use crate::slots::{ALL_SLOTS, SLOTS, slot_of};
 use crate::storage::{Cursor, DATABASES, partition, partition_at, root_key};
@@ -73,6 +75,9 @@ pub struct Response {
     pub audited: Vec<(String, String)>,
     /// Set if a read has found nothing, and wants to wait. The only reply is that of a timeout.
     pub blocked: Option<Box<BlockedRead>>,
+    /// With [`Outcome::NeedsReceivers`]: what the request has published to.
+    #[serde(skip)]
+    pub uncounted_topics: BTreeSet<Topic>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -101,6 +106,8 @@ pub enum Outcome {
     NeedsTrial,
     /// Only from a job to its caller: the first command is a script or function that only reads.
     ReadOnlyScript,
+    /// Only from a job to its caller: the reply of a `PUBLISH` needs the numbers of receivers on the other nodes.
+    NeedsReceivers,
 }
 
 impl Request {

@@ -3,6 +3,7 @@
 //! Messages are never stored. A subscriber misses them while it is disconnected, or while its node is unreachable.
 
 mod patterns;
+mod queries;
 mod subscribers;
 
 use std::sync::Arc;
@@ -12,10 +13,13 @@ use bytes::Bytes;
 use elastickv_store::{Call, Procedure, Store, StoreError};
 use elastickv_sys::task;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc};
 
 pub use patterns::wildcard_bytes;
+pub use queries::{NameFilter, RemoteReceivers, Scope, Topic};
 pub use subscribers::{Mailbox, Subscribers, SubscriptionKind, Subscriptions};
+
+use queries::{CountSubscribers, ListNames};
 
 /// The time to find the receivers of a message grows with its channel name and with the [`wildcard_bytes`] on the node.
 pub const MAX_CHANNEL_BYTES: usize = 1024;
@@ -49,6 +53,9 @@ type QueuedMessage = (PublishedMessage, OwnedSemaphorePermit);
 pub struct PubSub {
     store: Store,
     pub subscribers: Arc<Subscribers>,
+    list_names: Arc<ListNames>,
+    /// Only one command at a time holds the names of all nodes.
+    merging: Mutex<()>,
     queue: mpsc::UnboundedSender<QueuedMessage>,
     free_queue_bytes: Arc<Semaphore>,
     dropped_messages: Arc<AtomicU64>,
@@ -59,13 +66,18 @@ impl PubSub {
         let subscribers = Arc::<Subscribers>::default();
         let dropped_messages = Arc::<AtomicU64>::default();
         let (queue, queued) = mpsc::unbounded_channel();
+        let list_names = Arc::new(ListNames { subscribers: subscribers.clone(), turn: Mutex::default() });
         store.register(subscribers.clone());
+        store.register(list_names.clone());
+        store.register(Arc::new(CountSubscribers(subscribers.clone())));
         store
             .supervisor()
             .start("Redis messages", send_to_members(store.clone(), queued, dropped_messages.clone()));
         Self {
             store,
             subscribers,
+            list_names,
+            merging: Mutex::default(),
             queue,
             free_queue_bytes: Arc::new(Semaphore::new(QUEUE_BYTES)),
             dropped_messages,

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use elastickv_store::{Action, Permissions};
 use elastickv_sys::task;
 use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::PublishedMessage;
@@ -18,7 +19,7 @@ const MAX_MAILBOX_BYTES: usize = 64 << 20;
 /// The approximate memory of a subscription, without its name.
 const SUBSCRIPTION_OVERHEAD_BYTES: usize = 320;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum SubscriptionKind {
     Channel,
     Pattern,
@@ -101,7 +102,6 @@ struct SubscriberTable {
 #[debug("Subscribers")]
 pub struct Subscribers {
     table: RwLock<SubscriberTable>,
-    pub listing: tokio::sync::Mutex<()>,
 }
 
 impl Subscribers {

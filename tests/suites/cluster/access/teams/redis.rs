@@ -40,7 +40,7 @@ GEOSEARCHSTORE @new $geo FROMMEMBER m BYRADIUS 9 km; GEOSEARCHSTORE $new @geo FR
 XREAD STREAMS $stream 0; XREADGROUP GROUP g c STREAMS $stream >; XTRIM $stream MAXLEN 0
 EVAL return(redis.call('GET',ARGV[1])) 0 $string; EVAL_RO return(redis.call('GET',KEYS[1])) 1 $string
 FUNCTION DELETE library; FUNCTION DUMP; FUNCTION FLUSH; FUNCTION KILL; FUNCTION LIST; FUNCTION LOAD code
-FUNCTION RESTORE payload; FUNCTION STATS; SCRIPT FLUSH; SCRIPT KILL; CLIENT LIST; SLOWLOG GET; WATCH $string
+FUNCTION RESTORE payload; FUNCTION STATS; SCRIPT FLUSH; SCRIPT KILL; SLOWLOG GET; WATCH $string
 PUBLISH $news 1; SPUBLISH $news 1; SUBSCRIBE $news; SSUBSCRIBE $news; SUBSCRIBE __keyspace#0__:$string
 PUBSUB NUMSUB $news; PUBSUB SHARDNUMSUB $news";
 /// These commands, and those after the section `stream`, may succeed. Their replies must not name the other team.

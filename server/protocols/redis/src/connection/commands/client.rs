@@ -1,12 +1,13 @@
-//! `CLIENT`: inspects and controls the connections of this node.
+//! `CLIENT`: inspects and controls connections.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use elastickv_store::Role;
 
 use super::{help_command, plain_text};
 use crate::args::Args;
-use crate::connection::clients::{Client, ClientActivity, ClientLabels};
+use crate::connection::client_queries::{ClientAction, ClientFilter, ClientQuery, FoundClient, describe};
 use crate::connection::session::ReplyMode;
 use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::error::{CommandError, Result, SYNTAX, quote};
@@ -14,6 +15,7 @@ use crate::executor::Unblock;
 use crate::reply::Reply;
 
 const MAX_LABEL_BYTES: usize = 1024;
+const MAX_FILTERS: usize = 100;
 
 pub const COMMANDS: &[SessionCommand] = &[
     SessionCommand::new("client|id", 2, SessionHandler::new(id), "Return the id of this connection"),
@@ -34,14 +36,14 @@ pub const COMMANDS: &[SessionCommand] = &[
     SessionCommand::new(
         "client|list",
         -2,
-        SessionHandler::new(list).for_operators(),
-        "Describe this node's clients",
+        SessionHandler::asynchronous(|session, args| Box::pin(list(session, args))),
+        "Describe the connections of this user, or all connections for an operator",
     ),
     SessionCommand::new(
         "client|kill",
         -3,
-        SessionHandler::new(kill).for_operators(),
-        "Close connections of this node",
+        SessionHandler::asynchronous(|session, args| Box::pin(kill(session, args))).for_operators(),
+        "Close connections",
     ),
     SessionCommand::new(
         "client|unblock",
@@ -54,8 +56,6 @@ pub const COMMANDS: &[SessionCommand] = &[
     SessionCommand::new("client|no-touch", 3, SessionHandler::new(ignore_switch), "Has no effect"),
     help_command("client|help"),
 ];
-
-type Filter<'a> = Box<dyn Fn(&Client) -> bool + 'a>;
 
 fn id(session: &mut Session, _: &mut Args<'_>) -> Result<Reply> {
     Ok(session.client.id.into())
@@ -101,49 +101,31 @@ fn info(session: &mut Session, _: &mut Args<'_>) -> Result<Reply> {
     Ok(plain_text(describe(&session.client)))
 }
 
-fn list(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
+async fn query(session: &Session, filters: Vec<ClientFilter>, action: ClientAction) -> Vec<FoundClient> {
+    session.service.clients.query(session.store(), session.scope(), &ClientQuery { filters, action }).await
+}
+
+async fn list(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     session.update_activity();
-    let mut clients = session.service.clients.list();
+    let mut filters = Vec::new();
     if args.len() == 2 && args.keyword("TYPE") {
-        let has_type = parse_type(args)?;
-        clients.retain(|client| has_type(client));
+        filters.push(parse_type(&mut args)?);
     } else if args.len() > 1 && args.keyword("ID") {
         let ids = (0..args.len()).map(|_| args.at_least(1, "ERR Invalid client ID"));
-        let ids = ids.collect::<Result<BTreeSet<_>>>()?;
-        clients.retain(|client| ids.contains(&client.id));
+        filters.push(ClientFilter::Ids(ids.collect::<Result<BTreeSet<_>>>()?));
     }
     args.end()?;
-    Ok(plain_text(clients.iter().map(|client| describe(client)).collect()))
+    if session.access.has_role(Role::Operate) {
+        // This check writes the audit log.
+        session.access.check(&[Role::Operate], args.name)?;
+    } else {
+        filters.push(ClientFilter::User(session.client.labels.lock().user.clone().into()));
+    }
+    let clients = query(session, filters, ClientAction::Describe).await;
+    Ok(session.encode(plain_text(clients.into_iter().map(|client| client.description).collect())))
 }
 
-fn describe(client: &Client) -> String {
-    let activity = *client.activity.lock();
-    let ClientLabels { name, user, library_name, library_version } = client.labels.lock().clone();
-    let ClientActivity { database, subscriptions: [sub, psub, ssub], input_bytes, output_bytes, .. } =
-        activity;
-    let states = [
-        (activity.is_subscriber(), 'P'),
-        (activity.queued_commands.is_some(), 'x'),
-        (activity.is_blocked, 'b'),
-    ];
-    let flags: String = states.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();
-    format!(
-        "id={id} addr={address} laddr={local_address} name={name} age={age} idle={idle} flags={flags} db={database} \
-         sub={sub} psub={psub} ssub={ssub} multi={multi} qbuf={input_bytes} omem={output_bytes} cmd={command} \
-         user={user} resp={resp} lib-name={library_name} lib-ver={library_version}\n",
-        id = client.id,
-        address = client.origin.address,
-        local_address = client.origin.local_address,
-        age = client.connected_at.elapsed().as_secs(),
-        idle = activity.last_activity.unwrap_or(client.connected_at).elapsed().as_secs(),
-        flags = if flags.is_empty() { "N" } else { &flags },
-        multi = activity.queued_commands.map_or(-1, |count| count as i64),
-        command = activity.last_command.unwrap_or("NULL"),
-        resp = activity.protocol.version(),
-    )
-}
-
-fn parse_type(args: &mut Args<'_>) -> Result<Filter<'static>> {
+fn parse_type(args: &mut Args<'_>) -> Result<ClientFilter> {
     let types = [
         ("NORMAL", Some(false)),
         ("PUBSUB", Some(true)),
@@ -152,62 +134,51 @@ fn parse_type(args: &mut Args<'_>) -> Result<Filter<'static>> {
         ("SLAVE", None),
     ];
     match args.one_of(&types) {
-        Some(is_subscriber) => {
-            Ok(Box::new(move |client| Some(client.activity.lock().is_subscriber()) == is_subscriber))
-        }
+        Some(is_subscriber) => Ok(is_subscriber.map_or(ClientFilter::Nothing, ClientFilter::IsSubscriber)),
         None => Err(CommandError::new(format!("ERR Unknown client type '{}'", quote(args.bytes()?)))),
     }
 }
 
-fn parse_filter<'a>(args: &mut Args<'a>) -> Result<Filter<'a>> {
+fn parse_filter(args: &mut Args<'_>) -> Result<ClientFilter> {
     Ok(if args.keyword("ID") {
-        let id = args.at_least(1, "ERR client-id should be greater than 0")?;
-        Box::new(move |client| client.id == id)
+        ClientFilter::Ids([args.at_least(1, "ERR client-id should be greater than 0")?].into())
     } else if args.keyword("TYPE") {
         parse_type(args)?
     } else if args.keyword("ADDR") {
-        has_address(args.bytes()?)
+        ClientFilter::Address(args.bytes()?.clone())
     } else if args.keyword("LADDR") {
-        let address = args.bytes()?;
-        Box::new(move |client| *address == client.origin.local_address.to_string())
+        ClientFilter::LocalAddress(args.bytes()?.clone())
     } else if args.keyword("USER") {
-        let user = args.bytes()?;
-        Box::new(move |client| *user == client.labels.lock().user)
+        ClientFilter::User(args.bytes()?.clone())
     } else if args.keyword("MAXAGE") {
-        let seconds = args.at_least(1, "ERR maxage should be greater than 0")?;
-        Box::new(move |client| client.connected_at.elapsed().as_secs() >= seconds)
+        ClientFilter::MinAge { seconds: args.at_least(1, "ERR maxage should be greater than 0")? }
     } else {
         return Err(SYNTAX);
     })
 }
 
-fn has_address(address: &Bytes) -> Filter<'_> {
-    Box::new(move |client| *address == client.origin.address.to_string())
-}
-
-fn kill(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
-    let mut clients = session.service.clients.list();
+async fn kill(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     if args.len() == 1 {
-        let matches = has_address(args.bytes()?);
-        clients
-            .iter()
-            .find(|client| matches(client))
-            .ok_or(CommandError::fixed("ERR No such client"))?
-            .kill();
-        return Ok(Reply::OK);
+        let filters = vec![ClientFilter::Address(args.bytes()?.clone())];
+        if query(session, filters, ClientAction::Kill).await.is_empty() {
+            return Err(CommandError::fixed("ERR No such client"));
+        }
+        return Ok(session.encode(Reply::OK));
     }
+    let mut filters = Vec::new();
     let mut skips_me = true;
     while !args.is_empty() {
-        if args.keyword("SKIPME") {
+        if filters.len() >= MAX_FILTERS {
+            return Err(SYNTAX);
+        } else if args.keyword("SKIPME") {
             skips_me = args.one_of(&[("YES", true), ("NO", false)]).ok_or(SYNTAX)?;
         } else {
-            let matches = parse_filter(args)?;
-            clients.retain(|client| matches(client));
+            filters.push(parse_filter(&mut args)?);
         }
     }
-    clients.retain(|client| !skips_me || client.id != session.client.id);
-    clients.iter().for_each(|client| client.kill());
-    Ok(clients.len().into())
+    filters.extend(skips_me.then_some(ClientFilter::OtherThan(session.client.id)));
+    let killed = query(session, filters, ClientAction::Kill).await;
+    Ok(session.encode(killed.len()))
 }
 
 async fn unblock(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
@@ -215,7 +186,8 @@ async fn unblock(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     let kinds = [("TIMEOUT", Unblock::WithTimeout), ("ERROR", Unblock::WithError)];
     let kind = args.one_of(&kinds).unwrap_or(Unblock::WithTimeout);
     args.end().map_err(|_| CommandError::fixed("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"))?;
-    let client = u64::try_from(id).ok().and_then(|id| session.service.clients.get(id));
+    let filter = ClientFilter::Ids(u64::try_from(id).into_iter().collect());
+    let client = query(session, vec![filter], ClientAction::Find).await.pop();
     let Some(client) = client else { return Ok(session.encode(false)) };
     let executor = &session.service.executor;
     Ok(session.encode(executor.waits.unblock(&executor.shared, client.session_id, kind).await?))

@@ -1,7 +1,6 @@
 //! The commands with which Redis Cluster clients find the leaders of their keys.
 //!
-//! A node without a port for Redis Cluster reports one shard with all slots. The nodes without slots appear as replicas
-//! of the first shard.
+//! They work only on the port for these clients. The nodes without slots appear as replicas of the first shard.
 
 use std::ops::RangeInclusive;
 
@@ -9,10 +8,10 @@ use bytes::Bytes;
 
 use super::{ACCEPT, help_command, plain_text};
 use crate::args::Args;
-use crate::connection::directory::{Endpoint, Topology};
+use crate::connection::directory::Endpoint;
 use crate::connection::slot_map::SlotMap;
 use crate::connection::{Session, SessionCommand, SessionHandler};
-use crate::error::Result;
+use crate::error::{CommandError, Result};
 use crate::reply::Reply;
 use crate::slots::{SLOTS, slot_of};
 
@@ -54,17 +53,17 @@ pub const COMMANDS: &[SessionCommand] = &[
     SessionCommand::new("asking", 1, ACCEPT, "Has no effect"),
 ];
 
-/// Returns an encoded reply about the current topology.
-pub async fn describe(session: &Session, reply: impl FnOnce(&Topology) -> Reply) -> Result<Bytes> {
-    let topology = session.service.directory.topology(session.store()).await?;
-    Ok(session.encode(reply(&topology)))
+/// Some clients choose their mode by this error.
+fn check_port(session: &Session) -> Result<()> {
+    let disabled = CommandError::fixed("ERR This instance has cluster support disabled");
+    if session.client.origin.is_cluster_port { Ok(()) } else { Err(disabled) }
 }
 
 async fn describe_slots(session: &Session, reply: impl FnOnce(&SlotMap) -> Reply) -> Result<Bytes> {
-    match session.service.slots.current_or_new(&session.service.store).await {
-        Some(map) => Ok(session.encode(reply(&map))),
-        None => describe(session, |topology| reply(&SlotMap::with_one_shard(topology))).await,
-    }
+    check_port(session)?;
+    let map = session.service.slots.current_or_new(&session.service.store).await;
+    let map = map.ok_or(CommandError::fixed("CLUSTERDOWN this node is not in a cluster"))?;
+    Ok(session.encode(reply(&map)))
 }
 
 /// The index of the primary of a node's shard.
@@ -150,6 +149,7 @@ fn my_id(map: &SlotMap) -> Reply {
     map.nodes.iter().find(|node| node.is_me).map(|node| node.id.clone()).into()
 }
 
-fn key_slot(_: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
+fn key_slot(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
+    check_port(session)?;
     Ok(Reply::Integer(slot_of(args.bytes()?).into()))
 }

@@ -14,7 +14,9 @@ use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::pubsub::SubscriptionKind::{self, Channel, Pattern, ShardChannel};
-use crate::pubsub::{MAX_CHANNEL_BYTES, PublishedMessage, Subscribers, wildcard_bytes};
+use crate::pubsub::{
+    MAX_CHANNEL_BYTES, NameFilter, PubSub, PublishedMessage, Subscribers, Topic, wildcard_bytes,
+};
 use crate::reply::Reply;
 use crate::{glob, grants};
 
@@ -69,32 +71,36 @@ pub const COMMANDS: &[SessionCommand] = &[
         "pubsub|channels",
         -2,
         SessionHandler::asynchronous(|session, args| Box::pin(channels(session, args, Channel))).needs(READ),
-        "List the channels that have subscribers on this node",
+        "List the channels that have subscribers",
     ),
     SessionCommand::new(
         "pubsub|shardchannels",
         -2,
         SessionHandler::asynchronous(|session, args| Box::pin(channels(session, args, ShardChannel)))
             .needs(READ),
-        "List the shard channels that have subscribers on this node",
+        "List the shard channels that have subscribers",
     ),
     SessionCommand::new(
         "pubsub|numsub",
         -2,
-        SessionHandler::new(|session, args| count_subscribers(session, args, Channel)).needs(READ),
-        "Count the subscribers of channels on this node",
+        SessionHandler::asynchronous(|session, args| Box::pin(count_subscribers(session, args, Channel)))
+            .needs(READ),
+        "Count the subscribers of channels",
     ),
     SessionCommand::new(
         "pubsub|shardnumsub",
         -2,
-        SessionHandler::new(|session, args| count_subscribers(session, args, ShardChannel)).needs(READ),
-        "Count the subscribers of shard channels on this node",
+        SessionHandler::asynchronous(|session, args| {
+            Box::pin(count_subscribers(session, args, ShardChannel))
+        })
+        .needs(READ),
+        "Count the subscribers of shard channels",
     ),
     SessionCommand::new(
         "pubsub|numpat",
         2,
-        SessionHandler::new(|session, _| Ok(subscribers(session).count_names(Pattern).into())).needs(READ),
-        "Count the patterns that have subscribers on this node",
+        SessionHandler::asynchronous(|session, _| Box::pin(count_patterns(session))).needs(READ),
+        "Count the patterns that have subscribers",
     ),
     help_command("pubsub|help"),
 ];
@@ -105,8 +111,8 @@ const fn publisher(name: &'static str, summary: &'static str) -> SessionCommand 
     SessionCommand::new(name, 3, handler, summary).with_data_handler(publish_nested).writing()
 }
 
-fn subscribers(session: &Session) -> &Subscribers {
-    &session.service.executor.shared.pubsub.subscribers
+fn pubsub(session: &Session) -> &PubSub {
+    &session.service.executor.shared.pubsub
 }
 
 fn parse_message(permissions: &Permissions, args: &mut Args<'_>) -> Result<PublishedMessage> {
@@ -121,19 +127,25 @@ fn parse_message(permissions: &Permissions, args: &mut Args<'_>) -> Result<Publi
 
 async fn publish(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     let message = parse_message(session.access.permissions(), &mut args)?;
-    let receivers = session.service.executor.shared.pubsub.publish(message).await;
+    let receivers = pubsub(session).publish(message).await;
     Ok(session.encode(receivers))
 }
 
-/// The message is sent after the commit. So the reply can count only the subscribers on the leader.
+/// The message is sent after the commit. A script cannot wait for other nodes. If it lacks their count, its job
+/// gets that count and runs again.
 fn publish_nested(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let message = parse_message(context.storage.permissions, args)?;
     context.storage.check_time()?;
     let bytes = size_of_val(&message) + message.channel.len() + message.payload.len();
     context.storage.rows.meter().charge_result(bytes)?;
-    let receivers = context.shared.pubsub.subscribers.count_receivers(&message);
+    let local = context.shared.pubsub.subscribers.count_receivers(&message) as u64;
+    let topic = Topic { channel: message.channel.clone(), is_sharded: message.is_sharded };
+    let remote = context.remote_receivers.get(&topic).copied().unwrap_or_else(|| {
+        context.uncounted_topics.borrow_mut().insert(topic);
+        0
+    });
     context.messages.borrow_mut().push(message);
-    Ok(receivers.into())
+    Ok(local.saturating_add(remote).into())
 }
 
 /// A command can have a million names. The loops yield, because their thread also sends the heartbeats of Raft.
@@ -143,7 +155,7 @@ async fn subscribe(session: &mut Session, mut args: Args<'_>, kind: Subscription
         let subscribed = session.subscriptions.names(kind);
         task::in_place_if_many(names.len(), || {
             check_patterns(subscribed, names)?;
-            check_wildcards(subscribers(session), subscribed, names)
+            check_wildcards(&pubsub(session).subscribers, subscribed, names)
         })?;
     } else {
         for name in names {
@@ -227,26 +239,31 @@ fn confirm(session: &Session, command: &'static str, name: Option<&Bytes>, count
 }
 
 async fn channels(session: &mut Session, mut args: Args<'_>, kind: SubscriptionKind) -> Result<Bytes> {
-    let pattern = args.optional();
+    let pattern = args.optional().cloned();
     args.end()?;
-    // A short command can list all names of the node, so only one such command runs at a time.
-    let _turn = subscribers(session).listing.lock().await;
-    task::in_place_if_many(subscribers(session).count_names(kind), || {
-        let mut names = subscribers(session).names(kind);
-        names.retain(|name| grants::check_subscription(session.access.permissions(), name).is_ok());
-        if let Some(pattern) = pattern {
-            names = glob::Matcher::new(pattern.clone())?.filter(names, Bytes::clone)?;
-        }
-        Ok(session.encode(Reply::array(names)))
-    })
+    let filter = NameFilter { kind, pattern, permissions: Some(session.access.permissions().clone()) };
+    let names = pubsub(session).names(session.scope(), filter).await?;
+    Ok(task::in_place_if_many(names.len(), || session.encode(Reply::array(names))))
 }
 
-fn count_subscribers(session: &Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<Reply> {
+async fn count_patterns(session: &mut Session) -> Result<Bytes> {
+    let filter = NameFilter { kind: Pattern, pattern: None, permissions: None };
+    Ok(session.encode(pubsub(session).names(session.scope(), filter).await?.len()))
+}
+
+async fn count_subscribers(
+    session: &mut Session,
+    mut args: Args<'_>,
+    kind: SubscriptionKind,
+) -> Result<Bytes> {
     let names = args.rest();
-    names.iter().try_for_each(|name| grants::check_subscription(session.access.permissions(), name))?;
-    let entry =
-        |name: &Bytes| [Reply::from(name.clone()), subscribers(session).count_subscribers(kind, name).into()];
-    Ok(Reply::array(names.iter().flat_map(entry)))
+    task::in_place_if_many(names.len(), || {
+        names.iter().try_for_each(|name| grants::check_subscription(session.access.permissions(), name))
+    })?;
+    let counts = pubsub(session).count_subscribers(session.scope(), kind, names).await;
+    let entries =
+        names.iter().zip(counts).flat_map(|(name, count)| [Reply::from(name.clone()), count.into()]);
+    Ok(task::in_place_if_many(names.len(), || session.encode(Reply::array(entries))))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use super::cluster::describe;
 use super::help_command;
 use crate::args::Args;
 use crate::connection::directory::{Endpoint, Topology};
@@ -101,4 +100,10 @@ fn instance(node: &Endpoint, name: &str, flags: &str, details: &[(&'static str, 
     let port = node.port.to_string();
     let common = [("name", name), ("ip", &node.host), ("port", &port), ("runid", &node.id), ("flags", flags)];
     Reply::map(common.iter().chain(details).map(|(field, value)| (*field, (*value).to_owned())))
+}
+
+/// Returns an encoded reply about the current topology.
+async fn describe(session: &Session, reply: impl FnOnce(&Topology) -> Reply) -> Result<Bytes> {
+    let topology = session.service.directory.topology(session.store()).await?;
+    Ok(session.encode(reply(&topology)))
 }

@@ -1,0 +1,164 @@
+//! Questions about the subscribers of all nodes (ADR 112). A node that does not answer has no subscribers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use elastickv_store::{Call, Permissions, Procedure, StoreError};
+use elastickv_sys::task;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+
+use super::{PubSub, PublishedMessage, Subscribers, SubscriptionKind};
+use crate::error::{CommandError, Result};
+use crate::{glob, grants};
+
+/// The limit for the names that one node sends to another.
+const MAX_LISTED_BYTES: usize = 16 << 20;
+/// The approximate memory of a listed name, without its bytes.
+const NAME_OVERHEAD_BYTES: usize = 32;
+
+/// The nodes that a command describes. Cluster clients ask every node themselves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    ThisNode,
+    AllNodes,
+}
+
+/// A channel to which a message can be published.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Debug)]
+#[debug("Topic")]
+pub struct Topic {
+    pub channel: Bytes,
+    pub is_sharded: bool,
+}
+
+/// For each topic, the number of receivers on the other nodes.
+pub type RemoteReceivers = BTreeMap<Topic, u64>;
+
+#[derive(Serialize, Deserialize, derive_more::Debug)]
+#[debug("NameFilter")]
+pub struct NameFilter {
+    pub kind: SubscriptionKind,
+    pub pattern: Option<Bytes>,
+    /// `None` if the client does not get to see the names.
+    pub permissions: Option<Permissions>,
+}
+
+#[derive(Debug)]
+pub(super) struct ListNames {
+    pub subscribers: Arc<Subscribers>,
+    /// A short command can list all names of the node, so only one such command runs at a time.
+    pub turn: Mutex<()>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum SubscriberQuery {
+    /// The subscribers of exactly these names.
+    Subscribers(SubscriptionKind, Vec<Bytes>),
+    /// The deliveries that a message would cause, also through patterns.
+    Receivers(Vec<Topic>),
+}
+
+#[derive(Debug)]
+pub(super) struct CountSubscribers(pub Arc<Subscribers>);
+
+impl PubSub {
+    /// The channels or patterns that have a subscriber.
+    pub async fn names(&self, scope: Scope, filter: NameFilter) -> Result<BTreeSet<Bytes>> {
+        let _turn = self.merging.lock().await;
+        let mut lists = vec![self.list_names.list(&filter).await?];
+        if scope == Scope::AllNodes {
+            for (_, names) in self.store.call_members::<ListNames>(&filter).await {
+                let text =
+                    "ERR another node has too many channels for this listing; use a more specific pattern";
+                lists.push(names.ok_or(CommandError::fixed(text))?);
+            }
+        }
+        let count = lists.iter().map(Vec::len).sum();
+        Ok(task::in_place_if_many(count, || lists.into_iter().flatten().collect()))
+    }
+
+    pub async fn count_subscribers(&self, scope: Scope, kind: SubscriptionKind, names: &[Bytes]) -> Vec<u64> {
+        let query = SubscriberQuery::Subscribers(kind, names.to_vec());
+        let mut counts = query.count(&self.subscribers);
+        if scope == Scope::AllNodes {
+            self.add_remote_counts(&query, &mut counts).await;
+        }
+        counts
+    }
+
+    pub async fn count_remote_receivers(&self, topics: BTreeSet<Topic>) -> RemoteReceivers {
+        let mut counts = vec![0; topics.len()];
+        let query = SubscriberQuery::Receivers(topics.iter().cloned().collect());
+        self.add_remote_counts(&query, &mut counts).await;
+        topics.into_iter().zip(counts).collect()
+    }
+
+    async fn add_remote_counts(&self, query: &SubscriberQuery, sums: &mut [u64]) {
+        for (_, counts) in self.store.call_members::<CountSubscribers>(query).await {
+            sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum = sum.saturating_add(count));
+        }
+    }
+}
+
+impl ListNames {
+    async fn list(&self, NameFilter { kind, pattern, permissions }: &NameFilter) -> Result<Vec<Bytes>> {
+        let _turn = self.turn.lock().await;
+        task::in_place_if_many(self.subscribers.count_names(*kind), || {
+            let mut names = self.subscribers.names(*kind);
+            if let Some(permissions) = permissions {
+                names.retain(|name| grants::check_subscription(permissions, name).is_ok());
+            }
+            match pattern {
+                Some(pattern) => glob::Matcher::new(pattern.clone())?.filter(names, Bytes::clone),
+                None => Ok(names),
+            }
+        })
+    }
+}
+
+impl Procedure for ListNames {
+    const NAME: &'static str = "redis.list-subscriptions";
+    type Request = NameFilter;
+    /// `None` if the listing is too large or too slow.
+    type Response = Option<Vec<Bytes>>;
+
+    async fn execute(&self, _: Call<'_>, filter: &NameFilter) -> Result<Self::Response, StoreError> {
+        let bytes =
+            |names: &[Bytes]| names.iter().map(|name| name.len() + NAME_OVERHEAD_BYTES).sum::<usize>();
+        Ok(self.list(filter).await.ok().filter(|names| bytes(names) <= MAX_LISTED_BYTES))
+    }
+}
+
+impl SubscriberQuery {
+    fn count(&self, subscribers: &Subscribers) -> Vec<u64> {
+        match self {
+            Self::Subscribers(kind, names) => task::in_place_if_many(names.len(), || {
+                names.iter().map(|name| subscribers.count_subscribers(*kind, name) as u64).collect()
+            }),
+            Self::Receivers(topics) => {
+                let count = |Topic { channel, is_sharded }: &Topic| {
+                    let message = PublishedMessage {
+                        channel: channel.clone(),
+                        payload: Bytes::new(),
+                        is_sharded: *is_sharded,
+                    };
+                    subscribers.count_receivers(&message) as u64
+                };
+                let count_all = || topics.iter().map(count).collect();
+                if topics.len() <= super::QUICK_MESSAGES { count_all() } else { task::in_place(count_all) }
+            }
+        }
+    }
+}
+
+impl Procedure for CountSubscribers {
+    const NAME: &'static str = "redis.count-subscribers";
+    type Request = SubscriberQuery;
+    type Response = Vec<u64>;
+
+    async fn execute(&self, _: Call<'_>, query: &SubscriberQuery) -> Result<Vec<u64>, StoreError> {
+        Ok(query.count(&self.0))
+    }
+}
