@@ -538,7 +538,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__dev)
-            opts="-h --dir --host --bucket --queue --port --http-port --redis-port --dynamodb-port --sqs-port --s3-port --encrypted --help"
+            opts="-h --dir --host --bucket --queue --port --http-port --redis-port --redis-cluster-port --dynamodb-port --sqs-port --s3-port --encrypted --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -569,6 +569,10 @@ _elastickv() {
                     return 0
                     ;;
                 --redis-port)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --redis-cluster-port)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -153,6 +153,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l queue -d 'Cr
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l port -d 'Port for clients' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l http-port -d 'Port for /metrics, /healthz and /readyz' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l redis-port -d 'Port for Redis clients [default: 6379, or any free port if 6379 is in use]' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l redis-cluster-port -d 'Port for Redis Cluster clients [default: 7379, or any free port if 7379 is in use]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l dynamodb-port -d 'Port for DynamoDB clients [default: 8000, or any free port if 8000 is in use]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l sqs-port -d 'Port for SQS clients [default: 9324, or any free port if 9324 is in use]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand dev" -l s3-port -d 'Port for S3 clients [default: 9000, or any free port if 9000 is in use]' -r
