@@ -1,6 +1,7 @@
 //! Finds the connections of all nodes, for `CLIENT` (ADR 112). A node that does not answer has no connections.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_store::{Call, Procedure, Store, StoreError};
@@ -8,6 +9,7 @@ use elastickv_sys::task;
 use serde::{Deserialize, Serialize};
 
 use super::clients::{Client, ClientActivity, ClientLabels, Clients};
+use crate::executor::{RunRequest, Unblock};
 use crate::pubsub::Scope;
 
 #[derive(Serialize, Deserialize, Debug)]
@@ -27,7 +29,6 @@ pub enum ClientFilter {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ClientAction {
-    Find,
     Describe,
     Kill,
 }
@@ -42,7 +43,6 @@ pub struct ClientQuery {
 #[derive(Serialize, Deserialize, derive_more::Debug)]
 #[debug("FoundClient")]
 pub struct FoundClient {
-    pub session_id: [u8; 16],
     pub age_ms: u64,
     /// Only for [`ClientAction::Describe`].
     pub description: String,
@@ -81,7 +81,6 @@ impl Clients {
                 client.kill();
             }
             FoundClient {
-                session_id: client.session_id,
                 age_ms: elastickv_types::millis(client.connected_at.elapsed()),
                 description: if query.action == ClientAction::Describe {
                     describe(client)
@@ -104,6 +103,38 @@ impl Procedure for Clients {
 
     async fn execute(&self, _: Call<'_>, query: &ClientQuery) -> Result<Self::Response, StoreError> {
         Ok(self.query_here(query))
+    }
+}
+
+/// Ends the wait of a client. Only its own node knows what it waits for.
+#[derive(Debug)]
+pub struct UnblockClient {
+    pub clients: Arc<Clients>,
+    pub executor: Arc<RunRequest>,
+}
+
+impl UnblockClient {
+    /// Returns whether the client was blocked.
+    pub async fn call(&self, store: &Store, scope: Scope, id: u64, how: Unblock) -> Result<bool, StoreError> {
+        let mut members =
+            store.members().into_iter().filter(|member| member.is_me || scope == Scope::AllNodes);
+        match members.find(|member| Client::is_on(id, member.name.full_id().short())) {
+            Some(member) => {
+                store.call_member(self, member.name.full_id(), &(id, how), store.request_timeout()).await
+            }
+            None => Ok(false),
+        }
+    }
+}
+
+impl Procedure for UnblockClient {
+    const NAME: &'static str = "redis.unblock";
+    type Request = (u64, Unblock);
+    type Response = bool;
+
+    async fn execute(&self, _: Call<'_>, &(id, how): &Self::Request) -> Result<bool, StoreError> {
+        let Some(client) = self.clients.get(id) else { return Ok(false) };
+        self.executor.waits.unblock(&self.executor.shared, client.session_id, how).await
     }
 }
 

@@ -80,6 +80,10 @@ pub fn user_name(identity: Option<&Identity>) -> &str {
 }
 
 impl Client {
+    pub fn is_on(id: u64, node: ShortNodeId) -> bool {
+        id as u16 == node.get()
+    }
+
     /// Makes the connection close after its current request.
     pub fn kill(&self) {
         self.is_killed.store(true, Relaxed);
@@ -147,6 +151,10 @@ impl Clients {
         self.registry.lock().by_id.remove(&client.id);
         self.statistics.connected_clients.fetch_sub(1, Relaxed);
         self.client_removed.notify_one();
+    }
+
+    pub fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.registry.lock().by_id.get(&id).cloned()
     }
 
     /// The clients that are not closing, oldest first.

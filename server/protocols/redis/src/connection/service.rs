@@ -8,6 +8,7 @@ use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::random::SharedRandom;
 use elastickv_types::PeerAddress;
 
+use super::client_queries::UnblockClient;
 use super::clients::Clients;
 use super::directory::Directory;
 use super::key_counts::KeyCounter;
@@ -45,6 +46,7 @@ pub struct RedisService {
     pub(crate) settings: RedisSettings,
     pub(crate) executor: Arc<RunRequest>,
     pub(crate) clients: Arc<Clients>,
+    pub(crate) unblock: Arc<UnblockClient>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) slots: Arc<SlotDirectory>,
     pub(crate) key_counter: Arc<KeyCounter>,

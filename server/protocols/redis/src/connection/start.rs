@@ -5,6 +5,7 @@ use std::sync::Arc;
 use elastickv_store::Store;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::client_queries::UnblockClient;
 use super::clients::{ClientOrigin, Clients};
 use super::commands::{COMMAND_TABLE, all_commands};
 use super::directory::Directory;
@@ -32,12 +33,15 @@ impl RedisService {
         let clients =
             Arc::new(Clients::new(store.me().short(), settings.max_clients, settings.statistics.clone()));
         store.register(clients.clone());
+        let unblock = Arc::new(UnblockClient { clients: clients.clone(), executor: executor.clone() });
+        store.register(unblock.clone());
         Arc::new(Self {
             slots: SlotDirectory::start(&store, settings.advertise_cluster.clone()),
             key_counter: KeyCounter::start(&store),
             store,
             executor,
             clients,
+            unblock,
             directory,
             parameters: Parameters::default(),
             slow_log: SlowLog::default(),

@@ -14,6 +14,7 @@ use elastickv_store::{
 use elastickv_sys::task;
 use elastickv_types::key_spaces::tag_of;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::Request;
@@ -24,7 +25,7 @@ use crate::storage::UNBLOCK_TAG;
 const UNBLOCK_LIFETIME: Duration = Duration::from_secs(300);
 
 /// How `CLIENT UNBLOCK` ends a wait.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Unblock {
     WithTimeout = 0,
     WithError = 1,

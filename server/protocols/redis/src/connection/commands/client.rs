@@ -186,11 +186,8 @@ async fn unblock(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     let kinds = [("TIMEOUT", Unblock::WithTimeout), ("ERROR", Unblock::WithError)];
     let kind = args.one_of(&kinds).unwrap_or(Unblock::WithTimeout);
     args.end().map_err(|_| CommandError::fixed("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"))?;
-    let filter = ClientFilter::Ids(u64::try_from(id).into_iter().collect());
-    let client = query(session, vec![filter], ClientAction::Find).await.pop();
-    let Some(client) = client else { return Ok(session.encode(false)) };
-    let executor = &session.service.executor;
-    Ok(session.encode(executor.waits.unblock(&executor.shared, client.session_id, kind).await?))
+    let Ok(id) = u64::try_from(id) else { return Ok(session.encode(false)) };
+    Ok(session.encode(session.service.unblock.call(session.store(), session.scope(), id, kind).await?))
 }
 
 fn reply(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {

@@ -53,14 +53,11 @@ pub const COMMANDS: &[SessionCommand] = &[
     SessionCommand::new("asking", 1, ACCEPT, "Has no effect"),
 ];
 
-/// Some clients choose their mode by this error.
-fn check_port(session: &Session) -> Result<()> {
-    let disabled = CommandError::fixed("ERR This instance has cluster support disabled");
-    if session.client.origin.is_cluster_port { Ok(()) } else { Err(disabled) }
-}
-
 async fn describe_slots(session: &Session, reply: impl FnOnce(&SlotMap) -> Reply) -> Result<Bytes> {
-    check_port(session)?;
+    if !session.client.origin.is_cluster_port {
+        // Some clients choose their mode by this error.
+        return Err(CommandError::fixed("ERR This instance has cluster support disabled"));
+    }
     let map = session.service.slots.current_or_new(&session.service.store).await;
     let map = map.ok_or(CommandError::fixed("CLUSTERDOWN this node is not in a cluster"))?;
     Ok(session.encode(reply(&map)))
@@ -149,7 +146,7 @@ fn my_id(map: &SlotMap) -> Reply {
     map.nodes.iter().find(|node| node.is_me).map(|node| node.id.clone()).into()
 }
 
-fn key_slot(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
-    check_port(session)?;
+/// As in Valkey, this command also works on a standalone server.
+fn key_slot(_: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
     Ok(Reply::Integer(slot_of(args.bytes()?).into()))
 }
