@@ -60,6 +60,7 @@ async fn create_encrypted(
     let mut s3 = node.s3();
     s3.run(&format!("PUT /{name}"), "").await?;
     let object = s3.call(&format!("PUT /{name}/a"), &[(CIPHER, "aws:kms"), (KEY_ID, &s3_key)], "").await?;
+    ensure!(object.header(CIPHER) != "AES256", "the upload reports another cipher: {object:?}");
     accepted([
         ("table", node.dynamodb().create_table(table).await),
         ("queue", node.sqs().create(name, json!({"KmsMasterKeyId": key("sqs")})).await),
@@ -137,6 +138,11 @@ async fn only_settings_with_an_effect_are_accepted_and_reported() -> Result<()> 
     }
     ensure!(allow(node, "old", "444455556666").await? == NOTHING);
     ensure!(allow(node, "old", "123456789012").await?.len() == 3);
+    for statement in [json!("Deny"), json!({"effect": "Deny", "Principal": "*"}), json!({"Effect": "Allow"})]
+    {
+        let policy = json!({"Statement": statement}).to_string();
+        ensure!(node.sqs().create("malformed", json!({"Policy": policy})).await.is_err(), "{policy}");
+    }
     ensure!(enable_recovery(node, "old", None).await?.is_none());
 
     cluster.encrypt().await?;
@@ -148,6 +154,8 @@ async fn only_settings_with_an_effect_are_accepted_and_reported() -> Result<()> 
     ensure!(create_encrypted(node, "other", |_| OTHER_KEY.to_owned()).await? == NOTHING);
     ensure!(create_encrypted(node, "swapped", |_| default_key("ebs")).await? == NOTHING);
     ensure!(node.sqs().create("clear", json!({"SqsManagedSseEnabled": "false"})).await.is_err());
+    let without_enabled = json!({"TableName": "old", "SSESpecification": {"KMSMasterKeyId": OTHER_KEY}});
+    ensure!(node.dynamodb().run("UpdateTable", without_enabled).await.is_err());
     ensure!(create_encrypted(node, "new", default_key).await? == RESOURCES);
     let new = claims(node, "new").await?;
     let expected = ["alias/aws/dynamodb", "alias/aws/sqs", "aws:kms alias/aws/s3", "aws:kms alias/aws/s3"];

@@ -17,6 +17,8 @@ pub enum IneffectiveSetting {
     OtherKey(&'static str),
     #[error("elastickv does not enforce Deny statements. Use `elastickv-admin user revoke`.")]
     Denial,
+    #[error("elastickv does not understand the policy. Each statement needs an Effect and a Principal.")]
+    IncompleteStatement,
     #[error("elastickv does not give access through policies. Use `elastickv-admin user grant`.")]
     OtherPrincipal,
 }
@@ -73,15 +75,26 @@ impl Protection {
         {
             return Err(IneffectiveSetting::Denial);
         }
-        if !self.is_lenient() && !statements.iter().all(allows_nothing_new) {
-            return Err(IneffectiveSetting::OtherPrincipal);
+        if self.is_lenient() {
+            return Ok(());
         }
-        Ok(())
+        if statements
+            .iter()
+            .any(|statement| statement.get("Effect").and(statement.get("Principal")).is_none())
+        {
+            return Err(IneffectiveSetting::IncompleteStatement);
+        }
+        let has_effect =
+            |statement| allows_own_account(statement) || (self.service == "sqs" && allows_events(statement));
+        if statements.iter().all(has_effect) { Ok(()) } else { Err(IneffectiveSetting::OtherPrincipal) }
     }
 }
 
 fn is_default_key(key: &str, service: &str) -> bool {
-    let alias = key.strip_prefix("arn:").and_then(|arn| arn.splitn(5, ':').nth(4)).unwrap_or(key);
+    let alias = match Vec::from_iter(key.splitn(6, ':'))[..] {
+        ["arn", _, "kms", _, ACCOUNT, alias] => alias,
+        _ => key,
+    };
     alias.strip_prefix("alias/aws/") == Some(service)
 }
 
@@ -94,28 +107,36 @@ fn one_or_many(json: Option<&Json>) -> &[Json] {
     json.map_or(&[], |json| json.as_array().map_or(std::slice::from_ref(json), Vec::as_slice))
 }
 
-/// On AWS, a statement for the own account leaves the decision to IAM, as ours leaves it to the grants. A queue needs a
-/// statement there to receive the events of S3, which we deliver too.
-fn allows_nothing_new(statement: &Json) -> bool {
-    let is_for_events = || {
-        let conditions = statement.get("Condition").and_then(Json::as_object).into_iter().flatten();
-        let mut sources = conditions
-            .filter(|(operator, _)| {
-                ["ArnEquals", "ArnLike", "StringEquals", "StringLike"].contains(&operator.as_str())
-            })
-            .flat_map(|(_, keys)| one_or_many(keys.get("aws:SourceArn")))
-            .peekable();
-        let is_bucket = |arn: &Json| arn.as_str().is_some_and(|arn| arn.starts_with("arn:aws:s3:"));
-        sources.peek().is_some() && sources.all(is_bucket)
-    };
-    let own_account = format!("arn:aws:iam::{ACCOUNT}:root");
-    let is_known = |name: &Json| name == ACCOUNT || *name == own_account || name == "s3.amazonaws.com";
-    let names_only_known = match statement.get("Principal") {
-        Some(Json::Object(kinds)) => kinds.values().flat_map(|names| one_or_many(Some(names))).all(is_known),
-        Some(_) => false,
-        None => statement.get("NotPrincipal").is_none(),
-    };
-    names_only_known || is_for_events()
+/// The names of all kinds of principals.
+fn principals(statement: &Json) -> Vec<&Json> {
+    match statement.get("Principal") {
+        Some(Json::Object(kinds)) => kinds.values().flat_map(|names| one_or_many(Some(names))).collect(),
+        other => one_or_many(other).iter().collect(),
+    }
+}
+
+/// On AWS, such a statement leaves the decision to IAM. Here, it leaves it to the grants.
+fn allows_own_account(statement: &Json) -> bool {
+    let root = format!("arn:aws:iam::{ACCOUNT}:root");
+    principals(statement).into_iter().all(|name| name == ACCOUNT || *name == root)
+}
+
+/// On AWS, a queue needs such a statement to receive the events of S3.
+fn allows_events(statement: &Json) -> bool {
+    const POSITIVE: [&str; 4] = ["ArnEquals", "ArnLike", "StringEquals", "StringLike"];
+    let conditions = statement.get("Condition").and_then(Json::as_object).into_iter().flatten();
+    let sources: Vec<_> = conditions
+        .filter(|(operator, _)| POSITIVE.contains(&operator.as_str()))
+        .filter_map(|(_, keys)| keys.as_object())
+        .flatten()
+        .filter(|(key, _)| key.eq_ignore_ascii_case("aws:SourceArn"))
+        .flat_map(|(_, arns)| one_or_many(Some(arns)))
+        .collect();
+    let is_bucket = |arn: &&Json| arn.as_str().is_some_and(|arn| arn.starts_with("arn:aws:s3:"));
+    let is_only_buckets = !sources.is_empty() && sources.iter().all(is_bucket);
+    principals(statement)
+        .into_iter()
+        .all(|name| name == "s3.amazonaws.com" || (name == "*" && is_only_buckets))
 }
 
 #[cfg(test)]
@@ -128,7 +149,9 @@ mod tests {
     fn keys_are_recognized_in_each_form_of_aws() {
         assert!(is_default_key("alias/aws/sqs", "sqs"));
         assert!(is_default_key("arn:aws:kms:eu-west-1:123456789012:alias/aws/sqs", "sqs"));
-        for other in ["alias/aws/s3", "alias/my/alias/aws/sqs", "aws/sqs", ""] {
+        for other in
+            ["alias/aws/s3", "alias/my/alias/aws/sqs", "aws/sqs", "arn:aws:kms:eu-west-1:1:alias/aws/sqs", ""]
+        {
             assert!(!is_default_key(other, "sqs"), "{other}");
         }
         let kek = "arn:aws:kms:eu-west-1:111122223333:key/1234abcd";
@@ -151,9 +174,12 @@ mod tests {
             (json!({"Principal": "*"}), false),
             (json!({"Principal": {"AWS": ["123456789012", "111122223333"]}}), false),
             (json!({"Principal": {"AWS": "arn:aws:iam::123456789012:role/reader"}}), false),
-            (json!({"NotPrincipal": {"AWS": "123456789012"}}), false),
+            (
+                json!({"Principal": {"AWS": "1"}, "Condition": {"ArnLike": {"aws:SourceArn": "arn:aws:s3:::a"}}}),
+                false,
+            ),
         ] {
-            assert_eq!(allows_nothing_new(&statement), expected, "{statement}");
+            assert_eq!(allows_own_account(&statement) || allows_events(&statement), expected, "{statement}");
         }
     }
 }

@@ -240,7 +240,8 @@ impl LeaderCommand<Error> for PutObject {
         lock.retention = lock.retention.or(default);
         let version = shard.push(key, id, Some((self.object, content)))?;
         let mut found = shard.describe_current(key, version, None)?;
-        found.object.attributes.headers.clear();
+        // The reply to a write shows only these.
+        found.object.attributes.headers.retain(|(name, _)| name.starts_with("x-amz-server-side-encryption"));
         let backlog = shard.record_event(&ObjectEvent {
             kind: self.event,
             key,

@@ -92,6 +92,11 @@ impl<'a> Encryption<'a> {
 
     pub fn apply(self, db: &Database<'_>, settings: &mut TableSettings) -> Result<()> {
         let protection = &db.shared.protection;
+        if !self.is_enabled && self.key.is_some() && !protection.is_lenient() {
+            return Err(Error::invalid_parameter(
+                "KMSMasterKeyId can not be specified unless Enabled is true",
+            ));
+        }
         if self.is_enabled {
             protection.check_encryption(self.key).map_err(|error| Error::validation(error.to_string()))?;
         }
