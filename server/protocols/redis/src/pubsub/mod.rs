@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc};
 
 pub use patterns::wildcard_bytes;
-pub use queries::{NameFilter, RemoteReceivers, Scope, Topic};
+pub use queries::{RemoteReceivers, Scope, Topic};
 pub use subscribers::{Mailbox, Subscribers, SubscriptionKind, Subscriptions};
 
 use queries::{CountSubscribers, ListNames};
@@ -53,9 +53,8 @@ type QueuedMessage = (PublishedMessage, OwnedSemaphorePermit);
 pub struct PubSub {
     store: Store,
     pub subscribers: Arc<Subscribers>,
-    list_names: Arc<ListNames>,
-    /// Only one command at a time holds the names of all nodes.
-    merging: Mutex<()>,
+    /// A short command can list the names of all nodes, so only one such command runs at a time.
+    listing: Mutex<()>,
     queue: mpsc::UnboundedSender<QueuedMessage>,
     free_queue_bytes: Arc<Semaphore>,
     dropped_messages: Arc<AtomicU64>,
@@ -66,9 +65,8 @@ impl PubSub {
         let subscribers = Arc::<Subscribers>::default();
         let dropped_messages = Arc::<AtomicU64>::default();
         let (queue, queued) = mpsc::unbounded_channel();
-        let list_names = Arc::new(ListNames { subscribers: subscribers.clone(), turn: Mutex::default() });
         store.register(subscribers.clone());
-        store.register(list_names.clone());
+        store.register(Arc::new(ListNames(subscribers.clone())));
         store.register(Arc::new(CountSubscribers(subscribers.clone())));
         store
             .supervisor()
@@ -76,8 +74,7 @@ impl PubSub {
         Self {
             store,
             subscribers,
-            list_names,
-            merging: Mutex::default(),
+            listing: Mutex::default(),
             queue,
             free_queue_bytes: Arc::new(Semaphore::new(QUEUE_BYTES)),
             dropped_messages,

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use elastickv_store::{Call, Permissions, Procedure, StoreError};
 use elastickv_sys::task;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
 
 use super::{PubSub, PublishedMessage, Subscribers, SubscriptionKind};
 use crate::error::{CommandError, Result};
@@ -38,19 +37,15 @@ pub type RemoteReceivers = BTreeMap<Topic, u64>;
 
 #[derive(Serialize, Deserialize, derive_more::Debug)]
 #[debug("NameFilter")]
-pub struct NameFilter {
-    pub kind: SubscriptionKind,
-    pub pattern: Option<Bytes>,
-    /// `None` if the client does not get to see the names.
-    pub permissions: Option<Permissions>,
+pub(super) struct NameFilter {
+    kind: SubscriptionKind,
+    /// The caller matches the rest of its pattern. That can be slow, and a member that answers late counts as failed.
+    prefix: Bytes,
+    permissions: Option<Permissions>,
 }
 
 #[derive(Debug)]
-pub(super) struct ListNames {
-    pub subscribers: Arc<Subscribers>,
-    /// A short command can list all names of the node, so only one such command runs at a time.
-    pub turn: Mutex<()>,
-}
+pub(super) struct ListNames(pub Arc<Subscribers>);
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum SubscriberQuery {
@@ -64,19 +59,29 @@ pub(super) enum SubscriberQuery {
 pub(super) struct CountSubscribers(pub Arc<Subscribers>);
 
 impl PubSub {
-    /// The channels or patterns that have a subscriber.
-    pub async fn names(&self, scope: Scope, filter: NameFilter) -> Result<BTreeSet<Bytes>> {
-        let _turn = self.merging.lock().await;
-        let mut lists = vec![self.list_names.list(&filter).await?];
+    /// The channels or patterns that have a subscriber. `permissions` is `None` if the client does not get to see them.
+    pub async fn names(
+        &self,
+        scope: Scope,
+        kind: SubscriptionKind,
+        pattern: Option<Bytes>,
+        permissions: Option<Permissions>,
+    ) -> Result<BTreeSet<Bytes>> {
+        let matcher = pattern.map(glob::Matcher::new).transpose()?;
+        let prefix = matcher.as_ref().map(glob::Matcher::prefix).unwrap_or_default();
+        let filter = NameFilter { kind, prefix, permissions };
+        let _turn = self.listing.lock().await;
+        let mut names = filter.select(&self.subscribers);
         if scope == Scope::AllNodes {
-            for (_, names) in self.store.call_members::<ListNames>(&filter).await {
-                let text =
-                    "ERR another node has too many channels for this listing; use a more specific pattern";
-                lists.push(names.ok_or(CommandError::fixed(text))?);
+            for (_, more) in self.store.call_members::<ListNames>(&filter).await {
+                let text = "ERR another node has more than 16 MiB of such subscriptions";
+                names.extend(more.ok_or(CommandError::fixed(text))?);
             }
         }
-        let count = lists.iter().map(Vec::len).sum();
-        Ok(task::in_place_if_many(count, || lists.into_iter().flatten().collect()))
+        task::in_place_if_many(names.len(), || match matcher {
+            Some(matcher) => Ok(matcher.filter(names, Bytes::clone)?.into_iter().collect()),
+            None => Ok(names.into_iter().collect()),
+        })
     }
 
     pub async fn count_subscribers(&self, scope: Scope, kind: SubscriptionKind, names: &[Bytes]) -> Vec<u64> {
@@ -102,18 +107,17 @@ impl PubSub {
     }
 }
 
-impl ListNames {
-    async fn list(&self, NameFilter { kind, pattern, permissions }: &NameFilter) -> Result<Vec<Bytes>> {
-        let _turn = self.turn.lock().await;
-        task::in_place_if_many(self.subscribers.count_names(*kind), || {
-            let mut names = self.subscribers.names(*kind);
-            if let Some(permissions) = permissions {
-                names.retain(|name| grants::check_subscription(permissions, name).is_ok());
-            }
-            match pattern {
-                Some(pattern) => glob::Matcher::new(pattern.clone())?.filter(names, Bytes::clone),
-                None => Ok(names),
-            }
+impl NameFilter {
+    fn select(&self, subscribers: &Subscribers) -> Vec<Bytes> {
+        let is_visible = |name: &Bytes| {
+            self.permissions
+                .as_ref()
+                .is_none_or(|permissions| grants::check_subscription(permissions, name).is_ok())
+        };
+        task::in_place_if_many(subscribers.count_names(self.kind), || {
+            let mut names = subscribers.names(self.kind);
+            names.retain(|name| name.starts_with(&self.prefix) && is_visible(name));
+            names
         })
     }
 }
@@ -121,13 +125,13 @@ impl ListNames {
 impl Procedure for ListNames {
     const NAME: &'static str = "redis.list-subscriptions";
     type Request = NameFilter;
-    /// `None` if the listing is too large or too slow.
+    /// `None` if the listing is too large.
     type Response = Option<Vec<Bytes>>;
 
     async fn execute(&self, _: Call<'_>, filter: &NameFilter) -> Result<Self::Response, StoreError> {
         let bytes =
             |names: &[Bytes]| names.iter().map(|name| name.len() + NAME_OVERHEAD_BYTES).sum::<usize>();
-        Ok(self.list(filter).await.ok().filter(|names| bytes(names) <= MAX_LISTED_BYTES))
+        Ok(Some(filter.select(&self.0)).filter(|names| bytes(names) <= MAX_LISTED_BYTES))
     }
 }
 

@@ -14,9 +14,7 @@ use crate::connection::{Session, SessionCommand, SessionHandler};
 use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::pubsub::SubscriptionKind::{self, Channel, Pattern, ShardChannel};
-use crate::pubsub::{
-    MAX_CHANNEL_BYTES, NameFilter, PubSub, PublishedMessage, Subscribers, Topic, wildcard_bytes,
-};
+use crate::pubsub::{MAX_CHANNEL_BYTES, PubSub, PublishedMessage, Subscribers, Topic, wildcard_bytes};
 use crate::reply::Reply;
 use crate::{glob, grants};
 
@@ -241,14 +239,13 @@ fn confirm(session: &Session, command: &'static str, name: Option<&Bytes>, count
 async fn channels(session: &mut Session, mut args: Args<'_>, kind: SubscriptionKind) -> Result<Bytes> {
     let pattern = args.optional().cloned();
     args.end()?;
-    let filter = NameFilter { kind, pattern, permissions: Some(session.access.permissions().clone()) };
-    let names = pubsub(session).names(session.scope(), filter).await?;
+    let permissions = Some(session.access.permissions().clone());
+    let names = pubsub(session).names(session.scope(), kind, pattern, permissions).await?;
     Ok(task::in_place_if_many(names.len(), || session.encode(Reply::array(names))))
 }
 
 async fn count_patterns(session: &mut Session) -> Result<Bytes> {
-    let filter = NameFilter { kind: Pattern, pattern: None, permissions: None };
-    Ok(session.encode(pubsub(session).names(session.scope(), filter).await?.len()))
+    Ok(session.encode(pubsub(session).names(session.scope(), Pattern, None, None).await?.len()))
 }
 
 async fn count_subscribers(
