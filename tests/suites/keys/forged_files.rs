@@ -169,6 +169,26 @@ impl Scene {
         .await
     }
 
+    /// A node does not repair intact files in the wrong place. The balancer replaces such a replica, but is paused here.
+    async fn refuses_data_group(&self) -> Result<bool> {
+        wait::until("the victim to open its replica or to refuse it", TIMEOUT, || async {
+            let log = log_since_start(&self.victim().process);
+            let is_refused = log.contains("cannot use a replica");
+            ensure!(is_refused || log.contains("opened a replica"), "it is still opening the replica");
+            Ok(is_refused)
+        })
+        .await
+    }
+
+    async fn put_back_data_group(&self, kind: FileKind) -> Result<()> {
+        stop(&self.cluster, self.victim().index).await?;
+        let honest = self.copy_of("honest");
+        for file in files_of_kind(&honest, kind)?.iter().filter(|file| file.starts_with("groups/2")) {
+            fs::copy(honest.join(file), self.victim().data_dir.join(file))?;
+        }
+        Ok(())
+    }
+
     /// Replaces both stores with unencrypted ones that lack the newest values, and removes each sign that the files
     /// were ever encrypted. A real forger would have to guess the content.
     fn downgrade(&self) -> Result<()> {
@@ -241,13 +261,16 @@ async fn no_forged_file_reaches_a_client() -> Result<()> {
             scene.prepare().await?;
             scene.attack(attack, kind)?;
             let mut outcome = scene.start_victim().await.with_context(|| format!("{kind:?}, {attack:?}"))?;
-            println!(
-                "{kind:?}, {attack:?}: {}",
-                if outcome.is_some() { "serves" } else { "refuses to start" }
-            );
             if outcome.is_none() {
+                println!("{kind:?}, {attack:?}: refuses to start");
                 copy(&scene.copy_of("honest"), &scene.victim().data_dir)?;
                 outcome = scene.start_victim().await?;
+            } else if outcome == Some(true) && scene.refuses_data_group().await? {
+                println!("{kind:?}, {attack:?}: refuses its replica, and forwards");
+                scene.put_back_data_group(kind).await?;
+                outcome = scene.start_victim().await?;
+            } else {
+                println!("{kind:?}, {attack:?}: serves");
             }
             ensure!(outcome == Some(true), "{kind:?}, {attack:?}: {}", scene.victim().process.log_tail());
         }
