@@ -125,11 +125,12 @@ async fn check_stopped_node(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let status = cluster.node(index).process.wait_for_exit(TIMEOUT).await?;
     ensure!(status.code() == Some(3), "the node must refuse to start");
     std::fs::rename(&moved, &mark)?;
-    // Create an identity that has the name of a member but a different store id.
+    // Create an identity that has the name of a member but a different store id. The encrypted files
+    // belong to the real id, so they are not authentic now.
     let identity = elastickv_datadir::read_identity(&SystemFiles, dir)?.context("no identity")?;
     let other = elastickv_datadir::Identity { store: StoreId::from_bytes([7; 16]), ..identity.clone() };
     elastickv_datadir::write_identity(&SystemFiles, dir, &other)?;
-    expect_finding(cluster, &command, 9, ["fault", "EK-1403", name]).await?;
+    expect_finding(cluster, &command, 9, ["fault", "EK-1741", name]).await?;
     elastickv_datadir::write_identity(&SystemFiles, dir, &identity)?;
     if std::os::unix::fs::chown(dir.join("identity.json"), Some(1), None).is_ok() {
         expect(cluster, &command, 3, "EK-1704").await?;
