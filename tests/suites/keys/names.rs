@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_proto as pb;
+use elastickv_proto::{self as pb, v1};
 use elastickv_tests::canaries::{self, Canary, CanarySearch};
 use elastickv_tests::client::request_id;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
 use elastickv_tests::data_files::node_files;
+use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{test_slots, workspace};
 use serde_json::json;
 
-use super::common::{leader_client, stop_all};
+use super::common::leader_client;
 use crate::backups::run_on;
 
 #[derive(Default)]
@@ -78,6 +79,35 @@ impl Written {
         Ok(())
     }
 
+    /// Kills all nodes while both groups have prepared the server's own commit of one request. Its keys are in the
+    /// logs and in the snapshots.
+    async fn kill_during_a_commit(&mut self, cluster: &Cluster) -> Result<()> {
+        let mutations = ["a", "z"].map(|side| v1::Mutation {
+            key: format!("{side}{}", self.name()).into(),
+            change: Some(v1::mutation::Change::Put(self.value().into())),
+            ..v1::Mutation::default()
+        });
+        for node in cluster.nodes() {
+            node.fault_points.pause_at("transaction-prepared", 1)?;
+        }
+        let client = leader_client(cluster).await?;
+        let commit = client.commit(v1::CommitRequest { mutations: mutations.into(), ..Default::default() });
+        let all_replicas_have_prepared = || async {
+            let prepared = cluster.sum_of_metric("elastickv_prepared_transactions").await?;
+            ensure!(prepared == 2 * cluster.nodes().len() as u64, "{prepared} replicas have prepared it");
+            Ok(())
+        };
+        let kill = async {
+            wait::until("the prepare", TIMEOUT, all_replicas_have_prepared).await?;
+            run_on(cluster, "cluster snapshot --all").await?;
+            all_replicas_have_prepared().await?;
+            cluster.kill(&cluster.node_indexes()).map(drop)
+        };
+        let (committed, killed) = tokio::join!(commit, kill);
+        ensure!(committed.is_err(), "the commit was not paused");
+        killed
+    }
+
     async fn operate(&mut self, cluster: &Cluster) -> Result<()> {
         run_on(cluster, &format!("user add {} read=*", self.value())).await?;
         let rotation = "encryption rotate-dek --purpose storage --yes --expect-cluster test";
@@ -89,7 +119,8 @@ impl Written {
 
 /// Half of the canaries are in snapshots and tables. The others are also in the logs.
 async fn write_and_stop(config: ClusterConfig) -> Result<(Cluster, Written)> {
-    let cluster = config.encrypted().with_redis().with_dynamodb().with_sqs().with_s3().start().await?;
+    let config = config.encrypted().with_fault_points();
+    let cluster = config.with_redis().with_dynamodb().with_sqs().with_s3().start().await?;
     run_on(&cluster, "encryption enable --yes --expect-cluster test").await?;
     cluster.ranges().pause().await?;
     cluster.ranges().spread(&["m".into()], &[["n1", "n2", "n3"]]).await?;
@@ -100,7 +131,7 @@ async fn write_and_stop(config: ClusterConfig) -> Result<(Cluster, Written)> {
         written.use_adapters(node).await?;
         written.use_grpc(&cluster).await?;
     }
-    stop_all(&cluster).await?;
+    written.kill_during_a_commit(&cluster).await?;
     Ok((cluster, written))
 }
 

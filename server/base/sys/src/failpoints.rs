@@ -174,6 +174,8 @@ named_enum! {
     WriteRouted "write-routed",
     /// The source of a range move has stopped serving the range. The target does not serve it yet.
     RangeFrozen "range-frozen",
+    /// The participants of a transaction have voted. No group knows the outcome yet.
+    TransactionPrepared "transaction-prepared",
     /// The coordinator's group knows the outcome of a transaction. The other groups have not been told.
     TransactionDecided "transaction-decided",
 }

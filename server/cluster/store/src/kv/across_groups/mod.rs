@@ -297,6 +297,7 @@ impl CrossGroupCommitter {
         };
         let (own, votes) =
             tokio::join!(validate(group, id, &plan.own), join_all(plan.others.iter().map(prepare)));
+        pause_point!(TransactionPrepared);
         let may_have_prepared = |(_, vote): &(_, &Result<Vote, _>)| !matches!(vote, Ok(Vote::NoLocks));
         let participants: Vec<_> =
             plan.others.keys().zip(&votes).filter(may_have_prepared).map(|(id, _)| *id).collect();

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use elastickv_fsm::{CommittedWrite, StagedTransaction};
 use elastickv_mvcc::ValueExpiry;
+use elastickv_sys::pause_point;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{TransactionStatus, WriteError};
 use elastickv_types::{GroupId, Timestamp, TransactionId, millis};
@@ -126,6 +127,7 @@ impl CrossGroupCommitter {
             async move { self.router.call_group(&PrepareBefore, participant, &request, PREPARE_WINDOW).await }
         };
         let (staged, votes) = tokio::join!(stage, join_all(plan.others.iter().map(prepare)));
+        pause_point!(TransactionPrepared);
         let is_staged = matches!(staged, Ok(CommittedWrite { repeated: false, .. }));
         let tally = tally(votes);
         if is_staged && !matches!(tally, Tally::Prepared(_)) {
