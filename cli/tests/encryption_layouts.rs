@@ -11,6 +11,7 @@ use elastickv_admin::encryption::reports::{
 };
 use elastickv_admin::error::Code;
 use elastickv_admin::output::amounts::Decimal;
+use elastickv_admin::report::service::ServiceView;
 use elastickv_admin::report::{FinishedCommand, Strictness};
 use elastickv_admin::support_bundle::reports::{BundledFile, LeftOut, SupportReport};
 use elastickv_proto::v1;
@@ -196,6 +197,7 @@ fn steps_to_remove_encryption() {
 
 fn doctor(survey: &Survey, replies: &MemberReply, gate: &v1::Judgement) -> DoctorReport {
     let mut examination = Examination::default();
+    examination.clients = Some(ServiceView::of(&survey.health()));
     examination.examined("members, leader, disks", of_survey(survey, samples::NOW));
     examination
         .examined("DEKs and their limits, sidecars, stage", of_encryption(&encryption(survey, replies)));

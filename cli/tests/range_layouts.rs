@@ -147,7 +147,12 @@ fn rebalance_shows_the_next_moves() {
 #[test]
 fn doctor_explains_the_problems_of_ranges() {
     let mut examination = Examination::default();
-    examination.examined("ranges", of_placement(&crate::samples::troubled(), &troubled()));
+    let mut survey = samples::troubled();
+    // No member that answers has a replica of this group.
+    for reply in survey.members.iter_mut().flat_map(|member| &mut member.reply) {
+        reply.answer.iter_mut().for_each(|node| node.evidence.used_groups = vec![4]);
+    }
+    examination.examined("ranges", of_placement(&survey, &troubled()));
     let report = examination.report("prod-tokyo", samples::NOW, CLI);
     check("doctor-ranges", 9, &finished(report.problem(), Vec::new(), report));
 }

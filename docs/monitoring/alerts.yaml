@@ -24,7 +24,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "group {{ $labels.group }} has no leader and rejects writes"
-          action: "See which members answer: elastickv-admin cluster status"
+          action: "See the cause and the way out: elastickv-admin doctor"
       - alert: ElastickvNoQuorum
         expr: min by (job, group) (elastickv_raft_has_quorum) == 0
         for: 1m
@@ -32,6 +32,20 @@ groups:
         annotations:
           summary: "a member of group {{ $labels.group }} cannot reach a majority"
           action: "See which members answer: elastickv-admin cluster status"
+      - alert: ElastickvNoCommit
+        expr: max by (job, group) (elastickv_group_commits) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "group {{ $labels.group }} commits nothing, so its writes fail"
+          action: "See the cause and the way out: elastickv-admin doctor"
+      - alert: ElastickvCommitsSlow
+        expr: max by (job, group) (elastickv_group_slow) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "each commit of group {{ $labels.group }} takes half a second or longer"
+          action: "See the sync times and the load: elastickv-admin cluster activity"
       - alert: ElastickvUnhealthy
         expr: max by (job) (elastickv_healthy) == 0
         for: 10m
@@ -44,7 +58,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} data groups have no working majority, so requests for their keys fail"
+          summary: "{{ $value }} groups cannot commit, so requests for their keys fail"
           action: "See the ranges and the next step: elastickv-admin doctor"
       - alert: ElastickvRangesUnderReplicated
         expr: max by (job) (elastickv_under_replicated_groups) > 0
@@ -185,14 +199,14 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "writes on {{ $labels.instance }} wait seconds for the disk"
+          summary: "writes on {{ $labels.instance }} wait long for the disk"
           action: "See which members are affected: elastickv-admin doctor"
       - alert: ElastickvMuchData
         expr: elastickv_disk_data_ratio >= 0.65
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "the data of {{ $labels.instance }} is near 70 % of its disk; above that, copies and key changes may not fit"
+          summary: "{{ $labels.instance }} has little free space beside its data, so copies and key changes may not fit"
           action: "Add space or delete data. See the sizes: elastickv-admin cluster status -o wide"
       - alert: ElastickvQuotaNearlyFull
         expr: elastickv_quota_used_bytes / elastickv_quota_limit_bytes >= 0.9
@@ -205,8 +219,8 @@ groups:
         expr: elastickv_disk_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "the disk of {{ $labels.instance }} is full: it rejects writes, including deletions; reads continue"
-          action: "Free or add disk space. Writes resume without a restart"
+          summary: "the disk of {{ $labels.instance }} is full; writes stop if a majority of a group is full or down"
+          action: "Free or add disk space; no restart is needed. See what fills it: elastickv-admin doctor"
       - alert: ElastickvDiskSoonFull
         expr: predict_linear(elastickv_disk_free_bytes[6h], 86400) < 0
         for: 30m

@@ -109,6 +109,7 @@ fn group(wire: v1::Group) -> GroupDescription {
     GroupDescription {
         group: wire.group_id,
         role: wire.role(),
+        is_unavailable: wire.availability() == v1::Availability::Unavailable,
         leader: wire.leader,
         term: wire.term,
         committed: wire.committed_index,
@@ -124,6 +125,8 @@ fn group(wire: v1::Group) -> GroupDescription {
         log_bytes: wire.log_bytes,
         last_commit_ts: wire.last_commit_ts,
         fault: wire.fault,
+        commit_age_ms: wire.commit_age_ms,
+        commit_ms: wire.commit_ms,
     }
 }
 

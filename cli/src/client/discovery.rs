@@ -7,7 +7,7 @@ use elastickv_sys::backoff::Backoff;
 use futures_util::FutureExt;
 
 use super::call::with_flag_hint;
-use super::{CallKind, NodeDescription, NodeReply, RpcFailure, Session, Survey, SurveyedMember};
+use super::{CallKind, NodeDescription, NodeReply, RpcFailure, Session, Survey, SurveyedMember, no_leader};
 use crate::error::{CliError, Code};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,29 +121,5 @@ impl From<&DescribedNode> for NodeReply {
             received_ms,
             answer: answer.map(NodeDescription::from).map_err(with_flag_hint),
         }
-    }
-}
-
-/// Builds the error for a survey without a working leader. Missing answers alone do not show that there is none.
-pub fn no_leader(survey: &Survey) -> CliError {
-    let (answering, voters) = (survey.voters_answering(), survey.voters());
-    if survey.may_miss_leader() {
-        let text = match survey.unreached_leader() {
-            Some(leader) => {
-                format!("leader {} answers other members, but not this program", leader.entry.name)
-            }
-            None => format!("the leader is unknown: only {answering} of {voters} voters answer this program"),
-        };
-        return CliError::new(Code::LeaderMoved, text);
-    }
-    let needed = voters / 2 + 1;
-    let counted = if answering >= needed {
-        format!(", although {answering} of {voters} voters answer")
-    } else {
-        format!(": {answering} of {voters} voters answer, {needed} are needed")
-    };
-    match survey.leader().map(|leader| &leader.entry.name) {
-        Some(name) => CliError::new(Code::NoQuorum, format!("leader {name} has no quorum{counted}")),
-        None => CliError::new(Code::NoLeader, format!("there is no leader{counted}")),
     }
 }

@@ -7,6 +7,7 @@ mod describe;
 mod discovery;
 mod facts;
 mod failover;
+pub mod outage;
 mod resolve;
 pub mod survey;
 
@@ -22,11 +23,11 @@ use elastickv_types::{PeerAddress, RequestId};
 
 pub use credentials::ClientCredentials;
 pub use describe::{BuildView, DiskView, FailingWorker, LogView, ReasonView};
-pub use discovery::no_leader;
 pub use elastickv_client::raw::rpc::{backup_rpc, encryption_rpc, jobs_rpc, ranges_rpc};
 pub use elastickv_client::raw::{CallKind, CallPlan, CallTarget, NodeResponse, TimeLimit, rpc};
 pub use elastickv_client::{ClusterPin, RpcFailure};
 pub use facts::{CommandFacts, MemberRole, MemberRow, member_role};
+pub use outage::no_leader;
 pub use survey::{GroupDescription, MembershipEntry, NodeDescription, NodeReply, Survey, SurveyedMember};
 
 use self::contexts::{KnownCluster, MembersFile};

@@ -60,6 +60,8 @@ pub struct GroupDescription {
     pub first_log: u64,
     pub snapshot: u64,
     pub has_quorum: bool,
+    /// The replica knows that its group has no working leader.
+    pub is_unavailable: bool,
     pub membership_index: u64,
     pub membership_pending: bool,
     pub members: Vec<MembershipEntry>,
@@ -67,6 +69,8 @@ pub struct GroupDescription {
     pub log_bytes: u64,
     pub last_commit_ts: u64,
     pub fault: String,
+    pub commit_age_ms: Option<u64>,
+    pub commit_ms: Option<u64>,
 }
 
 /// One entry in the member list that a node reports.
@@ -167,6 +171,16 @@ impl SurveyedMember {
         }
     }
 
+    /// Why the call to this member has failed.
+    pub fn failure(&self) -> Option<&RpcFailure> {
+        self.reply.as_ref()?.answer.as_ref().err()
+    }
+
+    /// Whether the member has not answered, although nothing shows that it is down.
+    pub fn may_run_unseen(&self) -> bool {
+        self.facts().is_none() && !self.failure().is_some_and(RpcFailure::shows_node_is_down)
+    }
+
     /// Why [`Self::facts`] is `None`.
     pub fn error(&self) -> Option<String> {
         if let Some(impostor) = &self.impostor {
@@ -181,9 +195,10 @@ impl SurveyedMember {
 
 impl Survey {
     pub fn health(&self) -> Health {
-        Health::judge(&Vec::from_iter(
-            self.members.iter().filter_map(|member| Some(&member.facts()?.evidence)),
-        ))
+        let answers =
+            Vec::from_iter(self.members.iter().filter_map(|member| Some(&member.facts()?.evidence)));
+        let timed_out = self.members.iter().filter(|member| member.may_run_unseen());
+        Health::judge_with_timeouts(&answers, &timed_out.map(|member| member.entry.name.clone()).collect())
     }
 
     pub fn of(mut replies: Vec<NodeReply>) -> Self {
@@ -243,30 +258,32 @@ impl Survey {
         self.members.iter().filter(leads).collect()
     }
 
-    /// The leader, if it has a quorum.
+    /// The leader, if it has a quorum and has committed in its term. It then serves reads.
     pub fn working_leader(&self) -> Option<&SurveyedMember> {
-        self.leader().filter(|member| member.control().is_some_and(|control| control.has_quorum))
+        let works = |control: &GroupDescription| control.has_quorum && !control.is_unavailable;
+        self.leader().filter(|member| member.control().is_some_and(works))
     }
 
     /// A member that did not answer, although another member gets messages from it as the leader.
     pub fn unreached_leader(&self) -> Option<&SurveyedMember> {
-        let in_contact =
-            self.members.iter().filter_map(SurveyedMember::control).filter(|group| group.has_quorum);
+        let in_contact = self
+            .members
+            .iter()
+            .filter_map(SurveyedMember::control)
+            .filter(|group| group.has_quorum && !group.is_unavailable);
         self.member(&in_contact.max_by_key(|group| group.term)?.leader)
             .filter(|leader| leader.facts().is_none())
     }
 
     /// Whether the members that did not answer may have a working leader.
     pub fn may_miss_leader(&self) -> bool {
-        let is_down = |reply: &NodeReply| reply.answer.as_ref().is_err_and(RpcFailure::shows_node_is_down);
-        let silent = self.members.iter().filter(|member| member.entry.voter && member.facts().is_none());
-        let may_run = silent.filter(|member| !member.reply.as_ref().is_some_and(is_down));
+        let may_run = self.members.iter().filter(|member| member.entry.voter && member.may_run_unseen());
         self.unreached_leader().is_some() || may_run.count() > self.voters() / 2
     }
 
     /// Why there is no [`Self::working_leader`], in a few words.
     pub fn missing_leader_text(&self) -> &'static str {
-        if self.may_miss_leader() { "no working leader answers" } else { "there is no leader" }
+        if self.may_miss_leader() { "no working leader answers" } else { "there is no working leader" }
     }
 
     pub fn member(&self, name: &str) -> Option<&SurveyedMember> {
@@ -426,9 +443,29 @@ pub mod tests {
         }
     }
 
+    /// Adds the part of the original answer that the judgement of health reads.
+    fn with_evidence(node: NodeDescription) -> NodeDescription {
+        let member = |entry: &MembershipEntry| v1::Member {
+            name: entry.name.clone(),
+            voter: entry.voter,
+            ..Default::default()
+        };
+        let group = |group: &GroupDescription| v1::Group {
+            group_id: group.group,
+            role: group.role.into(),
+            leader: group.leader.clone(),
+            has_quorum: group.has_quorum,
+            members: group.members.iter().map(member).collect(),
+            ..Default::default()
+        };
+        let groups = node.groups.iter().map(group).collect();
+        let evidence = v1::DescribeResponse { node_name: node.name.clone(), groups, ..Default::default() };
+        NodeDescription { evidence, ..node }
+    }
+
     /// Builds the reply of an endpoint. If `answer` is `None`, the reply is "connection refused".
     pub fn reply(at: &str, answer: impl Into<Option<NodeDescription>>) -> NodeReply {
-        let answer = answer.into().ok_or_else(|| unconnected(at));
+        let answer = answer.into().map(with_evidence).ok_or_else(|| unconnected(at));
         NodeReply {
             address: address(at),
             given: true,

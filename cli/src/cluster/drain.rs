@@ -50,12 +50,12 @@ async fn wait_until_dispensable(session: &Session, mut survey: Survey, member: &
     loop {
         let health = survey.health();
         let Some((id, group)) = health.group_that_needs(member) else { return Ok(()) };
-        let others =
-            Vec::from_iter(group.voters.difference(&group.current).filter(|voter| *voter != member).cloned());
-        let text = format!(
-            "group {id} has no current majority without {member}; not current: {}",
-            others.join(", ")
-        );
+        let others = group.impaired().filter(|(voter, _)| *voter != member);
+        let cause = match Vec::from_iter(others.map(|(voter, _)| voter.as_str())).join(", ") {
+            names if names.is_empty() => "it has no leader that commits".to_owned(),
+            names => format!("not current: {names}"),
+        };
+        let text = format!("group {id} has no current majority without {member}; {cause}");
         session.progress().say(format!("waiting: {text}"));
         let hint = "{cli} doctor   # then run this again; with --force, writes stop when the member stops";
         let refusal = || CliError::new(Code::QuorumLoss, &text).hint(hint);

@@ -3,6 +3,7 @@
 use super::placement;
 use super::reports::{StatusReport, status_warnings};
 use crate::client::Session;
+use crate::client::outage::advice_for_silent;
 use crate::report::CommandOutput;
 use crate::runner::leader::query_members;
 use crate::runner::{CommandResult, warn_all};
@@ -14,6 +15,8 @@ pub(crate) async fn run(session: &Session) -> CommandResult<StatusReport> {
     warn_all(session, answer.iter().flat_map(placement::warnings));
     let placement = answer.and_then(Result::ok).as_ref().map(Into::into);
     let report = StatusReport { placement, ..StatusReport::of(&survey, session.unix_ms()) };
-    let problem = report.problem();
+    let silent = survey.members.iter().find(|member| member.facts().is_none());
+    let advice = silent.map(|member| advice_for_silent(&survey, &survey.health(), member));
+    let problem = report.problem().zip(advice).map(|(problem, advice)| problem.hint(advice));
     Ok(CommandOutput::read(report).with_problem(problem))
 }

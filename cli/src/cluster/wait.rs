@@ -8,6 +8,7 @@ use elastickv_health::Problem;
 use super::args::{MemberState, WaitArgs, WaitCondition};
 use super::placement;
 use super::reports::{WaitReport, health_warnings};
+use crate::client::outage::control_outage;
 use crate::client::{Session, Survey, SurveyedMember, no_leader};
 use crate::error::{Blocker, CliError, Code};
 use crate::output::amounts::duration_text;
@@ -79,13 +80,13 @@ fn timeout_error(session: &Session, args: &WaitArgs, missing: &[String]) -> CliE
     let text = format!("not met after {}: {}", duration_text(session.allowed()), missing.join("; "));
     let blocker = |text: &String| Blocker::new(text.split(' ').next().unwrap_or_default(), text);
     let options: String = args.conditions.iter().map(|condition| format!("--for {condition} ")).collect();
-    let hint = format!("{{cli}} cluster wait {options}--deadline 10m   # or: {{cli}} cluster status");
+    let hint = format!("{{cli}} doctor   # or wait longer: {{cli}} cluster wait {options}--deadline 10m");
     CliError::new(Code::WaitEnded, text).hint(hint).blocked_by(missing.iter().map(blocker).collect())
 }
 
 /// The reasons why a condition is not met. Empty if the condition is met.
 fn missing(condition: &WaitCondition, survey: &Survey, max_lag: u64) -> Vec<String> {
-    let leaderless = survey.working_leader().is_none().then(|| no_leader(survey).message().to_owned());
+    let leaderless = control_outage(survey).map(|error| error.message().to_owned());
     let members = survey.members.iter();
     match condition {
         WaitCondition::Leader => leaderless.into_iter().collect(),

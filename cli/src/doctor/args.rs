@@ -8,10 +8,11 @@ use crate::args::KekArgs;
 
 #[derive(Args, Debug, Clone, Default)]
 #[command(after_help = "\
-For each problem, the command shows an error code, the effect on your data, and
-a command to run. The exit status is 9 if there is a fault. With --fail-on warn,
-the exit status is 4 if there are warnings. If a check cannot run, the command
-reports a warning. The command does not change the cluster.
+The command first says whether clients can read and write. For each cause of a
+problem, it shows an error code, the effect on your data, and what to do. The
+consequences of a cause follow it. The exit status is 9 if there is a fault.
+With --fail-on warn, the exit status is 4 if there are warnings. If a check
+cannot run, the command reports a warning. It does not change the cluster.
 
 With --data-dir, the command examines a stopped node instead of a cluster. Run
 the command as the OS user that runs the node. Opening the store and the Raft

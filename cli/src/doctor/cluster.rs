@@ -14,6 +14,7 @@ use crate::encryption::operation::{EncryptionStep, run_preflight_checks};
 use crate::encryption::reports::{EncryptionStage, EncryptionStatusReport, MemberKek};
 use crate::encryption::{rewrite, status};
 use crate::report::CommandOutput;
+use crate::report::service::ServiceView;
 use crate::runner::leader::query_members;
 use crate::runner::{CommandResult, warn_all};
 
@@ -26,6 +27,7 @@ const RANGE_CHECK: &str = "ranges, replicas, moves";
 pub(crate) async fn run(session: &Session, cli: &str) -> CommandResult<DoctorReport> {
     let survey = query_members(session).await?;
     let mut examination = Examination::default();
+    examination.clients = Some(ServiceView::of(&survey.health()));
     let members = "members, leader, majority, lag, disks, clocks, certificates, builds";
     examination.examined(members, reports::of_survey(&survey, session.unix_ms()));
     examine_scrub(&survey, &mut examination);
@@ -35,7 +37,7 @@ pub(crate) async fn run(session: &Session, cli: &str) -> CommandResult<DoctorRep
         None => {}
     }
     let report = status::of(session, &survey).await;
-    examine_keys(session, &report, &mut examination);
+    examine_keys(session, &survey, &report, &mut examination);
     if survey.working_leader().is_some() {
         examine_leader(session, &survey, &report, &mut examination).await;
         examine_backups(session, &survey, &mut examination).await;
@@ -71,11 +73,22 @@ fn examine_scrub(survey: &Survey, examination: &mut Examination) {
     }
 }
 
-fn examine_keys(session: &Session, report: &EncryptionStatusReport, examination: &mut Examination) {
+fn examine_keys(
+    session: &Session,
+    survey: &Survey,
+    report: &EncryptionStatusReport,
+    examination: &mut Examination,
+) {
     let what = "DEKs and their limits, sidecars, stage";
     match report.members.iter().any(|member| member.answered) {
         true => examination.examined(what, reports::of_encryption(report)),
         false => examination.not_examined(what, "no member has answered"),
+    }
+    for member in report.members.iter().filter(|member| !member.answered) {
+        if survey.member(&member.name).is_some_and(|member| member.facts().is_some()) {
+            let error = member.error.as_deref().unwrap_or_default();
+            examination.not_examined(&format!("the DEKs of {}", member.name), error);
+        }
     }
     let unknown = report.exposure.causes.iter().find(|cause| cause.name.ends_with("Unknown"));
     if let Some(why) = unknown

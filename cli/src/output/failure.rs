@@ -43,7 +43,7 @@ mod tests {
         let wanted = "\
 error EK-1003: 2 of 3 [31mvoters are silent
   state nothing was changed; acknowledged writes are safe; reads with --stale still work
-  try   elastickv-admin --endpoint a:1 cluster status   # start the members that are down, then: elastickv-admin --endpoint a:1 cluster wait --for leader
+  try   elastickv-admin --endpoint a:1 doctor   # shows the cause, and the way out
   read  elastickv-admin explain EK-1003
 ";
         assert_eq!(text, wanted);

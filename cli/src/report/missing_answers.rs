@@ -14,9 +14,7 @@ pub fn missing_answers_error(members: usize, silent: Vec<Blocker>) -> Option<Cli
     let names: Vec<&str> = silent.iter().map(|blocker| blocker.member.as_str()).collect();
     let first = names.first()?;
     let text = format!("{} of {members} members did not answer: {}", silent.len(), names.join(", "));
-    let hint = format!(
-        "start {first} again with its own data directory; if its disk is lost: {{cli}} cluster remove {first}"
-    );
+    let hint = format!("{{cli}} doctor   # says what to do about {first}");
     Some(CliError::new(Code::Partial, text).hint(hint).blocked_by(silent))
 }
 

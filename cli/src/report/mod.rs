@@ -3,6 +3,7 @@
 pub mod envelope;
 mod kek;
 pub(crate) mod missing_answers;
+pub mod service;
 
 pub use kek::KekView;
 

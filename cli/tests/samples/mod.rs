@@ -95,13 +95,18 @@ fn with_evidence(node: NodeDescription) -> NodeDescription {
     let member = |entry: &MembershipEntry| v1::Member {
         name: entry.name.clone(),
         voter: entry.voter,
-        lag: (!entry.voter).then_some(v1::Lag { ms: 95_000, bytes: 80 << 20, needs_copy: false }),
+        lag: (!entry.voter || entry.last_contact_ms > Some(2_000)).then_some(v1::Lag {
+            ms: 95_000,
+            bytes: 80 << 20,
+            needs_copy: false,
+        }),
         ..Default::default()
     };
     let group = |group: &GroupDescription| v1::Group {
         group_id: group.group,
         role: if group.role == GroupRole::Leader { Role::Leader } else { Role::Follower }.into(),
         has_quorum: group.has_quorum,
+        availability: if group.has_quorum { v1::Availability::Available } else { Default::default() }.into(),
         members: group.members.iter().map(member).collect(),
         ..Default::default()
     };

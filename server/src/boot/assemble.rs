@@ -262,6 +262,7 @@ pub(crate) async fn assemble(
         space,
         metrics,
         health: Mutex::default(),
+        requested_health: Default::default(),
         exposure: Mutex::default(),
         policy_obstacle: Mutex::default(),
         slow_request_log: LogLimit::default(),

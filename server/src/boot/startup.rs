@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::listener::Authorizer;
-use crate::node::{Node, NotReadyReason};
+use crate::node::{Node, NotReadyKind, NotReadyReason};
 use crate::peers::Peers;
 
 pub const LOCKED: &str = "the data is locked, because its KEK is revoked";
@@ -144,7 +144,7 @@ impl Startup {
     pub fn reasons_for(&self, is_authenticated: bool) -> Vec<NotReadyReason> {
         if let Some(cause) = &*self.locked.borrow() {
             let cause = if is_authenticated { format!(": {cause}") } else { String::new() };
-            return vec![NotReadyReason { name: "Locked", message: format!("{LOCKED}{cause}") }];
+            return vec![NotReadyReason::new(NotReadyKind::Locked, format!("{LOCKED}{cause}"))];
         }
         let keys = self.keys.get().filter(|_| is_authenticated);
         match self.node() {
@@ -153,7 +153,7 @@ impl Startup {
                 let cause = self.key_error.lock().clone().filter(|_| is_authenticated && keys.is_none());
                 let waiting = self.waiting.lock().map(|what| match (what, cause) {
                     (GroupWaitReason::Key(_), Some(cause)) => {
-                        NotReadyReason { name: "Waiting", message: format!("{what}: {cause}") }
+                        NotReadyReason::new(NotReadyKind::Waiting, format!("{what}: {cause}"))
                     }
                     _ => NotReadyReason::waiting(what, keys),
                 });

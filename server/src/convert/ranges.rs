@@ -1,10 +1,11 @@
 //! Converts the state of placement to protobuf messages.
 
 use elastickv_fsm::{PlacementSettings, RangeDescriptor, ReplicaState};
+use elastickv_health::Health;
 use elastickv_proto::v1;
 use elastickv_ranges::{
-    Activity, ActivityKind, GroupHealth, GroupPlacement, NodePlacement, NodeState, PlacementStatus,
-    ReplicaPlacement, UsageTotals,
+    Activity, ActivityKind, GroupPlacement, NodePlacement, NodeState, PlacementStatus, ReplicaPlacement,
+    UsageTotals,
 };
 use elastickv_types::{GroupId, RangeId, Timestamp, millis};
 
@@ -30,13 +31,13 @@ pub fn settings(settings: PlacementSettings) -> v1::PlacementSettings {
     v1::PlacementSettings { replicas: replicas.into(), range_bytes, dead_after_ms, paused }
 }
 
-pub fn status(status: PlacementStatus) -> v1::PlacementStatus {
+pub fn status(status: PlacementStatus, health: &Health) -> v1::PlacementStatus {
     v1::PlacementStatus {
         catalog_version: status.catalog_version.get(),
         settings: status.settings.map(settings),
         ranges: status.ranges as u64,
         nodes: status.nodes.into_iter().map(node).collect(),
-        groups: status.groups.into_iter().map(group).collect(),
+        groups: groups(status.groups, health, status.settings),
         running: status.running.into_iter().map(activity).collect(),
         planned: status.planned.into_iter().map(activity).collect(),
         bytes_to_move: status.bytes_to_move,
@@ -60,18 +61,23 @@ fn node(node: NodePlacement) -> v1::NodePlacement {
     }
 }
 
-pub fn group(group: GroupPlacement) -> v1::GroupPlacement {
-    let health =
-        same_variant!(group.health, GroupHealth => v1::GroupHealth, Healthy, UnderReplicated, Unavailable);
-    v1::GroupPlacement {
-        group_id: group.id.get(),
-        replicas: group.replicas.into_iter().map(replica).collect(),
-        leader: group.leader.unwrap_or_default(),
-        health: health.into(),
-        ranges: group.ranges,
-        usage: Some(usage(group.usage)),
-        contents: String::new(),
-    }
+pub fn groups(
+    groups: Vec<GroupPlacement>,
+    health: &Health,
+    settings: Option<PlacementSettings>,
+) -> Vec<v1::GroupPlacement> {
+    let convert = |group: GroupPlacement| {
+        let mut placement = v1::GroupPlacement {
+            group_id: group.id.get(),
+            replicas: group.replicas.into_iter().map(replica).collect(),
+            ranges: group.ranges,
+            usage: Some(usage(group.usage)),
+            ..v1::GroupPlacement::default()
+        };
+        health.describe(&mut placement, settings.map(|settings| settings.replicas.into()));
+        placement
+    };
+    groups.into_iter().map(convert).collect()
 }
 
 fn replica(replica: ReplicaPlacement) -> v1::ReplicaPlacement {
@@ -80,7 +86,7 @@ fn replica(replica: ReplicaPlacement) -> v1::ReplicaPlacement {
         state: same_variant!(replica.state, ReplicaState => v1::ReplicaState, Joining, Active, Leaving)
             .into(),
         voter: replica.is_voter,
-        problem: replica.problem.unwrap_or_default(),
+        problem: String::new(),
     }
 }
 

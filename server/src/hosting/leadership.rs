@@ -24,8 +24,6 @@ use super::Hosting;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A voter that does not report its obstacles within this time is not chosen.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// A disk is slow if a log entry waits this long for it.
-const SLOW_SYNC: Duration = Duration::from_secs(2);
 
 /// Why a node should not lead. The variants are ordered from the mildest to the most severe.
 #[derive(
@@ -103,15 +101,6 @@ impl Hosting {
         node: FullNodeId,
     ) -> Result<Option<LeadershipObstacle>, StoreError> {
         self.store.call_member(&*self.obstacles, node, &(), ANSWER_TIMEOUT).await
-    }
-
-    /// How long a recent log entry has waited for the disk, if that was too long.
-    pub fn slow_sync(&self) -> Option<Duration> {
-        self.replicas()
-            .iter()
-            .map(|replica| replica.handle().sync_delay())
-            .max()
-            .filter(|delay| *delay >= SLOW_SYNC)
     }
 
     pub(super) async fn follow_disk_problems(self: Arc<Self>) {

@@ -15,11 +15,13 @@ mod lifetime;
 mod opener;
 mod replica;
 mod scrub;
+mod slow_disk;
 mod small_files;
 mod time_sync;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_consensus::{GroupError, GroupHandle, LeaderTransferError, NodeKeys};
 use elastickv_fsm::ClusterVersion;
@@ -73,6 +75,8 @@ pub struct Hosting {
     /// The groups for which a starting node waits.
     catching_up: Mutex<BTreeSet<GroupId>>,
     comparison_pacing: Arc<tokio::sync::Mutex<()>>,
+    /// The time of a sync, while the disks of most members are much faster.
+    slower_than_others: Mutex<Option<Duration>>,
 }
 
 impl Hosting {
@@ -88,6 +92,7 @@ impl Hosting {
         })?;
         store.register(Arc::new(catalog::CommittedIndex));
         store.register(Arc::new(CopyData));
+        store.register(Arc::new(slow_disk::LatestSync));
         let files = &opener.environment.files;
         let mut small_files = vec![SmallFile::Identity(opener.peers.identity.clone())];
         if let Some(keys) = keys.store() {
@@ -107,6 +112,7 @@ impl Hosting {
             slots: Mutex::default(),
             catching_up: Mutex::default(),
             comparison_pacing: Arc::default(),
+            slower_than_others: Mutex::default(),
             slot_freed: Notify::new(),
             obstacles: Arc::default(),
             catalog_confirmed: OnceCell::new(),
@@ -120,6 +126,7 @@ impl Hosting {
         supervisor.start("control group", hosting.clone().report_control_fault());
         supervisor.start("scrub", hosting.clone().scrub());
         supervisor.start("disk problems", hosting.clone().follow_disk_problems());
+        supervisor.start("disk comparison", hosting.clone().compare_disks());
         hosting.start_comparisons(hosting.control.handle());
         hosting.time.start(&hosting);
         Ok(hosting)

@@ -67,11 +67,7 @@ async fn follow(node: Arc<Node>, operations: Arc<Operations>) {
 }
 
 fn is_healthy(node: &Node) -> bool {
-    let term = node.control_group().leading_term();
-    node.health
-        .lock()
-        .as_ref()
-        .is_some_and(|(judged_in, health)| Some(*judged_in) == term && health.is_healthy())
+    node.current_health().is_some_and(|health| health.is_healthy())
 }
 
 async fn step(node: &Arc<Node>, operations: &Operations) -> Result<(), String> {

@@ -1,19 +1,46 @@
 //! Lag, damage, and the judgement of the cluster's health.
 
+use elastickv_consensus::GroupHandle;
+use elastickv_health::Health;
+use elastickv_proto::v1::{Availability, GroupHealth};
+use elastickv_types::millis;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::MetricsPage;
 use crate::node::Node;
 
 impl MetricsPage {
+    fn read_commits(&mut self, node: &Node, group: &GroupHandle) {
+        let availability = node.availability(group);
+        let commits =
+            matches!(availability, Availability::Available | Availability::Slow | Availability::Full);
+        self.group_gauge(
+            "group_commits",
+            "1 if this node leads the group, and has committed recently",
+            commits,
+        );
+        let help = "1 if this node leads the group, and its last commits were slow";
+        self.group_gauge("group_slow", help, availability == Availability::Slow);
+        let help = "How long the last commit has taken; 0 unless this node leads the group";
+        let status = group.commit_status();
+        self.group_gauge("group_commit_milliseconds", help, status.duration.map_or(0, millis));
+        let help = "Empty entries that this node has proposed to test whether the group commits";
+        self.group_counter("commit_probes", help, status.probes);
+    }
+
     pub(super) fn read_health(&mut self, node: &Node) {
-        let term = node.control_group().leading_term();
-        let health = node
-            .health
-            .lock()
-            .clone()
-            .filter(|(judged_in, _)| Some(*judged_in) == term)
-            .map(|(_, health)| health);
+        let health = node.current_health();
+        let replicas = node.store.groups().catalog().placement.map(|settings| settings.replicas.into());
+        let groups_in = |state| {
+            let in_state = |health: &Health| {
+                health.used_groups().filter(|(id, _)| health.state_of(*id, replicas) == state).count()
+            };
+            health.as_deref().map_or(0, in_state)
+        };
+        let help = "Groups with too few working replicas; 0 unless this node leads the control group";
+        self.gauge("under_replicated_groups", help, groups_in(GroupHealth::UnderReplicated));
+        let help = "Groups that cannot commit; 0 unless this node leads the control group";
+        self.gauge("unavailable_groups", help, groups_in(GroupHealth::Unavailable));
         let tolerated = health.as_ref().map_or(-1, |health| health.tolerated_failures().unwrap_or(0) as i64);
         self.gauge(
             "tolerated_failures",
@@ -24,7 +51,7 @@ impl MetricsPage {
         self.gauge("healthy", help, health.map_or(-1, |health| health.is_healthy().into()));
         self.gauge(
             "disk_slow",
-            "1 while log entries wait too long for the disk",
+            "1 while log entries wait too long for the disk, or much longer than on most members",
             node.hosting.slow_sync().is_some(),
         );
         let share = elastickv_health::data_percent(&node.disk()) as f64 / 100.0;
@@ -37,6 +64,7 @@ impl MetricsPage {
         for hosted in node.hosting.replicas() {
             let group = hosted.handle();
             self.group = group.id().get();
+            self.read_commits(node, group);
             let members = group
                 .status()
                 .progress

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 
 use elastickv_backup::BackupState;
 use elastickv_consensus::GroupRole;
-use elastickv_ranges::GroupHealth;
 use elastickv_store::{Authenticator, Group};
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -168,16 +167,11 @@ impl MetricsPage {
 
     fn read_balancer(&mut self, node: &Node) {
         let (catalog, balancer) = (node.store.groups().catalog(), node.balancer.metrics());
-        let groups_with = |health| balancer.health.iter().filter(|other| **other == health).count();
         self.gauge("ranges", "Number of ranges in the cluster", catalog.ranges().len());
         let help =
             "Estimated rows in the ranges that this node leads. A Redis key or an item can have several rows";
         self.gauge("stored_keys", help, balancer.led_keys);
         self.gauge("range_moves", "Moves of ranges in progress in the cluster", catalog.moves.len());
-        let help = "Groups with too few working replicas; 0 unless this node leads the control group";
-        self.gauge("under_replicated_groups", help, groups_with(GroupHealth::UnderReplicated));
-        let help = "Groups without a working majority; 0 unless this node leads the control group";
-        self.gauge("unavailable_groups", help, groups_with(GroupHealth::Unavailable));
         self.counter(
             "balancer_changes",
             "Changes made by the balancer since the start",

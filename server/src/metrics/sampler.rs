@@ -112,7 +112,7 @@ fn lags(node: &Node) -> BTreeMap<String, u64> {
 /// Each text continues a sentence that begins with the name of the node.
 fn conditions(node: &Node) -> BTreeSet<String> {
     let mut found =
-        BTreeSet::from_iter(node.reasons().iter().map(|reason| format!("reports {}", reason.name)));
+        BTreeSet::from_iter(node.reasons().iter().map(|reason| format!("reports {}", reason.kind)));
     found.extend(node.hosting.slow_sync().map(|_| "has a slow disk".to_owned()));
     found.extend(node.store.unreachable_members().iter().map(|name| format!("fails to reach {name}")));
     let failing = node.workers().into_iter().filter(|worker| worker.last_error.is_some());

@@ -1,5 +1,6 @@
 //! The state that all services of a node share.
 
+mod availability;
 pub mod ranges;
 mod readiness;
 
@@ -35,7 +36,7 @@ use crate::peers::Peers;
 use crate::quotas::QuotaAccounting;
 use crate::recorder::MetricsRecorder;
 
-pub use readiness::NotReadyReason;
+pub use readiness::{NotReadyKind, NotReadyReason};
 
 /// Whether the node accepts requests. This is a separate type, because the write path needs it before `Node` exists.
 #[derive(Debug, Default)]
@@ -66,7 +67,9 @@ pub struct Node {
     pub hosting: Arc<Hosting>,
     pub balancer: Arc<Balancer>,
     /// The last judgement, and the term in which this node has made it as the leader of the control group.
-    pub health: Mutex<Option<(Term, Health)>>,
+    pub health: Mutex<Option<(Term, Arc<Health>)>>,
+    /// The last judgement for a request, and when it began. Locked while the members are asked.
+    pub requested_health: tokio::sync::Mutex<Option<(tokio::time::Instant, Arc<Health>)>>,
     /// Like `health`.
     pub exposure: Mutex<Option<(Term, Exposure)>>,
     /// What the key policy has last waited for on this node.
@@ -130,6 +133,10 @@ impl ServingState {
         self.serving.store(true, Ordering::SeqCst);
     }
 
+    pub fn is_serving(&self) -> bool {
+        self.serving.load(Ordering::SeqCst)
+    }
+
     pub fn set_leaving(&self) {
         self.leaving.store(true, Ordering::SeqCst);
     }
@@ -173,6 +180,12 @@ impl Node {
             workers.extend(replica.handle().supervisor().workers());
         }
         workers
+    }
+
+    /// The last regular judgement of the cluster. Only the leader of the control group has one.
+    pub fn current_health(&self) -> Option<Arc<Health>> {
+        let (term, health) = self.health.lock().clone()?;
+        (Some(term) == self.control_group().leading_term()).then_some(health)
     }
 
     pub fn me(&self) -> FullNodeId {

@@ -1,9 +1,8 @@
 //! Decides whether this node is ready. `/readyz`, the gRPC health service and `cluster status` all use this result.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use elastickv_consensus::{GroupRole, GroupWaitReason};
+use elastickv_consensus::GroupWaitReason;
 use elastickv_keyring::{KeyLookupError, KeyState, KeyStatus};
 use elastickv_types::Purpose;
 
@@ -14,20 +13,39 @@ use crate::keys::KeyManager;
 /// A running node is not ready if it has not applied the commits of this time.
 const MAX_LAG: Duration = Duration::from_secs(30);
 
+/// Operators and scripts see these names.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
+pub enum NotReadyKind {
+    Starting,
+    Locked,
+    NoCluster,
+    Removed,
+    Fault,
+    NoQuorum,
+    NoLeader,
+    NoCommit,
+    NoWorkingGroup,
+    UnknownTime,
+    Waiting,
+    CatchingUp,
+    Stopping,
+    Draining,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{name}: {message}")]
+#[error("{kind}: {message}")]
 pub struct NotReadyReason {
-    pub name: &'static str,
+    pub kind: NotReadyKind,
     pub message: String,
 }
 
 impl NotReadyReason {
-    fn new(name: &'static str, message: impl ToString) -> Self {
-        Self { name, message: message.to_string() }
+    pub fn new(kind: NotReadyKind, message: impl ToString) -> Self {
+        Self { kind, message: message.to_string() }
     }
 
     pub fn starting() -> Self {
-        Self::new("Starting", "the node is still starting")
+        Self::new(NotReadyKind::Starting, "the node is still starting")
     }
 
     /// If the node waits for a key, the message also says why the key cannot be unwrapped.
@@ -35,9 +53,9 @@ impl NotReadyReason {
         if let GroupWaitReason::Key(KeyLookupError::NotUnwrapped { key, .. }) = what
             && let Some(cause) = keys.and_then(|keys| keys.unwrapper.last_error(key))
         {
-            return Self::new("Waiting", format!("{what}: {cause}"));
+            return Self::new(NotReadyKind::Waiting, format!("{what}: {cause}"));
         }
-        Self::new("Waiting", what)
+        Self::new(NotReadyKind::Waiting, what)
     }
 }
 
@@ -47,49 +65,52 @@ impl Node {
         let (group, state) = (self.control_group().status(), &self.serving_state);
         let mut reasons = Vec::new();
         if self.identity.cluster().is_none() || group.membership.members.is_empty() {
-            reasons.push(NotReadyReason::new("NoCluster", "the node does not belong to a cluster yet"));
+            reasons.push(NotReadyReason::new(
+                NotReadyKind::NoCluster,
+                "the node does not belong to a cluster yet",
+            ));
         } else if let Some(by) = self.removed_by() {
             let text = format!("according to {by}, this node was removed from the cluster");
-            reasons.push(NotReadyReason::new("Removed", text));
+            reasons.push(NotReadyReason::new(NotReadyKind::Removed, text));
         } else if let Some(fault) = &group.fault {
-            reasons.push(NotReadyReason::new("Fault", fault));
-        } else if group.role == GroupRole::Leader && !group.has_quorum {
-            reasons
-                .push(NotReadyReason::new("NoQuorum", "no quorum: a majority of the voters does not answer"));
-        } else if !group.has_quorum {
-            reasons.push(NotReadyReason::new("NoLeader", "no quorum: no leader is known"));
-        } else if !state.serving.load(Ordering::SeqCst) {
+            reasons.push(NotReadyReason::new(NotReadyKind::Fault, fault));
+        } else if let Some(outage) = self.outage() {
+            reasons.push(outage);
+        } else if !state.is_serving() {
             reasons.push(NotReadyReason::starting());
         } else if !self.store.groups().control().clock().is_synchronized() {
             let text = "the cluster's time is unknown: the clocks of a majority of the voters must agree";
-            reasons.push(NotReadyReason::new("UnknownTime", text));
+            reasons.push(NotReadyReason::new(NotReadyKind::UnknownTime, text));
         }
         let lag = self.control_group().apply_lag().time;
         if let Some(waiting) = group.waiting {
             reasons.push(NotReadyReason::waiting(waiting, self.keys.as_ref()));
         } else if let Some(key) = self.missing_key().or_else(|| self.missing_older_key()) {
-            reasons.push(NotReadyReason::new("Waiting", key));
+            reasons.push(NotReadyReason::new(NotReadyKind::Waiting, key));
         } else if state.awaits_encryption() && self.control_state().rewritten().is_some() {
-            reasons.push(NotReadyReason::new("Waiting", "the node is confirming that encryption is enabled"));
+            reasons.push(NotReadyReason::new(
+                NotReadyKind::Waiting,
+                "the node is confirming that encryption is enabled",
+            ));
         } else if state.awaits_encryption() {
             let text = "require-encryption is set, and the cluster is still enabling encryption; \
                         `elastickv-admin encryption enable-storage-envelope --dry-run` shows what prevents it";
-            reasons.push(NotReadyReason::new("Waiting", text));
+            reasons.push(NotReadyReason::new(NotReadyKind::Waiting, text));
         } else if lag > MAX_LAG {
             let text = format!("the commits of the last {} s are not applied yet", lag.as_secs());
-            reasons.push(NotReadyReason::new("CatchingUp", text));
+            reasons.push(NotReadyReason::new(NotReadyKind::CatchingUp, text));
         }
         // Later replicas do not count, because the node serves their keys by forwarding.
         if let Some(group) = self.hosting.catching_up() {
             reasons.push(NotReadyReason::new(
-                "CatchingUp",
+                NotReadyKind::CatchingUp,
                 format!("the replica of group {group} is behind its leader"),
             ));
         }
         if state.is_leaving() {
-            reasons.push(NotReadyReason::new("Stopping", "the node is stopping"));
+            reasons.push(NotReadyReason::new(NotReadyKind::Stopping, "the node is stopping"));
         } else if state.is_draining() {
-            reasons.push(NotReadyReason::new("Draining", "the node is draining"));
+            reasons.push(NotReadyReason::new(NotReadyKind::Draining, "the node is draining"));
         }
         reasons
     }
@@ -121,7 +142,7 @@ impl Node {
     /// Stored values can still need a key that was replaced. Without that key, their reads fail.
     fn missing_older_key(&self) -> Option<String> {
         // `status` can wait for the disk, so only a starting node calls it. It keeps the keys that it has unwrapped.
-        let keys = self.keys.as_ref().filter(|_| !self.serving_state.serving.load(Ordering::SeqCst))?;
+        let keys = self.keys.as_ref().filter(|_| !self.serving_state.is_serving())?;
         let is_missing =
             |it: &KeyStatus| it.purpose == Purpose::Storage && it.state > KeyState::Active && !it.unwrapped;
         let KeyStatus { key, .. } = keys.store.status().into_iter().find(is_missing)?;

@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use elastickv_proto::v1::Availability;
 use elastickv_store::Role;
 use futures_util::StreamExt;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -19,6 +20,7 @@ use crate::boot::Startup;
 use crate::listener::access::AccessClass;
 use crate::listener::{AuthorizationRequest, ConnectionInfo, Listener};
 use crate::metrics;
+use crate::node::Node;
 
 /// How long a connection may be idle. Many monitoring systems keep one connection and send a request every
 /// minute.
@@ -63,12 +65,25 @@ async fn readyz(State(startup): State<Arc<Startup>>) -> impl IntoResponse {
     }
     let reasons = startup.reasons();
     if reasons.is_empty() {
-        let full = startup.node().is_some_and(|node| node.space.is_full());
-        let note = if full { "ready, but writes are rejected: StorageFull\n" } else { "ready\n" };
-        return (StatusCode::OK, note.to_owned());
+        return (StatusCode::OK, startup.node().map_or("ready\n", |node| ready_text(node)).to_owned());
     }
     let lines: String = reasons.iter().map(|reason| format!("{reason}\n")).collect();
     (StatusCode::SERVICE_UNAVAILABLE, lines)
+}
+
+/// A node that serves reads stays ready. It knows about failing writes only for the groups that it leads.
+fn ready_text(node: &Node) -> &'static str {
+    let states =
+        Vec::from_iter(node.hosting.replicas().iter().map(|replica| node.availability(replica.handle())));
+    if states.contains(&Availability::ReadOnly) {
+        "ready, but writes fail: NoCommit\n"
+    } else if states.contains(&Availability::Full) {
+        "ready, but writes are rejected: StorageFull\n"
+    } else if node.space.is_full() {
+        "ready, but the disk of this node is full: StorageFull\n"
+    } else {
+        "ready\n"
+    }
 }
 
 /// Callers need the role `monitor` or `operate`.

@@ -20,8 +20,8 @@ use super::{RpcResult, wire};
 use crate::build;
 use crate::convert::{self, index, millis, role};
 use crate::error_response::ErrorResponse;
-use crate::hosting::LeadershipObstacle;
 use crate::hosting::disk_space::delete_floor;
+use crate::hosting::{LeadershipObstacle, ReplicaProblem};
 use crate::listener::Caller;
 use crate::logging::Logs;
 use crate::lost_rows::LostRowDeletion;
@@ -90,8 +90,9 @@ fn damage(group: &GroupHandle) -> v1::Damage {
     }
 }
 
-fn group(group: &GroupHandle) -> v1::Group {
+fn group(node: &Node, group: &GroupHandle) -> v1::Group {
     let status = group.status();
+    let commits = group.commit_status();
     let leader = status.leader.and_then(|id| status.membership.members.get(&id));
     v1::Group {
         group_id: group.id().get(),
@@ -127,6 +128,9 @@ fn group(group: &GroupHandle) -> v1::Group {
             .or(status.waiting.map(|reason| reason.to_string()))
             .unwrap_or_default(),
         damage: Some(damage(group)),
+        availability: node.availability(group).into(),
+        commit_age_ms: commits.age.map(millis),
+        commit_ms: commits.duration.map(millis),
     }
 }
 
@@ -159,7 +163,7 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
     let (cluster_id, cluster_name) = convert::cluster(node.identity.cluster());
     let reasons = node.reasons();
     let (access_file_rejected, certificates_rejected) = node.authorizer.invalid_files();
-    let reason = |NotReadyReason { name, message }| v1::Reason { name: name.to_owned(), message };
+    let reason = |NotReadyReason { kind, message }| v1::Reason { name: kind.to_string(), message };
     v1::DescribeResponse {
         node_name: node.config.node_name.to_string(),
         full_node_id: node.me().get(),
@@ -173,7 +177,7 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
         draining: node.serving_state.is_draining(),
         uptime_ms: millis(node.clock.now().since(node.started)),
         disk: Some(node.disk()),
-        groups: node.hosting.replicas().iter().map(|replica| group(replica.handle())).collect(),
+        groups: node.hosting.replicas().iter().map(|replica| group(node, replica.handle())).collect(),
         unix_ms: node.clock.unix_ms(),
         certificate_ends_ms: node.certificate_expiry_ms(),
         log: None,
@@ -202,7 +206,13 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
         stopping: node.serving_state.is_leaving(),
         refused_clock_step_ms: node.hosting.time.refused_step_ms(),
         lost_log_lines: crate::stderr::lost_lines(),
+        control_group_is_empty: node.is_control_group_empty(),
+        failed_replicas: node.hosting.problems().into_iter().map(failed_replica).collect(),
     }
+}
+
+fn failed_replica(ReplicaProblem { group, reason, .. }: ReplicaProblem) -> v1::FailedReplica {
+    v1::FailedReplica { group_id: group.get(), reason }
 }
 
 fn failing_worker(WorkerStatus { name, group, last_error }: WorkerStatus) -> Option<v1::FailingWorker> {

@@ -22,6 +22,7 @@ mod ranges;
 mod raw_kv;
 mod recovery;
 mod registration;
+mod removal;
 mod revalidate;
 mod router;
 mod row_formats;

@@ -461,7 +461,7 @@ impl RaftAdmin for RaftAdminService {
             return Err(unknown_member(&name).into());
         }
         self.check_no_cutover()?;
-        self.node.balancer.check_removal(&name).await.map_err(|error| self.node.ranges_refusal(error))?;
+        self.node.check_removal(&name).await?;
         let removed =
             self.node.control_group().remove(name.full_id(), expected(request.previous_index)).await;
         Ok(self.to_response(removed)?)

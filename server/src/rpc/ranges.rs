@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_fsm::{Catalog, PlacementSettings, RangeDescriptor, RangeRejection};
+use elastickv_health::Health;
 use elastickv_proto::v1;
 use elastickv_proto::v1::ranges_server::Ranges;
 use elastickv_ranges::{
-    ActivityKind, ControlLeader, DEFAULT_SETTINGS, GroupHealth, GroupPlacement, MoveTarget, RangesError,
-    Survey, UsageTotals,
+    ActivityKind, ControlLeader, DEFAULT_SETTINGS, MoveTarget, RangesError, Survey, UsageTotals,
 };
 use elastickv_store::{ResourceKind, Role, StoreError};
 use elastickv_types::{ErrorReason, GroupId, KeySpan, RangeId, Span, SpanSet};
@@ -91,8 +91,14 @@ pub(super) fn check_may_see(caller: &Caller, catalog: &Catalog) -> Result<(), St
     caller.check_reads_all(ResourceKind::Kv)
 }
 
-fn list(leader: &ControlLeader, survey: &Survey, request: &v1::ListRangesRequest) -> v1::ListRangesResponse {
-    let (catalog, groups) = (&survey.catalog, survey.groups());
+fn list(
+    leader: &ControlLeader,
+    survey: &Survey,
+    health: &Health,
+    request: &v1::ListRangesRequest,
+) -> v1::ListRangesResponse {
+    let catalog = &survey.catalog;
+    let groups = convert::groups(survey.groups(), health, survey.settings);
     let stuck = leader
         .running(survey)
         .into_iter()
@@ -100,16 +106,16 @@ fn list(leader: &ControlLeader, survey: &Survey, request: &v1::ListRangesRequest
     let stuck: BTreeSet<_> = stuck.filter_map(|work| work.to_group).collect();
     let is_stuck =
         |range: &RangeDescriptor| survey.move_of(range).is_some_and(|moving| stuck.contains(&moving.to));
-    let ids = |is_wanted: &dyn Fn(&GroupPlacement) -> bool| -> BTreeSet<GroupId> {
-        groups.iter().filter(|group| is_wanted(group)).map(|group| group.id).collect()
+    let ids = |is_wanted: &dyn Fn(&v1::GroupPlacement) -> bool| -> BTreeSet<u64> {
+        groups.iter().filter(|group| is_wanted(group)).map(|group| group.group_id).collect()
     };
     let on_node = ids(&|group| group.replicas.iter().any(|replica| replica.node == request.node));
-    let unhealthy = ids(&|group| group.health != GroupHealth::Healthy);
+    let unhealthy = ids(&|group| group.health() != v1::GroupHealth::Healthy);
     let matching = catalog.ranges_in(KeySpan { start: &request.from_key, end: &[] }).filter(|range| {
         [0, range.id.get()].contains(&request.range_id)
             && [0, range.group.get()].contains(&request.group_id)
-            && (request.node.is_empty() || on_node.contains(&range.group))
-            && (!request.unhealthy_only || unhealthy.contains(&range.group) || is_stuck(range))
+            && (request.node.is_empty() || on_node.contains(&range.group.get()))
+            && (!request.unhealthy_only || unhealthy.contains(&range.group.get()) || is_stuck(range))
     });
     let (page, next_key) = page(matching, request.limit);
     let describe = |range: &RangeDescriptor| v1::RangeStatus {
@@ -121,7 +127,7 @@ fn list(leader: &ControlLeader, survey: &Survey, request: &v1::ListRangesRequest
     v1::ListRangesResponse {
         catalog_version: catalog.version.get(),
         ranges: page.into_iter().map(describe).collect(),
-        groups: groups.into_iter().map(convert::group).collect(),
+        groups,
         next_key,
         total_ranges: catalog.ranges().len() as u64,
     }
@@ -178,7 +184,8 @@ impl Ranges for Node {
         self.as_control_leader(|leader| async move {
             let survey = leader.survey().await?;
             check_may_see(&caller, &survey.catalog)?;
-            let mut response = list(&leader, &survey, &request);
+            let mut response =
+                list(&leader, &survey, &*self.judge_health(survey.answering_members()).await, &request);
             if request.with_names {
                 let names = RangeNames::load(&self.store, &caller.actor).await;
                 for range in &mut response.ranges {
@@ -198,7 +205,10 @@ impl Ranges for Node {
         let (caller, request) = Caller::with_message(request);
         self.as_control_leader(|leader| async move {
             let survey = leader.survey().await?;
-            let mut status = convert::status(leader.status(&survey));
+            let mut status = convert::status(
+                leader.status(&survey),
+                &*self.judge_health(survey.answering_members()).await,
+            );
             let unavailable = Vec::from_iter(
                 status.groups.iter_mut().filter(|group| group.health() == v1::GroupHealth::Unavailable),
             );
@@ -226,8 +236,9 @@ impl Ranges for Node {
         self.as_control_leader(|leader| async move {
             let before = leader.catalog().placement;
             let settings = changed_settings(before.unwrap_or(DEFAULT_SETTINGS), &request);
+            let health = self.judge_health(leader.survey().await?.answering_members()).await;
             Ok(v1::ConfigurePlacementResponse {
-                status: Some(convert::status(leader.configure(settings, request.dry_run).await?)),
+                status: Some(convert::status(leader.configure(settings, request.dry_run).await?, &health)),
                 before: before.map(convert::settings),
                 unchanged: before == Some(settings),
             })

@@ -25,11 +25,12 @@ use crate::keys::later_load;
 use crate::listener::access::{AccessClass, class_of};
 use crate::listener::audit;
 use crate::listener::{CallMemory, Caller, check_is_node, not_a_member};
+use crate::node::NotReadyKind;
 
 impl Startup {
     fn refusal(&self, class: AccessClass) -> ErrorResponse {
         let reasons = self.reasons_for(class != AccessClass::Open);
-        let why = reasons.last().map_or("Starting", |reason| reason.name);
+        let why = reasons.last().map_or(NotReadyKind::Starting, |reason| reason.kind);
         let messages: Vec<_> = reasons.iter().map(|reason| reason.message.as_str()).collect();
         let mut text = format!("this node is not ready: {}", messages.join("; "));
         // Add the disk space to the error, because `cluster status` cannot show it for a starting node.
@@ -40,7 +41,7 @@ impl Startup {
             text +=
                 &format!(" ({free} MiB are free on its data disk, and its storage reserve is {reserve} MiB)");
         }
-        ErrorResponse::not_ready(why, text)
+        ErrorResponse::not_ready(&why.to_string(), text)
     }
 
     /// Answers the few member calls that are available during startup. Rejects all other calls.

@@ -24,7 +24,7 @@ use crate::hosting::HostedReplica;
 use crate::listener::{self, Authorizer, ConnectionLimit, Listener};
 use crate::logging::Logs;
 use crate::net;
-use crate::node::Node;
+use crate::node::{Node, NotReadyKind};
 use crate::ports::{self, AwsServer, RedisServer, http};
 use crate::rpc::data::DataService;
 use crate::rpc::{self, Gateway};
@@ -188,7 +188,7 @@ async fn return_free_memory(budget: MemoryBudget, total_bytes: u64) {
 /// Creates or joins a cluster, and waits until this node can serve.
 async fn become_ready(node: &Arc<Node>) -> Result<(), StopReason> {
     boot::create_or_join_cluster(node).await?;
-    while !node.reasons().iter().all(|reason| reason.name == "Starting") {
+    while !node.reasons().iter().all(|reason| reason.kind == NotReadyKind::Starting) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     if node.is_founder {

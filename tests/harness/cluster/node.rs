@@ -87,6 +87,15 @@ impl Node {
         http::get(&self.http_address.to_string(), path).await
     }
 
+    /// The sum of a metric over its labels.
+    pub async fn metric(&self, name: &str) -> Result<u64> {
+        let page = self.http("/metrics").await?.body;
+        let lines = page.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+        let values = Vec::from_iter(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()));
+        ensure!(!values.is_empty(), "{} has no metric {name}", self.name);
+        Ok(values.iter().sum())
+    }
+
     pub fn is_running(&self) -> bool {
         self.process.id().is_some() && self.process.ended().is_none()
     }

@@ -87,7 +87,7 @@ async fn check_no_second_cluster(cluster: &Cluster, founder: NodeIndex) -> Resul
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: real processes"]
 async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
-    let mut cluster = ClusterConfig::new("lagging-leader").start().await?;
+    let mut cluster = ClusterConfig::new("lagging-leader").with_fault_points().start().await?;
     let founders = cluster.node_indexes();
     let removed = cluster.add_joining_node().await?;
     cluster.start(removed)?;
@@ -105,7 +105,8 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
             .extend([UNLIMITED_RESERVE.into(), "--testing-without=memtables,full-disk-step-down".into()]);
     });
     cluster.start(lagging)?;
-    cluster.remove(&founders, removed).await?;
+    let mut operator = Operator::of(&cluster)?;
+    remove_with_a_late_apply(&cluster, leader, removed, &mut operator).await?;
     wait::until("the removal to arrive", TIMEOUT, || async {
         ensure!(!is_member(&cluster, lagging, removed).await?, "the removed node is still a member");
         Ok(())
@@ -114,9 +115,6 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     cluster.transfer_leadership_among(&founders, lagging, TIMEOUT).await?;
     cluster.leader_among(&founders, TIMEOUT).await?;
     rejected(try_add_learner(&cluster, lagging, removed, 0).await?, "ChangeInProgress")?;
-    let mut operator = Operator::of(&cluster)?;
-    let line = format!("cluster add n4={} --no-wait --deadline 20s", cluster.node(removed).address);
-    operator.expect_error_concurrently("EK-1212", &line, 11)?;
     for &founder in &founders {
         ensure!(!is_member(&cluster, founder, removed).await?, "{founder:?} lists the removed node again");
     }
@@ -130,6 +128,29 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     check_removal_keeps_majority(&cluster, &founders, &mut operator).await?;
     operator.compare_with_golden()?;
     cluster.finish().await
+}
+
+/// Until the leader has applied the removal, it refuses to add the node again.
+async fn remove_with_a_late_apply(
+    cluster: &Cluster,
+    leader: NodeIndex,
+    removed: NodeIndex,
+    operator: &mut Operator,
+) -> Result<()> {
+    let points = &cluster.node(leader).fault_points;
+    points.pause_at("apply-due", 1)?;
+    let refusal = async {
+        wait::until("the removal to begin", TIMEOUT, || async {
+            ensure!(!is_member(cluster, leader, removed).await?, "the removed node is still a member");
+            Ok(())
+        })
+        .await?;
+        let line = format!("cluster add n4={} --no-wait --deadline 20s", cluster.node(removed).address);
+        operator.expect_error_concurrently("EK-1212", &line, 11)?;
+        points.release("apply-due")
+    };
+    let leaders = [leader];
+    tokio::try_join!(cluster.remove(&leaders, removed), refusal).map(drop)
 }
 
 /// One of three voters is down. Check that only the stopped voter can be removed, because a majority needs both running

@@ -51,7 +51,7 @@ async fn maintain_at_70_percent(config: ClusterConfig, layout: Layout) -> Result
     let rows = disk_bytes() * 7 / 10 / VALUE_BYTES as u64;
     write(first, 0..rows, |_| VALUE_BYTES).await?;
     let report = admin_on_cluster(&cluster, "doctor").await?.document.to_string();
-    ensure!(report.contains("of its space with data"), "{report}");
+    ensure!(report.contains("copies and key changes may not fit"), "{report}");
 
     let maintenance = async {
         cluster.terminate(third.index).await?;

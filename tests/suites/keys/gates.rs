@@ -124,6 +124,8 @@ async fn protected_state(
 async fn check_rejected(cluster: &Cluster, leader: NodeIndex, expected: &[Blocker]) -> Result<()> {
     let client = cluster.node(leader).client();
     let (before, history) = protected_state(cluster, leader).await?;
+    let probes = async || cluster.node(leader).metric("elastickv_commit_probes_total").await;
+    let earlier_probes = probes().await?;
     let log = client.status().await?.last_log_index;
 
     let result = client.check_gate(v1::OperationKind::EnableStorage).await?;
@@ -133,7 +135,8 @@ async fn check_rejected(cluster: &Cluster, leader: NodeIndex, expected: &[Blocke
     ensure!(blockers_in(&checked)? == expected, "encryption check: {checked}");
     let rejected = encryption(cluster, &format!("enable-storage-envelope {CONFIRM_FLAGS}"), 3).await?;
     ensure!(blockers_in(&rejected)? == expected && rejected["changed"] == false, "enable: {rejected}");
-    ensure!(client.status().await?.last_log_index == log, "a check proposed a log entry");
+    let entries = client.status().await?.last_log_index - log;
+    ensure!(entries <= probes().await? - earlier_probes, "a check proposed a log entry");
 
     let error = client.enable_storage().await.err().context("the checks passed")?;
     ensure!(error.is("GateRefused"), "{error}");

@@ -170,8 +170,8 @@ Examples:
     /// Wait until the given conditions are true; exits with 8 if --deadline passes first
     #[command(after_help = "\
 Conditions:
-  ready                  there is a leader with a quorum, and all members and replicas are ready
-  leader                 there is a leader with a quorum
+  ready                  the leader commits, and all members and replicas are ready
+  leader                 there is a leader, and it has committed recently
   healthy                the same as ready, and `cluster status` has no warnings
   applied=INDEX          every member has applied this log entry of the control group
   member=NAME:STATE      STATE is voter, learner, leader, ready, drained or absent

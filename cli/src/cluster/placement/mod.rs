@@ -4,7 +4,6 @@ pub mod reports;
 
 use std::time::Duration;
 
-use elastickv_health::{GroupHealth, Health};
 use elastickv_proto::v1;
 
 use self::reports::{ActivityView, placement_warnings};
@@ -35,37 +34,13 @@ pub(crate) async fn query(session: &Session, survey: &Survey) -> Option<Result<v
         ranges_rpc::get_placement,
     )
     .await;
-    Some(status.map(|status| corrected(status, &survey.health())))
-}
-
-/// The leader of the cluster cannot tell a failed member from one that only it cannot reach. This command can.
-fn corrected(mut status: v1::PlacementStatus, health: &Health) -> v1::PlacementStatus {
-    let wanted = status.settings.map(|settings| settings.replicas as usize);
-    let is_doubtful = |group: &&mut v1::GroupPlacement| match group.health() {
-        v1::GroupHealth::Healthy => false,
-        // Otherwise, the leader of the group itself has reported that it cannot commit.
-        v1::GroupHealth::Unavailable => group.leader.is_empty(),
-        v1::GroupHealth::UnderReplicated | v1::GroupHealth::Unspecified => true,
-    };
-    for group in status.groups.iter_mut().filter(is_doubtful) {
-        let Some(GroupHealth { leader: Some(leader), voters, current }) = health.groups.get(&group.group_id)
-        else {
-            continue;
-        };
-        group.leader.clone_from(leader);
-        group
-            .replicas
-            .iter_mut()
-            .filter(|replica| current.contains(&replica.node))
-            .for_each(|replica| replica.problem.clear());
-        let is_complete = current == voters && wanted.is_none_or(|wanted| current.len() >= wanted);
-        group.set_health(if is_complete {
-            v1::GroupHealth::Healthy
-        } else {
-            v1::GroupHealth::UnderReplicated
-        });
-    }
-    status
+    // The leader judges the answers that it gets. The rest of the report is about the answers that this command gets.
+    let health = survey.health();
+    Some(status.map(|mut status| {
+        let replicas = status.settings.map(|settings| settings.replicas as usize);
+        status.groups.iter_mut().for_each(|group| health.describe(group, replicas));
+        status
+    }))
 }
 
 /// The warnings for the result of [`query`].

@@ -12,12 +12,13 @@ use self::reports::{RangeSource, RecoverReport};
 use crate::args::PointInTime;
 use crate::backup::reports::RestoreReport;
 use crate::backup::{BackupTarget, LeaderJob, restore};
+use crate::client::outage::causes;
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, rpc};
-use crate::error::{CliError, Code};
+use crate::error::{CliError, Code, Warning};
 use crate::report::CommandOutput;
-use crate::runner::CommandResult;
 use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::query_members;
+use crate::runner::{CommandResult, warn_all};
 use crate::ui::Ui;
 
 const UNFINISHED: &str = "the recovery may be partly done; no further data is lost";
@@ -56,6 +57,9 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> Comma
         .hint("correct the cause, or choose an intact state with --at, --backup-id or --backup; else use --no-backup");
         return Ok(CommandOutput::read(report).with_problem(Some(error)));
     }
+    if plan.groups.is_empty() {
+        warn_all(session, other_outage(&survey));
+    }
     if session.is_dry_run() {
         return Ok(CommandOutput::read(report));
     }
@@ -78,6 +82,17 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> Comma
         }
         Err(error) => CommandOutput::changed(report, None).with_problem(Some(error)),
     })
+}
+
+/// A group can have its majority, and still be unable to commit.
+fn other_outage(survey: &Survey) -> Option<Warning> {
+    let health = survey.health();
+    let (id, group) = health.used_groups().find(|(_, group)| group.has_failed())?;
+    let text = format!(
+        "group {id} cannot commit{}, and a recovery does not change that; see `doctor`",
+        causes(group)
+    );
+    Some(Warning::new(Code::NoCommit, text))
 }
 
 fn needs_choice() -> CliError {

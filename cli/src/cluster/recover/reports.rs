@@ -246,7 +246,7 @@ impl Report for RecoverReport {
 
     fn table(&self) -> Table {
         let mut table = Table::new()
-            .lines(self.groups.is_empty().then_some("every group has a majority now"))
+            .lines(self.groups.is_empty().then_some("no group has lost the majority of its voters"))
             .lines(self.groups.iter().map(Self::group_line));
         if !self.ranges.is_empty() {
             table = table

@@ -13,6 +13,7 @@ use crate::output::amounts::{Decimal, Millis, bytes_text, non_empty, time_of_day
 use crate::output::{Cell, Grid, Table, Tone, states};
 use crate::report::Report;
 use crate::report::missing_answers::missing_answers_error;
+use crate::report::service::ServiceView;
 
 states! {
     pub enum RaftRole { Leader, Follower, Candidate, Learner, Stopped, Unknown }
@@ -33,8 +34,9 @@ pub struct StatusReport {
     pub voters_answering: usize,
     /// How many more members can fail; null if a group has no known leader.
     pub tolerated_failures: Option<usize>,
-    /// True if all voters of all groups are current, and no member has reported a problem.
+    /// True if all groups commit, all their voters are current, and no member has reported a problem.
     pub healthy: bool,
+    pub clients: ServiceView,
     pub membership_index: Decimal,
     pub membership_pending: bool,
     pub members: Vec<MemberView>,
@@ -86,6 +88,9 @@ pub struct GroupView {
     pub snapshot_index: Option<Decimal>,
     pub last_commit_ts: Decimal,
     pub fault: Option<String>,
+    /// On a leader: the time since its last commit, and how long that commit has taken. Null if unknown.
+    pub commit_age_ms: Option<Millis>,
+    pub commit_ms: Option<Millis>,
 }
 
 impl StatusReport {
@@ -95,12 +100,13 @@ impl StatusReport {
         Self {
             tolerated_failures: health.tolerated_failures(),
             healthy: health.is_healthy(),
+            clients: ServiceView::of(&health),
             cluster_name: survey.cluster_name.clone(),
             taken_at: utc(unix_ms),
             cluster_version: survey.cluster_version(),
             leader: leader.map(|member| member.entry.name.clone()),
             term: leader.and_then(SurveyedMember::control).map(|control| Decimal(control.term)),
-            has_quorum: survey.working_leader().is_some(),
+            has_quorum: leader.and_then(SurveyedMember::control).is_some_and(|control| control.has_quorum),
             voters: survey.voters(),
             voters_answering: survey.voters_answering(),
             membership_index: Decimal(survey.membership_index),
@@ -168,6 +174,8 @@ fn group_view(survey: &Survey, facts: &GroupDescription) -> GroupView {
         snapshot_index: Some(Decimal(facts.snapshot)).filter(|index| index.0 > 0),
         last_commit_ts: Decimal(facts.last_commit_ts),
         fault: non_empty(&facts.fault),
+        commit_age_ms: facts.commit_age_ms.map(Millis),
+        commit_ms: facts.commit_ms.map(Millis),
     }
 }
 
@@ -191,6 +199,9 @@ impl Report for StatusReport {
         let heading =
             heading(&self.cluster_name, self.leader.as_deref(), self.has_quorum, &details, &self.taken_at);
         let mut table = Table::new().line(heading).grid(self.grid());
+        if self.clients.writes.has_failures() {
+            table = table.line(self.clients.line());
+        }
         if let Some(version) = self.pending_version() {
             let text = format!(
                 "All members support cluster version {version}; see `cluster finalize-upgrade --help`."
@@ -244,6 +255,7 @@ impl StatusReport {
             .left("BUILD", IfRoom(5), |(member, _)| Cell::maybe(member.build.as_ref().map(build_text)))
             .left("SEEN", IfRoom(3), |(member, _)| seen_cell(&member.error, member.answered_after_ms))
             .may_be_cut(12)
+            .right("COMMIT", Wide, |(_, group)| Cell::maybe(group.and_then(|group| group.commit_ms)))
             .left("VERSION", Wide, |(member, _)| version_cell(self.cluster_version, member.build.as_ref()))
             .left("UP", Wide, |(member, _)| Cell::maybe(member.uptime_ms))
             .left("STORE", Wide, |(member, _)| &member.store_id)

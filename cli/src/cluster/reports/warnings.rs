@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use elastickv_health::Problem;
+use elastickv_health::{Availability, Health, Problem};
 use elastickv_types::GroupId;
 
 use super::status::{build_text, is_low};
-use crate::client::{NodeDescription, ReasonView, Survey, SurveyedMember, no_leader};
+use crate::client::outage::control_outage;
+use crate::client::{NodeDescription, ReasonView, Survey, SurveyedMember};
 use crate::error::{Code, Warning};
 use crate::output::amounts::{Millis, bytes_text, counted};
 
@@ -16,7 +17,9 @@ const WARNING_SKEW_MS: u64 = 500;
 const WARNING_CLUSTER_SKEW_MS: u64 = 2_000;
 
 pub fn status_warnings(survey: &Survey) -> Vec<Warning> {
-    warnings(survey, |_| true)
+    let mut found = warnings(survey, |_| true);
+    found.extend(slow_commits(&survey.health()));
+    found
 }
 
 /// A cluster without these warnings is healthy.
@@ -27,12 +30,16 @@ pub fn health_warnings(survey: &Survey) -> Vec<Warning> {
     found
 }
 
+fn slow_commits(health: &Health) -> Option<Warning> {
+    let slow = health.used_groups().filter(|(_, group)| group.availability == Availability::Slow);
+    let (id, group) = slow.max_by_key(|(_, group)| group.commit_ms)?;
+    let text = format!("a commit{} takes {}", place(&id), Millis(group.commit_ms?));
+    Some(Warning::new(Code::SlowWrites, text).about("cluster"))
+}
+
 fn warnings(survey: &Survey, is_included: fn(&Problem) -> bool) -> Vec<Warning> {
-    let mut found = Vec::new();
-    if survey.working_leader().is_none() {
-        let error = no_leader(survey);
-        found.push(Warning::new(error.code(), error.message()));
-    }
+    let mut found =
+        Vec::from_iter(control_outage(survey).map(|error| Warning::new(error.code(), error.message())));
     let names: Vec<&str> = survey.claimed_leaders().iter().map(|member| member.entry.name.as_str()).collect();
     if names.len() > 1 {
         let text = format!("{} both report that they are the leader", names.join(" and "));
@@ -72,10 +79,11 @@ fn refused_step(step_ms: i64) -> Warning {
     Warning::new(Code::ClockStepRefused, text).about("cluster")
 }
 
+fn place(group: &u64) -> String {
+    if *group == GroupId::CONTROL.get() { String::new() } else { format!(" in group {group}") }
+}
+
 fn problem_warning(name: &str, problem: &Problem) -> Warning {
-    let place = |group: &u64| {
-        if *group == GroupId::CONTROL.get() { String::new() } else { format!(" in group {group}") }
-    };
     let (code, text) = match problem {
         Problem::Lagging { group, needs_copy: true, .. } => {
             (Code::MemberLagging, format!("needs a copy of the data{}", place(group)))
@@ -91,12 +99,14 @@ fn problem_warning(name: &str, problem: &Problem) -> Warning {
             (Code::MemberLagging, format!("cannot catch up{}: {reason}", place(group)))
         }
         Problem::SlowDisk { sync_ms } => {
-            (Code::MemberLagging, format!("has a slow disk: a write has waited for {}", Millis(*sync_ms)))
+            (Code::SlowWrites, format!("has a slow disk: a write has waited for {}", Millis(*sync_ms)))
         }
-        Problem::MuchData { percent } => (
+        Problem::MuchData { data_bytes, free_bytes } => (
             Code::DiskLow,
             format!(
-                "has filled {percent} % of its space with data; above 70 %, copies and key changes may not fit"
+                "has {} of data, but only {} of free space; copies and key changes may not fit",
+                bytes_text(*data_bytes),
+                bytes_text(*free_bytes)
             ),
         ),
         Problem::CutLinks { to } => {

@@ -110,8 +110,12 @@ fn of_doctor(finding: &Finding, session: &Session) -> Html {
                 span { span.strong { (finding.message) } " " span.dim { (finding.code) } }
                 @if let Some(link) = details(finding, session) { (link) }
             }
-            p.dim { (finding.means) }
-            p { code { (finding.r#try) } }
+            @if finding.consequence {
+                p.dim { "This follows from the findings above." }
+            } @else {
+                p.dim { (finding.means) }
+                p { code { (finding.r#try) } }
+            }
         }
     } }
 }
@@ -122,6 +126,7 @@ pub(super) async fn panel(view: &View<'_>) -> Html {
     let (problems, notes) = doctor.findings.split_at(doctor.faults + doctor.warnings);
     html! {
         @if doctor.findings.is_empty() && load.is_empty() { (empty("Nothing needs attention.")) }
+        @if let Some(clients) = doctor.clients.filter(|clients| !clients.is_normal()) { p.strong { (clients.line().text) } }
         @for finding in problems { (of_doctor(finding, session)) }
         @for finding in load { div.finding {
             (badge(Tone::Warn, "warning"))

@@ -15,6 +15,7 @@ use crate::encryption::reports::{EncryptionStatusReport, JobReport, JobState};
 use crate::output::amounts::counted;
 use crate::output::{Cell, Table, Tone};
 use crate::progress::MemberProgressBar;
+use crate::report::service::ServiceState;
 
 pub fn page() -> ConsolePage {
     let panels = [
@@ -27,29 +28,21 @@ pub fn page() -> ConsolePage {
     ConsolePage::new("", "Overview", panels)
 }
 
-fn has_majority(status: &StatusReport) -> bool {
-    status.voters_answering > status.voters / 2
-}
-
 fn verdict(status: &StatusReport) -> Cell {
     let mut groups = status.placement.iter().flat_map(|placement| &placement.groups);
     let silent = status.members.iter().filter(|member| !member.answered).count();
-    match status.leader {
-        _ if !has_majority(status) => Cell::new(Tone::Bad, "No quorum"),
-        None => Cell::new(Tone::Bad, "No leader"),
-        Some(_) if !status.has_quorum => Cell::new(Tone::Bad, "No quorum"),
-        Some(_) if groups.clone().any(|it| it.health == GroupHealth::Unavailable) => {
-            Cell::new(Tone::Bad, "Ranges unavailable")
-        }
-        Some(_) if silent > 0 => Cell::new(Tone::Warn, format!("{} down", counted(silent as u64, "member"))),
-        Some(_) if status.members.iter().any(|it| it.ready != Some(true)) => {
-            Cell::new(Tone::Warn, "Not all ready")
-        }
-        Some(_) if groups.any(|it| it.health != GroupHealth::Healthy) => {
-            Cell::new(Tone::Warn, "Under-replicated")
-        }
-        Some(_) if !status.healthy => Cell::new(Tone::Warn, "Degraded"),
-        Some(_) => Cell::new(Tone::Good, "Available"),
+    match (status.clients.reads, status.clients.writes) {
+        (ServiceState::Fails, _) => Cell::new(Tone::Bad, "Unavailable"),
+        (_, ServiceState::Fails) => Cell::new(Tone::Bad, "Writes fail"),
+        (ServiceState::Partial, _) => Cell::new(Tone::Bad, "Ranges unavailable"),
+        (_, ServiceState::Partial) => Cell::new(Tone::Bad, "Some writes fail"),
+        (_, ServiceState::Unknown) => Cell::new(Tone::Warn, "Unknown"),
+        _ if silent > 0 => Cell::new(Tone::Warn, format!("{} down", counted(silent as u64, "member"))),
+        (_, ServiceState::Slow) => Cell::new(Tone::Warn, "Slow"),
+        _ if status.members.iter().any(|it| it.ready != Some(true)) => Cell::new(Tone::Warn, "Not all ready"),
+        _ if groups.any(|it| it.health != GroupHealth::Healthy) => Cell::new(Tone::Warn, "Under-replicated"),
+        _ if !status.healthy => Cell::new(Tone::Warn, "Degraded"),
+        _ => Cell::new(Tone::Good, "Available"),
     }
 }
 
@@ -71,7 +64,7 @@ async fn cluster(view: &View<'_>) -> Html {
     let run = view.run("cluster status", Problems::InReport).await;
     let Some(status) = run.report::<StatusReport>() else { return html! {} };
     let answering = status.members.iter().filter(|member| member.answered).count();
-    let leader = status.leader.as_ref().filter(|_| status.has_quorum && has_majority(status));
+    let leader = status.leader.as_ref().filter(|_| status.has_quorum);
     let survives = match (verdict(status).tone, status.tolerated_failures) {
         (Tone::Bad, _) => tile("Survives", Cell::new(Tone::Bad, "No more"), "Data is unavailable already"),
         (_, None) => {

@@ -31,6 +31,7 @@ impl Severity {
         match code {
             Code::NoLeader
             | Code::NoQuorum
+            | Code::NoCommit
             | Code::MemberSilent
             | Code::RangesUnavailable
             | Code::StorageFull
@@ -70,6 +71,8 @@ pub struct Finding {
     pub means: String,
     /// What to do next: a command or an instruction.
     pub r#try: String,
+    /// True if the finding follows from an earlier one. It then has the advice of that finding.
+    pub consequence: bool,
 }
 
 impl Finding {
@@ -83,6 +86,7 @@ impl Finding {
             message: message.into(),
             means: entry.state.to_owned(),
             r#try: entry.hint.to_owned(),
+            consequence: false,
         }
     }
 
@@ -111,14 +115,17 @@ impl Finding {
         self.r#try = advice.replace("cluster remove NAME", &format!("cluster remove {name}"));
     }
 
-    pub(super) fn lines(&self) -> [Cell; 3] {
+    pub(super) fn lines(&self) -> Vec<Cell> {
         let Self { code, message, means, r#try: advice, .. } = self;
-        let head = format!("{} {code}: {message}", self.severity.word().to_uppercase());
         let tone = match self.severity {
             Severity::Fault => Tone::Bad,
             Severity::Warning => Tone::Warn,
             Severity::Note => Tone::Dim,
         };
-        [Cell::new(tone, head), format!("- means: {means}").into(), format!("- try: {advice}").into()]
+        if self.consequence {
+            return vec![Cell::new(tone, format!("- {code}: {message}"))];
+        }
+        let head = format!("{} {code}: {message}", self.severity.word().to_uppercase());
+        vec![Cell::new(tone, head), format!("- means: {means}").into(), format!("- try: {advice}").into()]
     }
 }

@@ -14,6 +14,8 @@ pub fn of_encryption(report: &EncryptionStatusReport) -> Vec<Finding> {
     let encrypted = report.stage.is_some_and(|stage| stage != EncryptionStage::Cleartext);
     // If nothing is encrypted, nodes do not need to support encryption.
     found.retain(|finding| encrypted || finding.code != Code::NotCapable);
+    // Only the first query shows whether a member is down. A later call that fails shows nothing about it.
+    found.retain(|finding| finding.code != Code::MemberSilent);
     for finding in &mut found {
         specialize_command(report, finding);
     }

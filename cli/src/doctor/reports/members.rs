@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Finding, Severity};
-use crate::client::{FailingWorker, Survey, SurveyedMember};
+use elastickv_health::Health;
+
+use super::{Finding, Severity, disks};
+use crate::client::outage::{advice_for_silent, control_outage};
+use crate::client::{FailingWorker, Survey, SurveyedMember, no_leader};
 use crate::cluster::reports::{clock_warnings, status_warnings};
 use crate::error::Code;
 use crate::output::amounts::{counted, duration_text};
@@ -14,26 +17,26 @@ const FAULT_SKEW_MS: u64 = 10_000;
 const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 
 pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
-    let mut found: Vec<Finding> = status_warnings(survey).iter().map(Finding::of).collect();
-    for finding in &mut found {
-        downgrade_if_drained(survey, finding);
-        suggest_restart(survey, finding);
-    }
+    let health = survey.health();
+    let findings = status_warnings(survey)
+        .into_iter()
+        .map(|warning| with_advice(survey, &health, Finding::of(&warning)));
+    let mut found = Vec::from_iter(findings);
     found.extend(clock_warnings(survey).iter().map(|(warning, skew_ms)| {
         let severity = if *skew_ms > FAULT_SKEW_MS { Severity::Fault } else { Severity::Warning };
         Finding::of(warning).with_severity(severity)
     }));
-    found.extend(survey.members.iter().filter_map(damaged_files));
+    found.extend(survey.members.iter().filter_map(|member| damaged_files(member, &health)));
     found.extend(survey.members.iter().filter_map(differing_replicas));
     found.extend(survey.members.iter().filter_map(lost_log_lines));
-    found.extend(survey.health().critical_zone.map(critical_zone));
+    found.extend(health.critical_zone.clone().map(critical_zone));
     found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
     found.extend(survey.members.iter().flat_map(failing_workers));
-    found.extend(spare_voters(survey));
+    found.extend(spare_voters(survey, &health));
     found
 }
 
-fn damaged_files(member: &SurveyedMember) -> Option<Finding> {
+fn damaged_files(member: &SurveyedMember, health: &Health) -> Option<Finding> {
     let mut damage = member
         .facts()?
         .evidence
@@ -44,14 +47,18 @@ fn damaged_files(member: &SurveyedMember) -> Option<Finding> {
     let files = counted(damage.clone().map(|damage| damage.files).sum(), "damaged file");
     let rows = counted(damage.clone().map(|damage| damage.repaired_rows).sum(), "row");
     let name = &member.entry.name;
-    Some(Finding::new(
-        Code::FilesDamaged,
-        name,
-        format!(
-            "{name} has found {files} and repaired {rows} since its start; one file is {}",
-            damage.next()?.last_file
-        ),
-    ))
+    let text = format!(
+        "{name} has found {files} and repaired {rows} since its start; one file is {}",
+        damage.next()?.last_file
+    );
+    let finding = Finding::new(Code::FilesDamaged, name, text);
+    // The cluster would refuse to remove a member that it needs.
+    let is_needed = health.group_that_needs(name).is_some() || health.control().voters.len() == 1;
+    Some(if is_needed {
+        finding.with_try("check the disk; the cluster cannot do without this member now")
+    } else {
+        finding
+    })
 }
 
 /// A difference that lasts comes before one that is being repaired.
@@ -107,35 +114,30 @@ fn failing_workers(member: &SurveyedMember) -> Vec<Finding> {
     facts.failing_workers.iter().map(finding).collect()
 }
 
-/// A drained member is expected to report "not ready", so this finding is only a note.
-fn downgrade_if_drained(survey: &Survey, finding: &mut Finding) {
-    let facts = survey.member(&finding.subject).and_then(SurveyedMember::facts);
-    if finding.code == Code::MemberNotReady && facts.is_some_and(|facts| facts.draining) {
-        finding.severity = Severity::Note;
-        finding.r#try = format!("{{cli}} cluster undrain {}   # after the maintenance", finding.subject);
-    }
-}
-
-fn suggest_restart(survey: &Survey, finding: &mut Finding) {
-    let no_leader = matches!(finding.code, Code::NoLeader | Code::NoQuorum);
-    if finding.code == Code::LeaderMoved {
-        finding.r#try =
-            "{cli} doctor --timeout 10s --deadline 60s   # or run it on another machine".to_owned();
-    } else if no_leader && survey.voters_answering() <= survey.voters() / 2 {
-        finding.r#try = restart_or_recover(survey);
-    }
-}
-
-/// Missing answers do not show that data is lost, so a restart comes first.
-pub(super) fn restart_or_recover(survey: &Survey) -> String {
-    let silent = survey.members.iter().filter(|member| member.facts().is_none());
-    match Vec::from_iter(silent.map(|member| member.entry.name.as_str())).join(",") {
-        names if names.is_empty() => {
-            "if this lasts for more than a minute: {cli} cluster recover --dry-run".to_owned()
+/// Replaces the advice of the catalogue with one that fits the state of the cluster.
+fn with_advice(survey: &Survey, health: &Health, finding: Finding) -> Finding {
+    let member = survey.member(&finding.subject);
+    match (finding.code, member, member.and_then(SurveyedMember::facts)) {
+        (Code::NoLeader | Code::NoQuorum | Code::NoCommit | Code::LeaderMoved, ..) => {
+            let error = no_leader(survey);
+            let finding = finding.with_try(error.hint_text("{cli}"));
+            if finding.code == Code::NoCommit { finding.with_means(error.state_text()) } else { finding }
         }
-        names => format!(
-            "start {names}, or repair the network; if the disks are lost: {{cli}} cluster recover --lost {names} --dry-run"
-        ),
+        (Code::MemberSilent, Some(member), _) => finding.with_try(advice_for_silent(survey, health, member)),
+        (Code::StorageFull | Code::DiskLow, _, Some(node)) => disks::explain(finding, node, health),
+        (Code::SlowWrites, _, Some(node)) => finding
+            .with_means(
+                "it leads a group only if no other voter can do better; a commit that needs it is slow",
+            )
+            .with_try(format!(
+                "check the disk of {}; to watch its syncs: {{cli}} cluster activity",
+                node.name
+            )),
+        // A drained member is expected to report "not ready".
+        (Code::MemberNotReady, _, Some(node)) if node.draining => finding
+            .with_severity(Severity::Note)
+            .with_try(format!("{{cli}} cluster undrain {}   # after the maintenance", node.name)),
+        _ => finding,
     }
 }
 
@@ -150,25 +152,27 @@ fn certificate(member: &SurveyedMember, now_ms: u64) -> Option<Finding> {
         true => (format!("{name}'s certificate has expired"), Severity::Fault),
         false => (format!("{name}'s certificate expires in {}", duration_text(left)), Severity::Warning),
     };
-    let issue =
-        format!("{{cli}} certs node {name} --help   # replace the file in tls-cert or client-tls-cert");
+    let issue = format!(
+        "{{cli}} certs renew --dir DIR   # then copy the files of {name}; for client-tls-cert, ask its CA"
+    );
     Some(Finding::new(Code::CertificateEnds, name, text).with_severity(severity).with_try(issue))
 }
 
 /// Warns if the loss of one more voter would stop all writes.
-fn spare_voters(survey: &Survey) -> Option<Finding> {
+fn spare_voters(survey: &Survey, health: &Health) -> Option<Finding> {
     let (answering, voters) = (survey.voters_answering(), survey.voters());
-    survey.working_leader()?;
+    if control_outage(survey).is_some() {
+        return None;
+    }
     if answering > voters / 2 + 1 {
-        let health = survey.health();
         // A drained member has its own note.
         let is_unexpected = |voter: &&String| {
             survey.member(voter).and_then(SurveyedMember::facts).is_some_and(|facts| !facts.draining)
         };
         let behind = health
-            .groups
-            .values()
-            .flat_map(|group| group.voters.difference(&group.current))
+            .used_groups()
+            .flat_map(|(_, group)| group.impaired())
+            .map(|(voter, _)| voter)
             .find(is_unexpected)?;
         let finding = Finding::new(
             Code::NoSpareVoter,

@@ -4,6 +4,8 @@
 //! cluster never looks healthy only because a check is missing. Optional checks, such as the KEK of a stopped node, are
 //! different: skipping them causes no warning.
 
+mod causes;
+mod disks;
 mod finding;
 mod jobs;
 mod keys;
@@ -21,6 +23,7 @@ use crate::error::{Blocker, CliError, Code, Warning};
 use crate::output::amounts::{time_of_day, utc};
 use crate::output::{Cell, Table, Tone};
 use crate::report::Report;
+use crate::report::service::ServiceView;
 
 pub use jobs::{of_backups, of_job, of_operation};
 pub use keys::{of_encryption, of_gate};
@@ -32,12 +35,14 @@ pub struct DoctorReport {
     /// The cluster's name, or the data directory.
     pub patient: String,
     pub taken_at: String,
+    /// What clients can do now; null if a data directory was examined.
+    pub clients: Option<ServiceView>,
     pub faults: usize,
     pub warnings: usize,
     pub notes: usize,
     /// The number of checks that could not run. Each of them is also a warning.
     pub not_looked_at: usize,
-    /// The findings, sorted with the most severe first.
+    /// The most severe findings come first, but a cause comes before its consequences.
     pub findings: Vec<Finding>,
     pub examined: Vec<String>,
     pub not_examined: Vec<NotExamined>,
@@ -59,6 +64,7 @@ pub struct Examination {
     findings: Vec<Finding>,
     examined: Vec<String>,
     not_examined: Vec<NotExamined>,
+    pub clients: Option<ServiceView>,
     pub backups: Vec<BackupView>,
 }
 
@@ -90,28 +96,25 @@ impl Examination {
         self.not_examined.push(NotExamined { what: what.to_owned(), because: because.into() });
     }
 
-    /// `cluster remove` is refused while a group lacks its majority.
-    fn prefer_recovery(&mut self) {
-        let mut advice = self.findings.iter().map(|finding| &finding.r#try);
-        let Some(recovery) = advice.find(|advice| advice.contains("cluster recover --lost")).cloned() else {
-            return;
+    fn has_unavailable_data(&self) -> bool {
+        let blocks_data = |finding: &Finding| {
+            matches!(finding.code, Code::RowsLost | Code::RestoreGoesOn | Code::RangesUnavailable)
         };
-        for finding in self.findings.iter_mut().filter(|finding| finding.r#try.contains("cluster remove")) {
-            finding.r#try.clone_from(&recovery);
-        }
+        self.findings.iter().any(blocks_data)
     }
 
     /// `cli` is the program name with its connection options. Suggested commands start with this text.
     pub fn report(mut self, patient: &str, unix_ms: u64, cli: &str) -> DoctorReport {
-        self.prefer_recovery();
-        self.findings.sort_by(|one, other| {
-            (one.severity, &one.subject, one.code).cmp(&(other.severity, &other.subject, other.code))
-        });
         self.findings.iter_mut().for_each(|finding| finding.fill_in_command(cli));
+        causes::sort_by_cause(&mut self.findings);
+        if self.has_unavailable_data() {
+            self.clients = self.clients.map(ServiceView::with_unavailable_data);
+        }
         let count = |severity| self.findings.iter().filter(|finding| finding.severity == severity).count();
         DoctorReport {
             patient: patient.to_owned(),
             taken_at: utc(unix_ms),
+            clients: self.clients,
             faults: count(Severity::Fault),
             warnings: count(Severity::Warning),
             notes: count(Severity::Note),
@@ -131,12 +134,13 @@ impl DoctorReport {
             self.findings.iter().filter(|finding| finding.severity == Severity::Fault).collect();
         let blocker = |finding: &&Finding| Blocker::new(&finding.subject, &finding.message);
         let first = faults.first()?;
+        let affected = self.clients.filter(|clients| !clients.is_normal());
         let more = match faults.len() - 1 {
             0 => String::new(),
             more => format!(", and {more} more"),
         };
         let error = CliError::new(Code::SeriousFinding, format!("{}{more}", first.message))
-            .state(&first.means)
+            .state(affected.map_or_else(|| first.means.clone(), ServiceView::text))
             .hint(&first.r#try)
             .caused_by(first.code);
         Some(error.blocked_by(faults.iter().map(blocker).collect()))
@@ -176,7 +180,11 @@ impl Report for DoctorReport {
         };
         let skipped = self.not_examined.iter().filter(|check| !has_warning(&check.what));
         let skipped = skipped.map(|check| format!("Not checked: {} ({})", check.what, check.because));
-        let table = Table::new().line(self.heading()).lines(self.findings.iter().flat_map(Finding::lines));
+        let mut table = Table::new().line(self.heading()).lines(self.clients.map(ServiceView::line));
+        for findings in self.findings.chunk_by(|one, next| one.consequence == next.consequence) {
+            let title = findings.iter().any(|finding| finding.consequence).then_some("As a consequence:");
+            table = table.lines(title).lines(findings.iter().flat_map(Finding::lines));
+        }
         let verified = self.backups.iter().map(|BackupView { id, verified_at, .. }| {
             Cell::new(
                 Tone::Dim,

@@ -2,16 +2,16 @@
 
 use elastickv_proto::v1::{self, NodeState};
 
-use super::members::restart_or_recover;
 use super::{Finding, Severity};
 use crate::client::Survey;
+use crate::client::outage::{advice_for_silent, way_out};
 use crate::cluster::placement::reports::{has_data_replica, placement_warnings};
 use crate::error::Code;
 
 pub fn of_placement(survey: &Survey, status: &v1::PlacementStatus) -> Vec<Finding> {
     let findings = placement_warnings(status).into_iter().map(|warning| match warning.code {
-        Code::RangesUnderReplicated => Finding::of(&warning).with_try(repair_advice(status)),
-        Code::RangesUnavailable => Finding::of(&warning).with_try(restart_or_recover(survey)),
+        Code::RangesUnderReplicated => Finding::of(&warning).with_try(repair_advice(survey, status)),
+        Code::RangesUnavailable => Finding::of(&warning).with_try(way_out(survey, &survey.health())),
         _ => Finding::of(&warning),
     });
     let paused = status.settings.filter(|settings| settings.paused).map(|_| {
@@ -22,12 +22,13 @@ pub fn of_placement(survey: &Survey, status: &v1::PlacementStatus) -> Vec<Findin
 }
 
 /// The next step towards a full set of replicas.
-fn repair_advice(status: &v1::PlacementStatus) -> String {
+fn repair_advice(survey: &Survey, status: &v1::PlacementStatus) -> String {
     let live = status.nodes.iter().filter(|node| node.state() == NodeState::Live).count();
     let mut silent = status.nodes.iter().filter(|node| node.state() == NodeState::Unreachable);
-    let silent = silent.find(|node| has_data_replica(status, &node.node)).map(|node| &node.node);
+    let silent =
+        silent.find(|node| has_data_replica(status, &node.node)).and_then(|node| survey.member(&node.node));
     match silent {
-        Some(name) => format!("start {name} again; if its disk is lost: {{cli}} cluster remove {name}"),
+        Some(member) => advice_for_silent(survey, &survey.health(), member),
         None if live < status.settings.unwrap_or_default().replicas as usize => {
             "start the members that are down, or add one: {cli} cluster add NAME=HOST".to_owned()
         }

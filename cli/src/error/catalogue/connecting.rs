@@ -14,7 +14,7 @@ super::entries! {
     NoLeader 1002 NotConnected {
         title: "the cluster has no leader",
         state: "nothing was changed; reads with --stale still work",
-        hint: "{cli} cluster wait --for leader   # cluster status shows which members do not answer",
+        hint: "{cli} doctor   # shows the cause, and the way out",
         story: "Some members answer, but none of them knows a leader. An election normally takes a second or two. If \
                 the problem lasts longer, too few voters are connected to form a majority. `cluster status` shows \
                 which voters do not answer. If a majority of the voters has permanently lost its data, `cluster recover` \
@@ -23,7 +23,7 @@ super::entries! {
     NoQuorum 1003 NotConnected {
         title: "the leader has no quorum",
         state: "nothing was changed; acknowledged writes are safe; reads with --stale still work",
-        hint: "{cli} cluster status   # start the members that are down, then: {cli} cluster wait --for leader",
+        hint: "{cli} doctor   # shows the cause, and the way out",
         story: "The leader cannot reach a majority of the voters, so it rejects new writes. Start the missing voters \
                 with their own data directories. If a voter starts with an empty directory, the cluster rejects it. If \
                 a majority has permanently lost its data, `cluster recover` continues with the remaining members.",
@@ -107,5 +107,14 @@ super::entries! {
                 NotValidForName, the server's certificate is for another host name. Connect with that name, or set \
                 --tls-server-name. If the message says Expired, renew the server's certificate. If it mentions corrupt \
                 data or a wrong version, the node does not use TLS. If it says that the node uses TLS, add --tls-ca.",
+    }
+    NoCommit 1015 NotConnected {
+        title: "the leader cannot commit",
+        state: "acknowledged writes are safe",
+        hint: "{cli} doctor   # shows the cause, and the way out",
+        story: "A majority of the voters answers the leader, but does not store its log entries. Typically, one voter \
+                is down, and the disk of another one is full. All writes fail. A leader that has committed nothing \
+                since its election serves no reads either. Start the missing voter, or free disk space. The group \
+                then continues by itself. `cluster remove` and `cluster recover` do not help.",
     }
 }

@@ -75,7 +75,7 @@ codes! {
     }
     connecting {
         CannotConnect NoLeader NoQuorum NotReady NotElastickv NoAnswer OutcomeUnknown Busy LeaderMoved
-        MemberUnreachable Partial ServerFault TlsFailed
+        MemberUnreachable Partial ServerFault TlsFailed NoCommit
     }
     permission {
         Unauthenticated NotPermitted BadCredentials CredentialExists UnknownUser UserExists BadGrant LastAdministrator
@@ -86,6 +86,7 @@ codes! {
         LastVoter LaggingLearner MembershipConflict ChangeInProgress ClusterMismatch StorageFull NoSuccessor
         MemberNotReady MemberLagging DiskLow MixedBuilds TwoLeaders Stranger MembershipPending EndpointSilent
         NodeIdCollision InvitationRefused HandOverFailed PinnedOtherwise QuorumLoss VersionUnsupported
+        SlowWrites
         OperationRunning OperationGivenUp OperationIdSpent UnknownOperation NotBootstrapped NotCapable NoWayBack
     }
     data_keys {

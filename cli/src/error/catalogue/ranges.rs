@@ -45,7 +45,7 @@ super::entries! {
     RangesUnavailable 2108 NotConnected {
         title: "ranges are unavailable, because their group has no working majority",
         state: "requests for these ranges fail, and so do new gRPC transactions",
-        hint: "start the members that are down; for the affected keys, see: {cli} range list --unhealthy",
+        hint: "{cli} doctor   # shows the cause; for the affected keys, see: {cli} range list --unhealthy",
         story: "A group needs a majority of its replicas. Without a majority, the cluster cannot rebuild the missing \
                 replicas either. Start the members that are down, and do not remove them. If their disks are lost, \
                 `cluster recover` continues with the remaining replicas, or with a backup.",

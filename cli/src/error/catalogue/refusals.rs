@@ -22,7 +22,7 @@ super::entries! {
     MemberSilent 1203 Partial {
         title: "a member does not answer",
         state: "data is safe as long as a majority of the voters answers",
-        hint: "start the member again with its own data directory; if its disk is lost: {cli} cluster remove NAME",
+        hint: "start the member again with its own data directory; if that is not possible: {cli} doctor",
         story: "The member did not answer this command in time. `cluster status` shows when the leader last heard from \
                 the member. Three voters tolerate the loss of one, and five voters tolerate the loss of two. If the \
                 disk of the member is lost, remove the member and add a new node under a new name.",
@@ -99,8 +99,8 @@ super::entries! {
     }
     StorageFull 1214 Refused {
         title: "the disk is full",
-        state: "nothing was written; reads still work",
-        hint: "{cli} cluster snapshot --all --purge   # frees the space of the log",
+        state: "nothing was written",
+        hint: "{cli} doctor   # shows what fills the disks",
         story: "If the free space is below --storage-reserve, a node rejects writes. Deletes and log purges still \
                 work, because they free space. However, if the free space falls below 5/8 of the reserve, the node \
                 also rejects deletes. It keeps the remaining space to apply committed entries. In that case, remove \
@@ -120,17 +120,16 @@ super::entries! {
                 have been drained, or have a problem. The message shows the reasons.",
     }
     MemberLagging 1217 Warnings {
-        title: "a member is slow, or behind its leader",
+        title: "a member is behind its leader",
         state: "data is safe, but writes may stop if another member fails",
         hint: "{cli} cluster wait --for healthy   # if it lasts, check the disk and the network of the member",
-        story: "A replica is current if it lacks less than 4 seconds and 128 MiB of writes. A disk is slow if a write \
-                waits 2 seconds for it. A member falls behind while it is down, has a slow or full disk, \
-                or receives a snapshot.",
+        story: "A replica is current if it lacks less than 4 seconds and 128 MiB of writes. A member falls behind \
+                while it is down, has a slow or full disk, or receives a snapshot.",
     }
     DiskLow 1219 Warnings {
         title: "the disk of a member is almost full",
         state: "the member rejects writes when its free space falls below --storage-reserve",
-        hint: "{cli} cluster snapshot --purge --member NAME   # or free disk space by other means",
+        hint: "{cli} doctor   # shows what fills the disk",
         story: "The free space is close to or below the reserve (--storage-reserve). Below this reserve, the node \
                 rejects writes.",
     }
@@ -218,6 +217,15 @@ super::entries! {
         story: "Each build supports a range of cluster versions. A new member must support the active version. \
                 `cluster finalize-upgrade` raises the version only if every voter and every learner answers and \
                 supports the new one.",
+    }
+    SlowWrites 1232 Warnings {
+        title: "a disk is slow, or the commits of a group are",
+        state: "data is safe; writes that need this disk or group wait for it",
+        hint: "{cli} cluster activity   # shows the sync times, the lag and the load of each member",
+        story: "A disk is slow if a write waits 2 seconds for it. It is also slow if each write waits a quarter of a \
+                second, and most other members are four times as fast. Such a member hands over its leaderships. A \
+                group is slow if its last three commits have each taken half a second. Then the disks of a majority \
+                are slow, or the network is, or the members are overloaded.",
     }
     OperationRunning 1240 Conflict {
         title: "another encryption operation is running",

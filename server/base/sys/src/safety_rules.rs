@@ -52,6 +52,10 @@ pub enum SafetyRule {
     PurgeWhenFull,
     /// A leader with a slow disk steps down.
     SlowDiskStepDown,
+    /// A node compares the speed of its disk with that of the other members.
+    DiskComparison,
+    /// A group counts as working only if it has committed recently.
+    CommitEvidence,
     /// After a start, a node is ready only when its replicas have caught up.
     CatchUpBeforeReady,
     /// A node reports its lag, and whether its disk is slow.

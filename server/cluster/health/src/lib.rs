@@ -1,14 +1,18 @@
-//! Judges the health of a cluster from the answers of its members (ADR 94). The command line, the metrics and the
-//! simulation all use this judgement. A member without an answer counts as failed. This crate does no I/O.
+//! Judges the health of a cluster from the answers of its members (ADRs 94 and 113). The command line, the console, the
+//! metrics, the reports about ranges and the check of a removal all use this judgement. This crate does no I/O.
 
+mod group;
+mod service;
 #[cfg(test)]
 mod tests;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use elastickv_proto::v1::{self, DescribeResponse, Role};
+use elastickv_proto::v1::{self, DescribeResponse};
 
+pub use group::{Availability, GroupHealth, Impairment};
+pub use service::Service;
 pub use voters::{VoterChange, next_voter_change};
 
 /// Copies and key changes are tested up to 70 % of a disk. The warning comes earlier.
@@ -22,22 +26,27 @@ const CONTROL: u64 = 1;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Health {
+    /// All groups of which the answers tell.
+    groups: BTreeMap<u64, GroupHealth>,
     /// The control group, and the data groups that have ranges.
-    pub groups: BTreeMap<u64, GroupHealth>,
+    used: BTreeSet<u64>,
+    is_control_group_empty: bool,
+    answering: BTreeSet<String>,
+    /// Why a member cannot open its replica of a group. The replica may be a learner, or the last one of its group.
+    failed_replicas: BTreeMap<(u64, String), String>,
     /// The problems of the members that have answered, each with the name of its member.
     pub problems: Vec<(String, Problem)>,
     /// A zone whose failure stops the control group, although the members are in several zones.
     pub critical_zone: Option<String>,
 }
 
-/// Without a leader, no voter is known to be current.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct GroupHealth {
-    pub leader: Option<String>,
-    pub voters: BTreeSet<String>,
-    /// The voters that have the data, and that could commit a write without delay.
-    pub current: BTreeSet<String>,
-}
+/// A group of which no replica has answered.
+static SILENT_GROUP: GroupHealth = GroupHealth {
+    availability: Availability::Unavailable,
+    leader: None,
+    commit_ms: None,
+    voters: BTreeMap::new(),
+};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Problem {
@@ -54,9 +63,10 @@ pub enum Problem {
     SlowDisk {
         sync_ms: u64,
     },
-    /// The stores use this share of the space that is available to them.
+    /// The stores are large beside the free space. Other files may have taken that space.
     MuchData {
-        percent: u64,
+        data_bytes: u64,
+        free_bytes: u64,
     },
     LostRows {
         group: u64,
@@ -75,50 +85,88 @@ impl Problem {
     }
 }
 
-impl GroupHealth {
-    fn majority(&self) -> usize {
-        self.voters.len() / 2 + 1
-    }
-
-    /// A group with one or two voters needs each of them in any case, so it only has to be complete.
-    fn can_spare(&self, node: &str) -> bool {
-        let others = self.current.iter().filter(|voter| *voter != node).count();
-        !self.voters.contains(node) || others >= self.majority().min(self.voters.len() - 1)
-    }
-}
-
 impl Health {
+    /// A member without an answer counts as failed.
     pub fn judge(answers: &[&DescribeResponse]) -> Self {
+        Self::judge_with_timeouts(answers, &BTreeSet::new())
+    }
+
+    /// The members in `timed_out` may be running, so the state of a group that they could lead is unknown.
+    pub fn judge_with_timeouts(answers: &[&DescribeResponse], timed_out: &BTreeSet<String>) -> Self {
         let answers = Answers(answers);
         let newest_catalog = answers.0.iter().max_by_key(|node| node.catalog_version);
-        let ids =
-            newest_catalog.into_iter().flat_map(|node| node.used_groups.iter().copied()).chain([CONTROL]);
+        let data_groups = newest_catalog.into_iter().flat_map(|node| node.used_groups.iter().copied());
+        let used = BTreeSet::from_iter(data_groups.chain([CONTROL]));
+        let hosted = answers.0.iter().flat_map(|node| {
+            let failed = node.failed_replicas.iter().map(|replica| replica.group_id);
+            node.groups.iter().map(|replica| replica.group_id).chain(failed)
+        });
+        let ids = BTreeSet::from_iter(hosted.chain(used.iter().copied()));
         let problems = answers.0.iter().flat_map(|node| {
             answers.problems_of(node).into_iter().map(|problem| (node.node_name.clone(), problem))
         });
         Self {
-            groups: ids.map(|id| (id, answers.group(id))).collect(),
+            groups: ids.into_iter().map(|id| (id, answers.group(id, timed_out))).collect(),
+            used,
+            is_control_group_empty: newest_catalog.is_some_and(|node| node.control_group_is_empty),
+            answering: answers.0.iter().map(|node| node.node_name.clone()).collect(),
+            failed_replicas: answers.failed_replicas(),
             problems: problems.collect(),
             critical_zone: answers.critical_zone(),
         }
     }
 
+    pub fn group(&self, id: u64) -> &GroupHealth {
+        self.groups.get(&id).unwrap_or(&SILENT_GROUP)
+    }
+
+    pub fn control(&self) -> &GroupHealth {
+        self.group(CONTROL)
+    }
+
+    /// The control group, and the data groups that have ranges.
+    pub fn used_groups(&self) -> impl Iterator<Item = (u64, &GroupHealth)> {
+        self.used.iter().map(|id| (*id, self.group(*id)))
+    }
+
     /// How many more members can fail, whichever they are. `None` if a group has no known leader.
     pub fn tolerated_failures(&self) -> Option<usize> {
-        let of_group = |group: &GroupHealth| {
-            group.leader.as_ref().map(|_| group.current.len().saturating_sub(group.majority()))
+        let of_group = |(_, group): (u64, &GroupHealth)| {
+            group.leader.as_ref().map(|_| group.current().count().saturating_sub(group.majority()))
         };
-        self.groups.values().map(of_group).min().flatten()
+        self.used_groups().map(of_group).min().flatten()
     }
 
     /// A group that would have no current majority without this node.
     pub fn group_that_needs(&self, node: &str) -> Option<(u64, &GroupHealth)> {
-        self.groups.iter().find(|(_, group)| !group.can_spare(node)).map(|(id, group)| (*id, group))
+        self.used_groups().find(|(_, group)| !group.can_spare(node))
     }
 
     pub fn is_healthy(&self) -> bool {
         self.problems.iter().all(|(_, problem)| problem.is_advice())
-            && self.groups.values().all(|group| group.leader.is_some() && group.current == group.voters)
+            && self.used_groups().all(|(_, group)| group.can_commit() && group.impaired().next().is_none())
+    }
+
+    /// The state of a group, if placement keeps `replicas` replicas of each data group.
+    pub fn state_of(&self, id: u64, replicas: Option<usize>) -> v1::GroupHealth {
+        self.group(id).state(replicas.filter(|_| id != CONTROL))
+    }
+
+    /// Fills in the leader and the state of a group, and the problems of its replicas.
+    pub fn describe(&self, placement: &mut v1::GroupPlacement, replicas: Option<usize>) {
+        let id = placement.group_id;
+        let group = self.group(id);
+        placement.leader = group.leader.clone().unwrap_or_default();
+        placement.set_health(self.state_of(id, replicas));
+        for replica in &mut placement.replicas {
+            replica.problem = if !self.answering.contains(&replica.node) {
+                Impairment::NoAnswer.to_string()
+            } else if let Some(reason) = self.failed_replicas.get(&(id, replica.node.clone())) {
+                reason.clone()
+            } else {
+                group.problem_of(&replica.node).map(Impairment::to_string).unwrap_or_default()
+            };
+        }
     }
 }
 
@@ -134,48 +182,12 @@ impl<'a> Answers<'a> {
         self.0.iter().copied().find(|node| node.node_name == name)
     }
 
-    fn leader(self, group: u64) -> Option<(&'a DescribeResponse, &'a v1::Group)> {
-        let replicas = self.0.iter().filter_map(|node| Some((*node, replica_of(node, group)?)));
-        replicas
-            .filter(|(_, replica)| replica.role() == Role::Leader && replica.has_quorum)
-            .max_by_key(|(_, replica)| replica.term)
-    }
-
-    fn group(self, id: u64) -> GroupHealth {
-        let Some((leader, group)) = self.leader(id) else {
-            let members =
-                self.0.iter().filter_map(|node| replica_of(node, id)).flat_map(|replica| &replica.members);
-            let voters = members.filter(|member| member.voter).map(|member| member.name.clone()).collect();
-            return GroupHealth { voters, ..GroupHealth::default() };
+    fn failed_replicas(self) -> BTreeMap<(u64, String), String> {
+        let of_node = |node: &&'a DescribeResponse| {
+            let name = &node.node_name;
+            node.failed_replicas.iter().map(move |it| ((it.group_id, name.clone()), it.reason.clone()))
         };
-        let voters = group.members.iter().filter(|member| member.voter);
-        GroupHealth {
-            leader: Some(leader.node_name.clone()),
-            voters: voters.clone().map(|voter| voter.name.clone()).collect(),
-            current: voters
-                .filter(|voter| self.is_current(group, voter))
-                .map(|voter| voter.name.clone())
-                .collect(),
-        }
-    }
-
-    /// `group` is the answer of the leader, which alone knows what a member lacks.
-    fn is_current(self, group: &v1::Group, member: &v1::Member) -> bool {
-        let Some(node) = self.of(&member.name) else { return false };
-        let is_applying = replica_of(node, group.group_id).is_some_and(|replica| {
-            replica.lag.is_none() && replica.obstacle.is_empty() && replica.fault.is_empty()
-        });
-        let has_good_disk = node.slow_sync_ms.is_none() && !node.disk.is_some_and(|disk| disk.full);
-        // If the leader fails, the others must reach each other.
-        let is_cut_off =
-            self.cut_links(node).any(|to| group.members.iter().any(|other| other.voter && other.name == *to));
-        let leads = group.leader == member.name;
-        member.lag.is_none()
-            && is_applying
-            && has_good_disk
-            && (leads || !is_cut_off)
-            && !node.stopping
-            && !node.draining
+        self.0.iter().flat_map(of_node).collect()
     }
 
     fn cut_links(self, node: &'a DescribeResponse) -> impl Iterator<Item = &'a String> {
@@ -191,8 +203,11 @@ impl<'a> Answers<'a> {
 
     fn problems_of(self, node: &'a DescribeResponse) -> Vec<Problem> {
         let mut found = Vec::from_iter(node.slow_sync_ms.map(|sync_ms| Problem::SlowDisk { sync_ms }));
-        let percent = node.disk.as_ref().map_or(0, data_percent);
-        found.extend((percent >= DATA_WARNING_PERCENT).then_some(Problem::MuchData { percent }));
+        let crowded = node.disk.filter(|disk| !disk.full && data_percent(disk) >= DATA_WARNING_PERCENT);
+        found.extend(
+            crowded
+                .map(|disk| Problem::MuchData { data_bytes: disk.used_bytes, free_bytes: disk.free_bytes }),
+        );
         let to = Vec::from_iter(self.cut_links(node).cloned());
         found.extend((!to.is_empty()).then_some(Problem::CutLinks { to }));
         for replica in &node.groups {

@@ -1,3 +1,5 @@
+use elastickv_proto::v1::Role;
+
 use super::*;
 
 const DEAD_AFTER_MS: u64 = 1000;
@@ -16,6 +18,7 @@ fn cluster(zones: &str, voters: usize) -> Vec<DescribeResponse> {
             role: if number == 0 { Role::Leader } else { Role::Follower }.into(),
             leader: "n0".to_owned(),
             has_quorum: true,
+            availability: if number == 0 { v1::Availability::Available as i32 } else { 0 },
             members: (0..zones.len()).map(member).collect(),
             ..Default::default()
         }],
@@ -106,4 +109,72 @@ fn both_ends_of_a_cut_link_are_named_whichever_seems_younger() {
         (nodes[1].uptime_ms, nodes[2].uptime_ms) = (7000, uptime_ms);
         assert_eq!(judge(&nodes).problems.len(), 2);
     }
+}
+
+/// Like [`cluster`], with a data group that has the same replicas as the control group.
+fn with_data_group(is_control_group_empty: bool) -> Vec<DescribeResponse> {
+    let mut nodes = cluster("abc", 3);
+    for node in &mut nodes {
+        node.groups.push(v1::Group { group_id: 2, ..node.groups[0].clone() });
+        node.used_groups = vec![2];
+        node.control_group_is_empty = is_control_group_empty;
+    }
+    nodes
+}
+
+#[test]
+fn the_verdict_combines_the_groups_that_have_keys() {
+    use Service::{Fails, Partial, Slow, Unknown, Works};
+    use v1::Availability::{Available, Full, ReadOnly, Unavailable, Unspecified};
+    for (is_control_group_empty, control, data, reads, writes) in [
+        (false, Available, Available, Works, Works),
+        (false, Available, v1::Availability::Slow, Works, Slow),
+        (false, Full, Full, Works, Fails),
+        (false, ReadOnly, ReadOnly, Partial, Fails),
+        (false, Available, Unavailable, Partial, Partial),
+        (false, Unavailable, Unspecified, Unknown, Unknown),
+        (true, Available, Unavailable, Fails, Fails),
+        (true, Unavailable, Available, Partial, Partial),
+        (true, Full, Available, Works, Works),
+    ] {
+        let mut nodes = with_data_group(is_control_group_empty);
+        nodes[0].groups[0].set_availability(control);
+        nodes[0].groups[1].set_availability(data);
+        let health = judge(&nodes);
+        assert_eq!(
+            (health.reads(), health.writes()),
+            (reads, writes),
+            "{} {}",
+            control.as_str_name(),
+            data.as_str_name()
+        );
+    }
+}
+
+#[test]
+fn a_leader_that_cannot_commit_tolerates_no_failure() {
+    let mut nodes = cluster("abc", 3);
+    nodes[0].groups[0].set_availability(v1::Availability::ReadOnly);
+    let health = judge(&nodes);
+    assert_eq!((health.tolerated_failures(), health.is_healthy()), (Some(0), false));
+    assert!(health.state_of(CONTROL, None) == v1::GroupHealth::Unavailable);
+}
+
+#[test]
+fn timeouts_make_a_group_unknown_and_not_unavailable() {
+    let mut nodes = cluster("abc", 3).split_off(2);
+    assert_eq!(judge(&nodes).reads(), Service::Unknown, "n2 still hears from its leader");
+    nodes[0].groups[0].has_quorum = false;
+    assert_eq!(judge(&nodes).reads(), Service::Fails);
+    let timed_out = BTreeSet::from(["n0", "n1"].map(String::from));
+    assert_eq!(Health::judge_with_timeouts(&[&nodes[0]], &timed_out).reads(), Service::Unknown);
+}
+
+#[test]
+fn a_slow_voter_cannot_replace_a_running_one_but_one_that_is_down() {
+    let mut nodes = cluster("abc", 3);
+    nodes[1].slow_sync_ms = Some(8000);
+    assert_eq!(judge(&nodes).control().unfit_to_replace("n2"), ["n1"]);
+    nodes.truncate(2);
+    assert!(judge(&nodes).control().unfit_to_replace("n2").is_empty());
 }

@@ -25,7 +25,8 @@ pub fn next_voter_change(
     let (leader, group) = answers.leader(CONTROL).filter(|(_, group)| !group.membership_pending)?;
     let (voters, learners): (Vec<_>, Vec<_>) = group.members.iter().partition(|member| member.voter);
     let is_fit = |learner: &&v1::Member| {
-        answers.is_current(group, learner) && answers.of(&learner.name).is_some_and(|node| node.ready)
+        answers.impairments(group, learner).is_empty()
+            && answers.of(&learner.name).is_some_and(|node| node.ready)
     };
     let crowding = |member: &v1::Member| answers.voters_in(group, answers.zone_of(member));
     let learner =

@@ -13,8 +13,8 @@ mod stored_rows;
 
 pub use balancer::{
     Activity, ActivityKind, Assessment, Balancer, BalancerMetrics, ControlLeader, DEFAULT_SETTINGS,
-    DamagedGroup, DoubtfulTransaction, GroupHealth, GroupPlacement, LostWrites, MoveTarget, NodePlacement,
-    NodeState, PlacementStatus, ReplicaPlacement, Survey, UsageTotals,
+    DamagedGroup, DoubtfulTransaction, GroupPlacement, LostWrites, MoveTarget, NodePlacement, NodeState,
+    PlacementStatus, ReplicaPlacement, Survey, UsageTotals,
 };
 pub use error::RangesError;
 pub use report::{LocalNode, NodeFacts};

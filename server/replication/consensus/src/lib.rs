@@ -24,6 +24,7 @@ mod node_keys;
 mod peer_clients;
 mod peer_transport;
 mod quorum;
+mod recent_waits;
 mod replica;
 mod runtime;
 mod snapshots;
@@ -39,13 +40,14 @@ pub use config::GroupConfig;
 pub use convert::ApplyResult;
 pub use elastickv_log::LostRecords;
 pub use group::{
-    ComparisonFindings, ComparisonSchedule, CopyRequest, CopyResponse, EraseError, FileCounts, GroupError,
-    GroupHandle, GroupParts, GroupTimestamps, InboundError, Lag, LeaderTransferError, MemberAdmission,
-    MembershipChangeError, OpenGroupError, PreparedGroup, ProposalAnswer, ProposalCallback, ProposeError,
-    SnapshotCopy, SnapshotOfferAnswer, SnapshotTaken, StartProgress, TakeSnapshotError, claimed_last,
-    open_log,
+    CommitState, CommitStatus, ComparisonFindings, ComparisonSchedule, CopyRequest, CopyResponse, EraseError,
+    FileCounts, GroupError, GroupHandle, GroupParts, GroupTimestamps, InboundError, Lag, LeaderTransferError,
+    MemberAdmission, MembershipChangeError, OpenGroupError, PreparedGroup, ProposalAnswer, ProposalCallback,
+    ProposeError, SnapshotCopy, SnapshotOfferAnswer, SnapshotTaken, StartProgress, TakeSnapshotError,
+    claimed_last, open_log,
 };
 pub use log_repair::{EntriesRequest, EntriesResponse, LogRepair, OpenedLog};
+pub use log_store::SyncTimes;
 pub use member::{Member, MemberId, Membership};
 pub use node_keys::{NodeKeys, NodeKeysError, key_table};
 pub use peer_transport::{

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::convert::{self, RaftEntry, RaftLogId, RaftVote, TypeConfig};
 use crate::entry;
 use crate::log_repair::DamagedEntries;
+use crate::recent_waits::RecentWaits;
 
 /// Maximum payload of one read.
 const READ_BYTES: usize = 4 << 20;
@@ -35,6 +36,7 @@ pub struct SyncDelay {
     pending: VecDeque<Instant>,
     /// The longest recent wait, and its end.
     slowest: Option<(Duration, Instant)>,
+    waits: RecentWaits,
 }
 
 impl SyncDelay {
@@ -48,16 +50,30 @@ impl SyncDelay {
     }
 
     fn finish_append(&mut self) {
-        if let Some(wait) =
-            self.pending.pop_front().map(|began| began.elapsed()).filter(|wait| *wait >= self.recent() / 2)
-        {
-            self.slowest = Some((wait, Instant::now()));
+        let Some(began) = self.pending.pop_front() else { return };
+        self.waits.record(began);
+        if began.elapsed() >= self.recent() / 2 {
+            self.slowest = Some((began.elapsed(), Instant::now()));
         }
     }
 
-    pub fn longest(&self) -> Duration {
-        self.pending.front().map_or(Duration::ZERO, Instant::elapsed).max(self.recent())
+    pub fn times(&self) -> SyncTimes {
+        let current = self.pending.front().map_or(Duration::ZERO, Instant::elapsed);
+        SyncTimes {
+            longest: current.max(self.recent()),
+            latest: current.max(self.waits.last().unwrap_or_default()),
+            shortest: self.waits.shortest(),
+        }
     }
+}
+
+/// How long recent log entries have waited for the disk.
+#[derive(Clone, Copy, Debug)]
+pub struct SyncTimes {
+    pub longest: Duration,
+    pub latest: Duration,
+    /// Each of the last few syncs has taken at least this long.
+    pub shortest: Duration,
 }
 
 #[derive(Clone, Debug)]

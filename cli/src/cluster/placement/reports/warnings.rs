@@ -18,6 +18,12 @@ pub fn placement_warnings(status: &v1::PlacementStatus) -> Vec<Warning> {
     found.extend(unhealthy(status, GroupHealth::Unavailable, Code::RangesUnavailable, lacks));
     let too_few = "too few replicas";
     found.extend(unhealthy(status, GroupHealth::UnderReplicated, Code::RangesUnderReplicated, too_few));
+    found.extend(unhealthy(
+        status,
+        GroupHealth::Unspecified,
+        Code::NotLookedAt,
+        "no leader that answers in time",
+    ));
     found.extend(status.nodes.iter().filter_map(|node| broken_replicas(status, node)));
     found.extend(status.running.iter().filter(|work| work.stuck).map(stuck));
     found

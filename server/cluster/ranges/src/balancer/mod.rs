@@ -25,7 +25,7 @@ use std::time::Duration;
 use elastickv_consensus::{GroupError, GroupHandle};
 use elastickv_fsm::{Catalog, CatalogCommand, Command, CommandAnswer, RangeChange};
 use elastickv_store::{Store, StoreError};
-use elastickv_types::{GroupId, NodeName, Term};
+use elastickv_types::{GroupId, Term};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -41,9 +41,7 @@ use tasks::Tasks;
 pub use activities::{Activity, ActivityKind};
 pub use assessment::{Assessment, DamagedGroup, DoubtfulTransaction, LostWrites};
 pub use manual::{DEFAULT_SETTINGS, MoveTarget};
-pub use status::{
-    GroupHealth, GroupPlacement, NodePlacement, PlacementStatus, ReplicaPlacement, UsageTotals,
-};
+pub use status::{GroupPlacement, NodePlacement, PlacementStatus, ReplicaPlacement, UsageTotals};
 pub use survey::{NodeState, Survey};
 
 const HEARTBEATS_PER_IDLE_ROUND: u32 = 6;
@@ -75,8 +73,6 @@ pub struct ControlLeader {
     tasks: Mutex<Tasks>,
     holds: Mutex<Holds>,
     progress: Mutex<ProgressTable>,
-    /// The health of each group in the last round.
-    health: Mutex<Vec<GroupHealth>>,
     /// Locked during a recovery. No move begins meanwhile.
     recovery: tokio::sync::RwLock<()>,
 }
@@ -87,8 +83,6 @@ pub struct BalancerMetrics {
     pub failed_tasks: u64,
     /// The keys in the measured ranges that this node leads. Asking for the metrics keeps the measurement running.
     pub led_keys: u64,
-    /// The health of each group in the last round. Empty unless this node leads the control group.
-    pub health: Vec<GroupHealth>,
 }
 
 impl Balancer {
@@ -103,7 +97,7 @@ impl Balancer {
     /// Registers the procedures of this crate, and starts its tasks. Every node must call this.
     pub fn start(store: &Store, node: Arc<dyn LocalNode>) -> Arc<Self> {
         let (mover, statistics) = (Mover::register(store), RangeStatistics::start(store));
-        let reporter = Arc::new(Reporter { node, mover, statistics, catch_up_goals: Default::default() });
+        let reporter = Arc::new(Reporter { node, mover, statistics });
         store.register(reporter.clone());
         store.register(Arc::new(replicas::MembershipSteps));
         store.register(Arc::new(assessment::Inspect(reporter.node.clone())));
@@ -130,28 +124,11 @@ impl Balancer {
         Ok(current.get_or_insert_with(|| ControlLeader::new(self.parts.clone(), term)).clone())
     }
 
-    /// Fails if a data group would have no quorum without this member.
-    pub async fn check_removal(&self, node: &NodeName) -> Result<(), RangesError> {
-        if self.parts.store.groups().catalog().groups.is_empty() {
-            return Ok(());
-        }
-        match self.leader().await?.complete_survey().await?.group_that_needs(node.full_id()) {
-            Some(group) => Err(RangesError::QuorumLoss { node: node.clone(), group }),
-            None => Ok(()),
-        }
-    }
-
     pub fn metrics(&self) -> BalancerMetrics {
         BalancerMetrics {
             finished_tasks: self.parts.finished_tasks.load(Ordering::Relaxed),
             failed_tasks: self.parts.failed_tasks.load(Ordering::Relaxed),
             led_keys: self.parts.reporter.statistics.ranges().iter().map(|range| range.keys).sum(),
-            health: self
-                .leader
-                .lock()
-                .as_ref()
-                .map(|leader| leader.health.lock().clone())
-                .unwrap_or_default(),
         }
     }
 
@@ -195,7 +172,6 @@ impl ControlLeader {
             tasks: Default::default(),
             holds: Default::default(),
             progress: Default::default(),
-            health: Default::default(),
             recovery: Default::default(),
         })
     }
@@ -211,7 +187,7 @@ impl ControlLeader {
     }
 
     /// Like [`Self::survey`], but also waits for the members that have not answered recently.
-    async fn complete_survey(&self) -> Result<Survey, RangesError> {
+    pub async fn complete_survey(&self) -> Result<Survey, RangesError> {
         self.observer.collect(self.call_timeout()).await
     }
 
@@ -225,7 +201,6 @@ impl ControlLeader {
 
     async fn round(self: &Arc<Self>) -> Result<(), RangesError> {
         let survey = self.survey().await?;
-        *self.health.lock() = survey.group_ids().map(|group| survey.health(group)).collect();
         self.track_progress(&survey);
         self.conclude_abandoned_moves(&survey);
         self.continue_replica_changes(&survey);

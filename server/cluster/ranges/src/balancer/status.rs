@@ -1,4 +1,4 @@
-//! The state of placement, for operators. It contains no keys.
+//! The state of placement, for operators. It contains no keys. The crate `health` judges whether the groups work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,7 +46,6 @@ pub struct GroupPlacement {
     pub id: GroupId,
     pub replicas: Vec<ReplicaPlacement>,
     pub leader: Option<String>,
-    pub health: GroupHealth,
     pub ranges: u64,
     pub usage: UsageTotals,
 }
@@ -56,14 +55,6 @@ pub struct ReplicaPlacement {
     pub node: String,
     pub state: ReplicaState,
     pub is_voter: bool,
-    pub problem: Option<String>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum GroupHealth {
-    Healthy,
-    UnderReplicated,
-    Unavailable,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -94,7 +85,7 @@ impl Survey {
         let describe = |id| {
             let (ranges, usage) = totals.get(&id).copied().unwrap_or_default();
             let leader = self.leader(id).map(|(node, _)| self.name(node));
-            GroupPlacement { id, replicas: self.replicas(id), leader, health: self.health(id), ranges, usage }
+            GroupPlacement { id, replicas: self.replicas(id), leader, ranges, usage }
         };
         self.group_ids().map(describe).collect()
     }
@@ -105,23 +96,10 @@ impl Survey {
             node: self.name(node),
             state,
             is_voter: voters.contains(&node),
-            problem: self.problem(id, node).map(str::to_owned),
         };
         let mut replicas: Vec<_> = states.into_iter().map(describe).collect();
         replicas.sort_by(|one, other| one.node.cmp(&other.node));
         replicas
-    }
-
-    pub(super) fn health(&self, id: GroupId) -> GroupHealth {
-        let voters = self.voters(id);
-        let needed =
-            self.settings.filter(|_| id != GroupId::CONTROL).map_or(voters.len(), |set| set.replicas.into());
-        let working = voters.iter().filter(|voter| self.problem(id, **voter).is_none()).count();
-        match self.leader(id).filter(|(_, leader)| leader.can_commit()) {
-            None => GroupHealth::Unavailable,
-            Some(_) if working < needed => GroupHealth::UnderReplicated,
-            Some(_) => GroupHealth::Healthy,
-        }
     }
 
     fn node(&self, id: FullNodeId, member: &ObservedMember, groups: &[GroupPlacement]) -> NodePlacement {

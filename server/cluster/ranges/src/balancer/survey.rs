@@ -1,6 +1,6 @@
 //! The cluster as the leader of the control group sees it at one moment.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,22 +128,9 @@ impl Survey {
         timeout.is_some_and(|timeout| self.taken - since >= timeout)
     }
 
-    /// Why a replica does not work.
-    pub(super) fn problem(&self, group: GroupId, node: FullNodeId) -> Option<&str> {
-        let Some(member) = self.members.get(&node) else {
-            return Some("the node was removed from the cluster");
-        };
-        let Some(report) = member.current_report() else { return Some("the node does not answer") };
-        let replica = self.catalog.replica(group, node);
-        if let Some(problem) = replica.and_then(|replica| report.node.problems.get(&(group, replica.id))) {
-            return Some(problem);
-        }
-        let member = self.leader(group)?.1.members.get(&node)?;
-        if !member.answers {
-            return Some("the replica does not answer its leader");
-        }
-        // A learner may need a long time for its first snapshot.
-        (member.is_voter && member.is_stalled).then_some("the replica does not catch up with its leader")
+    /// The members that have answered.
+    pub fn answering_members(&self) -> Vec<FullNodeId> {
+        self.members.keys().copied().filter(|node| self.report(*node).is_some()).collect()
     }
 
     /// Whether a replica will never work again, although the planner cannot know that from the state of its node.
@@ -154,8 +141,9 @@ impl Survey {
         })
     }
 
-    /// A data group that would have no quorum if `node` stopped now. An empty group that has already failed is ignored.
-    pub(super) fn group_that_needs(&self, node: FullNodeId) -> Option<GroupId> {
+    /// The data groups in which a node votes, and that must keep their quorum. An empty group that has already failed
+    /// is not among them.
+    pub fn groups_that_count_on(&self, node: FullNodeId) -> BTreeSet<GroupId> {
         let working = self.catalog.groups.keys().copied().filter(|group| self.leader(*group).is_some());
         // A working source ends its move to such a group, and keeps the keys.
         let is_dispensable = |group: &GroupId| {
@@ -163,12 +151,8 @@ impl Survey {
             is_empty
                 && self.catalog.moves.values().any(|it| it.to == *group && self.leader(it.from).is_some())
         };
-        self.catalog.groups_in_use().filter(|group| !is_dispensable(group)).chain(working).find(|&group| {
-            let voters = self.voters(group);
-            let others =
-                voters.iter().filter(|voter| **voter != node && self.problem(group, **voter).is_none());
-            voters.contains(&node) && others.count() <= voters.len() / 2
-        })
+        let needed = self.catalog.groups_in_use().filter(|group| !is_dispensable(group)).chain(working);
+        needed.filter(|group| self.voters(*group).contains(&node)).collect()
     }
 
     /// Without a leader, the catalog gives an estimate.

@@ -240,6 +240,18 @@ impl Router {
         self.leaders().seems_down(self.groups().catalog().range_of(key).group)
     }
 
+    /// Whether most voters of a group have answered the last test of their link.
+    pub fn reaches_majority(&self, group: GroupId) -> bool {
+        let voters = match self.groups().catalog().groups.get(&group) {
+            Some(data_group) => Vec::from_iter(data_group.replicas.keys().copied()),
+            None => self.members().iter().filter(|member| member.is_voter).map(|member| member.id).collect(),
+        };
+        let is_reached = |node: &&FullNodeId| {
+            self.member(**node).is_some() && !self.leaders().unreachable.lock().contains(node)
+        };
+        voters.iter().filter(is_reached).count() > voters.len() / 2
+    }
+
     async fn send_with_timeout<T: DeserializeOwned>(
         self,
         to: Member,

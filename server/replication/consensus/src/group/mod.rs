@@ -1,5 +1,6 @@
 //! The handle to a running group: its state and reads.
 
+mod commits;
 mod comparison;
 mod copy;
 mod erase;
@@ -57,6 +58,7 @@ use crate::replica::{ReadView, Replica};
 use crate::snapshots::Snapshots;
 use crate::state_machine::StateMachine;
 
+pub use commits::{CommitState, CommitStatus};
 pub use comparison::{ComparisonFindings, ComparisonSchedule};
 pub use copy::{CopyRequest, CopyResponse, SnapshotCopy};
 pub use erase::EraseError;
@@ -136,6 +138,7 @@ struct GroupInner {
     /// The index of the last snapshot whose rows have not arrived, and the reason.
     copy_failure: Mutex<Option<(LogIndex, String)>>,
     commits: Mutex<lag::CommitHistory>,
+    commit_record: Arc<Mutex<commits::CommitRecord>>,
     sync_delay: Arc<Mutex<SyncDelay>>,
     /// Held during a membership change.
     membership_lock: tokio::sync::Mutex<()>,

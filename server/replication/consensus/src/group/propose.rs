@@ -9,6 +9,7 @@ use elastickv_sys::{failpoint, misbehavior, pause_point};
 use elastickv_types::{LogId, Term};
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResponse;
+use tokio::time::Instant;
 
 use super::{GroupError, GroupHandle, not_leader};
 use crate::convert::{self, ApplyResult, Callback, Proposal, TypeConfig};
@@ -108,7 +109,12 @@ impl GroupHandle {
     }
 
     async fn propose_payload(&self, term: Term, payload: Bytes, done: ProposalCallback) {
+        let record = self.inner.commit_record.clone();
+        let began = Instant::now();
         let answer = Callback(Box::new(move |result: Result<ClientWriteResponse<TypeConfig>, _>| {
+            if result.is_ok() {
+                record.lock().record_commit(term, began);
+            }
             let response = result.map_err(propose_error);
             done(response.map(|ok| ProposalAnswer { id: convert::log_id(&ok.log_id), result: ok.data }));
         }));

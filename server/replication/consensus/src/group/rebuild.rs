@@ -14,7 +14,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_fsm::{Command, TimestampBounds};
 use elastickv_sys::task;
 use elastickv_types::FullNodeId;
 use tokio::time::{Instant, sleep};
@@ -87,8 +86,8 @@ impl GroupHandle {
         if !self.confirm_rows_soon() || !self.has_current_majority_without(member) || !self.spare(member) {
             return false;
         }
-        // The member installs only a snapshot that is newer than its log. An idle group would never have one.
-        self.propose(term, &Command::Ceiling(TimestampBounds::default()), Box::new(drop)).await;
+        // The member installs only a snapshot that is newer than its log.
+        self.propose_empty_entry(term).await;
         true
     }
 

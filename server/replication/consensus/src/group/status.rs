@@ -8,6 +8,7 @@ use openraft::{Instant, RaftMetrics, ServerState};
 use super::GroupHandle;
 use crate::convert::{self, TypeConfig};
 use crate::log_space;
+use crate::log_store::SyncTimes;
 use crate::status::{GroupRole, GroupStatus, MemberProgress};
 
 impl GroupHandle {
@@ -20,12 +21,13 @@ impl GroupHandle {
             .map(|(_, reason)| reason)
     }
 
-    /// The longest time that a recent entry has waited for the disk.
-    pub fn sync_delay(&self) -> Duration {
+    /// The longest wait also counts a stall of the store.
+    pub fn sync_times(&self) -> SyncTimes {
         /// Shorter waits for the store are its normal backpressure.
         const STALL: Duration = Duration::from_secs(10);
         let stall = self.inner.replica.write_delay().filter(|delay| *delay >= STALL);
-        self.inner.sync_delay.lock().longest().max(stall.unwrap_or_default())
+        let times = self.inner.sync_delay.lock().times();
+        SyncTimes { longest: times.longest.max(stall.unwrap_or_default()), ..times }
     }
 
     /// Whether the log definitely has space for a command of `bytes` encoded bytes.

@@ -51,8 +51,8 @@ pub enum MembershipChangeError {
     #[error("{0} is the last voter")]
     LastVoter(String),
     #[error(
-        "without {removed}, only {} of {voters} voters would be current, but {} are needed: start {silent} \
-         again, or remove {silent} first",
+        "without {removed}, only {} of {voters} voters would be current, but {} are needed: start or repair \
+         {silent}, or remove {silent} first",
         voters - silent.len(), voters / 2 + 1, silent = silent.join(" or ")
     )]
     QuorumLoss { removed: String, voters: usize, silent: Vec<String> },

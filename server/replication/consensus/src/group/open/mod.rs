@@ -343,6 +343,7 @@ impl PreparedGroup {
                 raft,
                 sync_delay,
                 commits: Mutex::default(),
+                commit_record: Arc::new(Mutex::new(super::commits::CommitRecord::new())),
                 install_lock: tokio::sync::Mutex::default(),
                 copy_failure: Mutex::default(),
                 transport,
@@ -382,6 +383,7 @@ impl PreparedGroup {
         handle.snapshot_for_new_members(snapshot_wanted);
         handle.finish_changes();
         handle.start_measuring_lag();
+        handle.start_checking_commits();
         handle.avoid_elections_without_rows();
         handle.step_down_while_waiting_for_a_key();
         handle.step_down_if_snapshots_fail();

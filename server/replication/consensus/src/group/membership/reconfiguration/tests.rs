@@ -203,11 +203,11 @@ fn an_error_names_the_members_that_are_down() {
     };
     assert_eq!(
         error_of(3, &[0, 1], MembershipChange::Remove(ids[1])),
-        "without n2, only 1 of 2 voters would be current, but 2 are needed: start n3 again, or remove n3 first"
+        "without n2, only 1 of 2 voters would be current, but 2 are needed: start or repair n3, or remove n3 first"
     );
     assert!(
         error_of(5, &[0, 1, 2], MembershipChange::Remove(ids[0]))
-            .ends_with("start n4 or n5 again, or remove n4 or n5 first")
+            .ends_with("start or repair n4 or n5, or remove n4 or n5 first")
     );
     assert!(error_of(3, &[0, 1, 2], MembershipChange::Promote(ids[5])).starts_with("n6 does not answer"));
     assert_eq!(error_of(1, &[0], MembershipChange::Remove(ids[0])), "n1 is the last voter");
