@@ -41,6 +41,7 @@ pub mod operator;
 pub mod partitions;
 pub mod ports;
 pub mod process;
+pub mod prometheus;
 pub mod python;
 pub mod read_monitor;
 pub mod redis;

@@ -1,7 +1,7 @@
 //! Acts on the claims of the health judgement.
 //!
 //! Whenever the cluster says that it survives a failure, a random node crashes, and writes must go on. After the
-//! faults, the cluster must become healthy without an operator.
+//! faults, the cluster must become healthy without an operator. [`crate::verdicts`] combines several faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_health::Health;
+use elastickv_proto::v1::DescribeResponse;
 use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::future::{join_all, try_join_all};
 use rand::RngExt;
@@ -16,42 +17,34 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep};
 
+use crate::ailments::{AilingNode, Ailment};
 use crate::cluster::{Cluster, Node};
-use crate::disk::Damage;
 use crate::keys;
-use crate::network::Link;
 use crate::report::Report;
 use crate::scenario::{Plan, SPREAD_PREFIXES, check_replicas, prepare};
 
 const ROUNDS: usize = 3;
-const BELOW_RESERVE_BYTES: u64 = 12 << 20;
-const SLOW_SYNC: Duration = Duration::from_secs(8);
 /// No judgement can know of a fault before its effects show.
 const DETECTION_TIME: Duration = Duration::from_secs(7);
-/// An election and these writes fit into the time limit. A slow disk would need `SLOW_SYNC` for each write.
+/// An election and these writes fit into the time limit. A slow disk would need several seconds for each write.
 const PROBE_WRITES: usize = 5;
 const PROBE_TIME: Duration = Duration::from_secs(15);
 const CALL_TIME: Duration = Duration::from_secs(1);
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
-#[derive(Clone, Copy, Debug)]
-enum Ailment {
-    SlowDisk,
-    FullDisk,
-    Down,
-    CutLink,
-    DamagedRows,
-}
-
-pub async fn exercise(cluster: Arc<Cluster>, mut plan: Plan, mut random: StdRng) -> Result<Report> {
-    let has_data_groups = random.random();
-    if has_data_groups {
+/// Forms an encrypted cluster, in half of the runs with data groups.
+pub async fn form(cluster: &Cluster, mut plan: Plan, random: &mut StdRng) -> Result<()> {
+    if random.random() {
         plan.starts_encrypted = true;
-        prepare(&cluster, &plan).await?;
+        prepare(cluster, &plan).await
     } else {
         cluster.form().await?;
-        keys::encrypt(&cluster).await?;
+        keys::encrypt(cluster).await
     }
+}
+
+pub async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng) -> Result<Report> {
+    form(&cluster, plan, &mut random).await?;
     let mut report = Report::default();
     let rounds = async {
         for _ in 0..ROUNDS {
@@ -70,33 +63,17 @@ pub async fn exercise(cluster: Arc<Cluster>, mut plan: Plan, mut random: StdRng)
 }
 
 async fn round(cluster: &Cluster, random: &mut StdRng, report: &mut Report) -> Result<()> {
-    use Ailment::{CutLink, DamagedRows, Down, FullDisk, SlowDisk};
-    let ailment =
-        *[SlowDisk, SlowDisk, FullDisk, Down, CutLink, DamagedRows].choose(random).context("no ailments")?;
+    use Ailment::{CutLink, DamagedRows, Down, FullDisk, StalledDisk};
+    let ailment = *[StalledDisk, StalledDisk, FullDisk, Down, CutLink, DamagedRows]
+        .choose(random)
+        .context("no ailments")?;
     let [node, other] = Vec::from_iter(cluster.nodes.sample(random, 2))[..] else {
         anyhow::bail!("too few nodes")
     };
-    let link = Link { from: node.host, to: other.host };
-    tracing::info!("{ailment:?} of {}", node.host);
-    report.faults.add(&format!("{ailment:?}"), 1);
-    match ailment {
-        SlowDisk => node.state().disk.set_sync_time(SLOW_SYNC),
-        FullDisk => node.state().disk.set_free_bytes(Some(BELOW_RESERVE_BYTES)),
-        Down => _ = cluster.crash(node)?,
-        CutLink => cluster.network.cut(link),
-        DamagedRows => {
-            // Both nodes lose all their tables. A third replica has the rows.
-            for damaged in [node, other] {
-                let disk = damaged.state().disk.clone();
-                for table in disk
-                    .files()
-                    .iter()
-                    .filter(|path| path.parent().is_some_and(|dir| dir.ends_with("tables")))
-                {
-                    report.work.add("damaged tables", disk.damage(table, Damage::CutEnd, random).into());
-                }
-            }
-        }
+    let mut ailing = vec![AilingNode::cause(cluster, ailment, node, other, random, report)?];
+    // Both nodes lose all their tables. A third replica has the rows.
+    if ailment == DamagedRows {
+        ailing.push(AilingNode::cause(cluster, ailment, other, node, random, report)?);
     }
     sleep(DETECTION_TIME).await;
     probe_writes(cluster)
@@ -105,13 +82,7 @@ async fn round(cluster: &Cluster, random: &mut StdRng, report: &mut Report) -> R
     if judge(cluster).await.tolerated_failures() > Some(0) {
         test_claim(cluster, random, report).await?;
     }
-    match ailment {
-        SlowDisk => node.state().disk.set_sync_time(Duration::ZERO),
-        FullDisk => node.state().disk.set_free_bytes(None),
-        Down => cluster.start(node)?,
-        CutLink => cluster.network.repair(link, random.random()),
-        DamagedRows => {}
-    }
+    ailing.into_iter().try_for_each(|ailing| ailing.cure(cluster, random))?;
     // The first claim after a fault is the boldest one.
     wait::until_true("the cluster to heal", TIMEOUT, || async {
         judge(cluster).await.tolerated_failures() > Some(0)
@@ -120,7 +91,7 @@ async fn round(cluster: &Cluster, random: &mut StdRng, report: &mut Report) -> R
     test_claim(cluster, random, report).await
 }
 
-async fn test_claim(cluster: &Cluster, random: &mut StdRng, report: &mut Report) -> Result<()> {
+pub async fn test_claim(cluster: &Cluster, random: &mut StdRng, report: &mut Report) -> Result<()> {
     let victim: &Node = cluster.nodes.choose(random).context("no nodes")?;
     if !cluster.crash(victim)? {
         return Ok(());
@@ -132,12 +103,17 @@ async fn test_claim(cluster: &Cluster, random: &mut StdRng, report: &mut Report)
     cluster.start(victim)
 }
 
-async fn judge(cluster: &Cluster) -> Health {
+/// The answers of the nodes that run.
+pub async fn describe(cluster: &Cluster) -> Vec<DescribeResponse> {
     let ask = cluster
         .clients()
         .into_iter()
         .map(|client| async move { client.with_deadline(CALL_TIME).describe().await });
-    Health::judge(&Vec::from_iter(join_all(ask).await.iter().flatten()))
+    join_all(ask).await.into_iter().flatten().collect()
+}
+
+pub async fn judge(cluster: &Cluster) -> Health {
+    Health::judge(&Vec::from_iter(&describe(cluster).await))
 }
 
 pub async fn wait_until_healthy(cluster: &Cluster) -> Result<()> {
@@ -160,7 +136,7 @@ async fn write(cluster: &Cluster, key: String, next_node: &mut usize) -> bool {
     is_written
 }
 
-async fn keep_writing(cluster: &Cluster, prefix: &str) {
+pub async fn keep_writing(cluster: &Cluster, prefix: &str) {
     let mut node = 0;
     for number in 0_u64.. {
         write(cluster, format!("{prefix}/{number}"), &mut node).await;

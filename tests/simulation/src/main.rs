@@ -10,6 +10,7 @@
 )]
 
 mod adapters;
+mod ailments;
 mod atomicity;
 mod backups;
 mod campaign;
@@ -32,6 +33,7 @@ mod read_order;
 mod report;
 mod scenario;
 mod target;
+mod verdicts;
 
 use std::process::ExitCode;
 
@@ -95,6 +97,8 @@ enum Clients {
     Backups,
     /// Slow, full and damaged disks. Tests whether the cluster survives what it claims to survive.
     Healing,
+    /// Dead, cut-off, full, slow and damaged nodes at once. Tests that the verdict equals what clients get.
+    Verdicts,
     /// Disks that fail, fill up and damage any file. Tests that the cluster heals, and keeps all writes.
     Disks,
     /// Jumps of any subset of the clocks. Tests expiry, and the retention of backups.

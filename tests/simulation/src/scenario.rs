@@ -123,7 +123,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
     };
     let clients = options.clients.unwrap_or(default);
     let mut settings = plan.settings(options);
-    if matches!(clients, Clients::Disks | Clients::Healing) {
+    if matches!(clients, Clients::Disks | Clients::Healing | Clients::Verdicts) {
         settings.extend(disk_faults::SETTINGS.map(String::from));
     }
     let nodes = if clients == Clients::Disks { VOTERS } else { plan.nodes };
@@ -135,6 +135,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
         Clients::Sqs => cluster.run(queues::exercise(cluster.clone(), plan, random)),
         Clients::Backups => cluster.run(backups::exercise(cluster.clone(), plan, random)),
         Clients::Healing => cluster.run(healing::exercise(cluster.clone(), plan, random)),
+        Clients::Verdicts => cluster.run(crate::verdicts::exercise(cluster.clone(), plan, random)),
         Clients::Clocks => cluster.run(crate::clocks::exercise(cluster.clone(), plan, random)),
         Clients::Policy => cluster.run(crate::policy::exercise(cluster.clone(), plan, random)),
         Clients::Events => cluster.run(events::exercise(cluster.clone(), plan, random)),

@@ -54,7 +54,9 @@ fn the_first_seeds_find_no_problem() -> Result<()> {
 #[test]
 #[ignore = "gate: slow"]
 fn more_seeds_find_no_problem() -> Result<()> {
-    for clients in ["grpc", "adapters", "sqs", "s3", "events", "backups", "healing", "clocks", "disks"] {
+    for clients in
+        ["grpc", "adapters", "sqs", "s3", "events", "backups", "healing", "verdicts", "clocks", "disks"]
+    {
         ensure!(simulate(&["many", "--first=2", "--seeds=2", "--clients", clients])?.has_passed);
     }
     Ok(())
@@ -253,6 +255,26 @@ fn the_restore_of_a_small_table_reads_a_small_part_of_the_backup() -> Result<()>
 #[ignore = "release: slow control"]
 fn control_a_judgement_without_evidence_claims_too_much() -> Result<()> {
     control_with("--clients=healing", "health-evidence", "crash", &["has claimed to survive"])
+}
+
+#[test]
+#[ignore = "release: slow"]
+fn the_verdict_equals_what_clients_get() -> Result<()> {
+    let seeds = elastickv_tests::scale::pick("24", "300");
+    ensure!(simulate(&["many", "--clients=verdicts", "--first=4", "--seeds", seeds])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn control_a_verdict_without_commits_is_false() -> Result<()> {
+    control_with("--clients=verdicts", "commit-evidence", "crash", &["a false verdict"])
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn control_a_leader_that_does_not_compare_its_disk_delays_all_writes() -> Result<()> {
+    control_with("--clients=verdicts", "disk-comparison", "crash", &["one slow disk delays"])
 }
 
 #[test]

@@ -2,22 +2,20 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::client::NodeClient;
 use elastickv_tests::links::LinkState;
+use elastickv_tests::test_slots;
 use elastickv_tests::transcripts::Operator;
-use elastickv_tests::{debian, test_slots};
-use tokio::process::Command;
 use tokio::task::JoinSet;
 
 use super::browser::{BrowserScript, plant};
-use super::{Console, config, fill};
+use super::{Console, config, fill, slow_down_disk};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow, and needs Chromium and strace"]
 async fn the_overview_shows_each_planted_problem_and_its_cause() -> Result<()> {
-    debian::require("strace", "strace")?;
     let _slot = test_slots::acquire_all().await?;
     let cluster = config("diagnosis").with_links().traceable().start().await?;
     cluster.divide_adapters().await?;
@@ -34,18 +32,8 @@ async fn the_overview_shows_each_planted_problem_and_its_cause() -> Result<()> {
         match task.split_once(' ').unwrap_or((&task, "")) {
             ("hot-key", _) => plant(&cluster, &mut problem).await?,
             ("slow-disk", delay) => {
-                let mut strace = Command::new("strace");
-                strace.args([
-                    "-f",
-                    "-qq",
-                    "-o/dev/null",
-                    "-etrace=fdatasync",
-                    &format!("-einject=fdatasync:delay_enter={delay}"),
-                ]);
-                strace
-                    .arg(format!("-p{}", cluster.named("n2")?.process.id().context("n2 is down")?))
-                    .kill_on_drop(true);
-                problem.spawn(async move { Ok(strace.status().await.map(drop)?) });
+                let mut strace = slow_down_disk(cluster.named("n2")?, delay)?;
+                problem.spawn(async move { Ok(strace.wait().await.map(drop)?) });
             }
             ("slow-link", rate) => {
                 cluster.links()?.set_between(&nodes[..2], &nodes[2..], LinkState::Slow(rate.parse()?))

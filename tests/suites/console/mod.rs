@@ -2,6 +2,7 @@
 
 mod browser;
 mod diagnosis;
+mod outages;
 mod requests;
 
 use std::io::{BufRead, BufReader};
@@ -9,7 +10,8 @@ use std::process::{Child, ChildStdout, Output};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::debian;
 use elastickv_tests::dynamodb::simple_table;
 use elastickv_tests::transcripts::Operator;
 use rustix::process::{Pid, Signal, kill_process};
@@ -59,6 +61,16 @@ impl Drop for Console {
 
 fn config(label: &str) -> ClusterConfig {
     ClusterConfig::for_ranges(label).with_redis().with_dynamodb().with_sqs().with_s3().encrypted()
+}
+
+/// Delays each sync of a node, such as by `3s`, until the returned process is dropped.
+fn slow_down_disk(node: &Node, delay: &str) -> Result<tokio::process::Child> {
+    debian::require("strace", "strace")?;
+    let mut strace = tokio::process::Command::new("strace");
+    strace.args(["-f", "-qq", "-o/dev/null", "-etrace=fdatasync"]);
+    strace.arg(format!("-einject=fdatasync:delay_enter={delay}"));
+    strace.arg(format!("-p{}", node.process.id().context("the node is down")?));
+    Ok(strace.kill_on_drop(true).spawn()?)
 }
 
 /// Writes some data with each protocol.

@@ -16,7 +16,7 @@ use super::{Console, HOSTILE, SECRET, config, fill};
 const SAME_ORIGIN: (&str, &str) = ("sec-fetch-site", "same-origin");
 
 /// A browser that has signed in.
-struct Visitor {
+pub(super) struct Visitor {
     address: String,
     base: String,
     cookie: String,
@@ -54,7 +54,7 @@ fn split_link(link: &str) -> Result<(&str, &str)> {
 }
 
 impl Visitor {
-    fn sign_in(link: &str) -> Result<Self> {
+    pub(super) fn sign_in(link: &str) -> Result<Self> {
         let (address, path) = split_link(link)?;
         let response = send(address, &format!("GET {path}"), &[], "")?.text;
         let header =
@@ -69,7 +69,7 @@ impl Visitor {
         send(&self.address, &format!("{method} {}{page}", self.base), &headers, body)
     }
 
-    fn get(&self, page: &str) -> Result<String> {
+    pub(super) fn get(&self, page: &str) -> Result<String> {
         let response = self.send("GET", page, &[SAME_ORIGIN], "")?;
         ensure!(response.status == 200, "{page}: {}", response.text);
         Ok(response.text)
