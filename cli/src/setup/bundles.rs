@@ -9,6 +9,7 @@
 //! nodes/NAME/elastickv.yaml …     a bundle
 //! ```
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -91,6 +92,10 @@ impl PlannedNode {
         }
     }
 
+    fn own_port(&self) -> Option<u16> {
+        self.address.as_str().rsplit(':').next()?.parse().ok()
+    }
+
     fn port(&self, first: u16) -> Option<u16> {
         (first > 0).then(|| first.saturating_add(self.port_offset))
     }
@@ -134,8 +139,39 @@ impl ClusterPlan {
             }
         }
         let node = PlannedNode { name: new.name.clone(), address, zone: zone.cloned(), port_offset };
+        self.check_ports(&node)?;
         self.nodes.push(node.clone());
         Ok(node)
+    }
+
+    /// A node cannot start if it shares a port with itself, or with another node on its host.
+    fn check_ports(&self, new: &PlannedNode) -> Result<(), CliError> {
+        let mut users = BTreeMap::new();
+        for node in self.nodes.iter().filter(|node| node.host() == new.host()).chain([new]) {
+            let ports = [
+                ("gRPC", node.own_port()),
+                ("Redis", node.port(self.redis_port)),
+                ("Redis Cluster", node.port(self.redis_cluster_port)),
+                ("DynamoDB", node.port(self.dynamodb_port)),
+                ("SQS", node.port(self.sqs_port)),
+                ("S3", node.port(self.s3_port)),
+                ("HTTP", node.port(self.http_port)),
+            ];
+            for (protocol, port) in ports {
+                let user = format!("{protocol} on {}", node.name);
+                if let Some(port) = port
+                    && let Some(other) = users.insert(port, user.clone())
+                {
+                    let hint = "choose other ports, or turn one off with 0; each further node of a host adds 1 to them";
+                    return Err(CliError::new(
+                        Code::Usage,
+                        format!("{other} and {user} both need port {port}"),
+                    )
+                    .hint(hint));
+                }
+            }
+        }
+        Ok(())
     }
 
     pub fn view(&self, dir: &Path, node: &PlannedNode) -> BundleView {
@@ -144,6 +180,7 @@ impl ClusterPlan {
             node: node.name.to_string(),
             address: node.address.to_string(),
             redis: address(self.redis_port),
+            redis_cluster: address(self.redis_cluster_port),
             dynamodb: address(self.dynamodb_port),
             sqs: address(self.sqs_port),
             s3: address(self.s3_port),
@@ -251,7 +288,6 @@ impl ClusterPlan {
         let listen = |port: Option<u16>| {
             port.map_or("off".to_owned(), |port| format!("{}:{port}", node.listen_host()))
         };
-        let own_port = node.address.as_str().rsplit(':').next().and_then(|port| port.parse().ok());
         let default_data_dir = if node.is_local() { "data" } else { "/var/lib/elastickv" };
         let founders: Vec<_> =
             self.nodes.iter().map(|node| format!("{}={}", node.name, node.address)).collect();
@@ -260,7 +296,7 @@ impl ClusterPlan {
             ("cluster-name", self.name.to_string().into()),
             ("data-dir", self.data_dir.as_deref().unwrap_or(default_data_dir).into()),
             ("advertise", node.address.as_str().into()),
-            ("listen", listen(own_port).into()),
+            ("listen", listen(node.own_port()).into()),
             ("redis-listen", listen(node.port(self.redis_port)).into()),
             ("redis-cluster-listen", listen(node.port(self.redis_cluster_port)).into()),
             ("dynamodb-listen", listen(node.port(self.dynamodb_port)).into()),

@@ -79,10 +79,6 @@ fn plan(args: &InitArgs) -> Result<ClusterPlan, CliError> {
         http_port: args.http_port,
         nodes: Vec::new(),
     };
-    if plan.redis_port > 0 && plan.redis_port == plan.redis_cluster_port {
-        return Err(CliError::new(Code::Usage, "both Redis ports have the same number")
-            .hint("choose another --redis-cluster-port, or turn it off with 0"));
-    }
     if !args.zones.is_empty() && args.zones.len() != args.nodes.len() {
         return Err(CliError::new(Code::Usage, "the numbers of zones and nodes differ")
             .hint("give --zones one zone for each node"));

@@ -13,6 +13,8 @@ pub struct BundleView {
     pub node: String,
     pub address: String,
     pub redis: Option<String>,
+    /// The address for Redis Cluster clients.
+    pub redis_cluster: Option<String>,
     pub dynamodb: Option<String>,
     pub sqs: Option<String>,
     pub s3: Option<String>,
@@ -76,7 +78,8 @@ impl Report for InitReport {
             .left("REDIS", IfRoom(1), |node| Cell::maybe(node.redis.as_ref()))
             .left("DYNAMODB", IfRoom(2), |node| Cell::maybe(node.dynamodb.as_ref()))
             .left("SQS", IfRoom(3), |node| Cell::maybe(node.sqs.as_ref()))
-            .left("S3", IfRoom(4), |node| Cell::maybe(node.s3.as_ref()));
+            .left("S3", IfRoom(4), |node| Cell::maybe(node.s3.as_ref()))
+            .left("REDIS CLUSTER", IfRoom(5), |node| Cell::maybe(node.redis_cluster.as_ref()));
         let context =
             if self.context_is_default { String::new() } else { format!(" --context {cluster_name}") };
         let kek = self.kek_file.as_ref().map(|file| {
