@@ -145,7 +145,31 @@ async fn events_need_grants_and_outlast_a_full_queue_and_a_restore() -> Result<(
         expect_events(&trial.operator, &mut sqs, "free", &["ObjectCreated:Put b", "ObjectCreated:Put b3"])
             .await?;
     ensure!(events[0].record["userIdentity"]["principalId"] == "owner", "{events:?}");
-    Ok(())
+
+    sqs.run("SetQueueAttributes", "free", policy_for("other")).await?;
+    let refused = s3.call("PUT /data?notification", &[], configuration(&[("b", "free")])).await?;
+    ensure!(refused.status == 400, "{refused:?}");
+    s3.run("PUT /data/b4", "").await?;
+    wait::until("the event to wait", TIMEOUT, || async {
+        let report = trial.operator.run_json("s3 list")?;
+        ensure!(report.to_string().contains(r#""queue":"free""#), "{report}");
+        Ok(())
+    })
+    .await?;
+    ensure!(events::receive(&mut sqs, "free").await?.is_empty(), "the policy has no effect");
+    sqs.run("SetQueueAttributes", "free", policy_for("data")).await?;
+    expect_events(&trial.operator, &mut sqs, "free", &["ObjectCreated:Put b4"]).await.map(drop)
+}
+
+/// The attributes of a queue that accepts the events of one bucket.
+fn policy_for(bucket: &str) -> Value {
+    let statement = json!({
+        "Effect": "Allow",
+        "Principal": {"Service": "s3.amazonaws.com"},
+        "Action": "sqs:SendMessage",
+        "Condition": {"ArnLike": {"aws:SourceArn": format!("arn:aws:s3:*:*:{bucket}")}},
+    });
+    json!({"Attributes": {"Policy": json!({"Statement": [statement]}).to_string()}})
 }
 
 #[tokio::test(flavor = "multi_thread")]

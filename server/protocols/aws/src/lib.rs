@@ -15,7 +15,7 @@ pub use connection::{
     RequestBody, Transfer, is_local_host, serve,
 };
 pub use json::{ParseError, ParsedBody, parse_json};
-pub use protection::{IneffectiveSetting, Protection};
+pub use protection::{IneffectiveSetting, Protection, admits_events};
 pub use signature::{ChunkVerifier, S3Signature, Service, Signature, header, query_parameters};
 
 /// The account in ARNs and URLs. A cluster has only one.

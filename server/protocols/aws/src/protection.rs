@@ -3,6 +3,7 @@
 use elastickv_store::Store;
 use elastickv_sys::safety_rules::SafetyRule;
 use serde_json::Value as Json;
+use wildmatch::WildMatch;
 
 use crate::ACCOUNT;
 
@@ -121,22 +122,38 @@ fn allows_own_account(statement: &Json) -> bool {
     principals(statement).into_iter().all(|name| name == ACCOUNT || *name == root)
 }
 
-/// On AWS, a queue needs such a statement to receive the events of S3.
-fn allows_events(statement: &Json) -> bool {
+/// The ARNs or patterns in the conditions of a statement, of which the source of a message must match one.
+fn sources(statement: &Json) -> Vec<&Json> {
     const POSITIVE: [&str; 4] = ["ArnEquals", "ArnLike", "StringEquals", "StringLike"];
     let conditions = statement.get("Condition").and_then(Json::as_object).into_iter().flatten();
-    let sources: Vec<_> = conditions
+    conditions
         .filter(|(operator, _)| POSITIVE.contains(&operator.as_str()))
         .filter_map(|(_, keys)| keys.as_object())
         .flatten()
         .filter(|(key, _)| key.eq_ignore_ascii_case("aws:SourceArn"))
         .flat_map(|(_, arns)| one_or_many(Some(arns)))
-        .collect();
+        .collect()
+}
+
+/// On AWS, a queue needs such a statement to receive the events of S3.
+fn allows_events(statement: &Json) -> bool {
+    let sources = sources(statement);
     let is_bucket = |arn: &&Json| arn.as_str().is_some_and(|arn| arn.starts_with("arn:aws:s3:"));
     let is_only_buckets = !sources.is_empty() && sources.iter().all(is_bucket);
     principals(statement)
         .into_iter()
         .all(|name| name == "s3.amazonaws.com" || (name == "*" && is_only_buckets))
+}
+
+/// Whether the policy of a queue lets a bucket send its events. A policy that says nothing about events leaves the
+/// decision to the grants.
+pub fn admits_events(policy: &Json, bucket: &str) -> bool {
+    let arn = format!("arn:aws:s3:::{bucket}");
+    let is_match =
+        |pattern: &&Json| pattern.as_str().is_some_and(|pattern| WildMatch::new(pattern).matches(&arn));
+    let statements = one_or_many(policy.get("Statement")).iter().filter(|statement| allows_events(statement));
+    let allowed = Vec::from_iter(statements.map(sources));
+    allowed.is_empty() || allowed.iter().any(|patterns| patterns.is_empty() || patterns.iter().any(is_match))
 }
 
 #[cfg(test)]
@@ -158,6 +175,24 @@ mod tests {
         assert!(names_key(kek, kek) && names_key("1234abcd", kek));
         for other in ["abcd", "", "arn:aws:kms:us-east-1:111122223333:key/1234abcd"] {
             assert!(!names_key(other, kek), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_policy_that_names_buckets_admits_no_other_bucket() {
+        let from = |arn| {
+            let condition = json!({"ArnLike": {"aws:SourceArn": arn}});
+            json!({"Principal": {"Service": "s3.amazonaws.com"}, "Condition": condition})
+        };
+        for (statements, expected) in [
+            (json!([from("arn:aws:s3:::photos")]), true),
+            (json!([from("arn:aws:s3:*:*:ph*")]), true),
+            (json!([from("arn:aws:s3:::photo")]), false),
+            (json!([from("arn:aws:s3:::logs"), {"Principal": {"AWS": ACCOUNT}}]), false),
+            (json!([from("arn:aws:s3:::logs"), {"Principal": {"Service": "s3.amazonaws.com"}}]), true),
+            (json!([{"Principal": {"AWS": ACCOUNT}}]), true),
+        ] {
+            assert_eq!(admits_events(&json!({"Statement": statements}), "photos"), expected, "{statements}");
         }
     }
 

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_aws::{ACCOUNT, Port};
+use elastickv_aws::{ACCOUNT, Port, admits_events};
 use elastickv_types::Timestamp;
 use parking_lot::Mutex;
 
+use crate::attributes::POLICY;
 use crate::calls::{Calls, Mode};
-use crate::error::Result;
+use crate::error::{Code, Result};
 use crate::maintenance;
 use crate::message::Message;
 use crate::polling::Polls;
-use crate::storage::{Depth, Relay};
+use crate::storage::{Depth, GetQueue, Relay};
 
 #[derive(Debug)]
 pub struct SqsSettings {
@@ -48,6 +49,16 @@ impl SqsService {
         let service = Arc::new(Self { port, settings, calls, polls: Polls::default() });
         maintenance::start(service.clone());
         service
+    }
+
+    /// Fails if the policy of a queue names the buckets that may send events, and this one is not among them.
+    pub async fn check_sender(&self, queue: &str, bucket: &str) -> Result<()> {
+        let definition = self.calls.run(GetQueue(self.calls.queue(queue).await?.id), Mode::Read).await?;
+        let policy = definition.attributes.document(POLICY)?;
+        if policy.is_some_and(|policy| !admits_events(&policy, bucket)) {
+            return Err(Code::AccessDenied.with("The policy of the queue does not allow this bucket."));
+        }
+        Ok(())
     }
 
     /// Sends numbered messages of the server to a standard queue, which skips the numbers that it has got from `source`.

@@ -235,12 +235,12 @@ pub(crate) async fn put_notifications(request: &mut S3Request<'_>) -> Result<S3R
     }
     let deliveries = &request.service.deliveries;
     for queue in &queues {
-        deliveries.test_queue(queue, None).await?;
+        deliveries.test_queue(queue, &request.bucket, None).await?;
     }
     let reply = request.change_bucket(change, 200).await?;
     for queue in &queues {
         // The configuration is stored, so the request must not fail.
-        drop(deliveries.test_queue(queue, Some(test_message(request))).await);
+        drop(deliveries.test_queue(queue, &request.bucket, Some(test_message(request))).await);
     }
     Ok(reply)
 }

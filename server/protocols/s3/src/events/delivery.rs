@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::message::bucket_of;
 use crate::error::{Code, Error, Result};
 use crate::storage::{BacklogId, BucketCommands, EventPage, ReadEvents};
 
@@ -41,7 +42,7 @@ pub struct Deliveries {
 
 /// Whether only the owner of the queue can end the failure.
 fn is_refusal(error: &sqs::Error) -> bool {
-    matches!(error.code, sqs::Code::QueueDoesNotExist | sqs::Code::OverLimit)
+    matches!(error.code, sqs::Code::QueueDoesNotExist | sqs::Code::OverLimit | sqs::Code::AccessDenied)
 }
 
 impl Deliveries {
@@ -95,21 +96,29 @@ impl Deliveries {
         let (page, read_at) =
             self.commands.run_after(Timestamp::ZERO, ReadEvents(backlog.clone()), Mode::Read).await?;
         let Some(EventPage { messages, is_wanted, removal }) = page else { return Ok(false) };
-        let sent_at =
-            match self.queues.relay(&backlog.queue, Some(backlog.shard.partition()), messages, read_at).await
-            {
-                Ok(sent_at) => sent_at,
-                Err(error) if is_refusal(&error) && !is_wanted => read_at,
-                Err(error) => return Err(Code::ServiceUnavailable.with(error.message)),
-            };
+        let send = async {
+            if let Some(bucket) = messages.first().and_then(|(_, message)| bucket_of(message)) {
+                self.queues.check_sender(&backlog.queue, &bucket).await?;
+            }
+            self.queues.relay(&backlog.queue, Some(backlog.shard.partition()), messages, read_at).await
+        };
+        let sent_at = match send.await {
+            Ok(sent_at) => sent_at,
+            Err(error) if is_refusal(&error) && !is_wanted => read_at,
+            Err(error) => return Err(Code::ServiceUnavailable.with(error.message)),
+        };
         self.commands.run_after(sent_at, removal, Mode::IdempotentWrite).await?;
         Ok(true)
     }
 
-    /// Checks that a queue accepts messages, and sends one if it is given.
-    pub async fn test_queue(&self, queue: &str, message: Option<String>) -> Result<()> {
+    /// Checks that a queue accepts the messages of a bucket, and sends one if it is given.
+    pub async fn test_queue(&self, queue: &str, bucket: &str, message: Option<String>) -> Result<()> {
         let messages = Vec::from_iter(message.map(|message| (0, message)));
-        match self.queues.relay(queue, None, messages, Timestamp::ZERO).await {
+        let send = async {
+            self.queues.check_sender(queue, bucket).await?;
+            self.queues.relay(queue, None, messages, Timestamp::ZERO).await
+        };
+        match send.await {
             Ok(_) => Ok(()),
             Err(error) if is_refusal(&error) => Err(Error::argument(
                 queue,

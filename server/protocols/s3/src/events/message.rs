@@ -87,6 +87,12 @@ impl ObjectEvent<'_> {
     }
 }
 
+/// The bucket that the message of an event names.
+pub(super) fn bucket_of(message: &str) -> Option<String> {
+    let message: Json = serde_json::from_str(message).ok()?;
+    Some(message.pointer("/Records/0/s3/bucket/name")?.as_str()?.to_owned())
+}
+
 /// Each queue of a new configuration gets this message.
 pub fn test_message(request: &S3Request<'_>) -> String {
     let message = json!({
