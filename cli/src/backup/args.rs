@@ -169,6 +169,9 @@ pub struct ScheduleArgs {
     /// Stop creating and deleting backups; the cluster remembers the settings
     #[arg(long, conflicts_with_all = ["target", "every", "full_every", "keep", "max_gc_hold", "verify_rate"])]
     pub off: bool,
+    /// With --off: record that the cluster needs no backups, so that doctor does not warn
+    #[arg(long, requires = "off", conflicts_with = "target")]
+    pub not_needed: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,
 }

@@ -18,6 +18,8 @@ use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::{find_leader, leader_target};
 use crate::ui::Ui;
 
+/// The cluster version that can store `--not-needed`.
+const NOT_NEEDED_VERSION: u32 = 2;
 const HOUR_MS: u64 = 3_600_000;
 const DEFAULT_SCHEDULE: v1::BackupSchedule = v1::BackupSchedule {
     url: String::new(),
@@ -32,10 +34,16 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &ScheduleArgs) -> Comm
     let url = args.target.as_deref().map(BackupTarget::parse).transpose()?.map(|target| target.to_string());
     let expected = args.expect.expect_cluster.as_deref();
     let survey = find_leader(session, expected).await?;
-    let mut request = v1::ScheduleBackupsRequest { schedule: None };
+    let mut request = v1::ScheduleBackupsRequest { schedule: None, not_needed: args.not_needed };
+    if args.not_needed && survey.cluster_version() < Some(NOT_NEEDED_VERSION) {
+        let text = format!("--not-needed requires cluster version {NOT_NEEDED_VERSION}");
+        return Err(CliError::new(Code::VersionUnsupported, text)
+            .hint("{cli} cluster finalize-upgrade   # then run this command again"));
+    }
     // `--off` must also work if the cluster cannot decode its schedule.
     if args.off {
-        session.preview(["the cluster stops creating and deleting backups"])?;
+        let declined = args.not_needed.then_some("doctor no longer warns that the cluster has no backups");
+        session.preview(["the cluster stops creating and deleting backups"].into_iter().chain(declined))?;
     } else {
         let known = known(session, &survey).await?;
         let schedule = request.schedule.insert(changed(&known, url, args)?);

@@ -1,18 +1,21 @@
 //! Examines a running cluster.
 
+use std::net::IpAddr;
+
 use elastickv_proto::v1;
 use futures_util::TryFutureExt;
 use futures_util::future::{OptionFuture, join};
 
-use super::reports::{self, DoctorReport, Examination};
+use super::reports::{self, DoctorReport, Examination, Finding};
 use crate::backup;
 use crate::backup::reports::BackupsReport;
-use crate::client::{Session, Survey};
+use crate::client::{Session, Survey, SurveyedMember};
 use crate::cluster::placement;
 use crate::encryption::args::KeyPurpose;
 use crate::encryption::operation::{EncryptionStep, run_preflight_checks};
 use crate::encryption::reports::{EncryptionStage, EncryptionStatusReport, MemberKek};
 use crate::encryption::{rewrite, status};
+use crate::error::Code;
 use crate::report::CommandOutput;
 use crate::report::service::ServiceView;
 use crate::runner::leader::query_members;
@@ -141,7 +144,13 @@ async fn examine_backups(session: &Session, survey: &Survey, examination: &mut E
                 && !known.restoring
                 && !known.recovering =>
         {
-            examination.not_named(BACKUP_CHECK, "there are none; see `backup schedule`")
+            if is_production(survey) && !known.not_needed {
+                let finding =
+                    Finding::new(Code::NoBackups, BACKUP_CHECK, "the cluster has no backups and no schedule");
+                examination.examined(BACKUP_CHECK, [finding]);
+            } else {
+                examination.not_named(BACKUP_CHECK, "there are none; see `backup schedule`");
+            }
         }
         Ok(known) => {
             let report = BackupsReport::of_cluster(&known, session.cluster_unix_ms());
@@ -149,5 +158,42 @@ async fn examine_backups(session: &Session, survey: &Survey, examination: &mut E
             examination.backups = report.backups;
         }
         Err(error) => examination.not_examined(BACKUP_CHECK, error.message()),
+    }
+}
+
+/// `cluster init` and the Helm chart always set up TLS. `elastickv dev`, the demo and the tutorial run on one machine
+/// without it.
+fn is_production(survey: &Survey) -> bool {
+    let mut nodes = survey.members.iter().filter_map(SurveyedMember::facts);
+    let remote = survey.members.iter().filter(|member| !is_loopback(&member.entry.address));
+    nodes.any(|node| node.certificate_ends_ms.is_some()) || remote.count() > 1
+}
+
+fn is_loopback(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::NodeDescription;
+    use crate::client::survey::tests::{reply, three_voters};
+
+    #[test]
+    fn a_cluster_with_tls_or_on_several_machines_is_production() {
+        let is_production_at = |addresses: [&str; 3], certificate_ends_ms| {
+            let [leader, ..] = three_voters();
+            let mut survey =
+                Survey::of(vec![reply("a:1", NodeDescription { certificate_ends_ms, ..leader })]);
+            for (member, address) in survey.members.iter_mut().zip(addresses) {
+                member.entry.address = address.to_owned();
+            }
+            is_production(&survey)
+        };
+        let local = ["127.0.0.2:1", "localhost:2", "[::1]:3"];
+        assert!(!is_production_at(local, None));
+        assert!(is_production_at(local, Some(1)));
+        assert!(is_production_at(["10.0.0.11:1", "10.0.0.12:1", "n3.example:1"], None));
     }
 }

@@ -10,12 +10,13 @@ use elastickv_backup::{
     KnownBackup, RestoreOutcome, RestoreRequest, RestoreScope, Schedule,
 };
 use elastickv_crypto::Compression;
+use elastickv_fsm::ClusterVersion;
 use elastickv_proto::v1::backup_server::Backup;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::{self, backup_target, object_request, restore_request};
 use elastickv_repository::{BackupError, ErrorKind, Location, Moment, StorageReply, Verb};
 use elastickv_store::{ResourceKind, Role};
-use elastickv_types::{KekLabel, SpanSet, Timestamp, millis};
+use elastickv_types::{ErrorReason, KekLabel, SpanSet, Timestamp, millis};
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
@@ -200,6 +201,7 @@ impl BackupService {
             schedule: state.schedule.as_ref().map(schedule),
             stopped_schedule: state.stopped_schedule.as_ref().map(schedule),
             retention_paused: state.is_retention_paused,
+            not_needed: state.declined_at.is_some(),
             recovering: self.backups.is_recovering(),
             unverified_ms: millis(state.unverified_age(now)),
             backups: state.backups.iter().map(|backup| known_backup(&state, backup)).collect(),
@@ -309,8 +311,17 @@ impl Backup for BackupService {
             }),
             None => None,
         };
-        caller.set_subject(schedule.as_ref().map_or("off", |schedule| &schedule.target).to_owned());
-        let changed = self.backups.set_schedule(schedule).await.map_err(refusal)?;
+        let declines = request.not_needed && schedule.is_none();
+        let off = if declines { "off, not needed" } else { "off" };
+        caller.set_subject(schedule.as_ref().map_or(off, |schedule| &schedule.target).to_owned());
+        if declines && !self.node.store.groups().has_version(ClusterVersion::SECOND) {
+            let text = "the cluster needs version 2 to record that it needs no backups";
+            return Err(ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, text).into());
+        }
+        let mut changed = self.backups.set_schedule(schedule).await.map_err(refusal)?;
+        if declines {
+            changed |= self.backups.decline().await.map_err(refusal)?;
+        }
         Ok(Response::new(v1::ScheduleBackupsResponse { changed, backups: Some(self.known_backups()?) }))
     }
 

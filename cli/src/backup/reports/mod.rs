@@ -218,6 +218,8 @@ pub struct ClusterBackups {
     pub recovering: bool,
     /// The schedule deletes nothing until `backup schedule` confirms it.
     pub retention_paused: bool,
+    /// An operator has said that the cluster needs no backups.
+    pub not_needed: bool,
     /// The longest time for which a backup at a URL has not been verified.
     pub unverified_ms: Millis,
     #[serde(skip)]
@@ -347,6 +349,7 @@ impl BackupsReport {
                 restoring: known.restoring,
                 recovering: known.recovering,
                 retention_paused: known.retention_paused,
+                not_needed: known.not_needed,
                 unverified_ms: Millis(known.unverified_ms),
                 now_ms,
             }),
@@ -433,6 +436,9 @@ impl ClusterBackups {
                 )
                 .into(),
             ],
+            None if self.not_needed => {
+                vec!["The cluster has no schedule of backups, and is marked as needing none.".into()]
+            }
             None => vec![Cell::new(Tone::Warn, "The cluster has no schedule of backups.")],
         };
         lines.extend(self.copying.then(|| "A full copy is being written.".into()));

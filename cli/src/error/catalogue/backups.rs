@@ -150,4 +150,12 @@ super::entries! {
         story: "The cluster was recovered, or started from copied disks. It may have lost a change of --keep. If it is \
                 a copy of a running cluster, give it another target.",
     }
+    NoBackups 2221 Warnings {
+        title: "the cluster has no backups",
+        state: "deleted data cannot be restored, and data is lost if a majority of the disks fails",
+        hint: "{cli} backup schedule URL   # or, if you need none: {cli} backup schedule --off --not-needed",
+        story: "Replicas do not protect against mistakes. `doctor` warns if a production cluster has no schedule and \
+                knows no backup. A cluster counts as production if it uses TLS, or if it has several members with \
+                addresses other than loopback. The cluster stores --not-needed until you set a schedule.",
+    }
 }

@@ -125,6 +125,6 @@ codes! {
     backups {
         BadTarget TargetDenied TargetMissing TargetUnavailable BackupIncomplete BackupCutShort BackupAltered
         BackupOfAnother BackupNotEncrypted OutsideWindow RestoreRefused BackupCancelled RestoreGoesOn BackupFailing
-        BackupOld RecoveryRefused BackupUnverified BackupInUse DrillInconclusive RetentionPaused
+        BackupOld RecoveryRefused BackupUnverified BackupInUse DrillInconclusive RetentionPaused NoBackups
     }
 }

@@ -122,10 +122,17 @@ impl Backups {
             for failure in state.backups.iter_mut().filter_map(|backup| backup.check.failure.as_mut()) {
                 failure.at = Timestamp::ZERO;
             }
+            state.declined_at = state.declined_at.filter(|_| schedule.is_none());
             state.schedule = schedule;
             Ok(has_changed)
         })
         .await
+    }
+
+    /// Records that the cluster needs no backups, and returns whether that is new. Requires cluster version 2.
+    pub async fn decline(&self) -> Result<bool> {
+        let now = self.now();
+        self.update(|state| Ok(state.decline(now))).await
     }
 
     /// Also returns the complete backups in the target.

@@ -14,6 +14,7 @@ use crate::target::URL;
 pub async fn schedule(cluster: &Cluster, schedule: v1::BackupSchedule) -> Result<()> {
     let request = &v1::ScheduleBackupsRequest {
         schedule: Some(v1::BackupSchedule { url: URL.to_owned(), ..schedule }),
+        not_needed: false,
     };
     let call =
         |client: NodeClient| async move { Ok(client.backup().schedule_backups(request.clone()).await?) };

@@ -69,6 +69,7 @@ async fn all_commands_match_their_transcripts() -> Result<()> {
         cluster.transfer_leadership(first, TIMEOUT).await?;
     }
     let mut operator = Operator::of(&cluster)?;
+    operator.run_successfully("backup schedule --off --not-needed")?;
     commands::run_all(&mut operator, &mut cluster).await?;
     errors::cause_errors(&mut operator, &mut cluster).await?;
     finish(&operator, cluster).await?;

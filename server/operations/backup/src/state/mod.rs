@@ -81,6 +81,9 @@ pub struct BackupState {
     /// `None` before cluster version 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) observed_time: Option<ObservedTime>,
+    /// When an operator has said that the cluster needs no backups. Requires `observed_time`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declined_at: Option<Timestamp>,
 }
 
 impl BackupState {
@@ -249,6 +252,19 @@ impl BackupState {
         let time =
             self.observed_time.get_or_insert_with(|| ObservedTime::until(*ends.iter().max().unwrap_or(&now)));
         time.observe(period, *ends.iter().min().unwrap_or(&now));
+    }
+
+    /// Records that the cluster needs no backups. Returns whether that is new.
+    pub(crate) fn decline(&mut self, now: Timestamp) -> bool {
+        if self.declined_at.is_some() {
+            return false;
+        }
+        // The fields are stored by position, so the field before `declined_at` must be present.
+        if self.observed_time.is_none() {
+            self.observe(now..=now);
+        }
+        self.declined_at = Some(now);
+        true
     }
 
     pub(crate) fn remember_header(&mut self, checksum: [u8; 32]) {

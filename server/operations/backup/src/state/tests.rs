@@ -168,11 +168,12 @@ fn the_state_and_its_records_can_gain_a_field() {
         restored_from: BTreeMap::new(),
         is_retention_paused: false,
         observed_time: Some(ObservedTime::until(Timestamp::from_u64(6))),
+        declined_at: Some(Timestamp::from_u64(7)),
     };
     let (state, stored) = pinned(
         state,
         &[
-            b"\x9f",
+            b"\xdc\x00\x10",
             &schedule().1,
             b"\x09",
             &growing_backup().1,
@@ -184,10 +185,14 @@ fn the_state_and_its_records_can_gain_a_field() {
             b"\xc0",
             &running_restore().1,
             &ended_restore().1,
-            b"\xc0\xc3\x80\xc2\x92\x06\x90",
+            b"\xc0\xc3\x80\xc2\x92\x06\x90\x07",
         ],
     );
     assert_eq!(BackupState::decode(&stored), Ok(state.clone()));
+
+    let state = BackupState { declined_at: None, ..state };
+    let stored = [b"\x9f", &stored[3..stored.len() - 1]].concat();
+    assert_eq!(record::encode(&state), stored);
 
     // With cluster version 1, the records lack their last fields.
     let (restore, stored_restore) = running_restore();
@@ -195,6 +200,14 @@ fn the_state_and_its_records_can_gain_a_field() {
     assert_eq!(first_restore, [b"\x9f", &stored_restore[3..stored_restore.len() - 1]].concat());
     let first_state = record::encode(&BackupState { observed_time: None, ..state });
     assert_eq!(first_state, [b"\x9e", &stored[1..stored.len() - 3]].concat());
+}
+
+#[test]
+fn backups_can_be_declined_before_any_time_was_observed() {
+    let mut state = BackupState::default();
+    assert!(state.decline(Timestamp::from_u64(7)));
+    assert!(!state.decline(Timestamp::from_u64(8)));
+    assert_eq!(BackupState::decode(&record::encode(&state)), Ok(state));
 }
 
 #[test]
