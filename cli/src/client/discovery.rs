@@ -97,6 +97,11 @@ impl Session {
         if let Some(stranger) = survey.strangers.first() {
             let name = stranger.answer.as_ref().map(|facts| facts.name.clone()).unwrap_or_default();
             let address = &stranger.address;
+            if let Some(founding) =
+                stranger.answer.as_ref().ok().and_then(|facts| facts.evidence.founding.as_ref())
+            {
+                return founding_error(&name, &founding.silent_founders);
+            }
             let text = format!("{name} at {address} does not belong to a cluster yet");
             let command = format!("elastickv-admin --endpoint MEMBER cluster add {name}={address} --learner");
             let hint = format!("{command}   # if it was started with --join");
@@ -109,6 +114,19 @@ impl Session {
             None => self.access.cannot_connect(&failures),
         }
     }
+}
+
+/// The error for a founder whose cluster does not exist yet.
+fn founding_error(name: &str, silent_founders: &[String]) -> CliError {
+    const WAIT: &str = "{cli} cluster wait --for ready";
+    if silent_founders.is_empty() {
+        let hint = format!("{WAIT}   # if it lasts, read the server logs of the founders");
+        return CliError::new(Code::NotReady, format!("{name} is creating the cluster")).hint(hint);
+    }
+    let silent = silent_founders.join(", ");
+    let text =
+        format!("the cluster does not exist yet: it needs all founders, and {name} cannot reach {silent}");
+    CliError::new(Code::NotReady, text).hint(format!("start {silent}, or repair the network; then: {WAIT}"))
 }
 
 impl From<&DescribedNode> for NodeReply {

@@ -13,11 +13,13 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerStatus;
 use elastickv_txn::DigestPosition;
 use elastickv_types::{ErrorReason, GroupId, LogIndex, Timestamp};
+use futures_util::future::join_all;
 use tonic::{Code, Request, Response, Status};
 
 use super::recovery::name_rows;
 use super::{RpcResult, wire};
 use crate::build;
+use crate::config::ClusterSetup;
 use crate::convert::{self, index, millis, role};
 use crate::error_response::ErrorResponse;
 use crate::hosting::disk_space::delete_floor;
@@ -208,11 +210,28 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
         lost_log_lines: crate::stderr::lost_lines(),
         control_group_is_empty: node.is_control_group_empty(),
         failed_replicas: node.hosting.problems().into_iter().map(failed_replica).collect(),
+        founding: None,
     }
 }
 
 fn failed_replica(ReplicaProblem { group, reason, .. }: ReplicaProblem) -> v1::FailedReplica {
     v1::FailedReplica { group_id: group.get(), reason }
+}
+
+/// `None` unless this node waits to create a cluster with other founders.
+async fn founding(node: &Node) -> Option<v1::Founding> {
+    /// `elastickv-admin` waits only two seconds for the whole response.
+    const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+    let ClusterSetup::BootstrapMembers(founders) = &node.config.cluster_setup else { return None };
+    if !node.is_founder || !node.control_group().status().membership.members.is_empty() {
+        return None;
+    }
+    let others = founders.iter().filter(|(name, _)| *name != node.config.node_name);
+    let probes = others.map(|(name, address)| async move {
+        let answer = tokio::time::timeout(PROBE_TIMEOUT, node.peers.identify(name, address)).await;
+        (!matches!(answer, Ok(Ok(_)))).then(|| name.to_string())
+    });
+    Some(v1::Founding { silent_founders: join_all(probes).await.into_iter().flatten().collect() })
 }
 
 fn failing_worker(WorkerStatus { name, group, last_error }: WorkerStatus) -> Option<v1::FailingWorker> {
@@ -223,6 +242,7 @@ impl Cluster for ClusterService {
     async fn describe(&self, request: Request<v1::DescribeRequest>) -> RpcResult<v1::DescribeResponse> {
         let (caller, _) = Caller::with_message(request);
         let mut response = v1::DescribeResponse { log: Some(self.logs.current()), ..describe(&self.node) };
+        response.founding = founding(&self.node).await;
         for group in &mut response.groups {
             if let Some(damage) = group.damage.as_mut().filter(|damage| damage.lost_rows > 0)
                 && caller.actor.has(elastickv_store::Role::Read)
