@@ -446,10 +446,13 @@ fn with_earlier_time(error: BackupError, after: Timestamp) -> BackupError {
     if !error.is_damage() || after == Timestamp::ZERO {
         return error;
     }
-    error.kind.with(format!(
-        "{error}; the timestamp {after} ({}) does not need it",
-        crate::time_text(after.unix_ms())
-    ))
+    // A restore of a wall time also reads the following increments, because the clocks of the groups may be ahead. So
+    // the message gives the time in a form that `--at` does not accept.
+    let time = crate::time_text(after.unix_ms());
+    let second = time.split('.').next().unwrap_or_default().replace('T', ", ");
+    error
+        .kind
+        .with(format!("{error}; a restore with --at {after} does not need it (the state of {second} UTC)"))
 }
 
 /// The highest timestamp that a write can have if it was acknowledged before a wall time.
