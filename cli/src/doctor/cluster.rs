@@ -100,6 +100,9 @@ fn examine_keys(
     {
         examination.not_named("what a thief would get", why);
     }
+    if report.previous_kek.as_ref().is_some_and(|previous| !previous.may_go && !previous.is_needed()) {
+        examination.not_named("whether a previous KEK is needed", "not all members have answered in time");
+    }
     if let Some(running) = &report.running {
         examination.examined("the running operation", reports::of_operation(running, session.unix_ms()));
     }

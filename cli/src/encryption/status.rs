@@ -5,7 +5,7 @@ use elastickv_types::PeerAddress;
 use futures_util::future::join_all;
 
 use super::args::EncryptionStatusArgs;
-use super::reports::{EncryptionStatusReport, Verification};
+use super::reports::{EncryptionStatusReport, PreviousKekView, Verification};
 use super::{epochs, rewrite, verify};
 use crate::client::{RpcFailure, Session, Survey, TimeLimit, encryption_rpc};
 use crate::error::{Code, Warning};
@@ -28,7 +28,7 @@ pub(crate) async fn run(
         report.verification = Some(verification);
     }
     warn_all(session, report.warnings());
-    if report.previous_kek.as_ref().is_some_and(|previous| !previous.may_go) {
+    if report.previous_kek.as_ref().is_some_and(PreviousKekView::is_needed) {
         session.warn(Warning::new(Code::PreviousKekNeeded, "the previous KEK is still needed"));
     }
     let problem = report.problem();

@@ -48,11 +48,15 @@ impl OperationRunner {
     }
 
     /// Whether the previous KEK is still needed. Only the leader can answer this. If a member does not answer in time,
-    /// the KEK is reported as still needed.
-    async fn previous_kek(&self) -> Option<v1::PreviousKek> {
+    /// the answer is unknown, and the KEK must stay.
+    async fn previous_kek(&self, state: &GroupState) -> Option<v1::PreviousKek> {
         let members = self.operations.members_needing_previous_kek();
         let waiting = match tokio::time::timeout(PROOF_TIMEOUT, members).await {
             Ok(members) => members.ok()??.iter().map(encryption::waiting).collect(),
+            // Without a rewrap, there is no previous KEK.
+            Err(_) if state.control.as_deref().and_then(elastickv_lifecycle::rewrapped_at).is_none() => {
+                return None;
+            }
             Err(_) => vec![v1::Waiting {
                 name: "Unknown".to_owned(),
                 message: format!(
@@ -84,7 +88,7 @@ impl Encryption for OperationRunner {
             has_quorum: group.has_quorum,
             keys: self.keys(&state, true),
             running: running.and_then(|running| self.find(running.origin.operation).ok()),
-            previous_kek: self.previous_kek().await,
+            previous_kek: self.previous_kek(&state).await,
         }))
     }
 

@@ -289,7 +289,12 @@ fn kek_verdict(status: &EncryptionStatusReport, backups: &BackupsReport) -> (Cel
         );
     }
     if let Some(previous) = status.previous_kek.as_ref().filter(|previous| !previous.may_go) {
-        reasons.push("The cluster still needs it.".to_owned());
+        let verdict = if previous.is_needed() {
+            "The cluster still needs it."
+        } else {
+            "Not all members have confirmed it."
+        };
+        reasons.push(verdict.to_owned());
         reasons.extend(previous.waiting.iter().map(|waiting| waiting.text()));
     }
     let older = backups.keks.iter().filter(|need| !current.iter().any(|kek| kek.is_same(&need.kek)));

@@ -3,7 +3,9 @@
 use elastickv_types::ErrorReason;
 
 use super::{Finding, Severity};
-use crate::encryption::reports::{EncryptionStage, EncryptionStatusReport, FindingView, JudgementView};
+use crate::encryption::reports::{
+    EncryptionStage, EncryptionStatusReport, FindingView, JudgementView, PreviousKekView,
+};
 use crate::error::Code;
 
 /// These preflight checks find problems that the rest of `doctor` cannot find.
@@ -22,7 +24,7 @@ pub fn of_encryption(report: &EncryptionStatusReport) -> Vec<Finding> {
     if let Some(error) = report.problem().filter(|error| error.code() == Code::StateDiffers) {
         found.push(Finding::new(error.code(), "cluster", error.message()));
     }
-    if report.previous_kek.as_ref().is_some_and(|previous| !previous.may_go) {
+    if report.previous_kek.as_ref().is_some_and(PreviousKekView::is_needed) {
         let text = "the previous KEK is still needed: do not remove --kek-previous";
         found.push(Finding::new(Code::PreviousKekNeeded, "cluster", text).with_severity(Severity::Note));
     }

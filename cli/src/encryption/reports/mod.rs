@@ -42,5 +42,5 @@ pub use preflight::{CheckReport, FindingView, JudgementView};
 pub use resync::{ResyncKey, ResyncReport};
 pub use rewrap::RewrapView;
 pub use simulation::{SimulationReport, Unreadable};
-pub use status::{EncryptionStatusReport, MemberReply};
+pub use status::{EncryptionStatusReport, MemberReply, PreviousKekView};
 pub use verification::{MemberCounts, Verification};

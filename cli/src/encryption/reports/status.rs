@@ -147,6 +147,16 @@ pub struct PreviousKekView {
     pub waiting: Vec<WaitingView>,
 }
 
+/// The reasons that the leader gives after a timeout.
+const MISSING_ANSWERS: [&str; 2] = ["Unknown", "Unreachable"];
+
+impl PreviousKekView {
+    /// Whether a member has said that it needs the KEK. If this is false and `may_go` is false, answers are missing.
+    pub fn is_needed(&self) -> bool {
+        self.waiting.iter().any(|reason| !MISSING_ANSWERS.contains(&reason.name.as_str()))
+    }
+}
+
 impl EncryptionMember {
     pub fn key(&self, id: u32) -> Option<&MemberKeyView> {
         self.keys.iter().find(|key| key.key_id == id)
@@ -403,5 +413,16 @@ mod tests {
             found_clear_rows(&v1::MemberFacts { groups, ..v1::MemberFacts::default() }, &stage)
         };
         assert_eq!([found(8, 3), found(9, 0), found(9, 3)], [false, false, true]);
+    }
+
+    #[test]
+    fn missing_answers_do_not_show_that_the_previous_kek_is_needed() {
+        let is_needed = |names: &[&str]| {
+            let reason = |name: &&str| v1::Waiting { name: (*name).to_owned(), ..v1::Waiting::default() };
+            let waiting = names.iter().map(|name| WaitingView::from(&reason(name))).collect();
+            PreviousKekView { may_go: false, waiting }.is_needed()
+        };
+        assert!(!is_needed(&["Unknown"]) && !is_needed(&["Unreachable"]));
+        assert!(is_needed(&["Unreachable", "KekIsPrevious"]));
     }
 }

@@ -122,8 +122,12 @@ impl EncryptionStatusReport {
             ),
             (false, _) => {
                 let texts: Vec<String> = previous.waiting.iter().map(WaitingView::text).collect();
-                let text = format!("The previous KEK is still needed: {}", texts.join("; "));
-                Some(Cell::new(Tone::Warn, text))
+                let verdict = if previous.is_needed() {
+                    "The previous KEK is still needed"
+                } else {
+                    "It is unknown whether a member needs a previous KEK"
+                };
+                Some(Cell::new(Tone::Warn, format!("{verdict}: {}", texts.join("; "))))
             }
         }
     }

@@ -44,7 +44,7 @@ pub use metrics::{EncryptionMetrics, KekCall, KekOperation, KekOutcome};
 pub use operations::{
     BegunOperation, DekError, GateError, KekStanding, OperationProgress, OperationRequest,
     OperationRequestError, Operations, OperationsParts, SuppliedError, SuppliedKey, SuppliedProposer,
-    SuppliedValues, SuppliedWriter, WaitReason, new_operation_id,
+    SuppliedValues, SuppliedWriter, WaitReason, new_operation_id, rewrapped_at,
 };
 pub use ports::{CapabilityRequest, ClusterGroups, ClusterMembers, ClusterView, KekProbe, has_placement};
 pub use preflight::{

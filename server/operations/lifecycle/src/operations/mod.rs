@@ -19,7 +19,7 @@ pub use begin::BegunOperation;
 pub use driver::{GateError, Operations, OperationsParts};
 pub use keys::DekError;
 pub use next_step::{NextStep, next_step};
-pub use previous_kek::KekStanding;
+pub use previous_kek::{KekStanding, rewrapped_at};
 pub use progress::{OperationProgress, WaitReason};
 pub use request::{
     OperationRequest, OperationRequestError, SuppliedKey, SuppliedProposer, SuppliedValues, SuppliedWriter,

@@ -37,7 +37,7 @@ pub struct KekStanding {
 }
 
 /// The index of the last rewrap in the history.
-fn rewrapped_at(control: &ControlState) -> Option<LogIndex> {
+pub fn rewrapped_at(control: &ControlState) -> Option<LogIndex> {
     let mut records = control.history.iter().rev().map(|(_, record)| record);
     records.find_map(|record| {
         let done = record.outcome.as_ref().ok()?;
