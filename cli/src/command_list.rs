@@ -350,7 +350,10 @@ mod tests {
             let cli = Cli::of_line(&words).unwrap();
             assert_eq!(cli.path, step.command().split(" --").next().unwrap(), "{step:?}");
         }
-        for next in STEPS.iter().filter_map(|step| step.next_command()) {
+        let new = elastickv_proto::v1::EncryptionStage::default();
+        let begun = elastickv_proto::v1::EncryptionStage { storage_index: Some(1), ..Default::default() };
+        let stages = [None, Some(&new), Some(&begun)];
+        for next in STEPS.iter().flat_map(|step| stages.map(|stage| step.next_command(stage))).flatten() {
             assert!(Cli::try_parse_from(next.split(' ')).is_ok(), "{next}");
         }
     }

@@ -10,7 +10,7 @@ use futures_util::future::OptionFuture;
 
 use super::args::{PreviousIndexArgs, PromoteArgs, WaitArgs, WaitCondition};
 use super::{membership, wait};
-use crate::client::{CallPlan, Session, Survey, TimeLimit, encryption_rpc, rpc};
+use crate::client::{CallPlan, Session, Survey, SurveyedMember, TimeLimit, encryption_rpc, rpc};
 use crate::error::{CliError, Code};
 use crate::report::{CommandOutput, KekView};
 use crate::runner::CommandResult;
@@ -35,6 +35,11 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
         let text = format!("{} is already a member, at {}", node.name, member.entry.address);
         return Err(CliError::new(Code::AlreadyAMember, text));
     }
+    let leader = survey.leader().and_then(SurveyedMember::facts);
+    if leader.is_some_and(|leader| leader.evidence.removed_node_ids.contains(&node.name.full_id().get())) {
+        let text = format!("{} was removed from the cluster, and its name cannot be used again", node.name);
+        return Err(CliError::new(Code::NodeNameUsed, text));
+    }
     let dir = args.dir.as_deref().filter(|_| member.is_none());
     let is_needed = survey.voters() < MIN_VOTERS || survey.voters().is_multiple_of(2);
     let was_voter = member.is_some_and(|member| member.entry.voter);
@@ -54,6 +59,7 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
         node: node.name.to_string(),
         files,
         part: None,
+        caught_up: !args.no_wait,
     };
     if only_files {
         return Ok(CommandOutput::changed(report, has_written));

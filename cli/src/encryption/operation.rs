@@ -100,13 +100,21 @@ impl EncryptionStep {
         }
     }
 
-    pub fn next_command(self) -> Option<&'static str> {
-        match self {
-            Self::Bootstrap => Some("elastickv-admin encryption enable-storage-envelope"),
-            Self::EnableStorage => Some("elastickv-admin encryption enable-raft-envelope"),
-            Self::EnableRaft => Some("elastickv-admin encryption rewrite"),
-            Self::Rewrap | Self::Retire(_) => Some("elastickv-admin encryption status"),
-            Self::Rotate(_) => None,
+    /// The command that follows this step. Without the stage of the cluster, only the status can tell.
+    pub fn next_command(self, stage: Option<&v1::EncryptionStage>) -> Option<&'static str> {
+        let stage = match (self, stage) {
+            (Self::Rotate(_), _) => return None,
+            (Self::Rewrap | Self::Retire(_), _) | (_, None) => {
+                return Some("elastickv-admin encryption status");
+            }
+            (_, Some(stage)) => stage,
+        };
+        if self != Self::EnableStorage && stage.storage_index.is_none() {
+            Some("elastickv-admin encryption enable-storage-envelope")
+        } else if self != Self::EnableRaft && stage.raft_index.is_none() {
+            Some("elastickv-admin encryption enable-raft-envelope")
+        } else {
+            stage.rewritten_index.is_none().then_some("elastickv-admin encryption rewrite")
         }
     }
 }
@@ -184,7 +192,12 @@ pub(crate) async fn run(
         view.changed = Some(!view.rewrap.as_ref().is_some_and(RewrapView::is_without_effect));
         view = with_backups(session, &survey, view).await;
     }
-    Ok(run.report(&survey, view))
+    let mut output = run.report(&survey, view);
+    if output.report.next.is_some() && !is_rewrap {
+        let stage = session.with_call_time_limit(query_stage(session, &survey)).await.ok();
+        output.report.next = step.next_command(stage.as_ref()).map(str::to_owned);
+    }
+    Ok(output)
 }
 
 /// If the same command has started the running operation, this gives its id to the session.
@@ -345,8 +358,11 @@ impl<'a> OperationRun<'a> {
             _ => problem,
         });
         let changed = (operation.state != OperationState::Running).then_some(operation.changed == Some(true));
-        let next =
-            self.step.next_command().filter(|_| operation.state == OperationState::Done).map(str::to_owned);
+        let next = self
+            .step
+            .next_command(None)
+            .filter(|_| operation.state == OperationState::Done)
+            .map(str::to_owned);
         let cluster_name = survey.cluster_name.clone();
         let report = OperationReport { cluster_name, applied_index: None, operation, next };
         CommandOutput::changed(report, changed).with_problem(problem)
@@ -382,5 +398,18 @@ pub(crate) mod tests {
             assert_eq!(step.is_reached(&stage), matches!(step, Bootstrap | EnableStorage), "{step:?}");
             assert_eq!(step.consequences().is_empty(), matches!(step, Rotate(_) | Rewrap), "{step:?}");
         }
+    }
+
+    #[test]
+    fn the_next_command_is_the_first_missing_step() {
+        let next = |step: EncryptionStep, [storage_index, raft_index, rewritten_index]: [Option<u64>; 3]| {
+            let stage =
+                v1::EncryptionStage { storage_index, raft_index, rewritten_index, ..Default::default() };
+            step.next_command(Some(&stage)).and_then(|command| command.rsplit(' ').next())
+        };
+        assert_eq!(next(EncryptionStep::EnableStorage, [Some(1), None, None]), Some("enable-raft-envelope"));
+        assert_eq!(next(EncryptionStep::EnableRaft, [None, Some(1), None]), Some("enable-storage-envelope"));
+        assert_eq!(next(EncryptionStep::Bootstrap, [Some(1), Some(2), None]), Some("rewrite"));
+        assert_eq!(next(EncryptionStep::EnableStorage, [Some(1), Some(2), Some(3)]), None);
     }
 }

@@ -45,6 +45,8 @@ pub struct AddNodeReport {
     pub files: Option<BundleView>,
     /// "voter" or "learner". Null if only the files were written.
     pub part: Option<&'static str>,
+    /// False if the command has not waited for the node.
+    pub caught_up: bool,
 }
 
 impl BundleView {
@@ -119,7 +121,8 @@ impl Report for AddNodeReport {
         let Self { cluster_name, node, .. } = self;
         match (self.part, &self.files) {
             (Some(part), _) => {
-                Table::new().line(format!("{node} is a {part} of {cluster_name}, and has caught up."))
+                let progress = if self.caught_up { ", and has caught up" } else { "" };
+                Table::new().line(format!("{node} is a {part} of {cluster_name}{progress}."))
             }
             (None, files) => Table::new()
                 .line(format!("Wrote the files of {node}. It is not a member yet. Start it:"))

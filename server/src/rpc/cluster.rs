@@ -211,11 +211,16 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
         control_group_is_empty: node.is_control_group_empty(),
         failed_replicas: node.hosting.problems().into_iter().map(failed_replica).collect(),
         founding: None,
+        removed_node_ids: removed_nodes(node.control_group()),
     }
 }
 
 fn failed_replica(ReplicaProblem { group, reason, .. }: ReplicaProblem) -> v1::FailedReplica {
     v1::FailedReplica { group_id: group.get(), reason }
+}
+
+fn removed_nodes(control: &GroupHandle) -> Vec<u64> {
+    control.admitted().into_iter().filter(|id| control.was_removed(*id)).map(|id| id.get()).collect()
 }
 
 /// `None` unless this node waits to create a cluster with other founders.

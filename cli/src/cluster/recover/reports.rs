@@ -282,6 +282,10 @@ impl Report for RecoverReport {
                 (!self.ranges.is_empty())
                     .then_some("Keep this output: the cluster does not record the losses."),
             )
-            .line("Next: add new members under new names, then check with elastickv-admin doctor")
+            .line(if self.lost_members.is_empty() {
+                "Next: elastickv-admin doctor"
+            } else {
+                "Next: add new members under new names, then check with elastickv-admin doctor"
+            })
     }
 }

@@ -137,6 +137,8 @@ pub struct UpgradeReport {
     pub cluster_version: u32,
     /// The cluster already had this version.
     pub unchanged: bool,
+    /// The cluster has encrypted its data, but not its files yet.
+    pub needs_rewrite: bool,
 }
 
 impl Report for UpgradeReport {
@@ -147,9 +149,8 @@ impl Report for UpgradeReport {
         Table::new()
             .line(format!("{} {when} has cluster version {}", self.cluster_name, self.cluster_version))
             .lines(
-                (!self.unchanged).then_some(
-                    "Next: elastickv-admin encryption status   # says if the files need a rewrite",
-                ),
+                self.needs_rewrite
+                    .then_some("Next: elastickv-admin encryption rewrite   # encrypts the files"),
             )
     }
 

@@ -37,7 +37,8 @@ impl Report for EncryptionStatusReport {
         }
         let mut waiting = self.previous_kek.iter().flat_map(|previous| &previous.waiting);
         let needs_purge = waiting.any(|reason| RESOLVED_BY_PURGE.contains(&reason.name.as_str()));
-        let next = self.next.as_ref().filter(|_| self.running.is_none());
+        let has_verified = |next: &str| self.verification.is_some() && next.ends_with("--verify");
+        let next = self.next.as_ref().filter(|next| self.running.is_none() && !has_verified(next));
         table
             .lines(self.exposure.lines())
             .lines(self.policy.as_ref().and_then(|policy| policy.progress()))
