@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::backup::args::BackupCommand;
 use crate::client::contexts::{ContextSettings, Environment, MembersFile, SettingSource};
 use crate::client::{ClientCredentials, ClusterAccess, ClusterPin, Deadlines, Session};
 use crate::cluster::args::ClusterCommand;
@@ -92,10 +93,29 @@ fn default_deadline(command: &AdminCommand) -> Duration {
         ) => LONG_DEADLINE,
         AdminCommand::Encryption(command) if command.is_unbounded() => NO_DEADLINE,
         AdminCommand::Encryption(command) if command.takes_long() => LONG_DEADLINE,
+        // This only asks the leader, so it must not wait for minutes in an outage.
+        AdminCommand::Backup(BackupCommand::List(args)) if args.target.is_none() => DEFAULT_DEADLINE,
         AdminCommand::Backup(_)
         | AdminCommand::Doctor(_)
         | AdminCommand::Redis(RedisCommand::Import(_))
         | AdminCommand::SupportBundle(_) => LONG_DEADLINE,
         _ => DEFAULT_DEADLINE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use super::*;
+
+    #[test]
+    fn only_a_list_that_reads_a_target_has_the_long_deadline() {
+        let deadline = |line: &str| {
+            let words = Vec::from_iter(line.split(' ').map(OsString::from));
+            default_deadline(&Cli::of_line(&words).unwrap().command)
+        };
+        assert_eq!(deadline("elastickv-admin backup list"), DEFAULT_DEADLINE);
+        assert_eq!(deadline("elastickv-admin backup list s3://backups/prod"), LONG_DEADLINE);
     }
 }
