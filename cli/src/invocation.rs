@@ -70,6 +70,8 @@ pub fn cluster_access(settings: &ContextSettings) -> Result<ClusterAccess, CliEr
             SettingSource::CommandLine => "--endpoint".to_owned(),
             source => source.to_string(),
         },
+        context: settings.context.value.clone(),
+        has_saved_endpoints: matches!(settings.endpoints.source, SettingSource::Context(_)),
         credentials: ClientCredentials::load(&settings.credential_args())?,
         pin: pin.map(|(cluster_id, context)| ClusterPin { cluster_id, source: format!("context {context}") }),
         ..ClusterAccess::default()

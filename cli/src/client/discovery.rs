@@ -8,6 +8,7 @@ use futures_util::FutureExt;
 
 use super::call::with_flag_hint;
 use super::{CallKind, NodeDescription, NodeReply, RpcFailure, Session, Survey, SurveyedMember, no_leader};
+use crate::args::ContextName;
 use crate::error::{CliError, Code};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,6 +92,11 @@ impl Session {
             self.warn_of_remembered_member(leader.as_ref().unwrap_or(member));
         }
         Ok(())
+    }
+
+    /// The context from which the endpoints come.
+    pub fn context_of_endpoints(&self) -> Option<&ContextName> {
+        self.access.context.as_ref().filter(|_| self.access.has_saved_endpoints)
     }
 
     fn no_member_error(&self, survey: &Survey) -> CliError {

@@ -31,7 +31,7 @@ pub use outage::no_leader;
 pub use survey::{GroupDescription, MembershipEntry, NodeDescription, NodeReply, Survey, SurveyedMember};
 
 use self::contexts::{KnownCluster, MembersFile};
-use crate::args::{ConsentArgs, PointInTime};
+use crate::args::{ConsentArgs, ContextName, PointInTime};
 use crate::error::{CliError, Code, Warning};
 use crate::progress::CommandProgress;
 
@@ -40,6 +40,10 @@ pub struct ClusterAccess {
     pub endpoints: Vec<PeerAddress>,
     /// Where the endpoints were configured, for error messages. May be empty.
     pub endpoint_source: String,
+    /// The context in use.
+    pub context: Option<ContextName>,
+    /// True if the endpoints come from that context.
+    pub has_saved_endpoints: bool,
     pub members_file: MembersFile,
     /// True if `--expect-cluster` was given.
     pub expects_cluster: bool,

@@ -7,9 +7,10 @@ use futures_util::TryFutureExt;
 use futures_util::future::{OptionFuture, join};
 
 use super::reports::{self, DoctorReport, Examination, Finding};
+use crate::args::PROGRAM;
 use crate::backup;
 use crate::backup::reports::BackupsReport;
-use crate::client::{Session, Survey, SurveyedMember};
+use crate::client::{NodeReply, Session, Survey, SurveyedMember};
 use crate::cluster::placement;
 use crate::encryption::args::KeyPurpose;
 use crate::encryption::operation::{EncryptionStep, run_preflight_checks};
@@ -32,7 +33,9 @@ pub(crate) async fn run(session: &Session, cli: &str) -> CommandResult<DoctorRep
     let mut examination = Examination::default();
     examination.clients = Some(ServiceView::of(&survey.health()));
     let members = "members, leader, majority, lag, disks, clocks, certificates, builds";
-    examination.examined(members, reports::of_survey(&survey, session.unix_ms()));
+    let findings = reports::of_survey(&survey, session.unix_ms());
+    examination
+        .examined(members, findings.into_iter().map(|finding| with_addresses(session, &survey, finding)));
     examine_scrub(&survey, &mut examination);
     match placement::query(session, &survey).await {
         Some(Ok(status)) => examination.examined(RANGE_CHECK, reports::of_placement(&survey, &status)),
@@ -57,6 +60,27 @@ pub fn finished(session: &Session, report: DoctorReport) -> CommandOutput<Doctor
     warn_all(session, report.remarks());
     let problem = report.problem();
     CommandOutput::read(report).with_problem(problem)
+}
+
+/// Inserts the real addresses into the advice about an endpoint that is not a member.
+fn with_addresses(session: &Session, survey: &Survey, finding: Finding) -> Finding {
+    let is_subject =
+        |reply: &&NodeReply| reply.answer.as_ref().is_ok_and(|node| node.name == finding.subject);
+    let stranger = survey.strangers.iter().find(is_subject).and_then(|reply| reply.answer.as_ref().ok());
+    match (finding.code, session.context_of_endpoints(), stranger) {
+        (Code::EndpointSilent, Some(context), _) => {
+            let members = survey.members.iter().filter_map(SurveyedMember::address);
+            let endpoints = Vec::from_iter(members.map(|address| address.to_string())).join(",");
+            finding.with_try(format!("{PROGRAM} context add {context} --endpoint {endpoints} --replace"))
+        }
+        (Code::Stranger, _, Some(node)) if node.cluster_id.is_empty() => finding
+            .with_try(format!("{{cli}} cluster add {}={}   # or stop that node", node.name, node.address)),
+        (Code::Stranger, _, Some(node)) => finding.with_try(format!(
+            "stop {}, and remove its address from --endpoint, ELASTICKV_ENDPOINT or the context",
+            node.name
+        )),
+        _ => finding,
+    }
 }
 
 /// The findings about damage are only as complete as the scrub.
