@@ -61,14 +61,16 @@ ek() {
     "$EK_ADMIN" "$@"
 }
 
-# ask PATH COMMAND...: prints fields of the JSON output, one per line. Succeeds even if some members do not answer.
+# ask PATH COMMAND...: prints fields of the JSON output, one per line. Succeeds even if some members do not answer,
+# and prints an error only if it fails.
 ask() {
     path=$1
     shift
     ended=0
-    answer=$("$EK_ADMIN" --progress off --query "$path" "$@") || ended=$?
-    case $ended in 0 | 4 | 7) ;; *) return "$ended" ;; esac
-    [ -z "$answer" ] || printf '%s\n' "$answer"
+    { errors=$("$EK_ADMIN" --progress off --query "$path" "$@" 2>&1 >&3) || ended=$?; } 3>&1
+    case $ended in 0 | 4 | 7) return 0 ;; esac
+    printf '%s\n' "$errors" >&2
+    return "$ended"
 }
 
 # change COMMAND...: runs a command that changes the cluster. Passes the expected cluster name and the reason.

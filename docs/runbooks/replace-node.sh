@@ -6,8 +6,11 @@
 #: up. Then the runbook removes the old node permanently. The old node may be down. If it runs and placement is
 #: enabled, its replicas move to other members first.
 #:
+#: NEW needs its configuration and its certificate first. For a cluster from `cluster init`, this command writes them,
+#: and says where to copy them: elastickv-admin cluster add NEW=ADDRESS --dir DIR --no-wait
+#:
 #: Exit status:
-#:   3  the cluster would lose its majority, or NEW is already a member with another address
+#:   3  the cluster would lose its majority, NEW cannot be started, or NEW is already a member with another address
 set -eu
 . "$(dirname "$0")/common.sh"
 arguments 4 4 "$@"
@@ -24,18 +27,16 @@ is=$(part_of "$new")
 if [ -z "$is" ]; then
     # If OLD is mistyped, the script would add a node without removing one.
     [ -n "$was" ] || refuse "neither $old nor $new is a member"
-    on_node "$new" start --join
+    on_node "$new" start --join ||
+        refuse "$new could not be started; if it has no files yet, run: $EK_ADMIN cluster add $new=$address --dir DIR --no-wait"
     is=learner
 fi
-# Retry, because the new node may still be starting. If an earlier run added it, this only verifies its address.
-again change cluster add "$new"="$address" --no-wait --deadline "$EK_PATIENCE"
+# This waits until the new node has started and caught up. If an earlier run added it, this verifies its address.
+again change cluster add "$new"="$address" --learner --deadline "$EK_PATIENCE"
 # Promote the new node if the old node is a voter. If the old node is already removed, the script cannot know whether it
 # was a voter. The script then only tells the operator how to promote the new node.
 case "$is $was" in
-'learner voter')
-    await "learner-caught-up=$new"
-    again change cluster promote "$new"
-    ;;
+'learner voter') again change cluster promote "$new" ;;
 'learner ') say "$old is no longer a member, and $new has no vote; to give it one, run: $EK_ADMIN cluster promote $new" ;;
 esac
 await "member=$new:ready"

@@ -182,7 +182,11 @@ async fn replace_node(cluster: &Cluster, control: &NodeControl<'_>, new_node: No
         control.check_refused("replace-node.sh", &[CLUSTER, lost, replacement, &address], message).await?;
     }
     let line = [CLUSTER, lost, &new_node.name, &address];
-    control.run("replace-node.sh", &line, 0).await?;
+    control.runbooks.set_unreachable(true)?;
+    control.check_refused("replace-node.sh", &line, "--dir DIR --no-wait").await?;
+    control.runbooks.set_unreachable(false)?;
+    let output = control.run("replace-node.sh", &line, 0).await?;
+    ensure!(!output.contains("error EK-"), "a successful run has printed errors:\n{output}");
     let report = admin(cluster, "cluster status", 0).await?;
     let members = report["data"]["members"].as_array().context("no members")?;
     let names: Vec<&str> = members.iter().filter_map(|argument| argument["name"].as_str()).collect();
