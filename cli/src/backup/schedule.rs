@@ -4,6 +4,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use elastickv_proto::v1;
+use elastickv_repository::MAX_KEPT_BACKUPS;
 use elastickv_types::{Timestamp, millis};
 
 use super::args::ScheduleArgs;
@@ -47,6 +48,7 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &ScheduleArgs) -> Comm
     } else {
         let known = known(session, &survey).await?;
         let schedule = request.schedule.insert(changed(&known, url, args)?);
+        check_number_of_copies(schedule)?;
         let consequences = losses(&known, schedule, session.cluster_unix_ms());
         let [every, full, keep] = [schedule.every_ms, schedule.full_every_ms, schedule.keep_ms].map(Millis);
         let plan = format!(
@@ -93,6 +95,19 @@ fn changed(
     })
 }
 
+fn check_number_of_copies(schedule: &v1::BackupSchedule) -> Result<(), CliError> {
+    let shortest_ms = schedule.keep_ms.div_ceil(MAX_KEPT_BACKUPS.into());
+    if schedule.full_every_ms >= shortest_ms {
+        return Ok(());
+    }
+    let [keep, full] = [schedule.keep_ms, schedule.full_every_ms].map(Millis);
+    let text = format!(
+        "a full copy every {full}, kept for {keep}, exceeds the limit of {MAX_KEPT_BACKUPS} full copies"
+    );
+    let hint = format!("use --full-every {}h or more, or a shorter --keep", shortest_ms.div_ceil(HOUR_MS));
+    Err(CliError::new(Code::BadTarget, text).hint(hint))
+}
+
 /// The text of the confirmation prompt. Empty unless the new schedule deletes backups earlier than the old one.
 fn losses(known: &v1::KnownBackups, new: &v1::BackupSchedule, now_ms: u64) -> Vec<String> {
     let mut lines = Vec::new();
@@ -118,4 +133,23 @@ fn losses(known: &v1::KnownBackups, new: &v1::BackupSchedule, now_ms: u64) -> Ve
         ));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_retention_names_the_interval_that_it_needs() {
+        let for_a_year = |hours| {
+            let full_every_ms = hours * HOUR_MS;
+            check_number_of_copies(&v1::BackupSchedule {
+                keep_ms: 365 * 24 * HOUR_MS,
+                full_every_ms,
+                ..DEFAULT_SCHEDULE
+            })
+        };
+        assert!(for_a_year(24).unwrap_err().hint_text("").contains("--full-every 44h"));
+        assert!(for_a_year(43).is_err() && for_a_year(44).is_ok());
+    }
 }

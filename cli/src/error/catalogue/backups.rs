@@ -20,7 +20,7 @@ super::entries! {
     TargetMissing 2203 Usage {
         title: "the target does not exist, or has no complete backup",
         state: "nothing was changed",
-        hint: "check the name of the bucket or the directory; a bucket must be created first",
+        hint: "check the name; a bucket must exist, and all nodes must have mounted the same file:// directory",
         story: "The cluster creates directories and prefixes, but no buckets. A backup counts only when its full copy \
                 is complete. `backup list TARGET` also shows unfinished backups.",
     }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_repository::{
-    Backup, BackupStorage, Description, ErrorKind, Repository, Result, StorageReply, StorageRequest,
+    Backup, BackupError, BackupStorage, Description, ErrorKind, Repository, Result, StorageReply,
+    StorageRequest,
 };
 use elastickv_store::{Call, Procedure, Store, StoreError};
 use elastickv_types::GroupId;
@@ -106,6 +107,13 @@ impl Backups {
         let calls = members
             .iter()
             .map(|member| self.store().call_member(&probe, member.id, reference, PROBE_TIMEOUT));
-        join_all(calls).await.into_iter().flatten().collect()
+        // This node has read the backup. If a member misses its objects, that member sees another directory or bucket.
+        let not_shared = |error: BackupError| match error.kind {
+            ErrorKind::BackupIncomplete => {
+                ErrorKind::TargetMissing.with(format!("the members do not share the target: {error}"))
+            }
+            _ => error,
+        };
+        join_all(calls).await.into_iter().flatten().collect::<Result<()>>().map_err(not_shared)
     }
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use elastickv_repository::{BackupError, ErrorKind, Result};
+use elastickv_repository::{BackupError, ErrorKind, MAX_KEPT_BACKUPS, Result};
 use elastickv_store::HoldId;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{Timestamp, millis};
@@ -39,8 +39,6 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The leaders of the groups hold a timestamp no longer than this.
 const MAX_HOLD: Duration = Duration::from_secs(24 * 3600);
 const MAX_PERIOD: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
-/// The replicated state lists all backups.
-const MAX_KEPT_BACKUPS: u32 = 200;
 /// A failure is reported after this time. The work continues.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(15);

@@ -34,3 +34,6 @@ pub use manifest::{Block, ClockLead, Contents, DataObject, DraftManifest, Extent
 pub use repository::{Description, Listed, Moment, Repository, time_text};
 pub use rows::{BackupRow, Digest, NewestRows};
 pub use storage::{BackupStorage, StorageReply, StorageRequest, Verb};
+
+/// The most full copies that a schedule can keep, because the replicated state lists all of them.
+pub const MAX_KEPT_BACKUPS: u32 = 200;
