@@ -10,7 +10,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
 use elastickv_store::Identity;
 use elastickv_sys::files::{Files, SystemFiles};
-use elastickv_types::{GroupId, NodeName};
+use elastickv_types::{ErrorReason, GroupId, NodeName};
 use http::{Request, Response};
 use tonic::Status;
 use tonic::body::Body;
@@ -50,6 +50,12 @@ impl Startup {
         // Request ids are only assigned by a running node.
         let actor = match audit::authorize(&self.authorizer, class, &request, "") {
             Ok(actor) => actor,
+            // The users are encrypted, so a locked node cannot identify them.
+            Err(refusal)
+                if refusal.reason == ErrorReason::NotReady.name() && self.locked.borrow().is_some() =>
+            {
+                return Status::from(self.refusal(AccessClass::Open)).into_http();
+            }
             Err(refusal) => return Status::from(refusal).into_http(),
         };
         let caller = Caller::new(actor, &request, String::new());

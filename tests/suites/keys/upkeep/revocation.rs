@@ -1,5 +1,6 @@
 //! A revoked KEK locks the data. An outage of the KMS does not.
 
+use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -8,6 +9,7 @@ use elastickv_kek::kms::KmsService::Vault;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::operator::admin_on_cluster;
 use elastickv_tests::test_slots;
+use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::json;
 
@@ -94,4 +96,29 @@ async fn a_disabled_key_locks_all_protocols_but_an_outage_does_not() -> Result<(
     servers.control::<()>("enable-vault-key").await?;
     wait::until("all protocols", TIMEOUT, || check_serves(&cluster)).await?;
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn a_locked_node_tells_its_users_why() -> Result<()> {
+    let servers = KmsServers::start(&[Vault]).await?;
+    let cluster = servers.start_cluster(ClusterConfig::on_tmpfs("locked").nodes(1).with_tls(), Vault).await?;
+    cluster.encrypt().await?;
+    let operator = Operator::of(&cluster)?;
+    let user = operator.run_json("user add shop read=*")?;
+    let token = operator.home().join("shop.token");
+    std::fs::write(&token, user["data"]["token"].as_str().unwrap_or_default())?;
+    std::fs::set_permissions(&token, std::fs::Permissions::from_mode(0o600))?;
+    operator.run_successfully(&format!("encryption policy --lock-within {LOCK_WITHIN:?}"))?;
+
+    servers.control::<()>("disable-vault-key").await?;
+    wait::until("the refusal", TIMEOUT, async || {
+        let error =
+            operator.run_json("kv get colour --token-file shop.token --deadline 1s")?["error"].to_string();
+        ensure!(error.contains("KEK is revoked") && !error.contains("the key is disabled"), "{error}");
+        Ok(())
+    })
+    .await?;
+    cluster.abandon();
+    Ok(())
 }
