@@ -30,6 +30,14 @@ pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<V
         let verified = async {
             let description = listed.description?;
             if description.summary().is_some() {
+                if kek.is_some() && description.header.key.is_none() {
+                    let text = format!(
+                        "backup {} is not encrypted, so the KEK cannot show that it is authentic",
+                        view.id
+                    );
+                    let hint = "to check only that it is intact, leave out --kek; --id selects one backup";
+                    return Err(CliError::new(Code::BackupNotEncrypted, text).hint(hint));
+                }
                 session.learn_cluster(description.header.cluster_id.to_string());
                 let backup = Backup::open(repository.clone(), description, kek.as_ref()).await;
                 backups.push(verify(session, args, &backup.map_err(kek_error)?, view).await?);

@@ -76,6 +76,8 @@ async fn commands(operator: &mut Operator, cluster: &Cluster, target: &Path) -> 
     operator.expect_error("EK-2210", &format!("backup restore --at 2026-01-01T00:00:00Z {YES}"), 3)?;
     operator.expect_error("EK-2211", &format!("backup restore --table orders --at newest {YES}"), 3)?;
     operator.expect_error("EK-2209", &format!("backup restore plain {YES}"), 3)?;
+    operator.expect_error("EK-2209", &format!("backup verify plain --kek {kek}"), 3)?;
+    operator.run_successfully("backup verify plain")?;
 
     fs::rename(&dir, dir.with_extension("aside"))?;
     fs::write(&dir, "")?;
