@@ -88,7 +88,7 @@ fn grid(columns: &[Column], link: &dyn Fn(usize) -> Option<Html>) -> Html {
                 @for column in &columns { @if let Some(content) = column.cells.get(row) {
                     td.right[is_right(column)].minor[is_minor(column)] { (cell(content)) }
                 } }
-                @if has_links { td.right { @if let Some(link) = link(row) { (link) } } }
+                @if has_links { td.right.link { @if let Some(link) = link(row) { (link) } } }
             } } }
         } }
     }

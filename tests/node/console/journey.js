@@ -191,6 +191,8 @@ async function killLeaderAndSee(text) {
   const start = Date.now();
   await see(text, "#cluster", FAILURE_SHOWN_MS);
   console.log(`${text} was shown after ${Date.now() - start} ms`);
+  const isCut = (link) => link.getBoundingClientRect().right > link.closest(".scroll").getBoundingClientRect().right;
+  if (await page.locator("#cluster td.link a").first().evaluate(isCut)) problems.push("the link to a member is cut off");
 }
 
 async function journey(context) {
