@@ -50,13 +50,15 @@ impl RecoveryService {
         let mut names = known_names(&self.backups).await;
         let mut newest_backup = None;
         let mut backup_problem = String::new();
+        let mut backup_names_unknown = false;
         if let Some(url) = request.backup_url.filter(|_| !assessment.lost_writes.is_empty()) {
             let [url, id] = [url, request.backup_id].map(|text| Some(text).filter(|text| !text.is_empty()));
             let until = (request.backup_until > 0).then_some(Timestamp::from_u64(request.backup_until));
             match self.backups.newest_backup(url, id.as_deref(), until).await {
                 Ok(Some(backup)) => {
                     newest_backup = Some(known_backup(&BackupState::default(), &backup.known));
-                    for (kind, name, spans) in backup.names {
+                    backup_names_unknown = backup.names.is_none();
+                    for (kind, name, spans) in backup.names.into_iter().flatten() {
                         if let Some(known) = names.iter_mut().find(|known| known.kind == kind) {
                             known.names.push((name, spans));
                         }
@@ -66,7 +68,12 @@ impl RecoveryService {
                 Err(error) => backup_problem = error.message,
             }
         }
-        Ok(RecoverResponse { newest_backup, backup_problem, ..report(assessment, &names) })
+        Ok(RecoverResponse {
+            newest_backup,
+            backup_problem,
+            backup_names_unknown,
+            ..report(assessment, &names)
+        })
     }
 
     async fn run(

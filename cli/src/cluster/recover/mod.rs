@@ -47,6 +47,8 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> Comma
     let mut plan = call(session, &survey, &request).await?;
     if let Some(target) = local {
         plan.newest_backup = Some(newest_in_directory(&survey, target, args.backup_id.as_deref(), at).await?);
+        // The names are encrypted, and only the nodes have the KEK.
+        plan.backup_names_unknown = true;
     }
     let mut report = RecoverReport::planned(&survey, &request, &plan);
     if !plan.backup_problem.is_empty() {

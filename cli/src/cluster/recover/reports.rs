@@ -39,6 +39,8 @@ pub struct ComparedBackup {
     pub target: String,
     pub id: String,
     pub until: String,
+    /// The names in the backup were not read. `ranges` may lack tables, queues and buckets that only the backup knows.
+    pub names_unknown: bool,
 }
 
 /// Where a range gets its data.
@@ -143,6 +145,7 @@ impl RecoverReport {
                 target: it.target.clone(),
                 id: it.id.clone(),
                 until: time(it.until),
+                names_unknown: response.backup_names_unknown,
             }),
             restored: None,
         }
@@ -197,11 +200,16 @@ impl RecoverReport {
 
     fn backup_line(&self) -> Cell {
         match &self.backup {
-            Some(ComparedBackup { id, target, until }) => {
+            Some(ComparedBackup { id, target, until, .. }) => {
                 format!("compared with backup {id} in {target}, up to {until}").into()
             }
             None => Cell::new(Tone::Warn, "no backup was compared; --backup TARGET names one"),
         }
+    }
+
+    fn unknown_names_line(&self) -> Option<Cell> {
+        let text = "The names in the backup were not read, so this list may lack tables, queues and buckets.";
+        self.backup.as_ref().filter(|backup| backup.names_unknown).map(|_| Cell::new(Tone::Warn, text))
     }
 
     fn group_line(group: &DamagedGroup) -> String {
@@ -252,6 +260,7 @@ impl Report for RecoverReport {
             table = table
                 .line(self.backup_line())
                 .lines(self.losses())
+                .lines(self.unknown_names_line())
                 .line("A transaction with such a write may have taken effect only in other ranges.");
         }
         let transactions = self.transactions.iter().map(|DoubtfulTransaction { id, prepared_at, keys }| {
@@ -287,5 +296,26 @@ impl Report for RecoverReport {
             } else {
                 "Next: add new members under new names, then check with elastickv-admin doctor"
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn says_if_the_names_in_the_backup_are_unknown() {
+        let says_so = |backup_names_unknown| {
+            let response = v1::RecoverResponse {
+                ranges: vec![v1::recover_response::Range::default()],
+                newest_backup: Some(v1::KnownBackup::default()),
+                backup_names_unknown,
+                ..Default::default()
+            };
+            let report =
+                RecoverReport::planned(&Survey::of(Vec::new()), &v1::RecoverRequest::default(), &response);
+            format!("{:?}", report.table()).contains("may lack tables")
+        };
+        assert!(says_so(true) && !says_so(false));
     }
 }

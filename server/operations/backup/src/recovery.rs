@@ -91,8 +91,9 @@ impl RowSource for RowsOfBackup {
 #[derive(Debug)]
 pub struct RecoveryBackup {
     pub known: KnownBackup,
-    /// Its tables, queues and buckets, with their keys. The survivors may have lost their definitions.
-    pub names: Vec<(ContainerKind, String, SpanSet)>,
+    /// Its tables, queues and buckets, with their keys. The survivors may have lost their definitions. `None` if they
+    /// could not be read in time.
+    pub names: Option<Vec<(ContainerKind, String, SpanSet)>>,
 }
 
 impl Backups {
@@ -138,7 +139,7 @@ impl Backups {
         let mut known = KnownBackup::new(target, backup.description());
         known.summary.until = until.unwrap_or(known.summary.until);
         // A long backup must not prevent the recovery. The restore reads the manifests in any case.
-        let names = timeout(TIME_LIMIT / 2, self.names_in(backup, moment)).await.unwrap_or(Ok(Vec::new()))?;
+        let names = timeout(TIME_LIMIT / 2, self.names_in(backup, moment)).await.unwrap_or(Ok(None))?;
         Ok(RecoveryBackup { known, names })
     }
 
@@ -146,14 +147,14 @@ impl Backups {
         &self,
         backup: Backup,
         moment: Moment,
-    ) -> Result<Vec<(ContainerKind, String, SpanSet)>> {
+    ) -> Result<Option<Vec<(ContainerKind, String, SpanSet)>>> {
         let rows = RowsOfBackup { contents: backup.contents(moment).await?, backup };
         let mut all = Vec::new();
         for kind in [ContainerKind::Table, ContainerKind::Queue, ContainerKind::Bucket] {
-            let names = self.parts.formats.names(&rows, kind).await.unwrap_or_default();
+            let Ok(names) = self.parts.formats.names(&rows, kind).await else { return Ok(None) };
             all.extend(names.into_iter().map(|(name, spans)| (kind, name, spans)));
         }
-        Ok(all)
+        Ok(Some(all))
     }
 
     fn may_lack_own_state(&self) -> bool {
