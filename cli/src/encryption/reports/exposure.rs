@@ -4,7 +4,11 @@ use elastickv_proto::v1;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::output::{Cell, Tone};
+use crate::output::{Cell, Tone, states};
+
+states! {
+    pub enum Theft { Disk, Backup, EarlierCopy }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -31,7 +35,7 @@ pub struct ExposureView {
 pub struct ExposureCause {
     pub name: String,
     /// "disk", "backup" or "earlier-copy".
-    pub stolen: &'static str,
+    pub stolen: Theft,
     pub message: String,
     pub remedy: Option<String>,
     /// Whether `doctor` warns about it.
@@ -54,9 +58,9 @@ impl From<v1::Exposure> for ExposureView {
         let causes = exposure.causes.iter().map(|cause| ExposureCause {
             name: cause.name.clone(),
             stolen: match cause.theft() {
-                v1::exposure::Theft::Backup => "backup",
-                v1::exposure::Theft::EarlierCopy => "earlier-copy",
-                v1::exposure::Theft::Disk | v1::exposure::Theft::Unspecified => "disk",
+                v1::exposure::Theft::Backup => Theft::Backup,
+                v1::exposure::Theft::EarlierCopy => Theft::EarlierCopy,
+                v1::exposure::Theft::Disk | v1::exposure::Theft::Unspecified => Theft::Disk,
             },
             message: cause.message.clone(),
             remedy: (!cause.remedy.is_empty()).then(|| cause.remedy.replace("{cli}", "elastickv-admin")),
@@ -100,15 +104,15 @@ impl ExposureView {
                 .map(|it| Cell::from(format!("- {}", it.message)))
         };
         let mut lines = vec![self.disk.sentence("disk")];
-        lines.extend(causes("disk"));
+        lines.extend(causes(Theft::Disk));
         lines.push(self.backup.sentence("backup"));
-        lines.extend(causes("backup"));
-        if causes("earlier-copy").next().is_some() {
+        lines.extend(causes(Theft::Backup));
+        if causes(Theft::EarlierCopy).next().is_some() {
             lines.push(Cell::new(
                 Tone::Warn,
                 "An earlier disk or backup may have secrets that are still in use.",
             ));
-            lines.extend(causes("earlier-copy"));
+            lines.extend(causes(Theft::EarlierCopy));
         }
         lines
     }

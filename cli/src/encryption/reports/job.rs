@@ -17,6 +17,26 @@ states! {
     pub enum JobState { Running, Paused, Cancelled, Finished, Unknown }
 }
 
+/// The steps of a member that the reports treat differently. A newer server may name other steps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MemberActivity {
+    Rows,
+    Paused,
+    Cancelled,
+    Other,
+}
+
+impl MemberActivity {
+    pub fn of(part: &v1::JobPart) -> Self {
+        match part.activity.as_str() {
+            "rows" => Self::Rows,
+            "paused" => Self::Paused,
+            "cancelled" => Self::Cancelled,
+            _ => Self::Other,
+        }
+    }
+}
+
 #[derive(Clone, PartialEq, Debug, Serialize, JsonSchema)]
 pub struct JobReport {
     pub cluster_name: String,
@@ -99,7 +119,7 @@ impl From<&v1::JobMember> for JobMemberView {
         let counted = part.total_rows > 0 || part.done;
         let share = (part.bytes.min(part.total_bytes) * 100).checked_div(part.total_bytes).unwrap_or(100);
         let remaining = part.total_bytes.saturating_sub(part.bytes);
-        let has_eta = part.activity == "rows" && part.speed > 0;
+        let has_eta = MemberActivity::of(&part) == MemberActivity::Rows && part.speed > 0;
         let waiting = part.waiting.as_ref().map(|waiting| waiting.message.clone());
         Self {
             member: member.name.clone(),

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::ExposureView;
+use super::exposure::Theft;
 use crate::output::amounts::counted;
 use crate::output::{Cell, Table, Tone};
 use crate::report::{KekView, Report};
@@ -51,7 +52,7 @@ impl LeakView {
         {
             steps.push(("not all credentials could be checked", "elastickv-admin doctor"));
         }
-        let open = causes.iter().filter(|cause| cause.needs_action || cause.stolen == "backup");
+        let open = causes.iter().filter(|cause| cause.needs_action || cause.stolen == Theft::Backup);
         steps.extend(open.filter_map(|cause| Some((cause.message.as_str(), cause.remedy.as_deref()?))));
         steps.push((
             "the cluster does not track the credentials of a backup target",

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::{FindingView, JudgementView, key_hex};
 use crate::backup::reports::KekNeed;
-use crate::output::{Cell, Table, Tone};
+use crate::output::{Cell, Table, Tone, states};
 use crate::report::Report;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -23,13 +23,17 @@ pub struct SimulationReport {
     pub judgement: JudgementView,
 }
 
+states! {
+    pub enum DataKind { Values, Files, Reads, Snapshot, Log, SetAside, Unknown }
+}
+
 /// Data that is, or may be, encrypted with the key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct Unreadable {
     pub member: String,
     /// The kind of data: "values", "files", "reads", "snapshot", "log" or "set-aside" (leftover files). "unknown" means
     /// that any data on the member may need the key.
-    pub what: &'static str,
+    pub what: DataKind,
     pub because: String,
     /// False if the member has not searched for this data yet.
     #[serde(skip)]
@@ -52,18 +56,18 @@ impl Unreadable {
     fn of(finding: &FindingView) -> Option<Self> {
         let reason = finding.reason.as_deref().filter(|_| finding.blocks())?;
         let what = match reason {
-            "RowsLeft" | "NotCounted" | "CountedBefore" | "RewriteAtWork" => "values",
-            "FilesLeft" => "files",
-            "OlderReads" => "reads",
-            "SnapshotFromBefore" | "SnapshotUnderWay" => "snapshot",
-            "LogFromBefore" | "BeforeKeyFloor" => "log",
-            "Leftovers" => "set-aside",
-            "Unreachable" | "WrongNode" | "ForeignCluster" => "unknown",
+            "RowsLeft" | "NotCounted" | "CountedBefore" | "RewriteAtWork" => DataKind::Values,
+            "FilesLeft" => DataKind::Files,
+            "OlderReads" => DataKind::Reads,
+            "SnapshotFromBefore" | "SnapshotUnderWay" => DataKind::Snapshot,
+            "LogFromBefore" | "BeforeKeyFloor" => DataKind::Log,
+            "Leftovers" => DataKind::SetAside,
+            "Unreachable" | "WrongNode" | "ForeignCluster" => DataKind::Unknown,
             _ => return None,
         };
         let because = finding.message.clone().unwrap_or_default();
         let searched =
-            what != "unknown" && !matches!(reason, "NotCounted" | "CountedBefore" | "RewriteAtWork");
+            what != DataKind::Unknown && !matches!(reason, "NotCounted" | "CountedBefore" | "RewriteAtWork");
         Some(Self { member: finding.member.clone()?, what, because, searched })
     }
 

@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::enum_names::{EncryptionStage, purpose_word};
+use super::job::MemberActivity;
 use super::operation::WaitingView;
 use super::{ExposureView, PolicyView};
 use super::{KeyView, OperationView, Verification, key_hex};
@@ -287,9 +288,11 @@ fn found_clear_rows(facts: &v1::MemberFacts, stage: &v1::EncryptionStage) -> boo
 fn next_of_rewrite<'a>(parts: impl Iterator<Item = &'a v1::JobPart>) -> &'static str {
     // If a member is done and its log has no plaintext, the leader may not have recorded the result yet. Keep this
     // member in the list, so that the hint suggests waiting instead of a new rewrite.
-    let unfinished = |part: &&v1::JobPart| part.activity != "cancelled" && (!part.done || part.log_encrypted);
-    let activities: Vec<&str> = parts.filter(unfinished).map(|part| part.activity.as_str()).collect();
-    match activities.contains(&"paused") {
+    let unfinished = |part: &&v1::JobPart| {
+        MemberActivity::of(part) != MemberActivity::Cancelled && (!part.done || part.log_encrypted)
+    };
+    let activities = Vec::from_iter(parts.filter(unfinished).map(MemberActivity::of));
+    match activities.contains(&MemberActivity::Paused) {
         _ if activities.is_empty() => "elastickv-admin encryption rewrite",
         true => "elastickv-admin encryption rewrite resume",
         false => "elastickv-admin encryption rewrite status --watch",
