@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use elastickv_types::{ErrorReason, PeerAddress, duration_text};
+use elastickv_types::{ClusterId, ErrorReason, PeerAddress, duration_text};
 use tonic::{Code as Grpc, ConnectError, Status, TimeoutExpired};
 use tonic_types::StatusExt;
 
@@ -20,7 +20,7 @@ pub enum RpcFailure {
     /// The TLS handshake failed, so the node has not read the request.
     Untrusted { address: PeerAddress, cause: String },
     /// The node does not have the pinned cluster id. The request was not sent.
-    Foreign { address: PeerAddress, cause: String },
+    Foreign { address: PeerAddress, cause: String, found: Option<ClusterId> },
     /// The request was sent, but no response came in time.
     TimedOut { address: PeerAddress, after: Duration },
     /// The request was sent, but the connection ended before a response.

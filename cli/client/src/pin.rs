@@ -29,7 +29,11 @@ impl ClusterPin {
             None => "it does not belong to a cluster".to_owned(),
         };
         let cause = format!("{found}, but {} pins {}", self.source, self.cluster_id);
-        Err(RpcFailure::Foreign { address: address.clone(), cause })
+        Err(RpcFailure::Foreign {
+            address: address.clone(),
+            cause,
+            found: ClusterId::from_slice(&node.cluster_id),
+        })
     }
 }
 

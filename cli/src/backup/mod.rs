@@ -14,14 +14,16 @@ use std::num::NonZeroU64;
 
 use elastickv_proto::v1;
 use elastickv_proto::v1::follow_job_response::Outcome;
+use futures_util::TryFutureExt;
 
 pub(crate) use job::{BackupTarget, LeaderJob};
 pub(crate) use list::{kek_needs, known};
 
-use self::args::{BackupCommand, CreateArgs};
+use self::args::{BackupCommand, CreateArgs, SourceArgs};
 use self::reports::{BackupReport, BackupView};
+use crate::args::credentials::quoted;
 use crate::client::{Session, backup_rpc};
-use crate::error::ExitStatus;
+use crate::error::{CliError, Code, ExitStatus};
 use crate::report::CommandOutput;
 use crate::runner::leader::find_leader;
 use crate::runner::{CommandResult, CommandRunner};
@@ -34,9 +36,13 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &BackupCommand) -> E
         BackupCommand::Create(args) => runner.show(create(session, args)).await,
         BackupCommand::List(args) => runner.show(list::run(session, args)).await,
         BackupCommand::Restore(args) if args.cancel => runner.show(restore::cancel(session, args)).await,
-        BackupCommand::Restore(args) => runner.show(restore::run(session, ui, args)).await,
+        BackupCommand::Restore(args) => {
+            runner.show(restore::run(session, ui, args).map_err(naming_target(&args.source))).await
+        }
         BackupCommand::Verify(args) => runner.show(verify::run(session, args)).await,
-        BackupCommand::Drill(args) => runner.show(drill::run(session, args)).await,
+        BackupCommand::Drill(args) => {
+            runner.show(drill::run(session, args).map_err(naming_target(&args.source))).await
+        }
     }
 }
 
@@ -54,5 +60,17 @@ async fn create(session: &Session, args: &CreateArgs) -> CommandResult<BackupRep
     match job.run("backing up", &request, backup_rpc::create_backup).await? {
         Outcome::Created(backup) => Ok(CommandOutput::read(BackupReport(BackupView::from(&backup)))),
         Outcome::Restored(_) => Err(job::other_outcome()),
+    }
+}
+
+/// Inserts the target into the hint of an error. Without a target, `backup list` shows that of the schedule.
+fn naming_target(source: &SourceArgs) -> impl FnOnce(CliError) -> CliError + use<> {
+    // An invalid URL may contain a secret.
+    let target = source.target.as_deref().and_then(|target| BackupTarget::parse(target).ok());
+    move |error| match error.code() {
+        Code::BackupIncomplete | Code::BackupCutShort => {
+            error.fill("TARGET", target.map(|target| quoted(&target.to_string())).unwrap_or_default())
+        }
+        _ => error,
     }
 }

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use super::BackupTarget;
 use super::args::VerifyArgs;
 use super::reports::{BackupView, VerifiedBackup, VerifyReport};
+use crate::args::credentials::quoted;
 use crate::client::Session;
 use crate::error::{CliError, Code};
 use crate::output::amounts::Decimal;
@@ -47,7 +48,7 @@ pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<V
         // A damaged backup must not hide the intact ones.
         failures.extend(verified.await.err().map(|error| (listed.id, error)));
     }
-    match summarize(failures) {
+    match summarize(failures).map(|error| error.fill("TARGET", quoted(&target.to_string()))) {
         Some(error) if backups.is_empty() => Err(error),
         problem => Ok(CommandOutput::read(VerifyReport { backups }).with_problem(problem)),
     }

@@ -160,7 +160,13 @@ impl ClusterAccess {
             RpcFailure::Untrusted { address, .. } => {
                 CliError::new(Code::TlsFailed, text + &self.source_of(address))
             }
-            RpcFailure::Foreign { .. } => CliError::new(Code::PinnedOtherwise, text),
+            RpcFailure::Foreign { found, .. } => {
+                let error = CliError::new(Code::PinnedOtherwise, text);
+                match self.context.as_ref().zip(*found) {
+                    Some((context, id)) => error.fill("NAME", context).fill("ID", id),
+                    None => error.hint("check the endpoints; each of them must be a member of the cluster"),
+                }
+            }
             RpcFailure::TimedOut { address, .. } | RpcFailure::Broken { address, .. } => {
                 CliError::new(Code::NoAnswer, text + &self.source_of(address))
             }

@@ -39,7 +39,13 @@ pub(crate) async fn promote(session: &Session, args: &PromoteArgs) -> CommandRes
     };
     let plan = CallPlan::write(leader_target(&survey));
     let response = session.call(plan, &request, rpc::promote_learner).await;
-    let hint = format!("{{cli}} cluster wait --for learner-caught-up={}", entry.name);
+    // Waiting does not help if the cluster itself has not reached the given index.
+    let applied = survey.leader().and_then(SurveyedMember::control).map_or(u64::MAX, |leader| leader.applied);
+    let hint = if request.min_applied_index > applied {
+        format!("use a lower --min-applied-index; the leader has applied index {applied}")
+    } else {
+        format!("{{cli}} cluster wait --for learner-caught-up={}", entry.name)
+    };
     let response = response.map_err(|error| match error.code() {
         Code::LaggingLearner => error.hint(hint),
         _ => error,
@@ -87,7 +93,12 @@ pub(crate) async fn remove(
     confirm(session, ui, &step).await?;
     super::drain::move_replicas_away(session, &survey, member).await?;
     session.progress().say(format!("removing {}", entry.name));
-    let response = send_removal(&entry.name).await?.message;
+    let silent_voter = survey.members.iter().find(|other| other.entry.voter && other.facts().is_none());
+    let name_silent_voter = |error: CliError| match silent_voter {
+        Some(silent) if error.code() == Code::QuorumLoss => error.fill("NAME", &silent.entry.name),
+        _ => error,
+    };
+    let response = send_removal(&entry.name).await.map_err(name_silent_voter)?.message;
     Ok(changed(MembershipStep::Remove, &survey, (&entry.name, &entry.address), &response))
 }
 

@@ -25,13 +25,14 @@ pub(crate) async fn run(
         let saved = document.contexts.get(&args.name);
         let (step, entry) = match saved {
             Some(_) if !args.replace => {
-                let hint = format!("{{cli}} context show {}   # then add --replace to change it", args.name);
+                let hint =
+                    format!("elastickv-admin context show {}   # then add --replace to change it", args.name);
                 let text = format!("context {} already exists", args.name);
                 return Err(CliError::new(Code::ContextExists, text).hint(hint));
             }
             Some(saved) => (ContextStep::Replaced, merge(given, saved.clone(), settings, args)),
             None if !settings.is_named() => {
-                let hint = "{cli} context add NAME --endpoint HOST:PORT";
+                let hint = format!("{{cli}} context add {} --endpoint HOST:PORT", args.name);
                 return Err(CliError::new(Code::Usage, "a context needs an endpoint").hint(hint));
             }
             None => (ContextStep::Added, given),

@@ -58,6 +58,12 @@ impl CliError {
         self
     }
 
+    /// Replaces a placeholder in the hint, such as `NAME`, with its value.
+    pub fn fill(self, placeholder: &str, value: impl std::fmt::Display) -> Self {
+        let hint = self.hint_text("{cli}").replace(&format!(" {placeholder}"), &format!(" {value}"));
+        self.hint(hint)
+    }
+
     /// Sets the code of the underlying cause. The printed error then tells the user to run `explain` for the cause.
     pub fn caused_by(mut self, cause: Code) -> Self {
         self.cause = Some(cause);

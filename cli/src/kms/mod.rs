@@ -19,7 +19,15 @@ use crate::runner::{CommandResult, CommandRunner};
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &KmsCommand) -> ExitStatus {
     match command {
         KmsCommand::Generate(args) => runner.show(async { generate(runner.session, args) }).await,
-        KmsCommand::Check(args) => runner.show(check::run(runner.session, args)).await,
+        KmsCommand::Check(args) => {
+            let again = |error: CliError| match error.code() {
+                Code::KekUnusable => {
+                    error.hint("fix the problem shown in the message, then run the command again")
+                }
+                _ => error,
+            };
+            runner.show(async { check::run(runner.session, args).await.map_err(again) }).await
+        }
         KmsCommand::Policy(args) => runner.show(async { policy(args) }).await,
         KmsCommand::ListSchemes => {
             runner.show(async { Ok(CommandOutput::read(KekSchemesReport::default())) }).await

@@ -97,8 +97,10 @@ async fn change(
         "{{cli}} user show {name}   # if new secrets were lost, use `user rotate`"
     ));
     let request = v1::ChangeUserRequest { name: name.clone(), change: Some(change) };
-    let done =
-        session.call(CallPlan::write(leader_target(&survey)), &request, rpc::change_user).await?.message;
+    let name_user =
+        |error: CliError| if error.code() == Code::UserExists { error.fill("NAME", &name) } else { error };
+    let done = session.call(CallPlan::write(leader_target(&survey)), &request, rpc::change_user).await;
+    let done = done.map_err(name_user)?.message;
     warn_of_unconfirmed(session, &done.unconfirmed_members);
     if !done.authenticates {
         let text = "the nodes have no TLS, so they identify no client and enforce no grant";
@@ -124,7 +126,9 @@ async fn effects(session: &Session, name: &str, change: &Change) -> Result<Vec<S
     let is_new = matches!(change, Change::Add(_));
     match show(session, name).await {
         Ok(_) if is_new => {
-            return Err(CliError::new(Code::UserExists, format!("the user {name} already exists")));
+            return Err(
+                CliError::new(Code::UserExists, format!("the user {name} already exists")).fill("NAME", name)
+            );
         }
         Err(error) if !is_new || error.code() != Code::UnknownUser => return Err(error),
         _ => {}

@@ -7,7 +7,7 @@ use elastickv_proto::v1;
 use super::{Finding, Severity};
 use crate::backup::reports::{BackupState, BackupsReport};
 use crate::encryption::reports::OperationView;
-use crate::error::Code;
+use crate::error::{Code, Warning};
 use crate::output::amounts::{duration_text, unix_ms};
 
 /// Operations and jobs that take longer than this are reported. Most operations take seconds, or minutes if a member
@@ -69,7 +69,8 @@ pub fn of_backups(report: &BackupsReport) -> Vec<Finding> {
     let Some(cluster) = &report.cluster else { return Vec::new() };
     let is_damaged = report.backups.iter().any(|backup| backup.state == BackupState::Damaged);
     let severity = if cluster.hold_expired || is_damaged { Severity::Fault } else { Severity::Warning };
-    let found = report.warnings().into_iter().map(|warning| Finding::of(&warning).with_severity(severity));
+    let found =
+        report.warnings().into_iter().map(|warning| of_backup_warning(&warning).with_severity(severity));
     let restoring =
         cluster.restoring.then(|| Finding::new(Code::RestoreGoesOn, "backups", "a restore is running"));
     let recovering = cluster.recovering.then(|| {
@@ -79,6 +80,20 @@ pub fn of_backups(report: &BackupsReport) -> Vec<Finding> {
             .with_try("{cli} cluster recover --dry-run   # then run it without --dry-run")
     });
     found.chain(restoring).chain(recovering).collect()
+}
+
+fn of_backup_warning(warning: &Warning) -> Finding {
+    let finding = Finding::of(warning);
+    match (finding.code, finding.subject.as_str()) {
+        (Code::BackupUnverified, "backups") => {
+            finding.with_try("check the target, or raise the --verify-rate of `backup schedule`")
+        }
+        (Code::BackupUnverified, id) => {
+            let advice = finding.r#try.replace("delete ID", &format!("delete {id}"));
+            finding.with_try(advice)
+        }
+        _ => finding,
+    }
 }
 
 #[cfg(test)]

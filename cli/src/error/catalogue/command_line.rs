@@ -96,7 +96,7 @@ super::entries! {
     ContextExists 14 Refused {
         title: "the context already exists",
         state: "nothing was changed",
-        hint: "{cli} context show NAME   # then add --replace to change it",
+        hint: "elastickv-admin context show NAME   # then add --replace to change it",
         story: "`context add` changes an existing context only with --replace. With --replace, the settings that you \
                 omit stay unchanged.",
     }

@@ -69,7 +69,7 @@ super::entries! {
     LeaderMoved 1009 NotConnected {
         title: "the leader could not be found",
         state: "nothing was changed",
-        hint: "{cli} cluster wait --for leader",
+        hint: "{cli} cluster wait --for leader   # if only this machine cannot reach the leader, use another one",
         story: "No node answered as the leader, but the cluster may still have one. An election may be in progress, \
                 the members may advertise wrong addresses, or your machine may be too busy or cut off. An encryption \
                 operation can also end with this error if the leader changes before its first step. Run the command \

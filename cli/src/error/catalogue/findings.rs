@@ -33,7 +33,7 @@ super::entries! {
     StageFailed 2004 FaultFound {
         title: "a stage of the demo has failed",
         state: "only the cluster of the demo was affected",
-        hint: "{cli} demo --keep   # then read the logs of the nodes in its directory",
+        hint: "run the command again with --keep, then read the logs of the nodes in its directory",
         story: "The demo checks the result of each stage. The message names the stage and shows what was wrong. \
                 Without --keep, the directories and logs of the demo nodes are deleted.",
     }

@@ -49,7 +49,7 @@ super::entries! {
     UserExists 1106 Refused {
         title: "the name of the user is taken",
         state: "nothing was changed",
-        hint: "choose another name; to get new secrets for a user, run `user rotate`",
+        hint: "choose another name; to get new secrets for this user: {cli} user rotate NAME",
         story: "A user or an entry of the access file already has this name. Names must be unique, because the audit \
             log and client certificates identify a caller by its name.",
     }
@@ -82,7 +82,7 @@ super::entries! {
     UsersUnprotected 1110 Warnings {
         title: "the cluster does not protect its users",
         state: "the change was made",
-        hint: "set up TLS, run `encryption enable`, and then `user rotate`",
+        hint: "set up TLS, then: {cli} encryption enable   # afterwards, replace the secrets with `user rotate`",
         story: "A node without TLS identifies no client, so every client may do everything. A cluster without \
             encryption stores the secrets of access keys as plaintext, like any other value. Tokens are always stored \
             as hashes.",

@@ -4,7 +4,7 @@ super::entries! {
     GateRefused 1201 Refused {
         title: "a preflight check has failed",
         state: "nothing was changed",
-        hint: "fix the listed problems, then: {cli} encryption OPERATION --dry-run",
+        hint: "fix the listed problems, then run the command again",
         story: "Before an encryption operation, the leader checks every member. Each member must answer, support the \
                 cluster version, and have encryption enabled. Each member must also have the same KEK and the same encryption \
                 state as the leader. If a member is down, start it or remove it. You can run the same checks at any \
@@ -14,7 +14,7 @@ super::entries! {
     GateWarns 1202 Warnings {
         title: "a preflight check has a warning",
         state: "the operation is allowed",
-        hint: "{cli} encryption OPERATION --dry-run",
+        hint: "correct the problem in the message; it does not prevent the operation",
         story: "Nothing prevents the operation, but there is a risk. For example, disk space is low, the clocks \
                 differ, or a member is down. A member that is down gets the new DEK when it returns. A check also \
                 warns if a node is close to its limit of 65,535 restarts with one DEK.",
@@ -37,7 +37,7 @@ super::entries! {
     WrongNode 1205 Refused {
         title: "an unexpected node answers at this address",
         state: "nothing was changed",
-        hint: "{cli} cluster status   # and compare the addresses",
+        hint: "correct the name or the address; the message says which node answers there",
         story: "A node answers at the member's address, but its name or its data directory is wrong. Either the \
                 address is wrong, or the disk of the member was replaced. If the disk was replaced, remove the member \
                 and add the node under a new name.",
@@ -185,15 +185,15 @@ super::entries! {
     HandOverFailed 1228 Refused {
         title: "the leadership transfer has failed",
         state: "no data is affected; a leader election may follow",
-        hint: "{cli} cluster wait --for leader   # then run the command again",
+        hint: "{cli} cluster status   # the new leader must run, and must have caught up",
         story: "The leader asked a voter to take over, but the voter did not become the leader in time. The cluster \
                 accepts writes again as soon as it has a leader. The old leader may be elected again.",
     }
     PinnedOtherwise 1229 Refused {
         title: "the node's cluster id differs from the cluster id in the context",
         state: "nothing was changed; the command only asked for the cluster id",
-        hint: "{cli} context test   # if the cluster was replaced on purpose: \
-               context add NAME --endpoint HOST:PORT --pin --replace",
+        hint: "check the endpoints; if the cluster was replaced on purpose: elastickv-admin context add NAME \
+               --cluster-id ID --replace",
         story: "The context was created with --pin or --cluster-id, so it accepts only one cluster. The node at the \
                 endpoint belongs to another cluster. Perhaps the address was reassigned, a tunnel points to the wrong \
                 host, or the cluster was recreated. The command does not try other endpoints. Correct this endpoint \

@@ -51,7 +51,7 @@ super::entries! {
     KeksDiffer 1508 Warnings {
         title: "members use different KEKs",
         state: "data is safe; this is normal while the KEK is being replaced",
-        hint: "{cli} encryption replace-kek   # run it when all nodes have both the new and the previous KEK",
+        hint: "{cli} encryption status -o wide   # shows the KEKs; give all nodes the same kek and kek-previous",
         story: "To replace the KEK, set `kek: NEW` and `kek-previous: OLD` in the configuration file of each node. The \
                 nodes load these settings while they run.",
     }
