@@ -77,6 +77,15 @@ impl TestCa {
         Ok(authority)
     }
 
+    /// Write the certificate and the key of the CA, as `certs ca` does.
+    pub fn export(&self, dir: &Path) -> Result<()> {
+        fs::create_dir_all(dir)?;
+        fs::copy(self.certificate(), dir.join("ca.crt"))?;
+        let key = dir.join("ca.key");
+        fs::write(&key, self.issuer.key().serialize_pem())?;
+        Ok(fs::set_permissions(key, std::os::unix::fs::PermissionsExt::from_mode(0o600))?)
+    }
+
     pub fn dir(&self) -> &Path {
         &self.dir
     }

@@ -12,7 +12,7 @@ use crate::process::locked;
 use crate::workspace;
 
 const COMMANDS: &str = "commands.txt";
-const ERRORS: &str = "errors.txt";
+pub const ERRORS: &str = "errors.txt";
 pub const SCREENS: &str = "screens.txt";
 /// Exit statuses of successful commands: 0 means "done", and 10 means "nothing to do".
 const SUCCESSFUL: [i32; 2] = [0, 10];
@@ -95,7 +95,7 @@ fn path(file: &str) -> PathBuf {
 }
 
 /// Read the sections of a file. Each begins with a line `=== NAME`.
-fn read(file: &str) -> Result<Sections> {
+pub fn read(file: &str) -> Result<Sections> {
     let text = fs::read_to_string(path(file)).with_context(|| format!("cannot read {file}"))?;
     let text = format!("\n{text}");
     let sections = text.split("\n=== ").skip(1).filter_map(|section| section.split_once('\n'));
@@ -143,7 +143,7 @@ fn difference(expected: &str, actual: &str) -> String {
 }
 
 /// The source code of all tests.
-fn sources(directory: &Path) -> Result<String> {
+pub fn sources(directory: &Path) -> Result<String> {
     let mut text = String::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();

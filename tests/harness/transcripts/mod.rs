@@ -6,10 +6,12 @@
 //! `jsonschema` ([`schemas`]).
 //!
 //! A test that causes an error can also record its output. [`Operator::expect_error`] names the error code, and
-//! [`Operator::compare_with_golden`] compares the output at the end.
+//! [`Operator::compare_with_golden`] compares the output at the end. [`Operator::advice`] runs the command that the
+//! error advises, and checks that it helps ([`advice`]).
 
 #![allow(clippy::indexing_slicing, reason = "a panic fails the test")]
 
+mod advice;
 mod golden;
 mod normalize;
 mod operator;
@@ -18,6 +20,7 @@ mod recorded;
 mod schemas;
 mod terminal;
 
+pub use advice::{Advice, check_advice_is_followed};
 pub use golden::{check_completeness, compare_commands, exit_statuses};
 pub use operator::{Operator, tls_flags};
 pub use recorded::RecordedCommand;

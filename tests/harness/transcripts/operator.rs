@@ -31,6 +31,8 @@ pub struct Operator {
     placeholders: Vec<(String, String)>,
     environment: Vec<(String, String)>,
     recorded: Vec<RecordedCommand>,
+    /// The command line and the document of each recorded run with JSON output, without placeholders.
+    reports: Vec<(String, Value)>,
     /// Terminal screens.
     captures: Sections,
     /// Failed expectations. They are reported together at the end of the test.
@@ -47,6 +49,7 @@ impl Operator {
             placeholders: vec![(home.display().to_string(), HOME.to_owned())],
             environment: Vec::new(),
             recorded: Vec::new(),
+            reports: Vec::new(),
             captures: Sections::new(),
             failures: Vec::new(),
         };
@@ -79,6 +82,21 @@ impl Operator {
 
     pub fn recorded(&self) -> &[RecordedCommand] {
         &self.recorded
+    }
+
+    /// The last recorded run with JSON output that was expected to have this code.
+    pub(super) fn last_report(&self, code: &str) -> Option<(String, Value)> {
+        let runs = self.recorded.iter().filter(|run| run.document.is_some()).zip(&self.reports);
+        runs.filter(|(run, _)| run.code.as_deref() == Some(code)).last().map(|(_, report)| report.clone())
+    }
+
+    /// The expectations that have failed so far.
+    pub fn failures(&self) -> &[String] {
+        &self.failures
+    }
+
+    pub(super) fn add_failure(&mut self, failure: String) {
+        self.failures.push(failure);
     }
 
     /// Replace a text with a placeholder in everything that is recorded.
@@ -227,6 +245,7 @@ impl Operator {
             self.failures
                 .push(format!("{line}: {}, expected {status}\n{}\n{err}", output.status, document["error"]));
         }
+        self.reports.push((line.to_owned(), document.clone()));
         let text = self.with_placeholders(&out);
         let line = format!("{} -o json", self.with_placeholders(line));
         let recorded = RecordedCommand { line, status, text, document: Some(document.clone()), code: None };

@@ -122,6 +122,7 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     cluster.kill(&[lagging, removed])?;
     process.change(|config| *config = original);
     cluster.start(lagging)?;
+    operator.advice("EK-1212").leads_to("EK-1206");
     let leader = cluster.settle(TIMEOUT).await?;
     rejected(try_add_learner(&cluster, leader, removed, 0).await?, "NodeNameUsed")?;
     cluster.check_digests().await?;

@@ -171,9 +171,17 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
             .await
             .with_context(|| format!("{problem:?}"))?;
         problem.check_warning(&mut operator)?;
+        if problem == MemberProblem::WrongKek {
+            operator.advice("EK-1508").shows("n3.kek");
+            operator.advice("EK-1507").printed_by("doctor").shows("n3.kek");
+        }
         cluster.set_clock_offset(third, 0)?;
         let original = original.clone();
         cluster.node(third).process.change(move |config| config.arguments = original);
+        if problem == MemberProblem::EncryptionDisabled {
+            restart_with(&cluster, third, &[]).await?;
+            operator.advice("EK-1247").resolves();
+        }
     }
     let page = cluster.node(leader).http("/metrics").await?.body;
     for (check, _) in MemberProblem::ALL.map(MemberProblem::expected_finding) {

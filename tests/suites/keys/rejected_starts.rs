@@ -94,6 +94,12 @@ async fn startup_checks_run_in_a_fixed_order() -> Result<()> {
     let mut operator = Operator::at(&cluster.scratch().join("operator"))?;
     operator.add_placeholder(cluster.scratch().display(), "/var/lib/elastickv");
     operator.expect_error("EK-1401", &doctor, 9)?;
+    // A repair would use an epoch of the node, so it gets a copy.
+    let copy = cluster.scratch().join("copy");
+    elastickv_tests::process::run(
+        std::process::Command::new("cp").arg("-a").args([&cluster.nodes()[0].data_dir, &copy]),
+    )?;
+    operator.advice("EK-1401").printed_by(&format!("doctor --data-dir {}", copy.display())).resolves();
     directory.write_sidecar(good)?;
     let original = fs::read_to_string(directory.sidecar_path())?;
     let newer_version = original.replacen("\"version\": 1,", "\"version\": 9,", 1);
@@ -192,6 +198,7 @@ async fn the_previous_kek_unwraps_older_keys() -> Result<()> {
     let mut operator = Operator::of(&cluster)?;
     operator.run_successfully("encryption rewrap-deks")?;
     operator.expect_error("EK-1509", "encryption status", 0)?;
+    operator.advice("EK-1509").resolves_soon().await;
     operator.compare_with_golden()?;
     cluster.finish().await
 }

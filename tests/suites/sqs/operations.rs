@@ -40,7 +40,9 @@ async fn operators_inspect_redrive_purge_and_restore_queues() -> Result<()> {
     ensure!(client.depth("jobs").await? == [1, 0, 0] && client.depth("jobs-failed").await? == [0; 3]);
     operator.record("sqs redrive jobs-failed --cancel", 0)?;
     operator.expect_error("EK-1929", "sqs show job", 2)?;
+    operator.advice("EK-1929").shows("jobs");
     operator.expect_error("EK-1930", "sqs redrive jobs", 3)?;
+    operator.advice("EK-1930").shows("jobs-failed");
     client.send("jobs-failed", "sent directly").await?;
     operator.expect_error("EK-1931", "sqs redrive jobs-failed", 7)?;
     operator.record(&format!("sqs purge jobs-failed {YES}"), 0)?;

@@ -35,9 +35,13 @@ pub fn run_all(trial: &mut Trial) -> Result<()> {
         operator.add_placeholder(format!("127.0.0.1{number}"), &format!("10.0.0.1{number}"));
     }
     operator.expect_error("EK-1105", "user show shoe", 2)?;
+    operator.advice("EK-1105").shows("shop");
     operator.expect_error("EK-1106", "user add shop", 3)?;
+    operator.advice("EK-1106").shows("Token");
     operator.expect_error("EK-1107", "user grant shop read=kv:new write=redis:a*b", 2)?;
+    operator.advice("EK-1107").shows("write=");
     operator.expect_error("EK-1109", "user can shop read kv:new", 9)?;
+    operator.advice("EK-1109").resolves();
     operator.record_text("user remove shop", 0)?;
     operator.record_json("user remove prometheus", 0).map(drop)
 }
@@ -52,6 +56,7 @@ pub async fn run_quota_commands(trial: &mut Trial) -> Result<()> {
     operator.record("cluster resolve table:shop-orders", 0)?;
     operator.record("quota list", 0)?;
     operator.expect_error("EK-1111", "kv put prices/tea 4", 3)?;
+    operator.advice("EK-1111").shows("kv:prices/*");
     operator.expect_error("EK-1112", "quota set redis:shop:* 1GiB", 2)?;
     operator.record("quota remove kv:prices/*", 0).map(drop)
 }
@@ -77,7 +82,7 @@ async fn an_existing_cluster_is_encrypted_and_keeps_an_administrator() -> Result
 
     let (line, begin) = ("encryption enable --yes --expect-cluster test", operator.recorded().len());
     operator.run_successfully("encryption enable-storage-envelope --yes --expect-cluster test")?;
-    operator.record_text(line, 0)?;
+    operator.advice("EK-1110").recorded().resolves();
     let again = operator.record_json(line, 0)?;
     ensure!(again["changed"] == false && again["data"]["fully_encrypted"] == true, "{again}");
     transcripts::compare_commands(&operator.recorded()[begin..])?;
@@ -86,6 +91,7 @@ async fn an_existing_cluster_is_encrypted_and_keeps_an_administrator() -> Result
     let is_refused = async || operator.run_successfully("user list").is_err();
     wait::until_true("the new access file", TIMEOUT, is_refused).await?;
     operator.expect_error("EK-1108", "user remove boss --token-file boss.token", 3)?;
+    operator.advice("EK-1108").with("NAME", "deputy").resolves();
     operator.compare_with_golden()?;
     cluster.abandon();
     Ok(())

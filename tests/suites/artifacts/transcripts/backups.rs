@@ -74,7 +74,9 @@ async fn commands(operator: &mut Operator, cluster: &Cluster, target: &Path) -> 
     operator.record_json(&format!("backup restore people --prefix colour --at newest {YES}"), 0)?;
     deletions(operator)?;
     operator.expect_error("EK-2210", &format!("backup restore --at 2026-01-01T00:00:00Z {YES}"), 3)?;
+    operator.advice("EK-2210").shows("Restorable");
     operator.expect_error("EK-2211", &format!("backup restore --table orders --at newest {YES}"), 3)?;
+    operator.advice("EK-2211").shows("Restorable");
     operator.expect_error("EK-2209", &format!("backup restore plain {YES}"), 3)?;
     operator.expect_error("EK-2209", &format!("backup verify plain --kek {kek}"), 3)?;
     operator.run_successfully("backup verify plain")?;
@@ -111,6 +113,7 @@ fn deletions(operator: &mut Operator) -> Result<()> {
 
 async fn invalid_targets(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-2201", "backup create ftp://example.com/backups", 2)?;
+    operator.advice("EK-2201").shows("s3://");
     operator.expect_error("EK-2202", "backup create file:///proc/backups", 6)?;
     fs::create_dir(operator.home().join("used"))?;
     fs::write(operator.home().join("used/notes.txt"), "")?;
@@ -144,13 +147,18 @@ fn first_entry(dir: &Path) -> Result<std::path::PathBuf> {
 fn damaged_objects(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     let object = first_entry(&first_entry(&operator.home().join("programs"))?.join("data"))?;
     let verify = format!("backup verify programs --kek {}", kek::uri(&cluster.kek_file()));
+    let list = operator.run_json("backup list programs")?;
+    let id = list["data"]["backups"][0]["id"].as_str().context("no backup")?.to_owned();
     let length = fs::read(&object)?.len();
     fs::write(&object, vec![0; length])?;
     operator.expect_error("EK-2207", &verify, 9)?;
     fs::write(&object, [0])?;
     operator.expect_error("EK-2206", &verify, 9)?;
+    operator.advice("EK-2206").shows(&id);
     fs::remove_file(&object)?;
     operator.expect_error("EK-2205", &verify, 9)?;
+    operator.advice("EK-2205").shows(&id);
+    operator.advice("EK-2205").printed_by(&format!("backup restore programs {YES}")).shows(&id);
     operator
         .expect_error("EK-1701", &format!("doctor --data-dir {}", cluster.node(FIRST).data_dir.display()), 11)
         .map(drop)
@@ -173,6 +181,9 @@ async fn interrupted_restores(operator: &mut Operator) -> Result<()> {
                 operator.run_successfully("backup restore --cancel")?;
             }
             let output = restore.wait_with_output()?;
+            if code == "EK-2213" {
+                operator.advice("EK-2213").printed_by("doctor").choosing("--cancel").resolves();
+            }
             operator.run_successfully("backup restore --cancel")?;
             if format.is_empty() {
                 operator.record_text_output(&line, &output, status);
@@ -187,6 +198,7 @@ async fn interrupted_restores(operator: &mut Operator) -> Result<()> {
 
 async fn recovery(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     operator.expect_error("EK-2216", "cluster recover --lost n2,n3 --dry-run", 3)?;
+    operator.advice("EK-2216").shows("n2");
     operator.run_successfully(&format!("backup schedule {YES}"))?;
     wait_until_covered(cluster).await?;
     operator.run_successfully("backup schedule --every 1h")?;
@@ -202,5 +214,7 @@ async fn recovery(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
         backups[5].is_object() && (3..=5).all(is_verified)
     })
     .await?;
-    operator.expect_error("EK-2220", "backup list", 0).map(drop)
+    operator.expect_error("EK-2220", "backup list", 0)?;
+    operator.advice("EK-2220").resolves();
+    Ok(())
 }

@@ -126,9 +126,10 @@ async fn cluster_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     operator.add_node_placeholders(fourth.0, address, cluster.node(fourth).http_address);
     cluster.wait_for_answer(fourth, TIMEOUT).await?;
     new_nodes::waiting_node_errors(operator, cluster, &address.to_string())?;
-    operator.run_successfully(&format!("cluster add n4={address} --learner"))?;
+    new_nodes::add_as_advised(operator, cluster)?;
     new_nodes::learner_errors(operator)?;
-    operator.record("cluster promote n4", 0)?;
+    operator.record_json("cluster promote n4", 0)?;
+    operator.run_successfully("cluster transfer-leader n1")?;
     operator.record_text("cluster remove n4 --yes --expect-cluster test", 0)?;
     operator.record_json("cluster remove n4 --yes --expect-cluster test", 0)?;
     operator.expect_error("EK-1206", &format!("cluster add n4={address} --no-wait"), 3)?;
@@ -160,7 +161,9 @@ async fn encryption_commands(operator: &mut Operator) -> Result<()> {
     operator.record("encryption history", 0)?;
     operator.record("encryption report", 0)?;
     operator.capture_until_exit("encryption-status", "encryption status", 0).await?;
-    operator.expect_error("EK-1249", "encryption disable", 3).map(drop)
+    operator.expect_error("EK-1249", "encryption disable", 3)?;
+    operator.advice("EK-1249").explained().shows("new cluster");
+    Ok(())
 }
 
 fn key(operator: &Operator, state: &str) -> Result<String> {
@@ -183,7 +186,7 @@ async fn rewrite_commands(operator: &mut Operator) -> Result<()> {
     let unconfirmed = operator.run_json(&format!("encryption retire-dek --key-id {retiring} --prepare"))?;
     let hint = unconfirmed["error"]["try"].as_str().unwrap_or_default();
     ensure!(hint.ends_with(" --prepare --yes --expect-cluster test"), "{unconfirmed}");
-    operator.record_text(&format!("encryption retire-dek --key-id {retiring} --prepare {YES}"), 0)?;
+    operator.advice("EK-1201").recorded().resolves();
     operator.record_json(&format!("encryption retire-dek --key-id {retiring} {YES}"), 0)?;
     operator.run_successfully("encryption rotate-dek --purpose storage")?;
     let retiring = key(operator, "retiring")?;
@@ -206,6 +209,7 @@ async fn rewrite_commands(operator: &mut Operator) -> Result<()> {
 
 fn diagnostic_commands(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-2012", "doctor", 0)?;
+    operator.advice("EK-2012").shows("--host");
     operator.record("cluster log-level", 0)?;
     // The text depends on the timing. cli/tests/golden has an example.
     operator.record_json("cluster activity", 0)?;
@@ -228,9 +232,11 @@ async fn offline_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     fs::remove_file(&sidecar)?;
     cluster.node(third).remove_copies()?;
     operator.expect_error("EK-1402", &format!("doctor --data-dir {directory}"), 9)?;
+    operator.advice("EK-1402").resolves();
     fs::write(&sidecar, &content[..content.len() / 2])?;
     operator.expect_error("EK-1406", &format!("doctor --data-dir {directory}"), 9)?;
-    operator.record(&format!("encryption resync-sidecar --data-dir {directory}"), 0)?;
+    operator.advice("EK-1406").recorded().resolves();
+    operator.record_json(&format!("encryption resync-sidecar --data-dir {directory}"), 0)?;
     damaged_directories(operator, cluster, third)?;
     let kek = cluster.kek_file();
     operator.expect_error(
@@ -244,6 +250,7 @@ async fn offline_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     cluster.start(third)?;
     cluster.settle(TIMEOUT).await?;
     operator.expect_error("EK-1220", "cluster status", 0)?;
+    operator.advice("EK-1220").shows(&OTHER_BUILD[..7]);
     ensure!(cluster.terminate(third).await?.success());
     cluster.node(third).process.change(|config| config.binary = own);
     cluster.start(third)?;
@@ -273,7 +280,7 @@ fn damaged_directories(operator: &mut Operator, cluster: &Cluster, index: NodeIn
 }
 
 /// Invert every bit of every file.
-fn invert_all_files(path: &Path) -> Result<()> {
+pub fn invert_all_files(path: &Path) -> Result<()> {
     if path.is_dir() {
         return fs::read_dir(path)?.try_for_each(|entry| invert_all_files(&entry?.path()));
     }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::certificates::{CertificateSpec, replace_file};
+use elastickv_tests::certificates::{CertificateFiles, CertificateSpec, replace_file};
 use elastickv_tests::cluster::{Cluster, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::{Operator, tls_flags};
@@ -51,18 +51,30 @@ fn invalid_arguments(operator: &mut Operator) -> Result<()> {
     ] {
         operator.expect_error(code, line, 2)?;
     }
-    Ok(())
+    operator.advice("EK-0001").shows("status");
+    operator.advice("EK-0002").shows("n3");
+    operator.advice("EK-0004").shows("hex");
+    operator.advice("EK-0005").shows("EK-1003");
+    operator.advice("EK-0017").shows("ClusterStatus");
+    operator.advice("EK-1244").shows("retire-dek");
+    operator.advice("EK-1301").shows("retired");
+    operator.advice("EK-0020").shows("debug");
+    operator.advice("EK-1503").shows("file:");
+    operator.run_successfully("cluster log-level --reset")
 }
 
 fn contexts(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     operator.expect_error("EK-0013", "context use prod", 2)?;
+    operator.advice("EK-0013").shows("test");
     operator.expect_error("EK-0014", "context add test --endpoint a.example:1", 3)?;
+    operator.advice("EK-0014").shows(&cluster.nodes()[0].address.to_string());
     let endpoint = cluster.nodes()[0].address;
     let tls_options = tls_flags(cluster.authority()?, cluster.authority()?.owner());
     let other = "0193f2c4-7a11-4be2-9d57-2f1f6c0a8e31";
     let line = format!("context add other --endpoint {endpoint} {tls_options} --cluster-id {other}");
     operator.run_successfully(&line)?;
     operator.expect_error("EK-1229", "--context other cluster status", 3)?;
+    operator.advice("EK-1229").resolves();
     let line = format!("context add careful --endpoint {endpoint} {tls_options} --protected");
     operator.run_successfully(&line)?;
     operator.expect_error("EK-0016", "--context careful kv put colour red", 2)?;
@@ -77,20 +89,27 @@ fn contexts(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
 fn files(operator: &mut Operator) -> Result<()> {
     fs::write(operator.home().join("script"), "put\n")?;
     operator.expect_error("EK-1918", "kv txn script", 2)?;
+    operator.advice("EK-1918").shows("put ");
     fs::write(operator.home().join("nonsense"), "no export\n")?;
     operator.expect_error("EK-1919", "kv import --file nonsense", 2)?;
+    operator.advice("EK-1919").shows("JSON");
     operator.expect_error("EK-1920", "kv export --file people.ndjson", 3)?;
     operator.expect_error("EK-1504", "kms generate kek.bin", 3)?;
     let missing_file = operator.home().join("nowhere.bin");
     operator.expect_error("EK-1501", &format!("kms check {}", kek::uri(&missing_file)), 12)?;
+    let advice = operator.advice("EK-1501").explained().with("URI", kek::uri(&missing_file));
+    kek::create(&missing_file)?;
+    advice.resolves();
     operator.expect_error("EK-1104", "certs ca --dir people", 3)?;
     operator.expect_error("EK-0011", "man nowhere", 1)?;
     fs::write(operator.home().join("bad-canaries"), "x\n")?;
     operator.expect_error("EK-2003", "encryption scan --data-dir people --canary-file bad-canaries", 2)?;
+    operator.advice("EK-2003").shows("text:");
     fs::create_dir_all(operator.home().join("leaking"))?;
     fs::write(operator.home().join("leaking/file"), "a-canary-that-is-in-a-file\n")?;
     fs::write(operator.home().join("found"), "text:a-canary-that-is-in-a-file\n")?;
     operator.expect_error("EK-2002", "encryption scan --data-dir leaking --canary-file found", 9)?;
+    operator.advice("EK-2002").shows("all data encrypted");
     operator.record("encryption scan --data-dir nowhere --canary-file found", 1)?;
     Ok(())
 }
@@ -112,9 +131,26 @@ async fn access_errors(operator: &mut Operator, cluster: &Cluster) -> Result<()>
     let expired = authority.issue("expired", &CertificateSpec::client("owner").valid(-7200..-3600))?;
     let line = format!("{connection} {} --deadline 3s cluster status", tls_flags(authority, &expired));
     operator.expect_error("EK-1014", &line, 5)?;
+    expired_certificate(operator, cluster, &expired)?;
     operator.expect_error("EK-1103", &format!("{connection} --tls-ca nowhere.crt cluster status"), 2)?;
     let line = format!("--context none --endpoint {UNUSED_ADDRESS} --deadline 2s cluster status");
-    operator.expect_error_concurrently("EK-1001", &line, 5).map(drop)
+    operator.expect_error_concurrently("EK-1001", &line, 5)?;
+    operator.advice("EK-1001").with("HOST:PORT", endpoint).shows("n1");
+    Ok(())
+}
+
+fn expired_certificate(operator: &mut Operator, cluster: &Cluster, expired: &CertificateFiles) -> Result<()> {
+    let dir = operator.home().join("renewed");
+    cluster.authority()?.export(&dir)?;
+    let pair = CertificateFiles { certificate: dir.join("owner.crt"), key: dir.join("owner.key") };
+    fs::copy(&expired.certificate, &pair.certificate)?;
+    fs::copy(&expired.key, &pair.key)?;
+    let line = format!("{} --deadline 3s cluster status", tls_flags(cluster.authority()?, &pair));
+    let advice = operator.advice("EK-1014").printed_by(&line);
+    fs::remove_file(&pair.certificate)?;
+    fs::remove_file(&pair.key)?;
+    advice.with("NAME", "owner").with("DIR", "renewed").resolves();
+    Ok(())
 }
 
 /// Nodes that cannot load a changed access file keep using its previous version.
@@ -142,20 +178,26 @@ async fn wait_for_rejected_files(operator: &Operator, members: usize) -> Result<
 
 async fn rejected_commands(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1213", "kv put colour red --expect-cluster other", 3)?;
+    operator.advice("EK-1213").shows("test");
     operator.expect_error("EK-1910", "kv put colour red --if-version 7", 3)?;
+    operator.advice("EK-1910").shows("blue");
     operator.expect_error("EK-1906", "kv get nothing", 15)?;
+    operator.advice("EK-1906").printed_by("kv get col").shows("colour");
     operator.expect_error_on_terminal("EK-0007", "cluster remove n3", "production", 14)?;
     run_until_successful(operator, "cluster drain n3").await?;
     operator.expect_error("EK-1216", "cluster status --fail-on warn", 4)?;
-    run_until_successful(operator, "cluster undrain n3").await?;
+    operator.advice("EK-1216").printed_by("doctor").resolves();
     operator.expect_error(
         "EK-1211",
         "cluster remove n2 --previous-index 1 --yes --expect-cluster test",
         11,
     )?;
+    operator.advice("EK-1211").shows("n2");
     operator.expect_error("EK-1208", "cluster add n1=n1.example:50051 --no-wait", 3)?;
+    operator.advice("EK-1208").shows("n1");
     let wait = format!("cluster wait --for member=n9:voter {SHORT_DEADLINE}");
     operator.expect_error_concurrently("EK-1601", &wait, 8)?;
+    operator.advice("EK-1601").choosing("cluster status").shows("n3");
     operator.record("cluster transfer-leader n1 --detailed-exit-code", 10).map(drop)
 }
 
@@ -177,7 +219,9 @@ fn ambiguous_key_id(operator: &mut Operator) -> Result<()> {
         first.sort();
         if let Some(twice) = first.windows(2).find(|pair| pair[0] == pair[1]) {
             let line = format!("encryption keys show {}", twice[0]);
-            return operator.expect_error("EK-1302", &line, 2).map(drop);
+            operator.expect_error("EK-1302", &line, 2)?;
+            operator.advice("EK-1302").shows(&twice[0]);
+            return Ok(());
         }
         operator.run_successfully("encryption rotate-dek --purpose storage")?;
     }
@@ -198,9 +242,22 @@ async fn slow_rewrite(operator: &mut Operator) -> Result<()> {
     operator.record_json("encryption rewrite set-rate 1KiB/s", 0)?;
     operator.record("encryption rewrite pause", 0)?;
     operator.expect_error("EK-2013", "doctor", 0)?;
-    operator.record("encryption rewrite resume", 0)?;
+    operator.advice("EK-2013").recorded().resolves();
+    operator.record_json("encryption rewrite resume", 0)?;
     terminals::watch_progress(operator).await?;
-    operator.record("encryption rewrite cancel", 0).map(drop)
+    operator.record("encryption rewrite cancel", 0)?;
+    wait_for_rewrites(operator)
+}
+
+/// Both errors advise waiting, so the rewrite gets a rate at which it ends soon.
+fn wait_for_rewrites(operator: &mut Operator) -> Result<()> {
+    let start = "encryption rewrite --rate 512KiB/s --no-wait";
+    operator.run_successfully("encryption rotate-dek --purpose storage")?;
+    operator.advice("EK-1604").printed_by(start).shows("finished");
+    operator.run_successfully("encryption rotate-dek --purpose storage")?;
+    operator.run_json(start)?;
+    operator.advice("EK-1606").resolves();
+    Ok(())
 }
 
 /// One member cannot unwrap the new DEK, because its KEK became unavailable after the preflight checks.
@@ -245,6 +302,8 @@ async fn another_cluster(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     let tls_options = tls_flags(cluster.authority()?, cluster.authority()?.owner());
     let both = format!("--context none --endpoint {},{address} {tls_options}", cluster.nodes()[0].address);
     operator.expect_error("EK-1204", &format!("{both} cluster status"), 3)?;
+    let only_foreign = format!("cluster status --context none --endpoint {address} {tls_options}");
+    operator.advice("EK-1204").explained().with("cluster status", only_foreign).shows(&name);
     cluster.kill(&[foreign_node]).map(drop)
 }
 
@@ -255,11 +314,11 @@ async fn shared_address(operator: &mut Operator, cluster: &mut Cluster) -> Resul
     let address = cluster.node(old).address;
     let new = add_member(operator, cluster, Some(address)).await?;
     operator.expect_error("EK-0003", &format!("cluster drain {address}"), 2)?;
-    for index in [old, new] {
-        let name = &cluster.node(index).name;
-        operator.run_successfully(&format!("cluster remove {name} --yes --expect-cluster test"))?;
-    }
-    cluster.kill(&[new]).map(drop)
+    operator.advice("EK-0003").shows(&cluster.node(new).name);
+    operator.advice("EK-0006").printed_by(&format!("cluster remove {}", cluster.node(old).name)).resolves();
+    cluster.kill(&[new])?;
+    operator.advice("EK-1203").printed_by("doctor").choosing("cluster remove").resolves();
+    Ok(())
 }
 
 async fn add_member(
@@ -283,7 +342,13 @@ async fn add_member(
     operator.add_node_placeholders(index.0, at, node.http_address);
     let line = format!("cluster add {}={at} --no-wait", node.name);
     cluster.start(index)?;
-    run_until_successful(operator, &line).await?;
+    if address.is_some() {
+        run_until_successful(operator, &line).await?;
+    } else {
+        cluster.wait_for_answer(index, TIMEOUT).await?;
+        let doctor = format!("--endpoint {},{at} doctor", cluster.nodes()[0].address);
+        operator.advice("EK-1222").printed_by(&doctor).resolves();
+    }
     Ok(index)
 }
 
@@ -296,9 +361,11 @@ async fn blocked_leader(operator: &mut Operator, cluster: &Cluster) -> Result<()
     let mut rotation = operator.command(&format!("{rotate} --op-id {id}"), &[]).spawn()?;
     leader.fault_points.wait_for_pause("step-due", 1, TIMEOUT).await?;
     operator.expect_error("EK-1240", rotate, 11)?;
+    operator.advice("EK-1240").shows("rotate-dek");
     operator.expect_error_concurrently("EK-1603", &format!("{rotate} --op-id {id} {SHORT_DEADLINE}"), 8)?;
     terminals::interrupt_operation(operator, &format!("{rotate} --op-id {id}")).await?;
     leader.fault_points.release("step-due")?;
+    operator.advice("EK-1603").resolves();
     ensure!(rotation.wait()?.success(), "the rotation failed");
 
     leader.fault_points.pause_at("entry-committed", 1)?;
@@ -316,8 +383,10 @@ async fn missing_members(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     let put = "kv put colour red --deadline 2s";
     cluster.kill(&others[1..])?;
     operator.expect_error("EK-1011", "cluster snapshot --all", 7)?;
+    operator.advice("EK-1011").shows("n3");
     operator.expect_error("EK-1203", "cluster status", 7)?;
     operator.expect_error("EK-2010", "doctor", 9)?;
+    operator.advice("EK-2010").explained().shows("n3");
     operator.record("encryption rewrap-deks --dry-run", 3)?;
     operator.capture_until_exit("encryption-check", "encryption rewrap-deks --dry-run", 3).await?;
     operator.expect_error("EK-1202", "encryption rotate-dek --purpose storage --dry-run", 0)?;
@@ -328,6 +397,7 @@ async fn missing_members(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     cluster.transfer_leadership(indexes[0], TIMEOUT).await?;
     operator.record_json(line, 3)?;
     operator.expect_code_since("EK-1228", begin);
+    operator.advice("EK-1228").shows("n3");
     cluster.transfer_leadership(indexes[0], TIMEOUT).await?;
     cluster.kill(&others[..1])?;
     wait_for_json(operator, "the leader to report the lost majority", put, |document| {
@@ -335,6 +405,7 @@ async fn missing_members(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     })
     .await?;
     operator.expect_error("EK-1003", put, 5)?;
+    operator.advice("EK-1003").shows("n2");
     operator.expect_error("EK-2018", "doctor", 9)?;
     let [leader, second] = [indexes[0], others[0]];
     cluster.kill(&[leader])?;
@@ -342,5 +413,8 @@ async fn missing_members(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     wait_for_json(operator, "no leader", put, |document| document["error"]["code"] == "EK-1002").await?;
     operator.expect_error_concurrently("EK-1002", put, 5)?;
     [leader, others[1]].iter().try_for_each(|&other| cluster.start(other))?;
-    cluster.settle(TIMEOUT).await.map(drop)
+    operator.advice("EK-1002").choosing("cluster wait").resolves();
+    cluster.settle(TIMEOUT).await?;
+    operator.advice("EK-2018").resolves_soon().await;
+    Ok(())
 }

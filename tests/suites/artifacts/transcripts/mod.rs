@@ -4,6 +4,7 @@
 //! encryption and TLS. The tests create the real cause of each error. The text output is compared with
 //! tests/transcripts, and the JSON output is validated ([`elastickv_tests::transcripts`]).
 
+mod advice;
 mod backups;
 mod commands;
 mod errors;

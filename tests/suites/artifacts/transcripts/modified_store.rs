@@ -36,9 +36,10 @@ async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
 
     while_stopped(&cluster, victim, |store| store.put(deleted, None)).await?;
     operator.expect_error("EK-2001", "cluster digest", 9)?;
+    operator.advice("EK-2001").shows("n3");
     let encrypted = while_stopped(&cluster, victim, |store| {
         let encrypted = store.get(early)?;
-        store.put(early, Some(clear))?;
+        store.put(early, Some(clear.clone()))?;
         let mut damaged = store.get(late)?.context("no row")?.to_vec();
         *damaged.last_mut().context("an empty row")? ^= 1;
         store.put(late, Some(damaged.into()))?;
@@ -48,7 +49,9 @@ async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
     let on_victim = format!("--context none --endpoint {}", cluster.node(victim).address);
     operator.expect_error("EK-1313", &format!("{on_victim} kv get early --stale"), 9)?;
     operator.expect_error("EK-1013", &format!("{on_victim} kv get late --stale"), 1)?;
+    operator.advice("EK-1013").shows("n3");
     operator.expect_error("EK-1315", "encryption status --verify", 9)?;
+    operator.advice("EK-1313").shows("n3");
     // The error must still be reported after a rewrite was started and cancelled.
     let started = operator.run("encryption rewrite --rate 1KiB/s --no-wait", "", &[])?;
     ensure!(started.status.code() == Some(8), "{started:?}");
@@ -61,6 +64,10 @@ async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
     cluster.transfer_leadership(first, TIMEOUT).await?;
     operator.run_successfully("encryption rotate-dek --purpose storage")?;
     operator.expect_error("EK-1314", "encryption rewrite", 0)?;
+    operator.advice("EK-1314").shows("n3");
+    while_stopped(&cluster, victim, |store| store.put(early, Some(clear))).await?;
+    operator.advice("EK-1315").printed_by("encryption status --verify").resolves();
+    cluster.kill(&[victim])?;
     finish(&operator, cluster).await
 }
 
@@ -120,6 +127,7 @@ async fn uncommitted_change(operator: &mut Operator, cluster: &mut Cluster) -> R
     .await?;
     operator.expect_error_concurrently("EK-1223", "cluster status", 7)?;
     others.iter().try_for_each(|node| node.process.resume())?;
+    operator.advice("EK-1223").resolves_soon().await;
     drop(removal.await?);
     run_until_successful(operator, &remove).await?;
     cluster.kill(&[learner])?;
@@ -147,6 +155,7 @@ async fn errors_of_a_damaged_file_match_their_transcripts() -> Result<()> {
     })
     .await?;
     operator.expect_error("EK-2022", "doctor", 9)?;
+    operator.advice("EK-2022").shows("--at");
     operator.expect_error("EK-2023", "doctor", 9)?;
     cluster.terminate(node.index).await?;
     cluster.start(node.index)?;

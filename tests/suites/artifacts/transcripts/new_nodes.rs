@@ -22,9 +22,17 @@ pub fn waiting_node_errors(operator: &mut Operator, cluster: &Cluster, address: 
     Ok(())
 }
 
+pub fn add_as_advised(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
+    operator.advice("EK-1004").with("MEMBER", cluster.nodes()[0].address).resolves();
+    operator.run_successfully("context remove new")
+}
+
+/// Afterwards, n4 is the leader.
 pub fn learner_errors(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1207", "cluster transfer-leader n4", 3)?;
     operator.expect_error("EK-1210", "cluster promote n4 --min-applied-index 999999999", 3)?;
+    operator.advice("EK-1210").explained().with("NAME", "n4").shows("n4");
+    operator.advice("EK-1207").recorded().resolves();
     Ok(())
 }
 

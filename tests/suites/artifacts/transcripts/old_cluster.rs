@@ -57,6 +57,7 @@ async fn errors_of_an_old_cluster_match_their_transcripts() -> Result<()> {
 
     old_keys_and_backups(&mut operator)?;
     single_voter(&mut operator)?;
+    renew_keys_and_backups(&mut operator).await?;
     collected_version(&mut operator).await?;
     full_write_queue(&mut operator, &cluster, index).await?;
     snapshot_failure(&mut operator, &cluster, index)?;
@@ -84,8 +85,10 @@ async fn slow_operation(operator: &mut Operator, cluster: &Cluster, index: NodeI
     node.fault_points.wait_for_pause("step-due", 1, TIMEOUT).await?;
     cluster.set_kek_fault(index, None)?;
     operator.expect_error("EK-2014", "doctor", 0)?;
+    operator.advice("EK-2014").shows("rotate-dek");
     node.fault_points.release("step-due")?;
     operator.expect_error("EK-1241", &format!("encryption rotate-dek --purpose storage --op-id {id}"), 7)?;
+    operator.advice("EK-1241").shows("new data is encrypted");
 
     cluster.kill(&[index])?;
     cluster.set_clock_offset(index, 0)?;
@@ -95,6 +98,7 @@ async fn slow_operation(operator: &mut Operator, cluster: &Cluster, index: NodeI
 
 fn old_keys_and_backups(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1311", "encryption status", 0)?;
+    operator.advice("EK-1311").shows("90d");
     operator.expect_error("EK-1316", "encryption keys list", 0)?;
     operator.expect_error("EK-2215", "backup list", 0)?;
     operator.expect_error("EK-2017", "doctor", 0)?;
@@ -106,7 +110,16 @@ fn single_voter(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-2016", "doctor", 0)?;
     operator.expect_error("EK-1209", &format!("cluster remove n1 {YES}"), 3)?;
     operator.expect_error("EK-1215", "cluster transfer-leader", 3)?;
+    operator.advice("EK-1215").shows("n1");
     Ok(())
+}
+
+async fn renew_keys_and_backups(operator: &mut Operator) -> Result<()> {
+    operator.advice("EK-1316").shows("new data is encrypted");
+    operator.advice("EK-1316").with("storage", "raft").resolves();
+    let target = format!("file://{}/scheduled", operator.home().display());
+    operator.advice("EK-2215").with("URL", target).resolves();
+    operator.run_successfully("backup schedule --off")
 }
 
 /// An overwritten version is garbage-collected after a second.
@@ -220,7 +233,9 @@ async fn too_many_keys(operator: &mut Operator, cluster: &Cluster, index: NodeIn
         }
     };
     ensure!(error.is("TooManyKeys"), "{error}");
-    operator.expect_error("EK-1309", "encryption rotate-dek --purpose storage", 3).map(drop)
+    operator.expect_error("EK-1309", "encryption rotate-dek --purpose storage", 3)?;
+    operator.advice("EK-1309").shows("retiring");
+    Ok(())
 }
 
 /// Set the storage reserve to most of the free space. Then set the reserve to more than the free space.
@@ -230,6 +245,7 @@ async fn full_disk(operator: &mut Operator, cluster: &mut Cluster, index: NodeIn
     restart_with(cluster, index, reserve_argument(free / 4 * 3)).await?;
     cluster.settle(TIMEOUT).await?;
     operator.expect_error("EK-1219", "cluster status", 0)?;
+    operator.advice("EK-1219").printed_by("doctor").shows("n1");
     // Without free space, the node cannot apply its remaining entries, and so it cannot finish its startup. In that
     // case, restart the node with enough space to apply the entries, and try again.
     while !starts_with_reserve(cluster, index, free * 2).await? {
@@ -239,7 +255,9 @@ async fn full_disk(operator: &mut Operator, cluster: &mut Cluster, index: NodeIn
     // Wait for a leader, but not for readiness. To become ready, the node may need space for the first entry of its
     // term.
     cluster.leader(TIMEOUT).await?;
-    operator.expect_error("EK-1214", "kv put colour blue", 3).map(drop)
+    operator.expect_error("EK-1214", "kv put colour blue", 3)?;
+    operator.advice("EK-1214").shows("n1");
+    Ok(())
 }
 
 fn reserve_argument(reserve: u64) -> String {

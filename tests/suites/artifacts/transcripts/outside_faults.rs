@@ -49,10 +49,11 @@ async fn errors_of_outside_faults_match_their_transcripts() -> Result<()> {
     wait::until_true("the first scrub", TIMEOUT, is_scrubbed).await?;
     move_clock(&cluster, STEP_MS).await?;
     operator.expect_error("EK-2024", "doctor", 9)?;
-    operator.run_successfully(&accept)?;
+    operator.advice("EK-2024").resolves();
     operator.run_successfully("kv put colour blue")?;
     move_clock(&cluster, 0).await?;
     operator.run_successfully(&accept)?;
     operator.expect_error("EK-2020", "doctor", 9)?;
+    operator.advice("EK-2020").shows("--at");
     finish(&operator, cluster).await
 }

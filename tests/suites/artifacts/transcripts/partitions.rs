@@ -52,6 +52,7 @@ async fn far_behind(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     .await?;
     operator.expect_error("EK-1217", "cluster status", 0)?;
     cluster.links()?.heal();
+    operator.advice("EK-1217").resolves();
     cluster.settle(TIMEOUT).await.map(drop)
 }
 
@@ -66,6 +67,7 @@ async fn two_leaders(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     cluster.leader_among(&others, TIMEOUT).await?;
     operator.expect_error("EK-1221", "cluster status", 0)?;
     cluster.links()?.heal();
+    operator.advice("EK-1221").resolves_soon().await;
     cluster.settle(TIMEOUT).await.map(drop)
 }
 
@@ -78,9 +80,11 @@ async fn leader_without_answer(operator: &mut Operator, cluster: &Cluster) -> Re
     follower.process.change(|config| config.arguments.push("--request-timeout=300ms".into()));
     cluster.start(follower.index)?;
     cluster.settle(TIMEOUT).await?;
+    operator.run_successfully("kv put colour blue")?;
     cluster.kill(&[leader])?;
     let line = format!("--context none --endpoint {} kv get colour --deadline 1s", follower.address);
     operator.expect_error_concurrently("EK-1009", &line, 5)?;
+    operator.advice("EK-1009").resolves();
     cluster.start(leader)?;
     cluster.settle(TIMEOUT).await.map(drop)
 }

@@ -63,20 +63,25 @@ async fn unfinished_upgrade(operator: &mut Operator, cluster: &Cluster) -> Resul
         .change(|config| config.arguments.push("--testing-cluster-versions=1-3".into()));
     cluster.start(THIRD)?;
     cluster.settle(TIMEOUT).await?;
-    operator.expect_error("EK-1231", &format!("cluster finalize-upgrade {YES}"), 3).map(drop)
+    operator.expect_error("EK-1231", &format!("cluster finalize-upgrade {YES}"), 3)?;
+    operator.advice("EK-1231").shows("n3");
+    Ok(())
 }
 
 fn splits_and_merges(operator: &mut Operator) -> Result<()> {
     operator.record_text("range split order/ stock/ user/", 0)?;
     operator.record_json("range split order/", 0)?;
     operator.expect_error("EK-2101", "range show 99", 2)?;
+    operator.advice("EK-2101").shows("user/");
     operator.expect_error("EK-2102", "range merge 1 1", 3)?;
+    operator.advice("EK-2102").shows("order/");
     operator.record("range merge --key stock/", 0).map(drop)
 }
 
 async fn failed_move(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     cluster.kill(&[THIRD])?;
     operator.expect_error("EK-2106", &format!("range move --key user/ --to n3 {YES}"), 3)?;
+    operator.advice("EK-2106").shows("n3");
     cluster.start(THIRD)?;
     cluster.settle(TIMEOUT).await.map(drop)
 }
@@ -105,6 +110,7 @@ async fn frozen_range(operator: &mut Operator, cluster: &Cluster) -> Result<()> 
     points.wait_for_pause("range-frozen", 1, TIMEOUT).await?;
     let line = format!("--endpoint {} kv get order/1 --deadline 3s", cluster.node(FIRST).address);
     operator.expect_error_concurrently("EK-2105", &line, 11)?;
+    operator.advice("EK-2105").shows("move range 2");
     points.release("range-frozen")?;
     ensure!(moving.wait()?.success(), "the move failed");
     Ok(())
@@ -124,6 +130,7 @@ async fn lost_replica(operator: &mut Operator, cluster: &Cluster) -> Result<()> 
     cluster.start(THIRD)?;
     wait_for_warnings(operator, &["EK-2108", "EK-2110"]).await?;
     operator.expect_error("EK-2108", "doctor", 9)?;
+    operator.advice("EK-2108").shows("group 2");
     operator.expect_error("EK-2110", "cluster status", 0)?;
     ensure!(cluster.terminate(THIRD).await?.success());
     fs::rename(&aside, &replica)?;
@@ -135,15 +142,37 @@ async fn lost_replica(operator: &mut Operator, cluster: &Cluster) -> Result<()> 
 async fn placement(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     operator.record_text("cluster rebalance --replicas 3 --resume", 0)?;
     operator.expect_error("EK-2103", "cluster drain n3", 3)?;
+    operator.advice("EK-2103").shows("n3");
+    operator.run_successfully("cluster undrain n3")?;
     let compared = operator.run_json("cluster digest")?;
     let replicas = compared["data"]["members"].as_array().into_iter().flatten();
     ensure!(compared["ok"] == true && replicas.filter(|row| row["keys"] == "1").count() == 3, "{compared}");
     ensure!(cluster.terminate(THIRD).await?.success());
     wait_for_warnings(operator, &["EK-1203", "EK-2109"]).await?;
     operator.expect_error("EK-2109", "doctor", 9)?;
+    operator.advice("EK-2109").explained().shows("user/");
     operator.expect_error("EK-2107", "cluster rebalance --no-wait", 8)?;
     cluster.start(THIRD)?;
-    operator.run_successfully("cluster wait --for healthy")
+    operator.advice("EK-2107").resolves();
+    operator.run_successfully("cluster wait --for healthy")?;
+    broken_replica(operator, cluster).await
+}
+
+/// n3 returns without its replica of group 2, which has two other replicas now.
+async fn broken_replica(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
+    operator.run_successfully("cluster rebalance --pause")?;
+    operator.advice("EK-2111").printed_by("doctor").resolves();
+    ensure!(cluster.terminate(THIRD).await?.success());
+    fs::remove_dir_all(cluster.node(THIRD).data_dir.join("groups/2"))?;
+    cluster.start(THIRD)?;
+    wait_for_json(operator, "the broken replica", "doctor", |document| {
+        document.to_string().contains("EK-2110")
+    })
+    .await?;
+    // By default, the cluster waits for minutes before it replaces a replica.
+    let without_delay = "rebalance --dead-after 10s";
+    operator.advice("EK-2110").printed_by("doctor").with("rebalance", without_delay).resolves_soon().await;
+    Ok(())
 }
 
 async fn wait_for_warnings(operator: &Operator, codes: &[&str]) -> Result<()> {

@@ -37,6 +37,7 @@ fn limits(operator: &mut Operator) -> Result<()> {
     operator.expect_error_with_input("EK-1915", "kv txn -", &many, 2)?;
     operator.expect_error("EK-1916", "kv put colour blue --ttl 20000000000000000s", 2)?;
     operator.expect_error("EK-1905", "cluster snapshot --group 9", 2)?;
+    operator.advice("EK-1905").shows("n1");
     let more: String = (0..=SCAN_LIMIT).map(|number| format!("put many/{number:04} v\n")).collect();
     ensure!(operator.run("kv txn -", &more, &[])?.status.success());
     operator.expect_error("EK-1907", "kv list --prefix many/", 0)?;
@@ -95,6 +96,8 @@ async fn locked_key(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
 fn lease_locks(operator: &mut Operator) -> Result<()> {
     operator.run_successfully("kv put locks/busy/lease held")?;
     operator.expect_error("EK-1926", "kv lock locks/busy --max-wait 0s -- true", 11)?;
+    operator.run_successfully("kv put locks/busy/holder nightly-job")?;
+    operator.advice("EK-1926").shows("nightly-job");
     let take_over = format!(
         "{} kv delete-range --prefix locks/ --yes --expect-cluster test >/dev/null",
         workspace::admin()?.display()

@@ -27,6 +27,7 @@ async fn errors_without_a_cluster_match_their_transcripts() -> Result<()> {
     let scratch = Scratch::new("desk")?;
     let mut operator = Operator::at(&scratch.path().join("operator"))?;
     operator.expect_error("EK-0010", "certs client a/b", 2)?;
+    operator.advice("EK-0010").shows("client");
     context_file(&mut operator)?;
     wrapping_keys(&mut operator)?;
     data_directories(&mut operator)?;
@@ -50,6 +51,7 @@ fn wrapping_keys(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1502", &format!("kms check file:{}", file.display()), 12)?;
     operator.set_environment_variable("A_WRAPPING_KEY", &"5a".repeat(32));
     operator.expect_error("EK-1506", "kms check env:A_WRAPPING_KEY", 0)?;
+    operator.advice("EK-1506").with("FILE", "kek.bin").shows("kek.bin");
     Ok(())
 }
 
@@ -102,6 +104,7 @@ async fn other_services(operator: &mut Operator) -> Result<()> {
         Server::builder().add_service(UnknownServer).serve_with_incoming(TcpIncoming::from(listener)),
     );
     operator.expect_error("EK-0099", &format!("kv get colour --endpoint {address}"), 1)?;
+    operator.advice("EK-0099").shows("elastickv-admin");
     operator.expect_error("EK-1005", &format!("kv show colour --endpoint {address}"), 5)?;
     Ok(())
 }

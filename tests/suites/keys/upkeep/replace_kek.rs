@@ -117,7 +117,10 @@ async fn the_commands_and_errors_match_their_transcripts() -> Result<()> {
     trial.start_node()?;
     trial.wait_for("encryption status", |status| status["data"]["stage"] == "fully-encrypted").await?;
 
+    trial.operator.expect_error("EK-2221", "doctor", 0)?;
+    trial.operator.advice("EK-2221").choosing("--not-needed").resolves();
     trial.operator.expect_error("EK-1510", "doctor", 0)?;
+    trial.operator.advice("EK-1510").explained().shows("stolen disk");
     let line = format!("encryption replace-kek {YES}");
     fs::copy(trial.path("trial/kek"), trial.bundle("n1").join("copy"))?;
     trial.set_keks(&["n1"], "file:./copy", BUNDLED)?;
