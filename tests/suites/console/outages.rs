@@ -164,7 +164,7 @@ async fn a_full_follower_and_a_dead_member_are_reported_as_an_outage() -> Result
     observers.operator.expect_error_concurrently("EK-1015", "kv put colour red --deadline 2s", 5)?;
 
     disk.remove_filler()?;
-    observers.operator.run_successfully("cluster wait --for leader --deadline 60s")?;
+    observers.operator.advice("EK-1015").resolves_soon().await;
     observers.wait_for_verdict("works", "works", "1 member down").await?;
     for key in KEYS {
         put(n2, key, 1).await?;
@@ -194,6 +194,7 @@ async fn a_leader_that_is_much_slower_than_its_followers_steps_down() -> Result<
     observers.wait_for_alert("ElastickvDiskSlow", true).await?;
     cluster.transfer_leadership(SECOND, TIMEOUT).await?;
     observers.operator.expect_error("EK-1232", "cluster status", 0)?;
+    observers.operator.advice("EK-1232").printed_by("doctor").shows("n1");
 
     // No leader could do better now.
     for index in cluster.others(FIRST) {

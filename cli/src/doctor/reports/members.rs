@@ -152,9 +152,8 @@ fn certificate(member: &SurveyedMember, now_ms: u64) -> Option<Finding> {
         true => (format!("{name}'s certificate has expired"), Severity::Fault),
         false => (format!("{name}'s certificate expires in {}", duration_text(left)), Severity::Warning),
     };
-    let issue = format!(
-        "{{cli}} certs renew --dir DIR   # then copy the files of {name}; for client-tls-cert, ask its CA"
-    );
+    let issue =
+        format!("{{cli}} certs node {name} --help   # replace the file in tls-cert or client-tls-cert");
     Some(Finding::new(Code::CertificateEnds, name, text).with_severity(severity).with_try(issue))
 }
 

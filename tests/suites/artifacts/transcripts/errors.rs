@@ -197,7 +197,7 @@ async fn rejected_commands(operator: &mut Operator) -> Result<()> {
     operator.advice("EK-1208").shows("n1");
     let wait = format!("cluster wait --for member=n9:voter {SHORT_DEADLINE}");
     operator.expect_error_concurrently("EK-1601", &wait, 8)?;
-    operator.advice("EK-1601").choosing("cluster status").shows("n3");
+    operator.advice("EK-1601").choosing("doctor").shows("Clients: reads and writes work");
     operator.record("cluster transfer-leader n1 --detailed-exit-code", 10).map(drop)
 }
 
@@ -405,15 +405,15 @@ async fn missing_members(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     })
     .await?;
     operator.expect_error("EK-1003", put, 5)?;
-    operator.advice("EK-1003").shows("n2");
+    operator.advice("EK-1003").shows("has lost its majority");
     operator.expect_error("EK-2018", "doctor", 9)?;
     let [leader, second] = [indexes[0], others[0]];
     cluster.kill(&[leader])?;
     cluster.start(second)?;
     wait_for_json(operator, "no leader", put, |document| document["error"]["code"] == "EK-1002").await?;
     operator.expect_error_concurrently("EK-1002", put, 5)?;
+    operator.advice("EK-1002").shows("has lost its majority");
     [leader, others[1]].iter().try_for_each(|&other| cluster.start(other))?;
-    operator.advice("EK-1002").choosing("cluster wait").resolves();
     cluster.settle(TIMEOUT).await?;
     operator.advice("EK-2018").resolves_soon().await;
     Ok(())

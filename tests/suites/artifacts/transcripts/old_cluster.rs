@@ -245,7 +245,7 @@ async fn full_disk(operator: &mut Operator, cluster: &mut Cluster, index: NodeIn
     restart_with(cluster, index, reserve_argument(free / 4 * 3)).await?;
     cluster.settle(TIMEOUT).await?;
     operator.expect_error("EK-1219", "cluster status", 0)?;
-    operator.advice("EK-1219").printed_by("doctor").shows("n1");
+    operator.advice("EK-1219").explained().shows("remove other files");
     // Without free space, the node cannot apply its remaining entries, and so it cannot finish its startup. In that
     // case, restart the node with enough space to apply the entries, and try again.
     while !starts_with_reserve(cluster, index, free * 2).await? {
