@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use elastickv_health::{Availability, GroupHealth, Health, Impairment};
+use elastickv_health::{Availability, GroupHealth, Health, Impairment, Service};
 use elastickv_types::ErrorReason;
 
 use super::{Survey, SurveyedMember};
@@ -60,10 +60,15 @@ pub fn causes(group: &GroupHealth) -> String {
     if causes.is_empty() { String::new() } else { format!(" ({})", causes.join("; ")) }
 }
 
-/// What brings the failed groups back.
+/// The groups in which writes fail.
+pub fn failing_groups(health: &Health) -> Vec<&GroupHealth> {
+    let groups = health.used_groups().map(|(_, group)| group);
+    groups.filter(|group| group.availability.writes() == Service::Fails).collect()
+}
+
+/// What brings the failing groups back.
 pub fn way_out(survey: &Survey, health: &Health) -> String {
-    let failed =
-        Vec::from_iter(health.used_groups().map(|(_, group)| group).filter(|group| group.has_failed()));
+    let failed = failing_groups(health);
     let silent = survey.members.iter().filter(|member| member.facts().is_none());
     let silent = Vec::from_iter(silent.map(|member| member.entry.name.as_str())).join(",");
     // Missing answers do not show that data is lost, so a restart comes first.
@@ -100,7 +105,7 @@ pub fn advice_for_silent(survey: &Survey, health: &Health, member: &SurveyedMemb
             "{name} is starting; remove any cause that it names, then: {{cli}} cluster wait --for member={name}:ready"
         );
     }
-    if health.used_groups().any(|(_, group)| group.has_failed()) {
+    if !failing_groups(health).is_empty() {
         return way_out(survey, health);
     }
     if health.control().leader.is_none() {

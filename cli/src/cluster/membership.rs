@@ -96,6 +96,9 @@ pub(crate) async fn remove(
     let silent_voter = survey.members.iter().find(|other| other.entry.voter && other.facts().is_none());
     let name_silent_voter = |error: CliError| match silent_voter {
         Some(silent) if error.code() == Code::QuorumLoss => error.fill("NAME", &silent.entry.name),
+        None if error.code() == Code::QuorumLoss => {
+            error.hint("{cli} doctor   # shows why the other voters are not current")
+        }
         _ => error,
     };
     let response = send_removal(&entry.name).await.map_err(name_silent_voter)?.message;

@@ -40,7 +40,7 @@ impl ServiceState {
         }
     }
 
-    pub fn has_failures(self) -> bool {
+    fn has_failures(self) -> bool {
         matches!(self, Self::Partial | Self::Fails)
     }
 }

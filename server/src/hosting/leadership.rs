@@ -171,11 +171,13 @@ impl Hosting {
             join_all(candidates.iter().map(ask)).await.into_iter().flatten().collect();
         fitter.retain(|_, obstacle| *obstacle != Some(own));
         // A commit needs space on a majority. Without it, a leader with space would accept puts until the other voters
-        // have used up their reserves, and then even deletes would fail.
+        // have used up their reserves, and then even deletes would fail. Likewise, a successor that needs a slow disk for
+        // its commits is no faster, and may not even get that vote in time.
         let is_minority = |voters: &BTreeSet<FullNodeId>| {
             voters.iter().filter(|voter| fitter.contains_key(voter)).count() <= voters.len() / 2
         };
-        if own == LeadershipObstacle::FullDisk && group.status().membership.voters.iter().any(is_minority) {
+        let needs_majority = matches!(own, LeadershipObstacle::FullDisk | LeadershipObstacle::SlowDisk);
+        if needs_majority && group.status().membership.voters.iter().any(is_minority) {
             return Vec::new();
         }
         // The balancer would take the leadership away from a replica that is leaving.

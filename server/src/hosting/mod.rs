@@ -75,7 +75,7 @@ pub struct Hosting {
     /// The groups for which a starting node waits.
     catching_up: Mutex<BTreeSet<GroupId>>,
     comparison_pacing: Arc<tokio::sync::Mutex<()>>,
-    /// The time of a sync, while the disks of most members are much faster.
+    /// The time of a sync, while the disks of other members are much faster.
     slower_than_others: Mutex<Option<Duration>>,
 }
 

@@ -49,18 +49,20 @@ impl Hosting {
         loop {
             periodic::sleep(COMPARISON_INTERVAL).await;
             let own = self.sync_time(|times| times.shortest);
-            let is_slower = own >= HARMLESS_SYNC && self.are_most_members_faster(own / SLOWER_BY).await;
+            let is_slower = own >= HARMLESS_SYNC && self.are_others_faster(own / SLOWER_BY).await;
             *self.slower_than_others.lock() = is_slower.then_some(own);
         }
     }
 
-    async fn are_most_members_faster(&self, limit: Duration) -> bool {
+    /// Whether at least half of the other members need no longer than `limit`.
+    async fn are_others_faster(&self, limit: Duration) -> bool {
         if !self.store.groups().has_version(ClusterVersion::SECOND)
             || SafetyRule::DiskComparison.is_disabled()
         {
             return false;
         }
         let others = self.store.call_members::<LatestSync>(&()).await;
-        others.iter().filter(|(_, sync_ms)| *sync_ms <= millis(limit)).count() > others.len() / 2
+        let faster = others.iter().filter(|(_, sync_ms)| *sync_ms <= millis(limit)).count();
+        faster > 0 && 2 * faster >= others.len()
     }
 }

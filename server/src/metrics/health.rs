@@ -51,7 +51,7 @@ impl MetricsPage {
         self.gauge("healthy", help, health.map_or(-1, |health| health.is_healthy().into()));
         self.gauge(
             "disk_slow",
-            "1 while log entries wait too long for the disk, or much longer than on most members",
+            "1 while log entries wait too long for the disk, or much longer than on other members",
             node.hosting.slow_sync().is_some(),
         );
         let share = elastickv_health::data_percent(&node.disk()) as f64 / 100.0;

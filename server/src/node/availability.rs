@@ -10,6 +10,8 @@ use super::{Node, NotReadyKind, NotReadyReason};
 
 /// An election does not take a node out of a load balancer. The time of an outage is measured only to a second.
 const ELECTION_MARGIN: Duration = Duration::from_secs(1);
+/// What another member has said about the leader counts for this long.
+const MAX_NEWS_AGE: Duration = Duration::from_secs(15);
 
 impl Node {
     /// The other members and the command line get this result through `Describe`.
@@ -17,7 +19,8 @@ impl Node {
         let knows_time = self.store.groups().control().clock().is_synchronized();
         match group.commit_status().state {
             CommitState::NoWorkingLeader => Availability::Unavailable,
-            CommitState::Following => Availability::Unspecified,
+            CommitState::Overdue if self.follows_leader_without_quorum(group) => Availability::Unavailable,
+            CommitState::Following | CommitState::Overdue => Availability::Unspecified,
             _ if !knows_time => Availability::Unavailable,
             CommitState::Stalled => Availability::ReadOnly,
             _ if self.serving_state.awaits_encryption() => Availability::ReadOnly,
@@ -51,7 +54,7 @@ impl Node {
         // A node on the smaller side of a partition reaches only a few groups. The other nodes can do better.
         let groups = used.clone().count() + usize::from(!self.is_control_group_empty());
         let serves_most = used.filter(|id| self.seems_to_work(*id)).count() > groups / 2;
-        (!serves_most || self.may_be_cut_off()).then_some(reason)
+        (!serves_most || self.is_cut_off()).then_some(reason)
     }
 
     fn control_outage(&self) -> Option<NotReadyReason> {
@@ -61,6 +64,8 @@ impl Node {
             (NotReadyKind::NoQuorum, "no quorum: a majority of the voters does not answer")
         } else if !status.has_quorum {
             (NotReadyKind::NoLeader, "no quorum: no leader is known")
+        } else if self.follows_leader_without_quorum(control) {
+            (NotReadyKind::NoQuorum, "no quorum: the leader commits nothing, and most voters do not answer")
         } else if has_lasting_outage(control) {
             (NotReadyKind::NoCommit, "the leader has committed nothing since its election")
         } else {
@@ -73,17 +78,31 @@ impl Node {
         // A replica that is still joining its group knows nothing about it.
         let own = self.store.groups().by_id(id).filter(|own| own.handle().member(self.me()).is_some());
         match own {
-            Some(own) => !has_lasting_outage(own.handle()),
+            Some(own) => {
+                !has_lasting_outage(own.handle()) && !self.follows_leader_without_quorum(own.handle())
+            }
             None => self.store.reaches_majority(id),
         }
     }
 
-    /// Whether the control group may have a leader that only this node does not hear.
-    fn may_be_cut_off(&self) -> bool {
-        !self.control_group().has_quorum() && self.store.reaches_majority(GroupId::CONTROL)
+    /// A leader without a quorum still sends a heartbeat now and then, so its followers keep hearing from it.
+    fn follows_leader_without_quorum(&self, group: &GroupHandle) -> bool {
+        group.commit_status().state == CommitState::Overdue && !self.store.reaches_majority(group.id())
+    }
+
+    /// Whether other members have heard from a leader of the control group, long after this node has lost it.
+    fn is_cut_off(&self) -> bool {
+        let control = self.control_group();
+        let lasting = control.commit_status().outage.saturating_sub(election_time(control));
+        let heard = self.store.since_others_heard_leader();
+        !control.has_quorum() && heard.is_some_and(|ago| ago < lasting.min(MAX_NEWS_AGE))
     }
 }
 
+fn election_time(group: &GroupHandle) -> Duration {
+    group.config().longest_election_timeout() + ELECTION_MARGIN
+}
+
 fn has_lasting_outage(group: &GroupHandle) -> bool {
-    group.commit_status().outage > group.config().longest_election_timeout() + ELECTION_MARGIN
+    group.commit_status().outage > election_time(group)
 }

@@ -82,7 +82,13 @@ impl<'a> AilingNode<'a> {
         let disk = self.node.state().disk.clone();
         match self.ailment {
             Ailment::SlowDisk | Ailment::StalledDisk => disk.set_sync_time(Duration::ZERO),
-            Ailment::FullDisk | Ailment::NoSpace => disk.set_free_bytes(None),
+            Ailment::FullDisk => disk.set_free_bytes(None),
+            Ailment::NoSpace => {
+                disk.set_free_bytes(None);
+                // A simulated log has no thread that tries again.
+                cluster.crash(self.node)?;
+                cluster.start(self.node)?;
+            }
             Ailment::Down => cluster.start(self.node)?,
             Ailment::CutLink | Ailment::CutOff | Ailment::DamagedRows => {}
         }

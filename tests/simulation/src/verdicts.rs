@@ -108,10 +108,7 @@ async fn round(cluster: &Cluster, samples: &Samples, random: &mut StdRng, report
         run_clients(cluster, random.random(), Duration::from_secs(random.random_range(0..4))).await;
     }
     run_clients(cluster, random.random(), VERDICT_DELAY).await;
-    let has_one_slow_disk = ailments == [SlowDisk];
-    compare(cluster, samples, has_one_slow_disk, report)
-        .await
-        .with_context(|| format!("after {ailments:?}"))?;
+    compare(cluster, samples, &ailments, report).await.with_context(|| format!("after {ailments:?}"))?;
     if judge(cluster).await.tolerated_failures() > Some(0) && !ailments.contains(&SlowDisk) {
         test_claim(cluster, random, report).await?;
     }
@@ -128,9 +125,10 @@ async fn run_clients(cluster: &Cluster, are_active: bool, time: Duration) {
 async fn compare(
     cluster: &Cluster,
     samples: &Samples,
-    has_one_slow_disk: bool,
+    ailments: &[Ailment],
     report: &mut Report,
 ) -> Result<()> {
+    let has_one_slow_disk = ailments == [Ailment::SlowDisk];
     let answers = describe(cluster).await;
     let health = Health::judge(&Vec::from_iter(&answers));
     let mut later = Vec::new();
@@ -147,10 +145,13 @@ async fn compare(
     let mut are_all_steady = true;
     for (group, experience) in samples.keys().zip(&experiences) {
         let verdict = health.group(*group);
-        // A verdict of success must not be excused by the failures that the clients then reveal.
+        // A verdict of success must not be excused by the failures that the clients then reveal. But on a simulated disk,
+        // an entry can join a stalled sync that is about to end, and then seems only slow.
+        let may_pass = verdict.has_failed()
+            || (verdict.availability == Availability::Slow && ailments.contains(&Ailment::StalledDisk));
         let has_changed = |later: &Health| {
             let now = later.group(*group);
-            now.leader != verdict.leader || (verdict.has_failed() && now.availability != verdict.availability)
+            now.leader != verdict.leader || (may_pass && now.availability != verdict.availability)
         };
         if later.iter().any(has_changed) {
             report.work.add("changing verdicts", 1);

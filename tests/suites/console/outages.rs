@@ -207,3 +207,66 @@ async fn a_leader_that_is_much_slower_than_its_followers_steps_down() -> Result<
     observers.operator.compare_with_golden()?;
     cluster.finish().await
 }
+
+/// Its successor would need its vote, which comes too late for an election.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs strace"]
+async fn a_slow_leader_stays_if_no_faster_majority_is_left() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let config = ClusterConfig::on_tmpfs("needed-leader").election_timeout(Duration::from_secs(2));
+    let cluster = config.traceable().start().await?;
+    let [leader, _, dead] = cluster.leader_and_followers().await?;
+    cluster.kill(&[dead.index])?;
+    let slow_disk = slow_down_disk(leader, "900ms")?;
+    wait::until("the leader to find its disk slow", TIMEOUT, async || {
+        put(leader, KEYS[0], 1).await?;
+        ensure!(leader.client().describe().await?.slow_sync_ms.is_some(), "its disk is not slow");
+        Ok(())
+    })
+    .await?;
+    for _ in 0..10 {
+        put(leader, KEYS[0], 1).await?;
+    }
+    ensure!(cluster.group_leader(CONTROL_GROUP).await? == leader.index, "the leader has changed");
+    drop(slow_disk);
+    cluster.finish().await
+}
+
+/// The leader keeps sending heartbeats to the follower that is left.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn the_follower_of_a_leader_without_a_quorum_is_not_ready() -> Result<()> {
+    let cluster = ClusterConfig::on_tmpfs("two-of-five").nodes(5).start().await?;
+    let others = cluster.others(cluster.leader(TIMEOUT).await?);
+    let (follower, dead) = others.split_first().context("no followers")?;
+    cluster.kill(dead)?;
+    wait_for_readiness(cluster.node(*follower), 503, "the leader commits nothing").await?;
+    cluster.finish().await
+}
+
+/// The control group has the voters n1 to n3. All keys are on the learners.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn nodes_stay_ready_without_the_control_group_but_not_without_any_keys() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = ClusterConfig::for_ranges("one-group-down").start_with_learners(5).await?;
+    let [n1, n2, n3, n4, n5] = cluster.nodes() else { anyhow::bail!("five nodes are needed") };
+    cluster.move_all_keys_to(n4).await?;
+    let operator = Operator::of(&cluster)?;
+    cluster.kill(&[n1.index, n2.index])?;
+    wait::until("the outage", TIMEOUT, async || {
+        let report = operator.run_json("cluster status")?;
+        ensure!(report["data"]["clients"] == json!({"reads": "partial", "writes": "partial"}), "{report}");
+        Ok(())
+    })
+    .await?;
+    for node in [n3, n4, n5] {
+        put(node, KEYS[0], 1).await?;
+        ensure!(node.http("/readyz").await?.status == 200, "{} is not ready", node.name);
+    }
+    [n1, n2].iter().try_for_each(|node| cluster.start(node.index))?;
+    cluster.settle(TIMEOUT).await?;
+    cluster.kill(&[n4.index])?;
+    wait_for_readiness(n5, 503, "NoWorkingGroup").await?;
+    cluster.finish().await
+}

@@ -172,7 +172,7 @@ Examples:
 Conditions:
   ready                  the leader commits, and all members and replicas are ready
   leader                 there is a leader, and it has committed recently
-  healthy                the same as ready, and `cluster status` has no warnings
+  healthy                the same as ready, and all members and replicas are current
   applied=INDEX          every member has applied this log entry of the control group
   member=NAME:STATE      STATE is voter, learner, leader, ready, drained or absent
   learner-caught-up=NAME the learner is at most --max-lag entries behind the leader

@@ -199,7 +199,7 @@ impl Report for StatusReport {
         let heading =
             heading(&self.cluster_name, self.leader.as_deref(), self.has_quorum, &details, &self.taken_at);
         let mut table = Table::new().line(heading).grid(self.grid());
-        if self.clients.writes.has_failures() {
+        if !self.clients.is_normal() {
             table = table.line(self.clients.line());
         }
         if let Some(version) = self.pending_version() {

@@ -25,14 +25,15 @@ fn cause_of<'a>(finding: &Finding, causes: &'a [Finding], has_outage: bool) -> O
         _ if is_outage(finding) => causes.first(),
         Code::RangesUnavailable | Code::RangesUnderReplicated if finding.subject == "ranges" => {
             // Without a failed member, a group lacks replicas because the cluster has too few members.
-            causes.iter().find(|cause| finding.message.contains(&cause.subject))
+            let words = || finding.message.split([' ', ',']);
+            causes.iter().find(|cause| words().any(|word| word == cause.subject))
         }
         Code::NoSpareVoter if finding.subject == "cluster" => causes.first(),
         Code::TwoLeaders | Code::MembershipPending => causes.first(),
         Code::SlowWrites if !is_cause(finding) => with_code(Code::SlowWrites),
         Code::MemberNotReady => of_subject().or(causes.first().filter(|_| has_outage)),
         Code::MemberLagging | Code::ReplicaBroken => of_subject(),
-        Code::NotLookedAt | Code::WorkerFailing if has_outage => causes.first(),
+        Code::NotLookedAt | Code::WorkerFailing | Code::BackupFailing if has_outage => causes.first(),
         _ => None,
     }
 }
@@ -42,7 +43,10 @@ pub(super) fn sort_by_cause(findings: &mut [Finding]) {
         (one.severity, &one.subject, one.code).cmp(&(other.severity, &other.subject, other.code))
     });
     let causes = Vec::from_iter(findings.iter().filter(|finding| is_cause(finding)).cloned());
-    let has_outage = findings.iter().any(is_outage);
+    let stops_ranges = |finding: &Finding| {
+        finding.code == Code::RangesUnavailable && cause_of(finding, &causes, false).is_some()
+    };
+    let has_outage = findings.iter().any(|finding| is_outage(finding) || stops_ranges(finding));
     for finding in findings.iter_mut() {
         if let Some(cause) = cause_of(finding, &causes, has_outage) {
             finding.consequence = true;

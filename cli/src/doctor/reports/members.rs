@@ -5,7 +5,7 @@ use std::time::Duration;
 use elastickv_health::Health;
 
 use super::{Finding, Severity, disks};
-use crate::client::outage::{advice_for_silent, control_outage};
+use crate::client::outage::{advice_for_silent, control_outage, failing_groups};
 use crate::client::{FailingWorker, Survey, SurveyedMember, no_leader};
 use crate::cluster::reports::{clock_warnings, status_warnings};
 use crate::error::Code;
@@ -160,7 +160,7 @@ fn certificate(member: &SurveyedMember, now_ms: u64) -> Option<Finding> {
 /// Warns if the loss of one more voter would stop all writes.
 fn spare_voters(survey: &Survey, health: &Health) -> Option<Finding> {
     let (answering, voters) = (survey.voters_answering(), survey.voters());
-    if control_outage(survey).is_some() {
+    if control_outage(survey).is_some() || !failing_groups(health).is_empty() {
         return None;
     }
     if answering > voters / 2 + 1 {

@@ -4,7 +4,7 @@ use elastickv_proto::v1::{self, NodeState};
 
 use super::{Finding, Severity};
 use crate::client::Survey;
-use crate::client::outage::{advice_for_silent, way_out};
+use crate::client::outage::{advice_for_silent, failing_groups, way_out};
 use crate::cluster::placement::reports::{has_data_replica, placement_warnings};
 use crate::error::Code;
 
@@ -27,8 +27,11 @@ fn repair_advice(survey: &Survey, status: &v1::PlacementStatus) -> String {
     let mut silent = status.nodes.iter().filter(|node| node.state() == NodeState::Unreachable);
     let silent =
         silent.find(|node| has_data_replica(status, &node.node)).and_then(|node| survey.member(&node.node));
+    let health = survey.health();
     match silent {
-        Some(member) => advice_for_silent(survey, &survey.health(), member),
+        Some(member) => advice_for_silent(survey, &health, member),
+        // A group that cannot write cannot rebuild a replica either.
+        None if !failing_groups(&health).is_empty() => way_out(survey, &health),
         None if live < status.settings.unwrap_or_default().replicas as usize => {
             "start the members that are down, or add one: {cli} cluster add NAME=HOST".to_owned()
         }

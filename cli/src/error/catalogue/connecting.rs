@@ -46,7 +46,7 @@ super::entries! {
     NoAnswer 1006 NotConnected {
         title: "no answer in time",
         state: "nothing was changed by this command",
-        hint: "run the command again with a longer --timeout or --deadline",
+        hint: "use a longer --timeout or --deadline; the node may also wait for a leader, which `doctor` shows",
         story: "A read request got no answer in time. --timeout limits a single call, and --deadline limits the whole \
                 command. If a write gets no answer, the error is EK-1007 instead. If only some keys get no answer, \
                 their range may be unavailable; `doctor` reports that.",

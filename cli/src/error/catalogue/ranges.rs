@@ -62,7 +62,8 @@ super::entries! {
     ReplicaBroken 2110 Warnings {
         title: "a member runs, but one of its replicas is missing or does not work",
         state: "the data is safe as long as a majority of the replicas of the group works",
-        hint: "read the server log of that member; then: {cli} cluster rebalance   # waits for the replacement",
+        hint: "read the server log of that member; then: {cli} cluster rebalance   # waits for the replacement, \
+               which begins after --dead-after",
         story: "The member should have a replica of a group, but the replica is missing, cannot be opened, or has no \
                 contact with its leader. The warning is normal for a short time after a restart. If placement is \
                 enabled, the cluster replaces a lost replica after the time set by `cluster rebalance --dead-after`.",

@@ -223,9 +223,9 @@ super::entries! {
         state: "data is safe; writes that need this disk or group wait for it",
         hint: "{cli} cluster activity   # shows the sync times, the lag and the load of each member",
         story: "A disk is slow if a write waits 2 seconds for it. It is also slow if each write waits a quarter of a \
-                second, and most other members are four times as fast. Such a member hands over its leaderships. A \
-                group is slow if its last three commits have each taken half a second. Then the disks of a majority \
-                are slow, or the network is, or the members are overloaded.",
+                second, and half of the other members are four times as fast. Such a member hands over its \
+                leaderships, if a majority is faster. A group is slow if its last three commits have each taken half \
+                a second. Then the disks of a majority are slow, or the network is, or the members are overloaded.",
     }
     OperationRunning 1240 Conflict {
         title: "another encryption operation is running",

@@ -68,7 +68,7 @@ impl SyncDelay {
 }
 
 /// How long recent log entries have waited for the disk.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct SyncTimes {
     pub longest: Duration,
     pub latest: Duration,

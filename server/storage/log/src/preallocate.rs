@@ -81,7 +81,7 @@ impl Preallocator {
     /// Starts creating the next segment, unless it exists or is being created.
     pub(crate) fn preallocate_next(&mut self, preallocation: Preallocation) -> Result<(), LogError> {
         self.preallocation = preallocation;
-        if self.ready.is_empty() && self.pending.is_none() && !task::is_simulated() {
+        if self.ready.is_empty() && self.pending.is_none() {
             self.create_in_background(Duration::ZERO)
         } else {
             Ok(())
@@ -139,6 +139,9 @@ impl Preallocator {
     }
 
     fn create_in_background(&mut self, pause: Duration) -> Result<(), LogError> {
+        if task::is_simulated() {
+            return Ok(());
+        }
         let (header, preallocation) = (self.header(self.size())?, self.preallocation);
         let (log_dir, segment_created) = (self.log_dir.clone(), Arc::clone(&self.segment_created));
         let (end_pause, pause_ended) = channel();

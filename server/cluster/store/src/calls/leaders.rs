@@ -21,6 +21,8 @@ pub(super) struct Leaders {
     hints: Mutex<HashMap<GroupId, FullNodeId>>,
     /// The members that have not answered a call, and no test of the link since then.
     pub unreachable: Mutex<BTreeSet<FullNodeId>>,
+    /// When the test of a link has last reached a member that hears from a leader of the control group.
+    pub control_leader_heard: Mutex<Option<Instant>>,
     /// All calls that wait for the same leader share its checks.
     pub checks: Mutex<HashMap<(GroupId, FullNodeId), Arc<LastCheck>>>,
 }
@@ -37,7 +39,13 @@ pub(crate) struct LeaderCheck {
 
 impl Leaders {
     pub fn new(groups: Arc<Groups>) -> Self {
-        Self { groups, hints: Mutex::default(), unreachable: Mutex::default(), checks: Mutex::default() }
+        Self {
+            groups,
+            hints: Mutex::default(),
+            unreachable: Mutex::default(),
+            control_leader_heard: Mutex::default(),
+            checks: Mutex::default(),
+        }
     }
 
     fn me(&self) -> FullNodeId {

@@ -102,7 +102,11 @@ pub(super) async fn leader_lost(
 
 /// Whether a member answers a trivial call in time.
 async fn answers(router: &Router, node: FullNodeId, limit: Duration) -> bool {
-    router.call_member(&FindLeader, node, &GroupId::CONTROL, limit).await.is_ok()
+    let answer = router.call_member(&FindLeader, node, &GroupId::CONTROL, limit).await;
+    if matches!(answer, Ok(Some(_))) && node != router.me() {
+        *router.leaders().control_leader_heard.lock() = Some(Instant::now());
+    }
+    answer.is_ok()
 }
 
 /// Asks all replicas of a group for its leader, and records what they say.

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::Member;
-use elastickv_fsm::serialized;
+use elastickv_fsm::{ReplicaState, serialized};
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, NodeName, Term};
@@ -240,10 +240,19 @@ impl Router {
         self.leaders().seems_down(self.groups().catalog().range_of(key).group)
     }
 
+    /// How long ago another member has said that it hears from a leader of the control group.
+    pub fn since_others_heard_leader(&self) -> Option<Duration> {
+        self.leaders().control_leader_heard.lock().map(|heard| heard.elapsed())
+    }
+
     /// Whether most voters of a group have answered the last test of their link.
     pub fn reaches_majority(&self, group: GroupId) -> bool {
         let voters = match self.groups().catalog().groups.get(&group) {
-            Some(data_group) => Vec::from_iter(data_group.replicas.keys().copied()),
+            Some(data_group) => {
+                let joined =
+                    data_group.replicas.iter().filter(|(_, replica)| replica.state != ReplicaState::Joining);
+                Vec::from_iter(joined.map(|(node, _)| *node))
+            }
             None => self.members().iter().filter(|member| member.is_voter).map(|member| member.id).collect(),
         };
         let is_reached = |node: &&FullNodeId| {

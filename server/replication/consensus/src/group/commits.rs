@@ -20,6 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// After a commit of this length, the next probe follows at once, so that it soon shows whether the delay lasts.
 const SUSPICIOUS_COMMIT: Duration = Duration::from_millis(250);
+/// A follower expects news of a commit within this time.
+const OVERDUE_AFTER: Duration = Duration::from_secs(13);
 const SLOW_COMMIT: Duration = Duration::from_millis(500);
 /// By default, a request has the same time limit.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,6 +37,9 @@ pub enum CommitState {
     Stalled,
     /// This replica hears from a leader that has committed in its term. Only that leader knows more.
     Following,
+    /// Like `Following`, but not even a probe has been committed for too long. The leader may be stalled, may have lost
+    /// its quorum, or may run 0.1.0, which proposes no probes.
+    Overdue,
     /// Until a leader has committed in its term, it cannot even serve reads.
     NoWorkingLeader,
 }
@@ -56,6 +61,8 @@ pub struct CommitStatus {
 pub(super) struct CommitRecord {
     /// The last check at which this replica had a working leader.
     last_served: Instant,
+    /// The highest commit index of which this replica has heard, and when it has first noticed it.
+    last_heard: (u64, Instant),
     /// A term in which this node has led without a commit, and for how long at least.
     first_wait: Option<(Term, Duration)>,
     leading: Option<TermProgress>,
@@ -64,7 +71,13 @@ pub(super) struct CommitRecord {
 
 impl CommitRecord {
     pub fn new() -> Self {
-        Self { last_served: Instant::now(), first_wait: None, leading: None, probes: 0 }
+        Self {
+            last_served: Instant::now(),
+            last_heard: (0, Instant::now()),
+            first_wait: None,
+            leading: None,
+            probes: 0,
+        }
     }
 
     /// Records that an entry, which this node has proposed at `began`, is applied.
@@ -72,6 +85,16 @@ impl CommitRecord {
         if let Some(progress) = self.leading.as_mut().filter(|progress| progress.term == term) {
             progress.durations.record(began);
         }
+    }
+
+    fn hear(&mut self, committed: u64) {
+        if committed > self.last_heard.0 {
+            self.last_heard = (committed, Instant::now());
+        }
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.last_heard.1.elapsed() > OVERDUE_AFTER && !SafetyRule::CommitEvidence.is_disabled()
     }
 
     fn of_term(&mut self, term: Term, applied_end: LogIndex) -> &mut TermProgress {
@@ -133,7 +156,9 @@ impl GroupHandle {
         let has_working_leader = self.has_working_leader();
         let leading_term = self.leading_term().filter(|_| has_working_leader);
         let applied_end = self.applied_end();
+        let committed = self.inner.quorum.committed_index();
         let mut record = self.inner.commit_record.lock();
+        record.hear(committed);
         let progress = leading_term.map(|term| {
             let progress = record.of_term(term, applied_end);
             progress.observe(applied_end);
@@ -142,6 +167,7 @@ impl GroupHandle {
         let state = match progress {
             Some(_) if SafetyRule::CommitEvidence.is_disabled() => CommitState::Committing,
             Some(progress) => progress.state(),
+            None if has_working_leader && record.is_overdue() => CommitState::Overdue,
             None if has_working_leader => CommitState::Following,
             None => CommitState::NoWorkingLeader,
         };
@@ -194,8 +220,10 @@ impl GroupHandle {
         }
         let applied_end = self.applied_end();
         let has_waiting_entries = LogIndex::after(self.inner.log.last_id()) > applied_end;
+        let committed = self.inner.quorum.committed_index();
         let mut record = self.inner.commit_record.lock();
         record.last_served = Instant::now();
+        record.hear(committed);
         let progress = record.of_term(leading_term?, applied_end);
         progress.observe(applied_end);
         progress.check(has_waiting_entries).then_some(progress.term)

@@ -21,10 +21,13 @@ impl GroupHandle {
             .map(|(_, reason)| reason)
     }
 
-    /// The longest wait also counts a stall of the store.
+    /// The longest wait also counts a stall of the store. A wait for free space does not count.
     pub fn sync_times(&self) -> SyncTimes {
         /// Shorter waits for the store are its normal backpressure.
         const STALL: Duration = Duration::from_secs(10);
+        if self.log_space() != elastickv_log::LogSpace::Available {
+            return SyncTimes::default();
+        }
         let stall = self.inner.replica.write_delay().filter(|delay| *delay >= STALL);
         let times = self.inner.sync_delay.lock().times();
         SyncTimes { longest: times.longest.max(stall.unwrap_or_default()), ..times }
