@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use elastickv_consensus::MembershipChangeError;
 use elastickv_health::{GroupHealth, Impairment};
 use elastickv_ranges::RangesError;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::NodeName;
 
 use crate::error_response::ErrorResponse;
@@ -15,7 +16,7 @@ impl Node {
         let control = self.control_group();
         let status = control.status();
         // The control group refuses a second change anyway.
-        if status.membership_pending {
+        if status.membership_pending || SafetyRule::ReconfigurationCheck.is_disabled() {
             return Ok(());
         }
         let (members, data_groups) = if self.store.groups().catalog().groups.is_empty() {

@@ -237,7 +237,8 @@ async function journey(context) {
   await see("Available", "#cluster");
   await killLeaderAndSee("UNKNOWN");
   await see("1 member down", "#cluster");
-  await killLeaderAndSee("No quorum");
+  await killLeaderAndSee("1 of 3 members answer");
+  await see("Unavailable", "#cluster");
   await see("FAULT", "#findings");
   await inspect("no-quorum");
   await ask("stop the console");

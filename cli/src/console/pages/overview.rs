@@ -79,7 +79,7 @@ async fn cluster(view: &View<'_>) -> Html {
             )
         }
     };
-    let term = status.term.map_or("Writes fail until there is one".to_owned(), |term| format!("Term {term}"));
+    let term = status.term.map_or("No leader has answered".to_owned(), |term| format!("Term {term}"));
     let link = |row: usize| {
         status
             .members
