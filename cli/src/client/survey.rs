@@ -197,7 +197,12 @@ impl Survey {
     pub fn health(&self) -> Health {
         let answers =
             Vec::from_iter(self.members.iter().filter_map(|member| Some(&member.facts()?.evidence)));
-        let timed_out = self.members.iter().filter(|member| member.may_run_unseen());
+        // A member that a leader with a quorum has lost too is not merely hidden from this program.
+        const LOST_AFTER_MS: u64 = 5_000;
+        let has_quorum = self.leader().and_then(SurveyedMember::control).is_some_and(|it| it.has_quorum);
+        let is_lost =
+            |member: &SurveyedMember| has_quorum && member.entry.last_contact_ms >= Some(LOST_AFTER_MS);
+        let timed_out = self.members.iter().filter(|member| member.may_run_unseen() && !is_lost(member));
         Health::judge_with_timeouts(&answers, &timed_out.map(|member| member.entry.name.clone()).collect())
     }
 
