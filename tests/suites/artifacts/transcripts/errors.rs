@@ -415,6 +415,7 @@ async fn missing_members(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     operator.advice("EK-1002").shows("has lost its majority");
     [leader, others[1]].iter().try_for_each(|&other| cluster.start(other))?;
     cluster.settle(TIMEOUT).await?;
-    operator.advice("EK-2018").resolves_soon().await;
+    // In this state, the finding advises to start the members, which has been done.
+    operator.advice("EK-2018").explained().resolves_soon().await;
     Ok(())
 }
