@@ -216,11 +216,11 @@ class Gcp(Service):
         "deleted": (400, "FAILED_PRECONDITION", "The key is not enabled, current state is: DESTROY_SCHEDULED."),
         "wrong-type": (400, "FAILED_PRECONDITION", "The operation is not valid for the purpose ASYMMETRIC_SIGN."),
     }
-    # Errors of the token service, by the path in GCE_METADATA_HOST.
+    # Errors of the token service, by the scope that the client asks for (GOOGLE_SCOPE).
     TOKEN_ERRORS = {
-        "/down": (503, "Service Unavailable"),
-        "/expired": (400, "invalid_grant: Token has been expired or revoked."),
-        "/clock": (400, "invalid_grant: Token must be a short-lived token and in a reasonable timeframe."),
+        "down": (503, "Service Unavailable"),
+        "expired": (400, "invalid_grant: Token has been expired or revoked."),
+        "clock": (400, "invalid_grant: Token must be a short-lived token and in a reasonable timeframe."),
     }
 
     def __init__(self, url):
@@ -239,7 +239,7 @@ class Gcp(Service):
         ]
         self.key, self.token = AESGCM(os.urandom(32)), new_secret()
         self.environment = {"CLOUDSDK_API_ENDPOINT_OVERRIDES_CLOUDKMS": url}
-        self.environment["GCE_METADATA_HOST"] = url.removeprefix("http://")
+        self.environment["GCE_METADATA_HOST"] = urlsplit(url).netloc
 
     def error(self, status, code, message):
         return status, json.dumps({"error": {"code": status, "message": message, "status": code}})
@@ -247,11 +247,12 @@ class Gcp(Service):
     def serve(self, method, path, headers, body):
         from google.api_core import path_template
 
-        prefix, is_metadata, page = path.partition("/computeMetadata/v1/instance/service-accounts/default/")
+        _, is_metadata, page = path.partition("/computeMetadata/v1/instance/service-accounts/default/")
         if is_metadata:
-            token = {"": self.token, "/revoked": new_secret()}.get(prefix)
-            if not token or headers["metadata-flavor"] != "Google":
-                return self.TOKEN_ERRORS.get(prefix, (404, "Not Found"))
+            scope = page.partition("?scopes=")[2]
+            if scope == "none" or scope in self.TOKEN_ERRORS or headers["metadata-flavor"] != "Google":
+                return self.TOKEN_ERRORS.get(scope, (404, "Not Found"))
+            token = new_secret() if scope == "revoked" else self.token
             if page == "?recursive=true":
                 return 200, json.dumps({"email": "node@p.iam.gserviceaccount.com"})
             return 200, json.dumps({"access_token": token, "expires_in": 3599, "token_type": "Bearer"})
@@ -419,6 +420,9 @@ def control(server, page, service=None, fault=None, after=None, address=None):
 class Proxy(BaseHTTPRequestHandler):
     def do_GET(self):
         name, _, path = self.path[1:].partition("/")
+        # The address of Google's metadata server cannot have a path.
+        if name == "computeMetadata":
+            name, path = "gcp-kms", self.path[1:]
         body = self.rfile.read(int(self.headers["content-length"] or 0)).decode()
         with LOCK:
             if name == "control":

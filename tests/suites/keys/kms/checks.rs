@@ -142,19 +142,16 @@ async fn check_hsm(servers: &KmsServers) -> Result<()> {
 
 async fn check_bad_variables(servers: &KmsServers) -> Result<()> {
     let other_ca = TestCa::new(&servers.dir().join("other-ca"))?.certificate();
-    let metadata = |path| format!("{}/{path}", servers.environment["GCE_METADATA_HOST"]);
-    let (no_account, revoked) = (metadata("none"), metadata("revoked"));
-    let (expired, wrong_clock) = (metadata("expired"), metadata("clock"));
     for (service, name, value, problem) in [
         (Aws, "AWS_ACCESS_KEY_ID", None, NoCredentials),
         (Aws, "AWS_SESSION_TOKEN", Some("wrong"), CredentialsRejected),
         (Aws, "AWS_SESSION_TOKEN", Some("expired"), CredentialsRejected),
         (Aws, "AWS_SECRET_ACCESS_KEY", Some("wrong"), CredentialsRejected),
         (Aws, "AWS_ENDPOINT_URL_KMS", REMOTE_HTTP, Settings),
-        (Gcp, "GCE_METADATA_HOST", Some(&no_account), NoCredentials),
-        (Gcp, "GCE_METADATA_HOST", Some(&revoked), CredentialsRejected),
-        (Gcp, "GCE_METADATA_HOST", Some(&expired), CredentialsRejected),
-        (Gcp, "GCE_METADATA_HOST", Some(&wrong_clock), ClockSkew),
+        (Gcp, "GOOGLE_SCOPE", Some("none"), NoCredentials),
+        (Gcp, "GOOGLE_SCOPE", Some("revoked"), CredentialsRejected),
+        (Gcp, "GOOGLE_SCOPE", Some("expired"), CredentialsRejected),
+        (Gcp, "GOOGLE_SCOPE", Some("clock"), ClockSkew),
         (Gcp, "CLOUDSDK_API_ENDPOINT_OVERRIDES_CLOUDKMS", REMOTE_HTTP, Settings),
         (Vault, "VAULT_ROLE_ID", None, NoCredentials),
         (Vault, "VAULT_TOKEN", Some("wrong"), CredentialsRejected),
@@ -169,7 +166,7 @@ async fn check_bad_variables(servers: &KmsServers) -> Result<()> {
         check_problem(servers, &uri(service, KEK), Some((name, value)), problem).await?;
     }
     check_azure_logins(servers).await?;
-    check_token_outages(servers, &metadata("down")).await
+    check_token_outages(servers).await
 }
 
 /// If no client secret is set, the Azure provider uses the App Service identity or the login of the `az` program.
@@ -198,10 +195,10 @@ async fn check_azure_logins(servers: &KmsServers) -> Result<()> {
 }
 
 /// If a token service is down, the problem must be reported as `Unreachable` and not as missing credentials.
-async fn check_token_outages(servers: &KmsServers, failing_metadata: &str) -> Result<()> {
+async fn check_token_outages(servers: &KmsServers) -> Result<()> {
     for (service, name, value) in [
         (Aws, "AWS_CONTAINER_CREDENTIALS_FULL_URI", CLOSED_PORT),
-        (Gcp, "GCE_METADATA_HOST", failing_metadata),
+        (Gcp, "GOOGLE_SCOPE", "down"),
         (Azure, "AZURE_POD_IDENTITY_AUTHORITY_HOST", CLOSED_PORT),
     ] {
         let mut command = servers.admin(&format!("kms check {}", uri(service, KEK)))?;

@@ -35,7 +35,7 @@ async fn reads_with_server(trial: &Trial, newest: &str) -> Result<bool> {
         fs::read_to_string(&path)?.replace(" /", " /missing/").replace("file:/", "file:/missing/"),
     )?;
     // On another machine, the metadata server has no account.
-    trial.shell("[ ! -e loot/kms.env ] || sed -i '/^GCE_METADATA_HOST=/s|$|/none|' loot/kms.env")?;
+    trial.shell("[ ! -e loot/kms.env ] || echo GOOGLE_SCOPE=none >>loot/kms.env")?;
     let log = trial.path("loot/log");
     let node = Process::new(ProcessConfig {
         arguments: vec!["--config".into(), path.into()],
