@@ -3,7 +3,6 @@
 use elastickv_consensus::GroupHandle;
 use elastickv_health::Health;
 use elastickv_proto::v1::{Availability, GroupHealth};
-use elastickv_types::millis;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::MetricsPage;
@@ -21,11 +20,8 @@ impl MetricsPage {
         );
         let help = "1 if this node leads the group, and its last commits were slow";
         self.group_gauge("group_slow", help, availability == Availability::Slow);
-        let help = "How long the last commit has taken; 0 unless this node leads the group";
-        let status = group.commit_status();
-        self.group_gauge("group_commit_milliseconds", help, status.duration.map_or(0, millis));
         let help = "Empty entries that this node has proposed to test whether the group commits";
-        self.group_counter("commit_probes", help, status.probes);
+        self.group_counter("commit_probes", help, group.commit_status().probes);
     }
 
     pub(super) fn read_health(&mut self, node: &Node) {
