@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use elastickv_proto::v1;
-use elastickv_types::key_spaces::RESERVED_PREFIX;
-use elastickv_types::{GroupId, Timestamp};
+use elastickv_types::key_spaces::{DYNAMODB_DEFINITIONS, RESERVED_PREFIX, S3_DIRECTORY, SQS_DIRECTORY};
+use elastickv_types::{GroupId, Span, SpanSet, Timestamp};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -24,6 +24,8 @@ pub struct RecoverReport {
     /// The ranges that may lack acknowledged writes. A transaction that has written to them after `complete_up_to`
     /// may have taken effect only in other ranges.
     pub ranges: Vec<AffectedRange>,
+    /// The ranges have definitions of tables, queues or buckets. So `data` can lack those that were created last.
+    pub may_lack_resources: bool,
     /// Unfinished transactions whose outcome a damaged group may have known. They may commit in some groups only.
     pub transactions: Vec<DoubtfulTransaction>,
     /// False after a dry run, and after an error.
@@ -97,6 +99,12 @@ fn client_keys(range: &v1::recover_response::Range) -> Option<String> {
     })
 }
 
+fn has_definitions(range: &v1::recover_response::Range) -> bool {
+    let span = Span { start: range.start.clone(), end: range.end.clone() };
+    let directories = SpanSet::from_iter([DYNAMODB_DEFINITIONS, S3_DIRECTORY, SQS_DIRECTORY].map(Span::with_prefix));
+    directories.overlaps(span.keys())
+}
+
 impl RecoverReport {
     pub fn planned(survey: &Survey, request: &v1::RecoverRequest, response: &v1::RecoverResponse) -> Self {
         let shown = |key: &[u8]| DisplayBytes::new(key, Notation::Text);
@@ -139,6 +147,7 @@ impl RecoverReport {
                 })
                 .collect(),
             ranges: ranges.collect(),
+            may_lack_resources: response.backup_names_unknown || response.ranges.iter().any(has_definitions),
             transactions: transactions.collect(),
             recovered: false,
             backup: backup.map(|it| ComparedBackup {
@@ -208,8 +217,12 @@ impl RecoverReport {
     }
 
     fn unknown_names_line(&self) -> Option<Cell> {
-        let text = "The names in the backup were not read, so this list may lack tables, queues and buckets.";
-        self.backup.as_ref().filter(|backup| backup.names_unknown).map(|_| Cell::new(Tone::Warn, text))
+        let text = if self.backup.as_ref().is_some_and(|backup| backup.names_unknown) {
+            "The names in the backup were not read, so this list may lack tables, queues and buckets."
+        } else {
+            "Tables, queues and buckets that were created after these times may be lost, and are not listed."
+        };
+        self.may_lack_resources.then(|| Cell::new(Tone::Warn, text))
     }
 
     fn group_line(group: &DamagedGroup) -> String {
