@@ -66,11 +66,15 @@ pub fn failing_groups(health: &Health) -> Vec<&GroupHealth> {
     groups.filter(|group| group.availability.writes() == Service::Fails).collect()
 }
 
+fn silent_names(survey: &Survey) -> String {
+    let silent = survey.members.iter().filter(|member| member.facts().is_none());
+    Vec::from_iter(silent.map(|member| member.entry.name.as_str())).join(",")
+}
+
 /// What brings the failing groups back.
 pub fn way_out(survey: &Survey, health: &Health) -> String {
     let failed = failing_groups(health);
-    let silent = survey.members.iter().filter(|member| member.facts().is_none());
-    let silent = Vec::from_iter(silent.map(|member| member.entry.name.as_str())).join(",");
+    let silent = silent_names(survey);
     // Missing answers do not show that data is lost, so a restart comes first.
     if !silent.is_empty() && failed.iter().any(|group| group.lacks_majority()) {
         return format!(
@@ -108,8 +112,16 @@ pub fn advice_for_silent(survey: &Survey, health: &Health, member: &SurveyedMemb
     if !failing_groups(health).is_empty() {
         return way_out(survey, health);
     }
-    if health.control().leader.is_none() {
+    if health.control().leader.is_none() && 2 * survey.voters_answering() > survey.voters() {
         return format!("start {name}, or repair the network; if it runs: {ASK_AGAIN}");
+    }
+    // A machine without power does not refuse connections, so the state of its groups stays unknown.
+    if health.control().leader.is_none() {
+        let silent = silent_names(survey);
+        return format!(
+            "start {silent}, or repair the network; if they run, ask with a longer --timeout, or from another machine; \
+             if the machines are lost: {{cli}} cluster recover --lost {silent} --dry-run"
+        );
     }
     if member.impostor.is_none() && member.may_run_unseen() && answers_leader(survey, name) {
         return ASK_AGAIN.to_owned();
