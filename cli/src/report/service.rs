@@ -50,15 +50,6 @@ impl ServiceView {
         Self { reads: health.reads().into(), writes: health.writes().into() }
     }
 
-    /// For data that is unavailable although its group works.
-    pub fn with_unavailable_data(self) -> Self {
-        let limit = |state: ServiceState| match state {
-            ServiceState::Works | ServiceState::Slow => ServiceState::Partial,
-            other => other,
-        };
-        Self { reads: limit(self.reads), writes: limit(self.writes) }
-    }
-
     pub fn is_normal(self) -> bool {
         self.reads == ServiceState::Works && self.writes == ServiceState::Works
     }

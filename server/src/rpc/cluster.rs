@@ -133,6 +133,8 @@ fn group(node: &Node, group: &GroupHandle) -> v1::Group {
         availability: node.availability(group).into(),
         commit_age_ms: commits.age.map(millis),
         commit_ms: commits.duration.map(millis),
+        blocked_by_restore: group.with_state(|state| state.ownership.restore.is_some()),
+        blocked_by_recovery: group.with_state(|state| !state.ownership.stale.is_empty()),
     }
 }
 

@@ -109,6 +109,12 @@ fn problem_warning(name: &str, problem: &Problem) -> Warning {
                 bytes_text(*free_bytes)
             ),
         ),
+        Problem::BlockedKeys { group, is_recovery } => {
+            let (code, work) =
+                if *is_recovery { (Code::RangesUnavailable, "recovery") } else { (Code::RestoreGoesOn, "restore") };
+            let text = format!("keys{} are unavailable until the {work} has ended", place(group));
+            return Warning::new(code, text).about("backups");
+        }
         Problem::CutLinks { to } => {
             (Code::LinkCut, format!("cannot reach {}, although this command can", to.join(", ")))
         }

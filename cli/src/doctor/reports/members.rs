@@ -18,8 +18,10 @@ const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 
 pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
     let health = survey.health();
+    // The check of the backups has better advice about a restore or a recovery.
     let findings = status_warnings(survey)
         .into_iter()
+        .filter(|warning| !matches!(warning.code, Code::RestoreGoesOn | Code::RangesUnavailable))
         .map(|warning| with_advice(survey, &health, Finding::of(&warning)));
     let mut found = Vec::from_iter(findings);
     found.extend(clock_warnings(survey).iter().map(|(warning, skew_ms)| {

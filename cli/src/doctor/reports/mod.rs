@@ -96,20 +96,10 @@ impl Examination {
         self.not_examined.push(NotExamined { what: what.to_owned(), because: because.into() });
     }
 
-    fn has_unavailable_data(&self) -> bool {
-        let blocks_data = |finding: &Finding| {
-            matches!(finding.code, Code::RowsLost | Code::RestoreGoesOn | Code::RangesUnavailable)
-        };
-        self.findings.iter().any(blocks_data)
-    }
-
     /// `cli` is the program name with its connection options. Suggested commands start with this text.
     pub fn report(mut self, patient: &str, unix_ms: u64, cli: &str) -> DoctorReport {
         self.findings.iter_mut().for_each(|finding| finding.fill_in_command(cli));
         causes::sort_by_cause(&mut self.findings);
-        if self.has_unavailable_data() {
-            self.clients = self.clients.map(ServiceView::with_unavailable_data);
-        }
         let count = |severity| self.findings.iter().filter(|finding| finding.severity == severity).count();
         DoctorReport {
             patient: patient.to_owned(),

@@ -76,12 +76,22 @@ pub enum Problem {
     CutLinks {
         to: Vec<String>,
     },
+    /// The leader of a group keeps clients away from some keys, for a restore or for a recovery.
+    BlockedKeys {
+        group: u64,
+        is_recovery: bool,
+    },
 }
 
 impl Problem {
     /// Whether the cluster still works as it should.
     pub fn is_advice(&self) -> bool {
         matches!(self, Self::MuchData { .. })
+    }
+
+    /// Whether some keys fail although their group may work.
+    fn affects_keys(&self) -> bool {
+        matches!(self, Self::LostRows { .. } | Self::BlockedKeys { .. })
     }
 }
 
@@ -212,6 +222,9 @@ impl<'a> Answers<'a> {
         found.extend((!to.is_empty()).then_some(Problem::CutLinks { to }));
         for replica in &node.groups {
             found.extend(self.delay_of(node, replica));
+            if replica.role() == v1::Role::Leader && (replica.blocked_by_restore || replica.blocked_by_recovery) {
+                found.push(Problem::BlockedKeys { group: replica.group_id, is_recovery: replica.blocked_by_recovery });
+            }
             if let Some(damage) = replica.damage.as_ref().filter(|damage| damage.lost_rows > 0) {
                 found.push(Problem::LostRows {
                     group: replica.group_id,

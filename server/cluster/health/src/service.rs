@@ -49,7 +49,8 @@ impl Health {
         // Even without keys, the control group chooses the timestamps of gRPC transactions.
         let has_failure = any(Service::Fails) || any(Service::Partial) || self.control().has_failed();
         let has_success = any(Service::Works) || any(Service::Slow) || any(Service::Partial);
-        if has_failure && has_success {
+        let has_failing_keys = self.problems.iter().any(|(_, problem)| problem.affects_keys());
+        if (has_failure || has_failing_keys) && has_success {
             Service::Partial
         } else if any(Service::Unknown) {
             Service::Unknown
