@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_repository::{Backup, ErrorKind, Moment, Result, Summary};
+use elastickv_repository::{Backup, BackupError, ErrorKind, Moment, Result, Summary};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{Timestamp, millis};
 use tokio::time::{sleep, timeout};
@@ -86,6 +86,21 @@ impl Backups {
                 None => sleep(state.retry_pause()).await,
             }
         }
+    }
+
+    /// If a restore has found damage in a target, its backups count as unverified, and are read again at once.
+    pub(crate) async fn doubt_verifications(&self, target: &BackupTarget, error: &BackupError) {
+        if !error.is_damage() {
+            return;
+        }
+        let target = target.to_string();
+        let saved = self.save(|state| {
+            for backup in state.backups.iter_mut().filter(|backup| backup.target == target) {
+                backup.check.verified = None;
+            }
+        });
+        // The regular verification finds the damage too.
+        drop(saved.await);
     }
 
     /// Returns the time of the next verification.

@@ -67,7 +67,11 @@ impl Backups {
         let backups = self.clone();
         self.start_job(id, None, |job| async move {
             let _planning = backups.planning.lock().await;
-            let (planned, effects) = backups.plan_restore(id, &request, &job.progress).await?;
+            let plan = backups.plan_restore(id, &request, &job.progress).await;
+            if let Err(error) = &plan {
+                backups.doubt_verifications(&request.target, error).await;
+            }
+            let (planned, effects) = plan?;
             if request.is_dry_run {
                 return Ok(Some(JobOutcome::Restored(planned.outcome, effects)));
             }
@@ -165,6 +169,9 @@ impl Backups {
             RestoreStep::Unblock => self.end(restore).await.map(|()| ended())?,
             RestoreStep::RecordFailure => ended(),
         };
+        if let RestoreEvent::Failed(error) = &event {
+            self.doubt_verifications(&restore.source.target, error).await;
+        }
         // A cancelled checkpoint may still take effect, and then makes one attempt fail.
         let apply = |state: &mut BackupState| Ok(state.apply_to_restore(restore.id, event.clone()));
         retry(WRITE_TIMEOUT, || self.update(apply)).await?;
