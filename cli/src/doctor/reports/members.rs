@@ -187,8 +187,12 @@ fn spare_voters(survey: &Survey, health: &Health) -> Option<Finding> {
         1 => "there is only one voter, so writes stop if it fails".to_owned(),
         _ => format!("{answering} of {voters} voters answer, so writes stop if one more fails"),
     };
-    let severity = if voters == answering { Severity::Note } else { Severity::Warning };
-    Some(Finding::new(Code::NoSpareVoter, "cluster", text).with_severity(severity))
+    let finding = Finding::new(Code::NoSpareVoter, "cluster", text);
+    Some(if voters == answering {
+        finding.with_severity(Severity::Note).with_try("{cli} cluster add NAME=HOST")
+    } else {
+        finding.with_severity(Severity::Warning)
+    })
 }
 
 #[cfg(test)]

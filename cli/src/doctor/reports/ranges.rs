@@ -33,7 +33,8 @@ fn repair_advice(survey: &Survey, status: &v1::PlacementStatus) -> String {
         // A group that cannot write cannot rebuild a replica either.
         None if !failing_groups(&health).is_empty() => way_out(survey, &health),
         None if live < status.settings.unwrap_or_default().replicas as usize => {
-            "start the members that are down, or add one: {cli} cluster add NAME=HOST".to_owned()
+            let start = if live < status.nodes.len() { "start the members that are down, or " } else { "" };
+            format!("{start}add a member: {{cli}} cluster add NAME=HOST")
         }
         None => "{cli} cluster status --watch   # the cluster rebuilds the replicas by itself".to_owned(),
     }

@@ -21,7 +21,7 @@ super::entries! {
     }
     MemberSilent 1203 Partial {
         title: "a member does not answer",
-        state: "data is safe as long as a majority of the voters answers",
+        state: "data is safe as long as each range keeps a majority of its replicas",
         hint: "start the member again with its own data directory; if that is not possible: {cli} doctor",
         story: "The member did not answer this command in time. `cluster status` shows when the leader last heard from \
                 the member. Three voters tolerate the loss of one, and five voters tolerate the loss of two. If the \
