@@ -233,6 +233,10 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     }
     /// Like [`Self::erase`], but can end with [`EngineError::Cancelled`].
     fn erase_cancellable(&self, is_cancelled: CancellationCheck<'_>) -> Result<()>;
+    /// Like [`Self::erase_cancellable`], but only one keyspace must be erased.
+    fn erase_keyspace(&self, _keyspace: &KeyspaceName, is_cancelled: CancellationCheck<'_>) -> Result<()> {
+        self.erase_cancellable(is_cancelled)
+    }
     /// Frees the space of all deleted values, even if that is expensive. Open views can delay the effect.
     fn reclaim_space(&self, is_cancelled: CancellationCheck<'_>) -> Result<()>;
     /// Like [`Self::erase_cancellable`], but also rewrites every value that existed before the call. The rewriter may see

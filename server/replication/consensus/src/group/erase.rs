@@ -18,7 +18,7 @@
 use std::time::Duration;
 
 use elastickv_engine::{CancellationCheck, Engine, EngineError};
-use elastickv_fsm::{Payload, decode_command, is_always_clear};
+use elastickv_fsm::{GroupKeyspaces, Payload, decode_command, is_always_clear};
 use elastickv_keyring::KeyringError;
 use elastickv_log::{Log, LogError};
 use elastickv_sys::task;
@@ -90,6 +90,16 @@ impl GroupHandle {
         self.clean_store(wanted, |engine, cancellation| engine.erase_cancellable(cancellation)).await
     }
 
+    /// Like [`Self::erase_store`], but only for the records of the replicated state. They include the wrapped DEKs.
+    pub async fn erase_records(&self) -> Result<(), EraseError> {
+        let keyspaces = GroupKeyspaces::new(self.id());
+        self.clean_store(
+            || true,
+            move |engine, cancellation| engine.erase_keyspace(keyspaces.meta(), cancellation),
+        )
+        .await
+    }
+
     /// Frees the disk space of deleted rows. It also works inside the reserve, because each step returns what it borrows.
     pub async fn reclaim_store(&self) -> Result<(), EraseError> {
         self.clean_store(|| true, |engine, cancellation| engine.reclaim_space(cancellation)).await
@@ -98,7 +108,7 @@ impl GroupHandle {
     async fn clean_store(
         &self,
         wanted: impl Fn() -> bool + Send + Sync + 'static,
-        clean: fn(&dyn Engine, CancellationCheck<'_>) -> Result<(), EngineError>,
+        clean: impl FnOnce(&dyn Engine, CancellationCheck<'_>) -> Result<(), EngineError> + Send + 'static,
     ) -> Result<(), EraseError> {
         let group = self.clone();
         let cleaned =

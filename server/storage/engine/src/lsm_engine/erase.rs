@@ -25,7 +25,7 @@ use super::manifest;
 use super::store::LsmStore;
 use super::tree::KeyspaceTree;
 use super::value_files::StoredValue;
-use crate::{CancellationCheck, EngineError, KeyRange, LOST_VALUE, Result, ValueRewriter};
+use crate::{CancellationCheck, EngineError, KeyRange, KeyspaceName, LOST_VALUE, Result, ValueRewriter};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -37,7 +37,7 @@ pub(super) struct Erasure<'a> {
 
 impl Erasure<'_> {
     /// Each wait has a deadline, but the compactions have none.
-    pub(super) fn run(&self) -> Result<()> {
+    pub(super) fn run(&self, is_wanted: impl Fn(&KeyspaceName) -> bool) -> Result<()> {
         let store = self.store;
         let _erasing = super::lock_for_long(&store.erasing);
         let start = store.sequence.next() + 1;
@@ -46,7 +46,8 @@ impl Erasure<'_> {
             Ok((views > 0).then(|| format!("{views} open views")))
         })?;
         store.flush()?;
-        let compacted = self.store.keyspace_trees().into_iter().try_for_each(|tree| {
+        let mut trees = self.store.keyspace_trees().into_iter().filter(|tree| is_wanted(&tree.name));
+        let compacted = trees.try_for_each(|tree| {
             self.move_down(&tree, |_| true)?;
             self.rewrite_the_rest(&tree)
         });

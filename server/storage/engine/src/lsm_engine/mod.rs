@@ -142,7 +142,11 @@ impl Engine for LsmEngine {
     }
 
     fn erase_cancellable(&self, is_cancelled: CancellationCheck<'_>) -> Result<()> {
-        Erasure { store: &self.store, is_cancelled, rewriter: None }.run()
+        Erasure { store: &self.store, is_cancelled, rewriter: None }.run(|_| true)
+    }
+
+    fn erase_keyspace(&self, keyspace: &KeyspaceName, is_cancelled: CancellationCheck<'_>) -> Result<()> {
+        Erasure { store: &self.store, is_cancelled, rewriter: None }.run(|name| name == keyspace)
     }
 
     fn reclaim_space(&self, is_cancelled: CancellationCheck<'_>) -> Result<()> {
@@ -156,7 +160,7 @@ impl Engine for LsmEngine {
     ) -> Result<()> {
         self.store
             .context
-            .guard(|| Erasure { store: &self.store, is_cancelled, rewriter: Some(rewriter) }.run())
+            .guard(|| Erasure { store: &self.store, is_cancelled, rewriter: Some(rewriter) }.run(|_| true))
     }
 
     fn scrub(&self, position: &ScrubPosition) -> Result<ScrubStep> {
