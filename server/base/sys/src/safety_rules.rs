@@ -64,6 +64,16 @@ pub enum SafetyRule {
     VoterUpkeep,
     /// The leader replaces old DEKs.
     KeyPolicy,
+    /// A change of the KEK erases the old wrapped DEKs from the stores.
+    EraseOldWrappings,
+    /// The cluster remembers that its KEK was on a disk with data.
+    RememberExposedKek,
+    /// The cluster deletes the unfinished backups that cannot be continued.
+    DeleteAbandonedBackups,
+    /// An erasure waits until garbage collection has removed the old versions.
+    EraseOldVersions,
+    /// Stored responses live for minutes. Tests of erasures do without this, because an erasure waits for them.
+    ResponseLifetime,
     /// A rewrite encrypts rows during compaction.
     RewriteByCompaction,
     /// A rewrite erases the old copies of the rows that it has re-encrypted.

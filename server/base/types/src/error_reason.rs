@@ -64,6 +64,7 @@ reasons! {
     DeadlinePassed,
     EmptyKey,
     EncryptionNotEnabled,
+    ErasureRefused,
     Fault,
     FloorBeforeCutover,
     FloorHoldsOwnKey,

@@ -118,7 +118,12 @@ impl<J: Job<Output: Serialize + DeserializeOwned>> Job for AtMostOnce<J> {
         {
             let output = Some(serialized::encode(response)).filter(|bytes| bytes.len() <= MAX_STORED_BYTES);
             let value = record::encode(&StoredResponse { sequence: self.sequence, output });
-            let expire_at = Some(rows.now_ms() + millis(RESPONSE_LIFETIME));
+            let lifetime = if SafetyRule::ResponseLifetime.is_disabled() {
+                Duration::from_secs(5)
+            } else {
+                RESPONSE_LIFETIME
+            };
+            let expire_at = Some(rows.now_ms() + millis(lifetime));
             rows.put(key.clone(), Row { value, expire_at })?;
         }
         Ok(progress.map(Some))
