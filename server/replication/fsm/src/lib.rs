@@ -64,12 +64,13 @@ pub use snapshot::{
 };
 pub use state::{
     Catalog, CatalogChange, CatalogReplica, ChangeResult, ClusterVersion, CommitPosition, ControlState,
-    CrossGroupTransactions, DailyWindow, DataGroup, EncryptionMilestone, EncryptionStage, Fingerprint,
-    GroupState, GroupTables, JobPhase, KekLeak, KeyLock, KeyPolicy, KeyRow, KeyRows, KeyState, KeyUpkeep,
-    LockStatistics, LockTable, LogEncryption, MilestoneReached, OperationHistory, OperationRecord,
-    OperationResult, Ownership, PlacementSettings, PlannedAction, PreparedTransaction, RangeDescriptor,
-    RangeMove, RangeRecordKey, Rejection, ReplicaState, RequestTable, RequiredKeyState, Restoring,
-    RewriteJob, RunningOperation, SecretFingerprints, Segment, StagedTransaction, StaleKeys,
-    StateRecordError, StateRecordKey, SupportedVersions, TransactionOutcome, TransactionRecord, Transfer,
-    UnsupportedVersion, UpkeepChange, WriteRejection, WriterRegistry,
+    CrossGroupTransactions, DailyWindow, DataGroup, Deletion, EncryptionMilestone, EncryptionStage, Erasure,
+    ErasureStage, ExposedKek, Fingerprint, GoalPhase, GroupState, GroupTables, JobPhase, KekGoal, KekLeak,
+    KeyGoal, KeyGoals, KeyLock, KeyPolicy, KeyRow, KeyRows, KeyState, KeyUpkeep, LockStatistics, LockTable,
+    LogEncryption, MAX_ERASURES, MilestoneReached, OperationHistory, OperationRecord, OperationResult,
+    Ownership, PlacementSettings, PlannedAction, PreparedTransaction, Purge, RangeDescriptor, RangeMove,
+    RangeRecordKey, Rejection, ReplicaState, RequestTable, RequiredKeyState, Restoring, RewriteJob,
+    RunningOperation, SecretFingerprints, Segment, StagedTransaction, StaleKeys, StateRecordError,
+    StateRecordKey, SupportedVersions, TransactionOutcome, TransactionRecord, Transfer, UnsupportedVersion,
+    UpkeepChange, WriteRejection, WriterRegistry,
 };

@@ -14,7 +14,7 @@
 //! Ownership         one step of a move of keys between groups               any group
 //! Transaction       one step of a transaction across groups                 any group
 //! RaiseVersion      raises the cluster version                              control group
-//! Upkeep            sets the key policy, or records a leak                  control group
+//! Upkeep            sets the key policy, a leak or a goal                   control group
 //! ```
 //!
 //! The types enforce the same size limits as the decoder. So a proposer cannot build a command that is too large to

@@ -212,12 +212,19 @@ impl GroupState {
                 touched.insert(StateRecordKey::FilesEncrypted);
             }
             PlannedAction::ChangeUpkeep(change) => {
-                let upkeep = &mut self.control_mut().upkeep;
+                let control = self.control_mut();
                 match change {
-                    UpkeepChange::Policy(policy) => upkeep.policy = *policy,
-                    UpkeepChange::Leak(leak) => upkeep.leak = Some(leak.clone()),
+                    UpkeepChange::Policy(policy) => control.upkeep.policy = *policy,
+                    UpkeepChange::Leak(leak) => control.upkeep.leak = Some(leak.clone()),
+                    UpkeepChange::Goal(goal) => control.goals.goal = Some((**goal).clone()),
+                    UpkeepChange::ExposeKek(kek) => control.goals.expose(kek, &control.keys),
+                    UpkeepChange::Erasure(erasure) => control.goals.put_erasure(erasure),
                 }
-                touched.extend([StateRecordKey::Control, StateRecordKey::Upkeep]);
+                let record = match change {
+                    UpkeepChange::Policy(_) | UpkeepChange::Leak(_) => StateRecordKey::Upkeep,
+                    _ => StateRecordKey::Goals,
+                };
+                touched.extend([StateRecordKey::Control, record]);
             }
             PlannedAction::SetStage(stage) => {
                 self.control_mut().stage = *stage;
@@ -234,6 +241,9 @@ impl GroupState {
                 {
                     control.upkeep.replaced_kek = Some(old.kek().clone());
                     touched.insert(StateRecordKey::Upkeep);
+                }
+                if control.goals.observe_key(row) {
+                    touched.insert(StateRecordKey::Goals);
                 }
                 control.keys.put(*key, row.clone());
                 touched.insert(StateRecordKey::Key(*key));

@@ -4,11 +4,11 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{FullNodeId, KeyId, LocalEpoch, LogIndex, OperationId, Purpose};
 use serde::{Deserialize, Serialize};
 
-use super::KeyUpkeep;
 use super::{
     ClusterVersion, EncryptionStage, JobPhase, KeyRows, OperationHistory, Rejection, RewriteJob,
     RunningOperation, WriterRegistry,
 };
+use super::{KeyGoals, KeyUpkeep};
 use crate::command::WriterRegistryRow;
 
 /// The skipped fields are stored in records of their own.
@@ -26,6 +26,8 @@ pub struct ControlState {
     pub job: Option<RewriteJob>,
     #[serde(skip)]
     pub upkeep: KeyUpkeep,
+    #[serde(skip)]
+    pub goals: KeyGoals,
     /// The index from which no member has a file without encryption (ADR 110).
     #[serde(skip)]
     pub files_encrypted: Option<LogIndex>,
@@ -59,6 +61,11 @@ impl ControlState {
         self.cluster_version >= ClusterVersion::SECOND
             && self.stage.storage().is_some()
             && !SafetyRule::FileEncryption.is_disabled()
+    }
+
+    /// Whether a rewrite has confirmed that all values, log entries and files are encrypted.
+    pub fn is_encryption_complete(&self) -> bool {
+        self.rewritten().is_some() && (!self.encrypts_files() || self.files_encrypted.is_some())
     }
 
     /// The stage name for operators. A cluster is shown as `fully-encrypted` only after a rewrite has encrypted

@@ -5,6 +5,7 @@ use std::time::Duration;
 use elastickv_types::{ByteRate, KekLabel, LogIndex};
 use serde::{Deserialize, Serialize};
 
+use super::{Erasure, KeyGoal};
 use crate::command::{BoundedList, UnixMillis};
 
 const DAY_MS: u64 = 86_400_000;
@@ -64,6 +65,9 @@ pub struct KekLeak {
 pub enum UpkeepChange {
     Policy(KeyPolicy),
     Leak(KekLeak),
+    Goal(Box<KeyGoal>),
+    ExposeKek(KekLabel),
+    Erasure(Box<Erasure>),
 }
 
 impl KeyUpkeep {

@@ -101,6 +101,7 @@ impl StateLoader {
             StateRecordKey::ClusterVersion => control?.cluster_version = decode(raw)?,
             StateRecordKey::Ranges(key) => self.read_range_record(key, raw)?,
             StateRecordKey::FilesEncrypted => control?.files_encrypted = Some(decode(raw)?),
+            StateRecordKey::Goals => control?.goals = decode(raw)?,
         }
         Ok(())
     }

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use elastickv_types::{KeyId, LogIndex, RangeId, ShortNodeId, TransactionId};
 use serde::{Deserialize, Serialize};
 
-use super::KeyUpkeep;
 use super::{ClusterVersion, GroupState};
+use super::{KeyGoals, KeyUpkeep};
 use crate::encoding::{self, encode};
 
 /// Records are loaded in the order of the variants. The variants from `Control` to `ClusterVersion`, and
-/// `FilesEncrypted`, exist only in the control group.
+/// those after `Ranges`, exist only in the control group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum StateRecordKey {
     Cutover,
@@ -29,6 +29,7 @@ pub enum StateRecordKey {
     ClusterVersion,
     Ranges(RangeRecordKey),
     FilesEncrypted,
+    Goals,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -95,7 +96,7 @@ impl GroupState {
             .chain(self.raft.last_encrypted.keys().copied().map(Encrypted))
             .chain(control)
             .chain(ranges.map(StateRecordKey::Ranges))
-            .chain(self.control.is_some().then_some(StateRecordKey::FilesEncrypted))
+            .chain(self.control.iter().flat_map(|_| [StateRecordKey::FilesEncrypted, StateRecordKey::Goals]))
     }
 
     pub fn record(&self, key: StateRecordKey) -> Option<Bytes> {
@@ -118,6 +119,9 @@ impl GroupState {
             }
             StateRecordKey::Ranges(key) => self.range_record(key),
             StateRecordKey::FilesEncrypted => control?.files_encrypted.as_ref().map(encode),
+            StateRecordKey::Goals => {
+                Some(&control?.goals).filter(|it| **it != KeyGoals::default()).map(encode)
+            }
         }
     }
 
