@@ -24,8 +24,8 @@ use crate::repository::{
 };
 use crate::{
     BackupError, BackupHeader, BackupRow, Block, Contents, DataObject, Description, Digest, DraftManifest,
-    ErrorKind, Extent, Manifest, Moment, NewestRows, ObjectCipher, Repository, Result, Summary, Verb,
-    WrappedBackupKey,
+    ErrorKind, Extent, Manifest, Moment, NewestRows, ObjectCipher, RecoveredKey, RecoveryKey, Repository,
+    Result, Summary, Verb, WrappedBackupKey,
 };
 
 const KEK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,19 +83,18 @@ impl Backup {
         kek: Option<&Kek>,
     ) -> Result<Self> {
         let id = format!("{}-{:08x}", id_prefix(from.unix_ms()), new_token() as u32);
-        let mut header =
-            BackupHeader { format: FORMAT, id: id.clone(), cluster_id, from, scheduled, key: None };
+        let mut header = BackupHeader { format: FORMAT, id, cluster_id, from, scheduled, key: None };
         let mut key = None;
         let mut keys = Vec::new();
         if let Some(kek) = kek {
             let (key_id, material) = new_key();
-            let wrapping = kek.wrap(cluster_id, &material, kek_deadline()).await?;
-            keys.push(WrappedBackupKey { id, wrapped: wrapping.key.as_bytes().to_vec(), kek: wrapping.by });
+            keys.push(wrap_key(&header, &material, kek).await?);
             header.key = Some(KeyIdentity { id: key_id, check: key_check(&material) });
             key = Some(material);
         }
         let (text, header_checksum) = document(&header);
-        let description = Description { header, header_checksum, keys, signed: None };
+        let description =
+            Description { header, header_checksum, keys, recovery_keys: Vec::new(), signed: None };
         let backup = Self { repository, description, cipher: ObjectCipher::new(key, header_checksum) };
         backup.put(HEADER, text).await?;
         for key in &backup.description.keys {
@@ -107,6 +106,20 @@ impl Backup {
     /// Unwraps the key of a backup, and authenticates its header and its summary.
     pub async fn open(repository: Repository, description: Description, kek: Option<&Kek>) -> Result<Self> {
         let key = unwrap_any(&repository, &description, kek).await?;
+        Self::with_key(repository, description, key)
+    }
+
+    /// Like [`Self::open`], without a KEK.
+    pub fn open_recovered(
+        repository: Repository,
+        description: Description,
+        key: &RecoveredKey,
+    ) -> Result<Self> {
+        let key = key.unwrap(&description.header)?;
+        Self::with_key(repository, description, Some(key))
+    }
+
+    fn with_key(repository: Repository, description: Description, key: Option<KeyMaterial>) -> Result<Self> {
         let cipher = ObjectCipher::new(key, description.header_checksum);
         let backup = Self { repository, description, cipher };
         if let Some(SignedSummary { summary, proof, .. }) = &backup.description.signed
@@ -125,16 +138,11 @@ impl Backup {
         (new, label): (&Kek, &KekLabel),
         all: &Kek,
     ) -> Result<bool> {
-        let BackupHeader { id, cluster_id, .. } = &description.header;
+        let id = &description.header.id;
         let is_new = |key: &WrappedBackupKey| key.kek.identity() == label.identity();
         let is_needed = !description.keys.iter().any(is_new);
         if is_needed && let Some(key) = unwrap_any(repository, description, Some(all)).await? {
-            let wrapping = new.wrap(*cluster_id, &key, kek_deadline()).await?;
-            let wrapped = WrappedBackupKey {
-                id: id.clone(),
-                wrapped: wrapping.key.as_bytes().to_vec(),
-                kek: wrapping.by,
-            };
+            let wrapped = wrap_key(&description.header, &key, new).await?;
             let name = format!("{id}/{KEYS}/{:016x}.json", new_token());
             repository.execute(Verb::Create, name.clone(), document(&wrapped).0).await?;
             if repository.get(&format!("{id}/{HEADER}")).await?.is_none() {
@@ -158,6 +166,19 @@ impl Backup {
             }
         }
         Ok(is_needed)
+    }
+
+    /// Encrypts the key of the backup for each recovery key that lacks it. Does nothing if the backup is not encrypted.
+    pub async fn add_recovery_keys(&mut self, wanted: &[RecoveryKey]) -> Result<()> {
+        let Some(key) = self.cipher.key() else { return Ok(()) };
+        let Description { header, recovery_keys, .. } = &mut self.description;
+        for recovery_key in wanted {
+            if !recovery_keys.contains(&recovery_key.name()) {
+                self.repository.write_recovery_object(header, key, recovery_key).await?;
+                recovery_keys.push(recovery_key.name());
+            }
+        }
+        Ok(())
     }
 
     pub fn with_compression(mut self, compresses: bool) -> Self {
@@ -460,6 +481,19 @@ fn last_timestamp(manifests: &[Manifest], unix_ms: u64) -> Timestamp {
     let leads = manifests.iter().flat_map(|manifest| &manifest.clock_leads);
     let latest_ms = leads.map(|lead| lead.time_at(unix_ms)).fold(unix_ms, u64::max);
     Timestamp::from_unix_ms(latest_ms + 1).previous()
+}
+
+pub(crate) async fn wrap_key(
+    header: &BackupHeader,
+    key: &KeyMaterial,
+    kek: &Kek,
+) -> Result<WrappedBackupKey> {
+    let wrapping = kek.wrap(header.cluster_id, key, kek_deadline()).await?;
+    Ok(WrappedBackupKey {
+        id: header.id.clone(),
+        wrapped: wrapping.key.as_bytes().to_vec(),
+        kek: wrapping.by,
+    })
 }
 
 /// Any of the wrapped keys opens the backup.

@@ -46,6 +46,10 @@ impl ObjectCipher {
         Self { key, header_checksum, random: SystemRandom::shared(), compresses: true }
     }
 
+    pub(crate) fn key(&self) -> Option<&KeyMaterial> {
+        self.key.as_ref()
+    }
+
     /// For temporary files. The key exists only in this value.
     pub fn temporary() -> Self {
         Self::new(Some(new_key().1), [0; 32])

@@ -6,6 +6,7 @@
 //! ```text
 //! ID/header.json     the cluster
 //! ID/keys/…          the key of this backup, wrapped by a KEK
+//! ID/recovery/…      the same key, encrypted for each recovery key
 //! ID/data/…          rows
 //! ID/manifests/…     the data objects of the full copy or of an increment
 //! ID/summaries/…     the last manifest that belongs to the backup
@@ -19,6 +20,7 @@ mod documents;
 mod error;
 mod location;
 mod manifest;
+mod recovery;
 mod repository;
 mod rows;
 mod storage;
@@ -31,6 +33,7 @@ pub use documents::{BackupHeader, KeyIdentity, Summary, WrappedBackupKey};
 pub use error::{BackupError, ErrorKind, Result};
 pub use location::Location;
 pub use manifest::{Block, ClockLead, Contents, DataObject, DraftManifest, Extent, Manifest, Placement};
+pub use recovery::{MAX_RECOVERY_KEYS, RecoveredKey, RecoveryKey, RecoveryKeyName, RecoverySecret};
 pub use repository::{Description, Listed, Moment, Repository, time_text};
 pub use rows::{BackupRow, Digest, NewestRows};
 pub use storage::{BackupStorage, StorageReply, StorageRequest, Verb};

@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_kek::Kek;
 use elastickv_types::{ClusterId, KekLabel, Timestamp};
+use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::backup::wrap_key;
 use crate::documents::{FORMAT, SignedSummary};
 use crate::storage::ObjectStorage;
 use crate::{
-    BackupError, BackupHeader, BackupStorage, ErrorKind, Location, Result, StorageReply, StorageRequest,
-    Summary, Verb, WrappedBackupKey,
+    BackupError, BackupHeader, BackupStorage, ErrorKind, Location, RecoveredKey, RecoveryKeyName, Result,
+    StorageReply, StorageRequest, Summary, Verb, WrappedBackupKey,
 };
 
 pub(crate) const HEADER: &str = "header.json";
@@ -44,6 +47,7 @@ pub struct Description {
     pub header: BackupHeader,
     pub header_checksum: [u8; 32],
     pub(crate) keys: Vec<WrappedBackupKey>,
+    pub recovery_keys: Vec<RecoveryKeyName>,
     /// `None` until the full copy is complete.
     pub(crate) signed: Option<SignedSummary>,
 }
@@ -99,6 +103,16 @@ impl Description {
     /// `None` if the backup is not encrypted.
     pub fn kek(&self) -> Option<&KekLabel> {
         self.keys.first().map(|key| &key.kek)
+    }
+
+    /// Adds a wrapped key that is not in the target. It is tried first.
+    pub fn add_key(&mut self, key: WrappedBackupKey) {
+        self.keys.insert(0, key);
+    }
+
+    /// Wraps a recovered key with a KEK, so that the nodes can pass it to each other, and store it.
+    pub async fn wrap_recovered(&self, key: &RecoveredKey, kek: &Kek) -> Result<WrappedBackupKey> {
+        wrap_key(&self.header, &key.unwrap(&self.header)?, kek).await
     }
 
     fn covers(&self, moment: Moment) -> bool {
@@ -225,9 +239,17 @@ impl Repository {
         if header.id != id {
             return Err(self.altered(&name));
         }
-        let keys =
-            if header.key.is_some() { self.keys(id).await?.into_values().collect() } else { Vec::new() };
-        Ok(Description { header, header_checksum, keys, signed: None })
+        let (keys, recovery_keys) = match header.key {
+            Some(_) => try_join(self.keys(id), self.recovery_keys(id)).await?,
+            None => Default::default(),
+        };
+        Ok(Description {
+            header,
+            header_checksum,
+            keys: keys.into_values().collect(),
+            recovery_keys,
+            signed: None,
+        })
     }
 
     /// The wrapped keys of a backup, by the names of their objects.
