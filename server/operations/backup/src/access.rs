@@ -88,13 +88,14 @@ impl Backups {
     async fn unlock(
         &self,
         repository: Repository,
-        description: Description,
+        mut description: Description,
         reference: &BackupRef,
     ) -> Result<Backup> {
         if description.header_checksum != reference.header_checksum {
             return Err(ErrorKind::BackupAltered
                 .with(format!("the header of {} in {repository} was replaced", reference.id)));
         }
+        reference.add_recovered_key_to(&mut description);
         Ok(Backup::open(repository, description, self.kek().as_ref())
             .await?
             .with_compression(self.parts.compresses))

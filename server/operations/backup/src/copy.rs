@@ -165,6 +165,7 @@ impl Backups {
                 .await
                 .map_err(unavailable)?;
             repository.delete(&old.header.id).await?;
+            drop(self.save(|state| state.forget_unfinished(&old.header.id)).await);
         }
         let kek = match (self.store().kek(), self.kek()) {
             (Some(_), None) => return Err(self.here(ErrorKind::KekRefused.with("the node has no KEK"))),
@@ -173,7 +174,9 @@ impl Backups {
         };
         let cluster = self.cluster_id()?;
         let from = retry(MANUAL_TIMEOUT, || self.cluster_timestamp()).await?;
-        let backup = Backup::create(repository.clone(), (cluster, from, is_scheduled), kek.as_ref()).await?;
+        let mut backup =
+            Backup::create(repository.clone(), (cluster, from, is_scheduled), kek.as_ref()).await?;
+        backup.add_recovery_keys(&(self.parts.recovery_keys)()).await?;
         let growing = self.growing_backup(target, backup.description());
         if self.has_leaked_kek(&growing) {
             return Err(
@@ -190,6 +193,11 @@ impl Backups {
             drop(repository.delete(&growing.known.id).await);
             return Err(error);
         }
+        let others = existing.iter().filter(|found| is_unfinished(found, !is_scheduled));
+        let unfinished = others.map(|found| KnownBackup::new(target, found)).chain([growing.known.clone()]);
+        let unfinished = Vec::from_iter(unfinished);
+        // On a full disk, a backup must work even if the cluster cannot list it.
+        drop(self.save(|state| unfinished.into_iter().for_each(|it| state.remember_unfinished(it))).await);
         Ok(growing)
     }
 

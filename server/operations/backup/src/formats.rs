@@ -4,6 +4,7 @@ use bytes::Bytes;
 use elastickv_store::NameHasher;
 use elastickv_store::restore::{Rename, RestoreContext, RestoreSelection, RowSource, SelectResult};
 use elastickv_types::SpanSet;
+use elastickv_types::key_spaces::{DYNAMODB_DEFINITIONS, S3_DIRECTORY, SQS_DIRECTORY};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,17 @@ pub enum ContainerKind {
     Table,
     Queue,
     Bucket,
+}
+
+impl ContainerKind {
+    /// The prefix of the definitions.
+    pub fn directory(self) -> &'static [u8] {
+        match self {
+            Self::Table => DYNAMODB_DEFINITIONS,
+            Self::Queue => SQS_DIRECTORY,
+            Self::Bucket => S3_DIRECTORY,
+        }
+    }
 }
 
 pub trait RowFormats: Send + Sync {
@@ -34,6 +46,13 @@ pub trait RowFormats: Send + Sync {
 
     /// The name and the keys of each table, queue or bucket.
     fn names<'a>(
+        &self,
+        source: &'a dyn RowSource,
+        kind: ContainerKind,
+    ) -> BoxFuture<'a, SelectResult<Vec<(String, SpanSet)>>>;
+
+    /// Like [`Self::names`], with the keys of the copies that have the name of their original, such as streams.
+    fn names_with_copies<'a>(
         &self,
         source: &'a dyn RowSource,
         kind: ContainerKind,

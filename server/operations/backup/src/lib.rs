@@ -18,14 +18,17 @@ mod formats;
 mod increment;
 mod jobs;
 mod recovery;
+mod recovery_keys;
 mod restore;
 mod retention;
 mod retry;
 mod rewrap;
 mod schedule;
+mod search;
 mod service;
 mod state;
 mod target;
+mod unfinished;
 
 use std::sync::Arc;
 
@@ -34,6 +37,7 @@ pub use jobs::{Activity, JobOutcome, JobStatus};
 pub use recovery::RecoveryBackup;
 pub use restore::{RestoreRequest, RestoreScope};
 pub use rewrap::RewrappedBackups;
+pub use search::{BackupFinding, WantedRows};
 pub use service::{BackupParts, Backups};
 pub use state::{BackupState, KeyChanges, KnownBackup, RestoreOutcome, Schedule};
 pub use target::{BackupTarget, JobId};

@@ -78,8 +78,10 @@ impl Backups {
             };
             // A deletion that fails must not stop the verification.
             let deleted = self.finish_deletions(&state).await;
+            let deleted = deleted.and(self.delete_abandoned(&state).await);
+            let wrapped = self.add_recovery_keys(&state).await;
             let due = self.verify_next(&state).await;
-            match worker.record_round(deleted.and(due)) {
+            match worker.record_round(deleted.and(wrapped).and(due)) {
                 Some(due) => drop(
                     timeout(Self::time_between(self.now(), due).min(MAX_IDLE_TIME), changes.changed()).await,
                 ),
@@ -171,10 +173,10 @@ impl Backups {
         result
     }
 
-    async fn delete_objects(&self, target: &BackupTarget, id: &str) -> Result<()> {
+    pub(crate) async fn delete_objects(&self, target: &BackupTarget, id: &str) -> Result<()> {
         self.repository(target)?.delete(id).await?;
         tracing::info!(id, "deleted a backup");
-        self.save(|state| state.backups.retain(|other| other.id != id)).await
+        self.save(|state| state.forget(id)).await
     }
 
     /// Removes a backup from the list of the cluster, and deletes its objects unless `keeps_objects` is set. Idempotent.
@@ -187,12 +189,20 @@ impl Backups {
             if state.restore.as_ref().is_some_and(|restore| restore.source.id == id) || self.is_recovering() {
                 return refused("a restore or a recovery may need this backup");
             }
-            let reference = state.backup_mut(id).filter(|_| !keeps_objects).and_then(|backup| {
+            let unfinished = state.unfinished().iter().find(|backup| backup.id == id).cloned();
+            if let Some(unfinished) = &unfinished {
+                if self.jobs.is_creating_backup() {
+                    return refused("`backup create` is running, and may be writing this backup");
+                }
+                state.begun_by_hand.retain(|begun| Some(*begun) != unfinished.header_checksum);
+            }
+            let complete = state.backup_mut(id).filter(|_| !keeps_objects).and_then(|backup| {
                 backup.check.is_deleted = true;
                 backup.reference()
             });
+            let reference = complete.or(unfinished.filter(|_| !keeps_objects).and_then(|it| it.reference()));
             if reference.is_none() {
-                state.backups.retain(|other| other.id != id);
+                state.forget(id);
             }
             Ok(reference)
         });

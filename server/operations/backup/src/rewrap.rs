@@ -10,7 +10,7 @@ use crate::service::Backups;
 use crate::state::{BackupState, GrowingBackup, KnownBackup, MAX_UNMANAGED_BACKUPS};
 use crate::target::BackupTarget;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct RewrappedBackups {
     /// The ids of the backups that the new KEK alone has just opened.
     pub proven: BTreeSet<String>,
@@ -45,6 +45,7 @@ impl Backups {
         let reachable = state
             .backups
             .iter()
+            .chain(state.unfinished())
             .filter(|backup| backup.header_checksum.is_some())
             .map(|backup| &backup.target);
         for url in
@@ -55,6 +56,10 @@ impl Backups {
             }
         }
         self.save(|state| {
+            // No restore needs an unfinished backup, so it is no obstacle.
+            for backup in state.unfinished.iter_mut().flatten().filter(|it| result.proven.contains(&it.id)) {
+                backup.kek = Some(label.clone());
+            }
             for backup in state.backups.iter_mut().filter(|backup| is_old(backup) && !backup.check.is_deleted)
             {
                 let KnownBackup { id, target, .. } = &backup;

@@ -365,10 +365,11 @@ impl Backups {
         schedule: &Schedule,
         state: &BackupState,
     ) -> Result<Timestamp> {
-        // The owner of the old KEK may know the key of the current backup.
+        // The owner of an old KEK or of a removed recovery key may know the key of the current backup.
         if let Some(current) = &state.current
             && current.cluster_kek == self.store().kek()
             && !self.has_leaked_kek(current)
+            && !self.has_removed_recovery_key(state, current)
         {
             let due = current.known.from.saturating_add_ms(millis(schedule.full_every));
             if !self.is_due(due) {

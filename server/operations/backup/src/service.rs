@@ -8,7 +8,7 @@ use std::time::Duration;
 use elastickv_fsm::{CatalogCommand, ClusterVersion, Command, CommandAnswer, record};
 use elastickv_kek::Kek;
 use elastickv_ranges::Balancer;
-use elastickv_repository::{Backup, BackupError, Location, Repository, Result};
+use elastickv_repository::{Backup, BackupError, Location, RecoveryKey, Repository, Result};
 use elastickv_store::{Procedure, Store};
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -35,6 +35,8 @@ pub struct BackupParts {
     pub cluster_id: Box<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     /// `None` on a node without encryption.
     pub kek: Box<dyn Fn() -> Option<Kek> + Send + Sync>,
+    /// The recovery keys in the settings of this node.
+    pub recovery_keys: Box<dyn Fn() -> Vec<RecoveryKey> + Send + Sync>,
     pub compresses: bool,
     pub formats: Box<dyn RowFormats>,
     pub open_repository: Box<OpenRepository>,
@@ -149,6 +151,11 @@ impl Backups {
         }
         let mut state = before.clone();
         let output = change(&mut state)?;
+        if self.has_second_version() {
+            state.fill_earlier_fields(self.now());
+        } else {
+            state.drop_fields_of_second_version();
+        }
         if state != before {
             self.propose_state(index, &state).await?;
         }

@@ -1,6 +1,6 @@
 //! Where a backup is, and how the nodes name it to each other.
 
-use elastickv_repository::{Description, ErrorKind, Location, Result};
+use elastickv_repository::{Description, ErrorKind, Location, Result, WrappedBackupKey};
 use serde::{Deserialize, Serialize};
 
 /// Identifies a backup by hand or a restore. The client chooses it, which makes the start of a job idempotent.
@@ -22,6 +22,10 @@ pub(crate) struct BackupRef {
     pub target: BackupTarget,
     pub id: String,
     pub header_checksum: [u8; 32],
+    /// For a restore with a recovery key: the keys of backups in the target, wrapped by the KEK of this cluster.
+    /// Requires cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_keys: Option<Vec<WrappedBackupKey>>,
 }
 
 impl BackupTarget {
@@ -40,6 +44,13 @@ impl BackupRef {
             target: target.clone(),
             id: description.header.id.clone(),
             header_checksum: description.header_checksum,
+            recovered_keys: None,
+        }
+    }
+
+    pub fn add_recovered_key_to(&self, description: &mut Description) {
+        if let Some(key) = self.recovered_keys.iter().flatten().find(|key| key.id == description.header.id) {
+            description.add_key(key.clone());
         }
     }
 }

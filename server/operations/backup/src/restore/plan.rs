@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_fsm::PlacementSettings;
 use elastickv_ranges::ControlLeader;
-use elastickv_repository::{Contents, DataObject, ErrorKind, Moment, Placement, Result, time_text};
+use elastickv_repository::{
+    Contents, DataObject, ErrorKind, Moment, Placement, RecoveredKey, Result, time_text,
+};
 use elastickv_store::{Consistency, Direction, RangeScan, ReadAt, Requester};
 use elastickv_types::key_spaces::USERS;
 use elastickv_types::{NodeName, SpanSet, Timestamp};
@@ -50,6 +52,8 @@ pub struct RestoreRequest {
     pub skips_counts: bool,
     /// The job of an earlier dry run. The restore then need not read the backup again.
     pub plan: Option<JobId>,
+    /// The keys that the client has decrypted with a recovery key, by the ids of their backups.
+    pub recovered_keys: Vec<(String, RecoveredKey)>,
 }
 
 pub(super) fn check_idle(state: &BackupState) -> Result<()> {

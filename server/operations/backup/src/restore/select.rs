@@ -260,13 +260,14 @@ impl Backups {
     /// The users at the newest time in the target. `None` if that is the time of the restore.
     async fn later_users(&self, source: &RestoreSource) -> Result<Option<RowMap>> {
         let repository = source.backup.repository().clone();
-        let newest = repository.choose(None, Moment::Newest).await?;
+        let mut newest = repository.choose(None, Moment::Newest).await?;
         if newest.summary().is_none_or(|summary| summary.until <= source.at()) {
             return Ok(None);
         }
         if source.backup.description().header.key.is_some() && newest.header.key.is_none() {
             return Err(ErrorKind::BackupNotEncrypted.with("it is not encrypted, so it may be forged"));
         }
+        source.reference.add_recovered_key_to(&mut newest);
         let backup = Backup::open(repository, newest, self.kek().as_ref()).await?;
         let users =
             backup.values(&backup.contents(Moment::Newest).await?, &Span::with_prefix(USERS).into()).await?;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use elastickv_repository::{Backup, Contents, Description, ErrorKind, Moment, Repository, Result};
+use elastickv_repository::{
+    Backup, Contents, Description, ErrorKind, Moment, Repository, Result, WrappedBackupKey,
+};
 use elastickv_store::restore::{RowMap, RowSource, SelectResult};
 use elastickv_types::{Span, Timestamp};
 use futures_util::future::BoxFuture;
@@ -91,7 +93,29 @@ impl Backups {
         if !request.allows_unencrypted {
             self.check_encrypted(&repository, &description)?;
         }
-        Ok(BackupRef::new(target, &description))
+        let recovered_keys = self.wrap_recovered_keys(&repository, request).await?;
+        Ok(BackupRef { recovered_keys, ..BackupRef::new(target, &description) })
+    }
+
+    async fn wrap_recovered_keys(
+        &self,
+        repository: &Repository,
+        request: &RestoreRequest,
+    ) -> Result<Option<Vec<WrappedBackupKey>>> {
+        if request.recovered_keys.is_empty() {
+            return Ok(None);
+        }
+        let refused =
+            |needed| ErrorKind::RestoreRefused.with(format!("a restore with a recovery key needs {needed}"));
+        if !self.has_second_version() {
+            return Err(refused("cluster version 2; run `elastickv-admin cluster finalize-upgrade`"));
+        }
+        let kek = self.kek().ok_or_else(|| refused("nodes that have a KEK of their own"))?;
+        let mut wrapped = Vec::new();
+        for (id, key) in &request.recovered_keys {
+            wrapped.push(repository.choose(Some(id), Moment::Newest).await?.wrap_recovered(key, &kek).await?);
+        }
+        Ok(Some(wrapped))
     }
 
     pub(crate) fn check_encrypted(&self, repository: &Repository, description: &Description) -> Result<()> {

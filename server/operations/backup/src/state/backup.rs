@@ -1,6 +1,8 @@
 //! The records of one backup.
 
-use elastickv_repository::{BackupError, Description, ErrorKind, Summary};
+use elastickv_repository::{
+    BackupError, Description, ErrorKind, MAX_RECOVERY_KEYS, RecoveryKeyName, Summary,
+};
 use elastickv_types::{KekLabel, SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +20,9 @@ pub struct KnownBackup {
     /// `None` if the target is a directory of a client. The nodes cannot read such a backup.
     pub header_checksum: Option<[u8; 32]>,
     pub check: BackupCheck,
+    /// `None` instead of an empty list. Requires cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) recovery_keys: Option<Vec<RecoveryKeyName>>,
 }
 
 /// What the cluster knows about the objects of a backup.
@@ -62,6 +67,12 @@ pub(crate) struct DeferredKeys {
     pub after: Timestamp,
 }
 
+/// The limit leaves room for keys that the settings no longer name.
+pub(crate) fn recorded_keys(description: &Description) -> Option<Vec<RecoveryKeyName>> {
+    let keys = Vec::from_iter(description.recovery_keys.iter().take(4 * MAX_RECOVERY_KEYS).cloned());
+    Some(keys).filter(|keys| !keys.is_empty())
+}
+
 impl KnownBackup {
     pub(crate) fn new(target: &BackupTarget, description: &Description) -> Self {
         Self {
@@ -73,13 +84,24 @@ impl KnownBackup {
             is_scheduled: description.header.scheduled,
             header_checksum: matches!(target, BackupTarget::Shared(_)).then_some(description.header_checksum),
             check: BackupCheck::default(),
+            recovery_keys: recorded_keys(description),
         }
+    }
+
+    /// The keys for which the backup was also wrapped.
+    pub fn recovery_keys(&self) -> &[RecoveryKeyName] {
+        self.recovery_keys.as_deref().unwrap_or_default()
     }
 
     /// `None` if the nodes cannot read the backup.
     pub(crate) fn reference(&self) -> Option<BackupRef> {
         let target = BackupTarget::Shared(self.target.clone());
-        Some(BackupRef { target, id: self.id.clone(), header_checksum: self.header_checksum? })
+        Some(BackupRef {
+            target,
+            id: self.id.clone(),
+            header_checksum: self.header_checksum?,
+            recovered_keys: None,
+        })
     }
 
     /// Whether the last verification has found that objects, or the whole target, are missing or damaged.

@@ -22,7 +22,7 @@ use elastickv_types::{ClusterId, LogIndex, Timestamp, millis};
 use serde::{Deserialize, Serialize};
 
 use crate::target::{BackupTarget, JobId};
-pub(crate) use backup::{DeferredKeys, GrowingBackup};
+pub(crate) use backup::{DeferredKeys, GrowingBackup, recorded_keys};
 pub use backup::{FailedCheck, KnownBackup, Verified};
 use observed_time::ObservedTime;
 pub(crate) use restore::{ComparedKeys, EndedRestore, RestorePhase, RunningRestore};
@@ -81,7 +81,10 @@ pub struct BackupState {
     /// `None` before cluster version 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) observed_time: Option<ObservedTime>,
-    /// When an operator has said that the cluster needs no backups. Requires `observed_time`.
+    /// The backups that have begun but are not complete, oldest first. Requires `observed_time`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unfinished: Option<Vec<KnownBackup>>,
+    /// When an operator has said that the cluster needs no backups. Requires `unfinished`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declined_at: Option<Timestamp>,
 }
@@ -259,12 +262,53 @@ impl BackupState {
         if self.declined_at.is_some() {
             return false;
         }
-        // The fields are stored by position, so the field before `declined_at` must be present.
-        if self.observed_time.is_none() {
-            self.observe(now..=now);
-        }
         self.declined_at = Some(now);
         true
+    }
+
+    /// The fields are stored by position, so the optional fields before a present one must be present too.
+    pub(crate) fn fill_earlier_fields(&mut self, now: Timestamp) {
+        if self.declined_at.is_some() {
+            self.unfinished.get_or_insert_default();
+        }
+        if self.unfinished.is_some() && self.observed_time.is_none() {
+            self.observe(now..=now);
+        }
+    }
+
+    /// Removes what the cluster learns by itself, but must not store before cluster version 2.
+    pub(crate) fn drop_fields_of_second_version(&mut self) {
+        self.unfinished = None;
+        let growing = self.current.iter_mut().chain(&mut self.next).map(|growing| &mut growing.known);
+        for backup in self.backups.iter_mut().chain(growing) {
+            backup.recovery_keys = None;
+        }
+    }
+
+    pub fn unfinished(&self) -> &[KnownBackup] {
+        self.unfinished.as_deref().unwrap_or_default()
+    }
+
+    /// Beyond [`MAX_UNMANAGED_BACKUPS`], forgets the oldest one. It prefers an encrypted one.
+    pub(crate) fn remember_unfinished(&mut self, backup: KnownBackup) {
+        if self.backups.iter().chain(self.unfinished()).any(|known| known.id == backup.id) {
+            return;
+        }
+        let all = self.unfinished.get_or_insert_default();
+        all.push(backup);
+        all.sort_by_key(|backup| backup.from);
+        if all.len() > MAX_UNMANAGED_BACKUPS {
+            all.remove(all.iter().position(|backup| backup.kek.is_some()).unwrap_or_default());
+        }
+    }
+
+    pub(crate) fn forget_unfinished(&mut self, id: &str) {
+        self.unfinished.iter_mut().for_each(|all| all.retain(|backup| backup.id != id));
+    }
+
+    pub(crate) fn forget(&mut self, id: &str) {
+        self.backups.retain(|backup| backup.id != id);
+        self.forget_unfinished(id);
     }
 
     pub(crate) fn remember_header(&mut self, checksum: [u8; 32]) {
@@ -288,6 +332,7 @@ impl BackupState {
 
     /// Adds or updates a backup. Beyond [`MAX_UNMANAGED_BACKUPS`], forgets the oldest one whose KEK has a newer backup.
     pub(crate) fn remember(&mut self, backup: KnownBackup) {
+        self.forget_unfinished(&backup.id);
         if let Some(known) = self.backup_mut(&backup.id) {
             known.summary = backup.summary;
             return;

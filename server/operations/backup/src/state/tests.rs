@@ -57,6 +57,7 @@ fn known_backup() -> (KnownBackup, Vec<u8>) {
         is_scheduled: true,
         header_checksum: Some(CHECKSUM),
         check: check().0,
+        recovery_keys: None,
     };
     pinned(
         backup,
@@ -73,6 +74,7 @@ fn reference() -> (BackupRef, Vec<u8>) {
         target: BackupTarget::Shared("s3://b".into()),
         id: "id".into(),
         header_checksum: CHECKSUM,
+        recovered_keys: None,
     };
     pinned(reference, &[b"\x93\x81\xa6Shared\xa6s3://b\xa2id", STORED_CHECKSUM])
 }
@@ -168,12 +170,13 @@ fn the_state_and_its_records_can_gain_a_field() {
         restored_from: BTreeMap::new(),
         is_retention_paused: false,
         observed_time: Some(ObservedTime::until(Timestamp::from_u64(6))),
+        unfinished: Some(Vec::new()),
         declined_at: Some(Timestamp::from_u64(7)),
     };
     let (state, stored) = pinned(
         state,
         &[
-            b"\xdc\x00\x10",
+            b"\xdc\x00\x11",
             &schedule().1,
             b"\x09",
             &growing_backup().1,
@@ -185,13 +188,13 @@ fn the_state_and_its_records_can_gain_a_field() {
             b"\xc0",
             &running_restore().1,
             &ended_restore().1,
-            b"\xc0\xc3\x80\xc2\x92\x06\x90\x07",
+            b"\xc0\xc3\x80\xc2\x92\x06\x90\x90\x07",
         ],
     );
     assert_eq!(BackupState::decode(&stored), Ok(state.clone()));
 
-    let state = BackupState { declined_at: None, ..state };
-    let stored = [b"\x9f", &stored[3..stored.len() - 1]].concat();
+    let state = BackupState { unfinished: None, declined_at: None, ..state };
+    let stored = [b"\x9f", &stored[3..stored.len() - 2]].concat();
     assert_eq!(record::encode(&state), stored);
 
     // With cluster version 1, the records lack their last fields.
@@ -207,6 +210,7 @@ fn backups_can_be_declined_before_any_time_was_observed() {
     let mut state = BackupState::default();
     assert!(state.decline(Timestamp::from_u64(7)));
     assert!(!state.decline(Timestamp::from_u64(8)));
+    state.fill_earlier_fields(Timestamp::from_u64(8));
     assert_eq!(BackupState::decode(&record::encode(&state)), Ok(state));
 }
 
