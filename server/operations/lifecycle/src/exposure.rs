@@ -1,5 +1,7 @@
 //! Judges what a thief gets from a disk or a backup (ADR 95). The result depends only on the evidence.
 
+use std::collections::BTreeSet;
+
 use elastickv_fsm::{ControlState, EncryptionStage, UnixMillis};
 use elastickv_types::{KekLabel, NodeName};
 use serde::{Deserialize, Serialize};
@@ -77,6 +79,9 @@ pub struct MemberSecrets {
     pub keks: Vec<KekCustody>,
     pub accepts_kek_beside_data: bool,
     pub credentials: Vec<MemberCredential>,
+    /// Sorted, and `None` instead of an empty list. Requires cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_keys: Option<Vec<String>>,
 }
 
 /// When the secrets in the rows were created.
@@ -94,6 +99,8 @@ pub struct BackupEvidence {
     pub created: UnixMillis,
     /// It is in a directory of the nodes.
     pub is_mounted: bool,
+    pub is_unfinished: bool,
+    pub recovery_keys: Vec<String>,
 }
 
 /// `None` stands for something that could not be read.
@@ -115,10 +122,14 @@ impl Exposure {
         causes.extend(readable_names(evidence.control));
         if evidence.control.stage.bootstrap().is_some() {
             causes.extend(evidence.keks());
+            if causes.iter().all(|cause| cause.name != "KekBesideData") {
+                causes.extend(evidence.earlier_kek());
+            }
             causes.extend(evidence.stored_secrets());
         }
         causes.extend(evidence.logins());
         causes.extend(evidence.backups());
+        causes.extend(evidence.recovery_keys());
         causes.extend(evidence.leak());
         Self(causes)
     }
@@ -184,18 +195,43 @@ fn readable_names(control: &ControlState) -> Option<ExposureCause> {
     Some(Theft::Disk.reveals(Revealed::NoValues, "ReadableNames", message).advise(remedy))
 }
 
+fn wraps_deks(control: &ControlState, kek: &KekLabel) -> bool {
+    control.keys.iter().filter_map(|(_, row)| row.wrapping.as_ref()).any(|it| it.kek().version == kek.version)
+}
+
+/// The KEKs of the DEKs, now and before the last change, whose files are on the disks of the data. The current one
+/// comes first.
+pub fn keks_beside_data<'a>(
+    control: &ControlState,
+    members: &'a [(NodeName, Option<MemberSecrets>)],
+) -> Vec<&'a KekLabel> {
+    let all = members.iter().flat_map(|(_, secrets)| secrets).flat_map(|secrets| &secrets.keks);
+    let exposed = all.filter(|kek| kek.place == SecretPlace::DataDisk && !kek.is_kms).map(|kek| &kek.label);
+    let replaced = control.upkeep.replaced_kek.as_ref().map(KekLabel::identity);
+    let earlier = exposed.clone().filter(|kek| Some(kek.identity()) == replaced);
+    exposed.filter(|kek| wraps_deks(control, kek)).chain(earlier).collect()
+}
+
 impl ExposureEvidence<'_> {
     fn members_with(&self, condition: impl Fn(&MemberSecrets) -> bool) -> Option<String> {
         let matching = self.members.iter().filter(|(_, secrets)| secrets.as_ref().is_some_and(&condition));
         listed(matching.map(|(name, _)| name.as_str()))
     }
 
-    fn wraps_deks(&self, kek: &KekLabel) -> bool {
-        self.control
-            .keys
-            .iter()
-            .filter_map(|(_, row)| row.wrapping.as_ref())
-            .any(|it| it.kek().version == kek.version)
+    fn earlier_kek(&self) -> Option<ExposureCause> {
+        let kek = self.control.goals.harmful_kek(&self.control.keys)?;
+        let (message, remedy) = if wraps_deks(self.control, kek) {
+            (
+                "the KEK was on the data's disk, and may still be in its free blocks",
+                "give the nodes a new KEK, then: {cli} encryption replace-kek",
+            )
+        } else {
+            (
+                "an earlier KEK was on the data's disk, and may still be in its free blocks; it opens the DEKs",
+                "{cli} encryption replace-deks",
+            )
+        };
+        Some(Theft::Disk.reveals(Revealed::Unknown, "KekWasBesideData", message).require(remedy))
     }
 
     /// The message lacks the name of the member.
@@ -206,7 +242,7 @@ impl ExposureEvidence<'_> {
             SecretPlace::Unknown(why) => {
                 Some(Theft::Disk.reveals(Revealed::Unknown, "KekPlaceUnknown", format!("{secret} {why}")))
             }
-            SecretPlace::DataDisk if self.wraps_deks(&kek.label) => {
+            SecretPlace::DataDisk if wraps_deks(self.control, &kek.label) => {
                 let message = format!("{secret} is on the data's disk, and opens the backups too");
                 let cause = Theft::Disk.reveals(Revealed::Everything, "KekBesideData", message);
                 let remedy = "keep it on another disk, or use a KMS with the machine's identity; then: {cli} encryption replace-kek";
@@ -285,11 +321,18 @@ impl ExposureEvidence<'_> {
                 "Plaintext",
                 "backups are not encrypted",
             ));
-        } else if let Some(ids) = ids(&|backup| backup.kek.is_none()) {
-            let message = format!("these backups are not encrypted: {ids}");
-            causes.push(
-                Theft::Backup.reveals(Revealed::Everything, "PlaintextBackup", message).require(remedy),
-            );
+        } else {
+            for (is_unfinished, kind, remedy) in
+                [(false, "backups", remedy), (true, "unfinished backups", "{cli} backup delete ID")]
+            {
+                let Some(ids) = ids(&|it| it.kek.is_none() && it.is_unfinished == is_unfinished) else {
+                    continue;
+                };
+                let message = format!("these {kind} are not encrypted: {ids}");
+                causes.push(
+                    Theft::Backup.reveals(Revealed::Everything, "PlaintextBackup", message).require(remedy),
+                );
+            }
             if backups.iter().any(|backup| backup.kek.is_none() && backup.is_mounted) {
                 causes.push(Theft::Disk.reveals(
                     Revealed::Unknown,
@@ -303,6 +346,37 @@ impl ExposureEvidence<'_> {
         {
             let message = format!("the thief of the KEK may already have the keys of these backups: {ids}");
             causes.push(Theft::Backup.reveals(Revealed::Unknown, "LeakedBackup", message).advise(remedy));
+        }
+        causes
+    }
+
+    fn recovery_keys(&self) -> Vec<ExposureCause> {
+        let answers = || self.members.iter().flat_map(|(_, secrets)| secrets);
+        let named = BTreeSet::from_iter(answers().flat_map(|secrets| secrets.recovery_keys.iter().flatten()));
+        let backups = || self.backups.iter().flatten();
+        let mut causes = Vec::new();
+        for key in
+            named.iter().copied().chain(backups().flat_map(|it| &it.recovery_keys)).collect::<BTreeSet<_>>()
+        {
+            if named.contains(key) {
+                let message =
+                    format!("the private half of {key} opens the backups, even if the KEK is revoked");
+                causes.push(Theft::Backup.reveals(Revealed::NoValues, "RecoveryKey", message));
+            } else {
+                let ids =
+                    listed(backups().filter(|it| it.recovery_keys.contains(key)).map(|it| it.id.as_str()));
+                let message =
+                    format!("the removed recovery key {key} still opens: {}", ids.unwrap_or_default());
+                let cause = Theft::Backup.reveals(Revealed::Unknown, "RemovedRecoveryKey", message);
+                causes.push(cause.advise("if it has leaked: {cli} backup delete ID"));
+            }
+        }
+        let lacks_key =
+            |secrets: &MemberSecrets| secrets.recovery_keys.as_ref().map_or(0, Vec::len) < named.len();
+        if let Some(members) = self.members_with(lacks_key) {
+            let message = format!("{members}: a recovery key is missing, so new backups may lack it");
+            let cause = Theft::Backup.reveals(Revealed::NoValues, "RecoveryKeysDiffer", message);
+            causes.push(cause.require("give all nodes the same setting recovery-keys"));
         }
         causes
     }

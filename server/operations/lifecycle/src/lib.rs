@@ -22,6 +22,7 @@ mod admission;
 mod cluster_version;
 pub mod exposure;
 mod keks;
+mod key_work;
 mod member_report;
 mod metrics;
 pub mod operations;
@@ -36,6 +37,7 @@ mod tests;
 pub use admission::AdmitError;
 pub use cluster_version::RaiseVersionError;
 pub use keks::{KEK_TIMEOUT, Keks, SharedKeks, UsedKek};
+pub use key_work::{KeyWork, Obstacle};
 pub use member_report::{
     DiskHeadroom, JobPart, KekProbeResult, MemberCapabilities, MemberKey, MemberReport, MemberRowCount,
     NoAnswer, ReplicaReport,

@@ -80,21 +80,12 @@ impl Operations {
         purpose: Purpose,
         reason: &str,
     ) -> Result<BegunOperation, OperationRequestError> {
-        self.begin_automatically(OperationKind::Rotate, Some(purpose), reason).await
-    }
-
-    pub async fn begin_automatically(
-        &self,
-        kind: OperationKind,
-        purpose: Option<Purpose>,
-        reason: &str,
-    ) -> Result<BegunOperation, OperationRequestError> {
         let request = OperationRequest {
             operation: new_operation_id(self.now_ms(), &*self.parts.random),
             actor: ActorName::truncated("elastickv"),
             reason: ReasonText::truncated(reason),
-            kind,
-            purpose,
+            kind: OperationKind::Rotate,
+            purpose: Some(purpose),
             limit: None,
             supplied: SuppliedValues::default(),
         };

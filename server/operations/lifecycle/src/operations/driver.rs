@@ -28,6 +28,7 @@ use super::recent::RecentOperations;
 use super::request::SuppliedValues;
 use super::{NextStep, OperationProgress, WaitReason, next_step, steps};
 use crate::keks::{Keks, SharedKeks};
+use crate::key_work::WorkMemory;
 use crate::member_report::MemberReport;
 use crate::metrics::EncryptionMetrics;
 use crate::ports::{CapabilityRequest, ClusterGroups, ClusterMembers, ClusterView};
@@ -65,7 +66,7 @@ pub struct Operations {
     /// The values that clients supplied for the operations that began on this node.
     pub(super) begun_here: RecentOperations<SuppliedValues>,
     judgements: RecentOperations<Arc<Judgement>>,
-    pub(crate) ended_job: Mutex<Option<(OperationId, MonotonicTime)>>,
+    pub(crate) work_memory: Mutex<WorkMemory>,
     pub(super) proven_keks: Mutex<Option<ProvenKeks>>,
 }
 
@@ -107,7 +108,7 @@ impl Operations {
             progress,
             begun_here: Default::default(),
             judgements: Default::default(),
-            ended_job: Mutex::default(),
+            work_memory: Mutex::default(),
             proven_keks: Mutex::default(),
         })
     }
