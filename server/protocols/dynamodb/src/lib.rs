@@ -11,6 +11,7 @@
 //! The operations parse their input with `request`, `value`, `expression` and `partiql`. `maintenance` is the
 //! background work: it fills new indexes, copies backups, and deletes expired items and dropped datasets.
 
+pub mod erasure;
 mod error;
 mod executor;
 mod expression;

@@ -92,7 +92,6 @@ impl DynamodbService {
         Ok(member(&table, "/Table").map(|table| TableDescription { ttl_attribute, ..table }))
     }
 
-    /// The response has no members if the table was deleted in the meantime.
     async fn read(&self, permissions: &Permissions, operation: &str, body: Json) -> Result<Json, EntryError> {
         let call = OperationCall {
             operation: operation.to_owned(),
@@ -100,7 +99,16 @@ impl DynamodbService {
             permissions: permissions.clone(),
             ..OperationCall::default()
         };
-        let response = self.executor.call(call, TableAccess::Read).await;
+        self.call_for_operator(call, TableAccess::Read).await
+    }
+
+    /// The response has no members if the table was deleted in the meantime.
+    pub(crate) async fn call_for_operator(
+        &self,
+        call: OperationCall,
+        access: TableAccess,
+    ) -> Result<Json, EntryError> {
+        let response = self.executor.call(call, access).await;
         let body = serde_json::from_slice(&response.body).unwrap_or_default();
         if response.status == 200 || response.is(Exception::ResourceNotFound) {
             return Ok(body);

@@ -1,14 +1,15 @@
-//! Shows keys to operators. It uses the same commands as any client, so the same grants apply.
+//! Shows and erases keys for operators. It uses the same commands as any client, so the same grants apply.
 
 use bytes::{Buf, Bytes};
 use elastickv_store::{
     Action, CallKind, EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ErrorKind, ListedEntry,
-    Permissions, Resource, ResourceKind, StoreError,
+    Permissions, RequestNumber, Resource, ResourceKind, StoreError, UNRESTRICTED,
 };
+use elastickv_sys::random::SystemRandom;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use crate::connection::service::RedisService;
-use crate::executor::{Invocation, Request};
+use crate::executor::{Invocation, Outcome, Request, Response};
 use crate::grants;
 use crate::storage::{DATABASES, database_of_root, split_name};
 
@@ -77,25 +78,29 @@ fn pairs(items: Vec<Value>) -> Vec<(Bytes, Bytes)> {
     std::iter::from_fn(|| texts.next().zip(texts.next())).collect()
 }
 
+fn first_reply(response: Response) -> Result<Value, EntryError> {
+    let mut reply = response.replies.into_iter().next().unwrap_or_default();
+    let is_error = reply.starts_with(b"-");
+    let value = Value::parse(&mut reply).ok_or(StoreError::MalformedMessage)?;
+    if !is_error {
+        return Ok(value);
+    }
+    let message = value.string();
+    let kind = match message.split(' ').next() {
+        Some("NOPERM") => ErrorKind::Denied,
+        Some("CLUSTERDOWN" | "TRYAGAIN" | "WRONGTYPE") => ErrorKind::Unavailable,
+        _ => ErrorKind::Invalid,
+    };
+    Err(EntryError::Failed(kind, message))
+}
+
 impl EntryReader<'_> {
     async fn call(&self, words: &[&[u8]]) -> Result<Value, EntryError> {
         let words = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
         let commands = vec![Invocation { database: self.database.into(), words }];
         let request = Request { commands, permissions: self.permissions.clone(), ..Request::default() };
         let response = self.service.call_leader(request, CallKind::LongRead).boxed().await?;
-        let mut reply = response.replies.into_iter().next().unwrap_or_default();
-        let is_error = reply.starts_with(b"-");
-        let value = Value::parse(&mut reply).ok_or(StoreError::MalformedMessage)?;
-        if !is_error {
-            return Ok(value);
-        }
-        let message = value.string();
-        let kind = match message.split(' ').next() {
-            Some("NOPERM") => ErrorKind::Denied,
-            Some("CLUSTERDOWN" | "TRYAGAIN" | "WRONGTYPE") => ErrorKind::Unavailable,
-            _ => ErrorKind::Invalid,
-        };
-        Err(EntryError::Failed(kind, message))
+        first_reply(response)
     }
 }
 
@@ -111,6 +116,29 @@ impl RedisService {
             permissions,
             database: database.ok_or(EntryError::NotFound("database"))?,
         })
+    }
+
+    pub async fn has_keys(&self, database: u8) -> Result<bool, EntryError> {
+        let reader = EntryReader { service: self, permissions: &UNRESTRICTED, database };
+        Ok(reader.call(&[b"dbsize"]).await?.string() != "0")
+    }
+
+    /// Runs all steps of `FLUSHDB`.
+    pub async fn erase_database(&self, database: u8) -> Result<(), EntryError> {
+        let mut request = Request {
+            commands: vec![Invocation { database: database.into(), words: vec!["flushdb".into()] }],
+            number: RequestNumber { session: SystemRandom::shared().bytes16(), sequence: 0, payer: None },
+            permissions: UNRESTRICTED.clone(),
+            ..Request::default()
+        };
+        loop {
+            request.number.sequence += 1;
+            let response = self.call_leader(request.clone(), CallKind::RepeatableWrite).boxed().await?;
+            if response.outcome != Outcome::Unfinished {
+                return first_reply(response).map(drop);
+            }
+            request.resume_at = response.resume_at;
+        }
     }
 
     pub async fn list_entries(

@@ -26,6 +26,7 @@ mod checksum;
 mod chunks;
 mod encryption;
 mod entries;
+mod erasure;
 mod error;
 mod events;
 #[cfg(feature = "testing")]

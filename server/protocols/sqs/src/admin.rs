@@ -97,6 +97,11 @@ impl Administration<'_> {
         self.service.calls.run(ChangeQueue(queue, purge), self.write_mode()).await
     }
 
+    pub async fn delete(&self, name: &str) -> Result<()> {
+        let queue = self.queue(name, Action::Drop).await?.id;
+        self.service.calls.run(ChangeQueue(queue, QueueChange::Delete), self.write_mode()).await
+    }
+
     /// Starts to move the messages of a dead-letter queue, at most `rate` per second. Without a destination, each
     /// message returns to the queue that it came from.
     pub async fn start_move(

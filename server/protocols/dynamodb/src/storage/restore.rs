@@ -34,7 +34,7 @@ fn prefix(dataset: &[u8]) -> Bytes {
     [DYNAMODB_DATASETS, dataset].concat().into()
 }
 
-fn rows(dataset: DatasetId) -> Span {
+pub(crate) fn rows(dataset: DatasetId) -> Span {
     Span::with_prefix(&prefix(&dataset.0))
 }
 

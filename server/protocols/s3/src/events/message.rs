@@ -12,7 +12,7 @@ use crate::storage::{Notifications, Object, VersionId};
 const SERVICE: &str = "s3.amazonaws.com";
 
 /// The request that has caused an event.
-#[derive(derive_more::Debug, Serialize, Deserialize)]
+#[derive(Default, derive_more::Debug, Serialize, Deserialize)]
 #[debug("EventOrigin({request_id})")]
 pub struct EventOrigin {
     user: String,

@@ -70,7 +70,7 @@ pub struct ListPage {
     pub next: Option<Marker>,
 }
 
-/// Of the attributes, only the storage class is set.
+/// Of the attributes, only the storage class and the lock are set.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ListEntry {
     Version { version: Version, is_current: bool },
@@ -184,8 +184,11 @@ impl ListEntry {
             Self::Version { version, .. } => version.object.as_mut().map(|object| &mut object.attributes),
         };
         if let Some(attributes) = attributes {
-            *attributes =
-                Attributes { storage_class: attributes.storage_class.take(), ..Attributes::default() };
+            *attributes = Attributes {
+                storage_class: attributes.storage_class.take(),
+                lock: std::mem::take(&mut attributes.lock),
+                ..Attributes::default()
+            };
         }
         Ok(entry)
     }

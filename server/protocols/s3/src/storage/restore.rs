@@ -5,7 +5,7 @@
 //!
 //! A restore never changes an existing bucket with object lock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use elastickv_store::restore::{
@@ -13,13 +13,14 @@ use elastickv_store::restore::{
 };
 use elastickv_store::{NameHasher, record};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_types::key_spaces::tag_of;
+use elastickv_types::key_spaces::{S3_SHARDS, partition_of, tag_of};
 use elastickv_types::{Span, SpanSet};
 
 use super::layout::{Tag, decode, definitions};
 use super::shard::Version;
 use super::{Bucket, BucketId, ObjectKey};
 use crate::request::is_bucket_name;
+use crate::settings::NotificationRule;
 use crate::settings::Setting;
 
 const BUCKET: &str = "bucket";
@@ -67,6 +68,32 @@ async fn buckets(source: &dyn RowSource) -> SelectResult<Vec<Bucket>> {
 /// The name and the keys of each bucket.
 pub async fn names(source: &dyn RowSource) -> SelectResult<Vec<(String, SpanSet)>> {
     Ok(buckets(source).await?.into_iter().map(|bucket| (bucket.name, spans(bucket.id))).collect())
+}
+
+/// The keys that a bucket has or had, with its definition.
+pub fn keys_of(hasher: &NameHasher, name: &str) -> SpanSet {
+    let id = BucketId::new(|name| hasher.hash(name), name);
+    spans(id).union(&Span::of_key(&id.definition_key()).into())
+}
+
+/// The queues that have received the events of a bucket.
+pub async fn copies(source: &dyn RowSource, hasher: &NameHasher, name: &str) -> SelectResult<Vec<String>> {
+    let bucket = find(source, BucketId::new(|name| hasher.hash(name), name)).await?;
+    let document = bucket.as_ref().and_then(|bucket| bucket.documents.get(&Setting::Notifications));
+    let rules = document.map_or(Ok(Vec::new()), NotificationRule::all_of);
+    let rules = rules.map_err(|_| SelectError::Undecodable(BUCKET))?;
+    let queues = BTreeSet::from_iter(rules.into_iter().map(|rule| rule.queue));
+    Ok(queues
+        .iter()
+        .map(|queue| format!("queue:{queue}, whose events have the names of its objects"))
+        .collect())
+}
+
+/// Such a row has only numbers. A new bucket with the same name may keep it.
+pub fn is_counter(key: &[u8]) -> bool {
+    let in_partition = key.strip_prefix(partition_of(key)).unwrap_or_default();
+    key.starts_with(S3_SHARDS)
+        && [[Tag::Usage as u8], [Tag::Outbox as u8]].iter().any(|tag| tag == in_partition)
 }
 
 pub async fn select(

@@ -72,6 +72,11 @@ impl QueueName {
     }
 }
 
+/// Such a row has no messages, and can outlive its queue.
+pub fn is_watermark(key: &[u8]) -> bool {
+    key.starts_with(SQS_SHARDS) && key.get(partition_of(key).len()) == Some(&WATERMARK_TAG)
+}
+
 impl QueueId {
     /// Returns `None` unless the key belongs to a shard.
     pub fn of_row(key: &[u8]) -> Option<Self> {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use elastickv_store::record;
 use elastickv_store::restore::{
     NamedSettings, Rename, RestoreContext, RestoreSelection, RowSource, SelectError, SelectResult,
 };
+use elastickv_store::{NameHasher, record};
 use elastickv_types::key_spaces::SQS_DIRECTORY;
 use elastickv_types::{Span, SpanSet};
 
-pub use super::layout::is_message as is_entry;
 use super::layout::{DirectoryRow, decode};
+pub use super::layout::{is_message as is_entry, is_watermark};
 use super::queues::Queue;
 use super::{QueueId, QueueName, SHARDS};
 use crate::attributes::{POLICY, REDRIVE, REDRIVE_ALLOW, is_fifo, is_queue_name};
@@ -44,6 +44,23 @@ async fn queues(source: &dyn RowSource) -> SelectResult<BTreeMap<String, Queue>>
 /// The name and the keys of each queue.
 pub async fn names(source: &dyn RowSource) -> SelectResult<Vec<(String, SpanSet)>> {
     Ok(queues(source).await?.into_iter().map(|(name, queue)| (name, shards(queue.name.id))).collect())
+}
+
+/// The keys that a queue has or had, without its definition.
+pub fn keys_of(hasher: &NameHasher, name: &str) -> SpanSet {
+    shards(QueueName::new(|name| hasher.hash(name), name).id)
+}
+
+/// The queues that can have copies of the messages of a queue.
+pub async fn copies(source: &dyn RowSource, hasher: &NameHasher, name: &str) -> SelectResult<Vec<String>> {
+    let id = QueueName::new(|name| hasher.hash(name), name).id;
+    let all = queues(source).await?;
+    let redrive = all.get(name).and_then(|queue| queue.settings().ok()?.redrive);
+    let dead_letters =
+        redrive.map(|redrive| format!("queue:{}, which has received its dead letters", redrive.queue));
+    let restored = all.values().filter(|queue| queue.original == Some(id) && queue.name.id != id);
+    let restored = restored.map(|queue| format!("queue:{}, which was restored from it", queue.name.name));
+    Ok(dead_letters.into_iter().chain(restored).collect())
 }
 
 pub async fn select(
