@@ -11,7 +11,8 @@ use elastickv_consensus::{
     TakeSnapshotError,
 };
 use elastickv_fsm::Rejection;
-use elastickv_lifecycle::{DekError, Judgement, SuppliedError};
+use elastickv_lifecycle::{DekError, GateError, Judgement, SuppliedError};
+use elastickv_repository::BackupError;
 use elastickv_store::{AuthenticationError, StepRejection, StoreError};
 use elastickv_txn::{LimitError, ReadFailure, WriteError};
 use elastickv_types::{ErrorReason, FullNodeId, Timestamp};
@@ -181,6 +182,13 @@ impl ErrorResponse {
     }
 
     /// The state machine rejected an operation.
+    pub fn gate(group: &GroupHandle, error: GateError) -> Self {
+        match error {
+            GateError::Propose(error) => Self::proposal(group, error),
+            GateError::Key(error) => Self::new(Code::Unavailable, error.reason(), error),
+        }
+    }
+
     pub fn rejected(rejection: &Rejection) -> Self {
         let refusal =
             |code| Self::relayed(code, rejection.name().to_owned(), rejection).with("code", rejection.code());
@@ -406,6 +414,17 @@ impl From<InboundError> for ErrorResponse {
             InboundError::NoKey(_) => Self::new(Code::Unavailable, ErrorReason::KeyNotUnwrapped, error),
             InboundError::Snapshot(_) => Self::new(Code::Aborted, ErrorReason::SnapshotFailed, error),
         }
+    }
+}
+
+impl From<BackupError> for ErrorResponse {
+    fn from(BackupError { kind, message }: BackupError) -> Self {
+        let is_invalid = kind == elastickv_repository::ErrorKind::BadTarget;
+        Self::new(
+            if is_invalid { Code::InvalidArgument } else { Code::FailedPrecondition },
+            kind.reason(),
+            message,
+        )
     }
 }
 

@@ -20,7 +20,9 @@ mod identity;
 mod net;
 
 mod convert;
+mod current_rows;
 mod environment;
+mod erasure;
 mod logging;
 mod recorder;
 mod refusal;

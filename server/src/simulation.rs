@@ -73,7 +73,7 @@ pub fn start(
         });
         let (_stop, stopped) = watch::channel(false);
         its_gateway
-            .open(&node, rpc::start_services(&node, Logs::unchangeable(&config), started_ms, stopped)?);
+            .open(&node, rpc::start_services(&node, None, Logs::unchangeable(&config), started_ms, stopped)?);
         Err(serve::run_until_failure(&node).await.into())
     });
     Ok((gateway, running))

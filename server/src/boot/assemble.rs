@@ -264,7 +264,6 @@ pub(crate) async fn assemble(
         health: Mutex::default(),
         requested_health: Default::default(),
         exposure: Mutex::default(),
-        policy_obstacle: Mutex::default(),
         slow_request_log: LogLimit::default(),
         authorizer: startup.authorizer.clone(),
         started: clock.now(),

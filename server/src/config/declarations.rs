@@ -159,6 +159,8 @@ settings! {
     KekPrevious "kek-previous" Value("URI"),
     /// File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs.
     KmsEnvFile "kms-env-file" Value("FILE"),
+    /// Public keys in the format of age, separated by commas. The private half of each opens all backups without the KEK.
+    RecoveryKeys "recovery-keys" Value("KEYS"),
     /// Do not warn if the KEK is on the same disk as the data. A stolen disk then reveals everything.
     AcceptKekBesideData "accept-kek-beside-data" Switch,
     /// Do not compress values before they are encrypted, so that their stored size reveals only their length.

@@ -1,9 +1,11 @@
 //! The encryption settings of a node. The replicated state of the cluster determines which data is encrypted.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use elastickv_crypto::Compression;
 use elastickv_kek::KekUri;
+use elastickv_repository::{MAX_RECOVERY_KEYS, RecoveryKey};
 
 use super::{ConfigError, ServerSettings, SettingName};
 
@@ -15,6 +17,7 @@ pub struct EncryptionConfig {
     pub kek: Option<KekUri>,
     pub kek_previous: Option<KekUri>,
     pub kms_env_file: Option<PathBuf>,
+    pub recovery_keys: Vec<RecoveryKey>,
     pub accepts_kek_beside_data: bool,
     pub compression: Compression,
     pub rotate_on_startup: bool,
@@ -38,6 +41,7 @@ impl EncryptionConfig {
             kek: kek_uri(settings, SettingName::Kek)?,
             kek_previous: kek_uri(settings, SettingName::KekPrevious)?,
             kms_env_file: settings.optional(SettingName::KmsEnvFile)?,
+            recovery_keys: recovery_keys(settings)?,
             accepts_kek_beside_data: settings.parse(SettingName::AcceptKekBesideData)?,
             compression: if is_uncompressed { Compression::Never } else { Compression::IfSmaller },
             rotate_on_startup: settings.parse(SettingName::RotateOnStartup)?,
@@ -53,6 +57,7 @@ impl EncryptionConfig {
         }
         let dependent = [
             (SettingName::Kek, self.kek.is_some()),
+            (SettingName::RecoveryKeys, !self.recovery_keys.is_empty()),
             (SettingName::RequireEncryption, self.required),
             (SettingName::RotateOnStartup, self.rotate_on_startup),
             (SettingName::AcceptExhaustedEpoch, self.accept_exhausted_epoch),
@@ -65,6 +70,19 @@ impl EncryptionConfig {
 fn kek_uri(settings: &ServerSettings, name: SettingName) -> Result<Option<KekUri>, ConfigError> {
     let parsed = settings.get(name).map(str::parse::<KekUri>).transpose();
     parsed.map_err(|error| ConfigError::InvalidSecret { name, reason: error.to_string() })
+}
+
+/// The value may be a private key by mistake, so an error must not show it.
+fn recovery_keys(settings: &ServerSettings) -> Result<Vec<RecoveryKey>, ConfigError> {
+    let name = SettingName::RecoveryKeys;
+    let invalid = |reason: &str| ConfigError::InvalidSecret { name, reason: reason.to_owned() };
+    let texts =
+        settings.get(name).unwrap_or_default().split(',').map(str::trim).filter(|text| !text.is_empty());
+    let keys = texts.map(str::parse).collect::<Result<BTreeSet<_>, _>>().map_err(invalid)?;
+    if keys.len() > MAX_RECOVERY_KEYS {
+        return Err(invalid(&format!("at most {MAX_RECOVERY_KEYS} keys are allowed")));
+    }
+    Ok(keys.into_iter().collect())
 }
 
 #[cfg(test)]

@@ -5,15 +5,16 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_backup::BackupState;
-use elastickv_fsm::UnixMillis;
+use elastickv_backup::{BackupState, KnownBackup};
+use elastickv_fsm::{ClusterVersion, UnixMillis, UpkeepChange};
 use elastickv_kek::kms::KmsService;
 use elastickv_kek::{KekUri, file};
 use elastickv_lifecycle::exposure::{
     BackupEvidence, CredentialKind, Exposure, ExposureEvidence, KekCustody, MemberCredential, MemberSecrets,
-    SecretPlace, StoredSecrets,
+    SecretPlace, StoredSecrets, keks_beside_data,
 };
 use elastickv_store::{Call, Consistency, Procedure, ReadAt, Requester, StoreError};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerError;
 use elastickv_sys::{devices, task};
 use elastickv_types::NodeName;
@@ -21,6 +22,7 @@ use elastickv_types::key_spaces::NAME_SECRET;
 use futures_util::future::join_all;
 use sha2::{Digest, Sha256};
 
+use super::save_upkeep;
 use crate::node::Node;
 
 /// `elastickv-admin` waits two seconds for the whole result.
@@ -47,22 +49,42 @@ pub(super) fn start(node: &Arc<Node>) {
 
 async fn update_metrics(node: Arc<Node>) -> Result<(), WorkerError> {
     let exposure = judge(&node, false).await;
+    let has_kek_beside_data = exposure.0.iter().any(|cause| cause.name.ends_with("KekBesideData"));
     *node.exposure.lock() = node.control_group().leading_term().map(|term| (term, exposure));
+    if has_kek_beside_data {
+        remember_exposed_kek(&node).await;
+    }
     Ok(())
+}
+
+/// After the KEK has moved, nothing else shows where it was. If the change is not saved, the next round repeats it.
+async fn remember_exposed_kek(node: &Arc<Node>) {
+    let members = ask_members(node, TIMEOUT).await;
+    let control = node.control_state();
+    let known = control.goals.exposed_kek.as_ref().map(|exposed| exposed.kek.identity());
+    if let Some(&kek) = keks_beside_data(&control, &members).first()
+        && known != Some(kek.identity())
+        && control.cluster_version >= ClusterVersion::SECOND
+        && !SafetyRule::RememberExposedKek.is_disabled()
+    {
+        drop(save_upkeep(node, UpkeepChange::ExposeKek(kek.clone())).await);
+    }
 }
 
 pub(crate) async fn judge(node: &Arc<Node>, may_name_users: bool) -> Exposure {
     let (members, stored) =
         tokio::join!(ask_members(node, TIMEOUT), tokio::time::timeout(TIMEOUT, stored_secrets(node)));
     let backups = BackupState::of(&node.store).ok().map(|state| {
-        let all = state.backups.into_iter();
-        all.map(|it| BackupEvidence {
-            is_mounted: it.target.starts_with("file:"),
-            id: it.id,
-            kek: it.kek,
+        let evidence = |it: &KnownBackup, is_unfinished| BackupEvidence {
+            id: it.id.clone(),
+            kek: it.kek.clone(),
             created: UnixMillis::new(it.from.unix_ms()),
-        })
-        .collect()
+            is_mounted: it.target.starts_with("file:"),
+            is_unfinished,
+            recovery_keys: it.recovery_keys().iter().map(ToString::to_string).collect(),
+        };
+        let unfinished = state.unfinished().iter().map(|it| evidence(it, true));
+        state.backups.iter().map(|it| evidence(it, false)).chain(unfinished).collect()
     });
     let stored = stored.ok().and_then(Result::ok);
     Exposure::judge(&ExposureEvidence {
@@ -129,6 +151,10 @@ fn own_secrets(node: &Node) -> MemberSecrets {
     let mut secrets = MemberSecrets { credentials: logins(node), ..MemberSecrets::default() };
     let Some(loaded) = node.keys.as_ref().map(|keys| keys.settings.loaded()) else { return secrets };
     secrets.accepts_kek_beside_data = loaded.config.accepts_kek_beside_data;
+    if !loaded.config.recovery_keys.is_empty() && node.store.groups().has_version(ClusterVersion::SECOND) {
+        secrets.recovery_keys =
+            Some(loaded.config.recovery_keys.iter().map(|key| key.name().to_string()).collect());
+    }
     for (uri, kek) in loaded.iter() {
         let place = match uri {
             KekUri::File(path) => place_of(node, Some(path)),

@@ -1,11 +1,11 @@
 //! Connects the `lifecycle` crate, which runs encryption operations, to the Raft groups and members of the cluster.
 
+pub mod driver;
 pub mod exposure;
 mod facts;
 mod first_version;
 mod groups;
 mod members;
-mod policy;
 mod replicas;
 mod required;
 mod revocation;
@@ -13,13 +13,15 @@ mod sidecars;
 
 use std::sync::Arc;
 
-use elastickv_fsm::UnixMillis;
-use elastickv_lifecycle::{Operations, OperationsParts};
+use elastickv_consensus::ProposeError;
+use elastickv_fsm::{Command, CommandAnswer, UnixMillis, UpkeepChange};
+use elastickv_lifecycle::{ClusterGroups, Operations, OperationsParts};
 
+use crate::error_response::ErrorResponse;
 use crate::node::Node;
 
 pub(crate) use facts::{capability, key_wraps, member_facts};
-pub(crate) use replicas::{count_rows, last_row_count, rewrite_part};
+pub(crate) use replicas::{closed_replicas, count_rows, last_row_count, rewrite_part};
 pub(crate) use revocation::lock_when_revoked;
 pub use sidecars::{file_key, sidecar_state};
 
@@ -42,11 +44,20 @@ pub fn start(node: &Arc<Node>, started_ms: u64) -> Arc<Operations> {
             .start("first version", first_version::raise(node.clone(), operations.clone()));
     }
     exposure::start(node);
-    policy::start(node, &operations);
     if node.config.encryption.required {
         node.store
             .supervisor()
             .start("required encryption", required::enable_encryption(node.clone(), operations.clone()));
     }
     operations
+}
+
+pub(crate) async fn save_upkeep(node: &Node, change: UpkeepChange) -> Result<(), ErrorResponse> {
+    match node.propose(Command::Upkeep(change)).await.map(|answer| answer.result) {
+        Ok(CommandAnswer::Done(Ok(_))) => Ok(()),
+        other => Err(ErrorResponse::proposal(
+            node.control_group(),
+            other.err().unwrap_or(ProposeError::OutcomeUnknown),
+        )),
+    }
 }

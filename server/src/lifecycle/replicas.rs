@@ -40,7 +40,7 @@ impl ReplicaFacts {
 }
 
 /// Lists the directories that belong to none of the `running` replicas. If the listing fails, the error is the result.
-fn closed_replicas(node: &Node, running: &[Arc<HostedReplica>]) -> Vec<String> {
+pub(crate) fn closed_replicas(node: &Node, running: &[Arc<HostedReplica>]) -> Vec<String> {
     if !elastickv_lifecycle::has_placement(&node.store.groups().catalog()) {
         return Vec::new();
     }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::{ActorName, JobChange, OperationKind, ReasonText};
-use elastickv_lifecycle::{Gate, OperationRequestError, Operations, new_operation_id};
+use elastickv_fsm::{ActorName, ReasonText};
+use elastickv_lifecycle::{KeyWork, Operations};
 use elastickv_sys::periodic;
-use elastickv_types::ByteRate;
+use elastickv_types::LogIndex;
 
 use crate::node::Node;
 
@@ -24,32 +24,22 @@ pub(crate) async fn enable_encryption(node: Arc<Node>, operations: Arc<Operation
         if is_encrypted && control.is_some_and(|control| control.job.is_some()) {
             return;
         }
-        let pause = take_next_step(&node, &operations).await.unwrap_or(POLL_INTERVAL);
+        let pause = take_next_step(&operations).await;
         periodic::sleep(pause).await;
     }
 }
 
-/// Returns the pause before the next step. Fails on a node that is not the leader.
-async fn take_next_step(node: &Node, operations: &Operations) -> Result<Duration, OperationRequestError> {
-    let control = operations.cluster_view().await?.control;
-    let (kind, gate) = match (&control.running, control.stage.storage(), control.stage.raft()) {
-        (Some(_), ..) => return Ok(POLL_INTERVAL),
-        (None, None, _) => (OperationKind::EnableStorage, Gate::EnableStorage),
-        (None, _, None) => (OperationKind::EnableRaft, Gate::EnableRaft),
-        _ if control.job.is_some() => return Ok(POLL_INTERVAL),
-        _ => {
-            let job = new_operation_id(node.clock.unix_ms(), &*node.random);
-            let origin = (ActorName::truncated("elastickv"), ReasonText::truncated(REASON));
-            operations
-                .change_job(job, origin, JobChange::StartRewrite { rate: ByteRate::from_u64(0) })
-                .await?;
-            return Ok(POLL_INTERVAL);
-        }
+/// Returns the pause before the next step. Only the leader can take a step.
+async fn take_next_step(operations: &Operations) -> Duration {
+    let Ok(view) = operations.cluster_view().await else { return POLL_INTERVAL };
+    let work = KeyWork {
+        actor: ActorName::truncated("elastickv"),
+        reason: ReasonText::truncated(REASON),
+        rate: None,
+        requested: LogIndex::default(),
+        rewrite_pause: Duration::MAX,
+        needs_all_members: false,
+        is_outside_window: false,
     };
-    // Without this check, a member that is not prepared would fill the history with refused operations.
-    if !operations.check(gate).await.is_ok_and(|judgement| judgement.passed()) {
-        return Ok(RETRY_INTERVAL);
-    }
-    operations.begin_automatically(kind, None, REASON).await?;
-    Ok(POLL_INTERVAL)
+    if operations.encrypt(&view, &work).await.is_ok() { POLL_INTERVAL } else { RETRY_INTERVAL }
 }

@@ -72,8 +72,6 @@ pub struct Node {
     pub requested_health: tokio::sync::Mutex<Option<(tokio::time::Instant, Arc<Health>)>>,
     /// Like `health`.
     pub exposure: Mutex<Option<(Term, Exposure)>>,
-    /// What the key policy has last waited for on this node.
-    pub policy_obstacle: Mutex<Option<String>>,
     pub space: Arc<DiskSpaceMonitor>,
     pub metrics: Arc<MetricsRecorder>,
     /// Limits the log lines about slow requests.

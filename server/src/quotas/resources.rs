@@ -2,18 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use elastickv_backup::ContainerKind;
-use elastickv_store::restore::{RowMap, RowSource, SelectError, SelectResult};
-use elastickv_store::{
-    Consistency, Direction, REDIS_CODE_RESOURCE, RangeScan, ReadAt, Requester, Row, Store, StoreError,
-    redis_databases,
-};
-use elastickv_txn::ReadFailure;
+use elastickv_backup::{ContainerKind, RowFormats};
+use elastickv_store::{Consistency, REDIS_CODE_RESOURCE, Store, StoreError, redis_databases};
 use elastickv_types::key_spaces::{
     DYNAMODB_DATASETS, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS,
 };
 use elastickv_types::{Span, SpanSet};
-use futures_util::future::BoxFuture;
+
+use crate::current_rows::{CurrentRows, store_error};
+use crate::rpc::row_formats::ProtocolRows;
 
 pub(super) struct LimitedResource {
     pub id: String,
@@ -21,61 +18,14 @@ pub(super) struct LimitedResource {
     pub spans: SpanSet,
 }
 
-/// Stale reads let idle groups stay idle.
-struct RecentRows<'a>(&'a Store);
-
-impl RowSource for RecentRows<'_> {
-    fn read(&self, Span { start, end }: Span) -> BoxFuture<'_, SelectResult<RowMap>> {
-        Box::pin(async move {
-            let mut scan = RangeScan {
-                start,
-                end,
-                at: ReadAt::Newest,
-                direction: Direction::Forward,
-                keys_only: false,
-                limit: None,
-                token: None,
-                resumes: true,
-                hold: None,
-            };
-            let mut rows = RowMap::new();
-            loop {
-                let page = self.0.kv().scan(Requester::INTERNAL, &scan, Consistency::Stale).await;
-                let page = page.map_err(|error| SelectError::Source(error.into()))?.found;
-                rows.extend(
-                    page.pairs.into_iter().map(|pair| (pair.key, Row { value: pair.value, expire_at: None })),
-                );
-                scan.at = ReadAt::Timestamp(page.at);
-                scan.token = page.next;
-                if scan.token.is_none() {
-                    return Ok(rows);
-                }
-            }
-        })
-    }
-}
-
-fn store_error(error: SelectError) -> StoreError {
-    if let SelectError::Source(source) = &error
-        && let Some(error) = source.downcast_ref::<StoreError>()
-    {
-        return error.clone();
-    }
-    ReadFailure::Damaged(error.to_string()).into()
-}
-
 /// The name and the keys of each table, queue or bucket. The newest ones may be missing.
 pub(crate) async fn containers(
     store: &Store,
     kind: ContainerKind,
 ) -> Result<Vec<(String, SpanSet)>, StoreError> {
-    let rows = &RecentRows(store);
-    let listing: BoxFuture<'_, _> = match kind {
-        ContainerKind::Bucket => Box::pin(elastickv_s3::restore::names(rows)),
-        ContainerKind::Queue => Box::pin(elastickv_sqs::restore::names(rows)),
-        ContainerKind::Table => Box::pin(elastickv_dynamodb::restore::names_with_copies(rows)),
-    };
-    listing.await.map_err(store_error)
+    // Stale reads let idle groups stay idle.
+    let rows = &CurrentRows(store, Consistency::Stale);
+    ProtocolRows.names_with_copies(rows, kind).await.map_err(store_error)
 }
 
 #[derive(Default)]

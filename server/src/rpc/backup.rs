@@ -14,10 +14,10 @@ use elastickv_fsm::ClusterVersion;
 use elastickv_proto::v1::backup_server::Backup;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::{self, backup_target, object_request, restore_request};
-use elastickv_repository::{BackupError, ErrorKind, Location, Moment, StorageReply, Verb};
+use elastickv_repository::{BackupError, Location, Moment, RecoveredKey, StorageReply, Verb};
 use elastickv_store::{ResourceKind, Role};
 use elastickv_types::{ErrorReason, KekLabel, SpanSet, Timestamp, millis};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::RpcResult;
 use super::row_formats::ProtocolRows;
@@ -26,10 +26,12 @@ use crate::listener::Caller;
 use crate::node::Node;
 
 pub(super) const REDIS_DATABASES: u8 = 16;
+const MAX_RECOVERED_KEYS: usize = 2;
 const MAX_DIRECTORY_BYTES: usize = 1024;
 
 pub fn start(node: &Arc<Node>) -> Arc<Backups> {
     let keys = node.keys.clone();
+    let settings = node.keys.as_ref().map(|keys| keys.settings.clone());
     let identity = node.identity.clone();
     let machine = node.environment.machine.clone();
     Backups::start(BackupParts {
@@ -38,6 +40,9 @@ pub fn start(node: &Arc<Node>) -> Arc<Backups> {
         node: node.config.node_name.clone(),
         cluster_id: Box::new(move || identity.cluster_id()),
         kek: Box::new(move || Some(keys.as_ref()?.keks().combined())),
+        recovery_keys: Box::new(move || {
+            settings.iter().flat_map(|it| it.loaded().config.recovery_keys).collect()
+        }),
         compresses: node.config.encryption.compression != Compression::Never,
         formats: Box::new(ProtocolRows),
         open_repository: Box::new(move |location| machine.open_backups(location)),
@@ -71,9 +76,8 @@ async fn audited_scope(node: &Node, scope: &RestoreScope) -> String {
     }
 }
 
-pub(super) fn refusal(BackupError { kind, message }: BackupError) -> ErrorResponse {
-    let code = if kind == ErrorKind::BadTarget { Code::InvalidArgument } else { Code::FailedPrecondition };
-    ErrorResponse::new(code, kind.reason(), message)
+pub(super) fn refusal(error: BackupError) -> ErrorResponse {
+    error.into()
 }
 
 fn job_id(raw: &[u8]) -> Result<JobId, ErrorResponse> {
@@ -148,6 +152,7 @@ pub(super) fn known_backup(state: &BackupState, backup: &KnownBackup) -> v1::Kno
         failure: backup.check.failure.as_ref().map(|failure| failure.error.to_string()).unwrap_or_default(),
         damaged: backup.is_damaged(),
         deleting: backup.check.is_deleted,
+        recovery_keys: backup.recovery_keys().iter().map(ToString::to_string).collect(),
     }
 }
 
@@ -197,6 +202,7 @@ impl BackupService {
             max_hold_ms: millis(schedule.max_hold),
             verify_rate: schedule.verify_rate.get(),
         };
+        let unfinished = state.unfinished().iter().filter(|backup| !state.is_growing(&backup.id));
         Ok(v1::KnownBackups {
             schedule: state.schedule.as_ref().map(schedule),
             stopped_schedule: state.stopped_schedule.as_ref().map(schedule),
@@ -205,6 +211,7 @@ impl BackupService {
             recovering: self.backups.is_recovering(),
             unverified_ms: millis(state.unverified_age(now)),
             backups: state.backups.iter().map(|backup| known_backup(&state, backup)).collect(),
+            unfinished: unfinished.map(|backup| known_backup(&BackupState::default(), backup)).collect(),
             age_ms: millis(state.age(now)),
             problems: state.problems().map(ToString::to_string).collect(),
             hold_expired: state.has_hold_expired(now),
@@ -235,7 +242,12 @@ impl Backup for BackupService {
             Some(restore_request::Moment::Timestamp(at)) => Moment::Timestamp(Timestamp::from_u64(at)),
             Some(restore_request::Moment::UnixMs(unix_ms)) => Moment::Time(unix_ms),
         };
+        if request.recovered_keys.len() > MAX_RECOVERED_KEYS {
+            return Err(ErrorResponse::malformed("a restore needs the keys of at most two backups").into());
+        }
+        let recovered = |it: v1::RecoveredKey| (it.backup_id, RecoveredKey::from_bytes(it.key.into()));
         let restore = RestoreRequest {
+            recovered_keys: request.recovered_keys.into_iter().map(recovered).collect(),
             target: target(id, request.target)?,
             backup_id: Some(request.backup_id).filter(|id| !id.is_empty()),
             moment,

@@ -32,10 +32,7 @@ const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl OperationRunner {
     pub(super) fn not_checked(&self, error: GateError) -> ErrorResponse {
-        match error {
-            GateError::Propose(error) => self.not_proposed(error),
-            GateError::Key(error) => ErrorResponse::new(Code::Unavailable, error.reason(), error),
-        }
+        ErrorResponse::gate(self.node.control_group(), error)
     }
 
     fn keys(&self, state: &GroupState, retired: bool) -> Vec<v1::EncryptionKey> {

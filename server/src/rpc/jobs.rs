@@ -41,7 +41,7 @@ impl OperationRunner {
     }
 
     /// The current job with the progress of all members.
-    async fn current_job(&self) -> Result<Option<v1::Job>, ErrorResponse> {
+    pub(super) async fn current_job(&self) -> Result<Option<v1::Job>, ErrorResponse> {
         let (view, reports) =
             self.operations.ask_all_members().await.map_err(|error| self.not_proposed(error))?;
         Ok(view.control.job.as_ref().map(|job| encryption::job(job, &reports)))

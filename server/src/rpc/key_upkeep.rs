@@ -1,36 +1,58 @@
-//! `elastickv.v1.KeyUpkeep`: the key policy, the exposure, and the steps of `encryption replace-kek`.
+//! `elastickv.v1.KeyUpkeep`: the key policy, the goals of operators, and the exposure.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use elastickv_backup::{BackupState, Backups};
-use elastickv_consensus::ProposeError;
+use elastickv_backup::{BackupState, RewrappedBackups};
 use elastickv_fsm::{
-    Command, CommandAnswer, DailyWindow, KekLeak, KeyPolicy, KeyState, SecretFingerprints, UnixMillis,
-    UpkeepChange,
+    CommandOrigin, DailyWindow, Erasure, ErasureStage, GoalPhase, KeyGoal, KeyPolicy, UpkeepChange,
 };
 use elastickv_lifecycle::exposure::{Exposure, Revealed, Theft};
-use elastickv_lifecycle::{ClusterGroups, ClusterView, KekStanding, Keks, policy};
+use elastickv_lifecycle::policy;
 use elastickv_proto::v1;
+use elastickv_proto::v1::erasure_status::State;
 use elastickv_proto::v1::key_upkeep_server::KeyUpkeep;
+use elastickv_proto::v1::set_key_goal_request::Kind;
 use elastickv_store::Role;
-use elastickv_types::millis;
-use elastickv_types::{ByteRate, ErrorReason, KekLabel};
-use tonic::{Code, Request, Response};
+use elastickv_types::{ByteRate, ErrorReason, LogIndex, Timestamp, millis};
+use tonic::{Request, Response, Status};
 
 use super::operations::OperationRunner;
-use super::{RpcResult, backup};
+use super::{RpcResult, backup, wire};
 use crate::convert::encryption;
 use crate::error_response::ErrorResponse;
+use crate::lifecycle::driver::{GoalRequest, GoalStep, KeyDriver, Wish};
 use crate::lifecycle::exposure::{self, fingerprint};
+use crate::lifecycle::save_upkeep;
 use crate::listener::Caller;
 
 #[derive(Debug)]
 pub struct KeyUpkeepService {
     pub runner: OperationRunner,
-    pub backups: Arc<Backups>,
-    /// Held while a call reads and changes the state.
-    pub changing: tokio::sync::Mutex<()>,
+    pub driver: Arc<KeyDriver>,
+}
+
+fn backups_to_wire(done: RewrappedBackups) -> v1::RewrappedBackups {
+    v1::RewrappedBackups {
+        backups: done.proven.len() as u64,
+        changed: done.has_changed,
+        obstacles: done.obstacles,
+        list_is_full: done.is_list_full,
+    }
+}
+
+fn step_to_wire(step: GoalStep) -> v1::key_goal::Step {
+    use v1::key_goal::Step;
+    match step {
+        GoalStep::WrappingDeks => Step::WrappingDeks,
+        GoalStep::Deleting => Step::Deleting,
+        GoalStep::CollectingGarbage => Step::CollectingGarbage,
+        GoalStep::Encrypting => Step::Encrypting,
+        GoalStep::ReplacingDeks => Step::ReplacingDeks,
+        GoalStep::ErasingFiles => Step::ErasingFiles,
+        GoalStep::BackingUp => Step::BackingUp,
+        GoalStep::WrappingBackups => Step::WrappingBackups,
+        GoalStep::CheckingMembers => Step::CheckingMembers,
+    }
 }
 
 fn exposure_to_wire(exposure: Exposure) -> v1::Exposure {
@@ -90,90 +112,121 @@ impl KeyUpkeepService {
             overdue: policy::overdue(&control, now).is_some(),
             waiting: policy::check_stage(&control)
                 .err()
-                .or_else(|| node.policy_obstacle.lock().clone())
+                .or_else(|| self.driver.policy_obstacle.lock().clone())
                 .filter(|_| due && node.control_group().is_leader())
                 .unwrap_or_default(),
             changed: false,
         }
     }
 
-    async fn save(&self, change: UpkeepChange) -> Result<(), ErrorResponse> {
-        match self.runner.node.propose(Command::Upkeep(change)).await.map(|answer| answer.result) {
-            Ok(CommandAnswer::Done(Ok(_))) => Ok(()),
-            other => Err(self.runner.not_proposed(other.err().unwrap_or(ProposeError::OutcomeUnknown))),
+    fn goal_to_wire(&self, goal: KeyGoal) -> v1::KeyGoal {
+        let progress = self.driver.progress(&goal);
+        let current = progress.as_ref().filter(|_| goal.phase == GoalPhase::Running);
+        let obstacle = current.and_then(|progress| progress.obstacle.as_ref());
+        let recorded = goal.kek.and_then(|kek| kek.backups).map(|(backups, list_is_full)| {
+            v1::RewrappedBackups { backups, list_is_full, ..v1::RewrappedBackups::default() }
+        });
+        v1::KeyGoal {
+            begun_index: goal.begun.get(),
+            actor: goal.origin.actor.to_string(),
+            reason: goal.origin.reason.to_string(),
+            requested_ms: goal.origin.at.get(),
+            state: i32::from(match goal.phase {
+                GoalPhase::Running => v1::JobState::Running,
+                GoalPhase::Paused => v1::JobState::Paused,
+                GoalPhase::Cancelled => v1::JobState::Cancelled,
+                GoalPhase::Finished => v1::JobState::Finished,
+            }),
+            encrypts: goal.encrypts,
+            replaces_deks: goal.replaces_deks_until.is_some()
+                || goal.kek.is_some_and(|kek| kek.replaces_deks || kek.is_leaked),
+            replaces_deks_until: goal.replaces_deks_until.map(LogIndex::get),
+            replaces_kek: goal.kek.is_some(),
+            leaked: goal.kek.is_some_and(|kek| kek.is_leaked),
+            step: current.map(|progress| step_to_wire(progress.step)).unwrap_or_default().into(),
+            obstacle: obstacle.map(|obstacle| obstacle.text.clone()).unwrap_or_default(),
+            needs_operator: obstacle.is_some_and(|obstacle| obstacle.is_lasting),
+            backups: progress.and_then(|progress| progress.backups).map(backups_to_wire).or(recorded),
+            erasures: self.runner.node.control_state().goals.erasures_of(&goal).count() as u32,
+            replicated: self.driver.is_goal_replicated(),
         }
     }
 
-    async fn standing(&self, request: &v1::KekChangeRequest) -> Result<(Keks, KekStanding), ErrorResponse> {
-        self.runner.check_cluster(&request.expected_cluster_id)?;
-        let has_keys = self.runner.cluster_view().await?.control.stage.bootstrap().is_some();
-        let keys = self.runner.node.keys.as_ref().filter(|_| has_keys);
-        let keks = keys
-            .ok_or_else(|| {
-                ErrorResponse::precondition(ErrorReason::NotBootstrapped, "the cluster has no keys")
-            })?
-            .keks();
-        let standing = self
-            .runner
-            .operations
-            .kek_standing(&keks)
-            .await
-            .map_err(|error| self.runner.not_checked(error))?;
-        Ok((keks, standing))
-    }
-
-    /// The leader's KEKs, if the current one wraps all DEKs. The checks of the rewrap have shown that all members have it.
-    async fn established_kek(
-        &self,
-        request: &v1::KekChangeRequest,
-    ) -> Result<(Keks, KekLabel), ErrorResponse> {
-        let (keks, standing) = self.standing(request).await?;
-        if !standing.outdated.is_empty() {
-            return Err(ErrorResponse::precondition(
-                ErrorReason::KekMismatch,
-                "the KEK of the leader does not wrap the DEKs yet",
-            ));
-        }
-        Ok((keks, standing.current))
-    }
-
-    async fn new_leak(&self, successor: &KekLabel, view: &ClusterView) -> Result<KekLeak, ErrorResponse> {
+    /// The audit log must not have the names of users' data.
+    async fn concealed(&self, resource: &str) -> Result<String, Status> {
         let node = &self.runner.node;
-        let kek = view.control.upkeep.replaced_kek.clone();
-        let kek = kek.ok_or_else(|| {
-            ErrorResponse::precondition(ErrorReason::KekMismatch, "the KEK was never replaced")
-        })?;
-        let mut secrets = BTreeSet::new();
-        for (name, answer) in exposure::ask_members(node, node.config.request_timeout).await {
-            let silent = || {
-                ErrorResponse::new(
-                    Code::Unavailable,
-                    ErrorReason::Unreachable,
-                    format!("{name} does not answer"),
-                )
-            };
-            secrets.extend(
-                answer.ok_or_else(silent)?.credentials.iter().map(|credential| credential.fingerprint),
-            );
+        let Some((kind, name)) = resource.split_once(':') else {
+            return Ok(resource.chars().take(16).collect());
+        };
+        Ok(node.store.names().hasher().await.map_err(|error| node.refusal(error))?.conceal(kind, name))
+    }
+
+    /// `None` unless the erasure has finished.
+    async fn receipt(&self, erasure: &Erasure) -> Result<Option<v1::ErasureReceipt>, ErrorResponse> {
+        use v1::erasure_receipt::{Backup, Member};
+        let ErasureStage::Erased { deletion, purge, kek, at } = &erasure.stage else { return Ok(None) };
+        let evidence = self.driver.erasure_evidence(erasure, deletion, *at).await?;
+        let members = evidence.members.into_iter().map(|(name, searched)| Member {
+            name: name.to_string(),
+            checked_ms: searched.at_ms,
+            replicas: searched.replicas,
+        });
+        let backups = evidence.backups.into_iter().map(|finding| Backup {
+            id: finding.id,
+            target: finding.target,
+            problem: finding.problem.unwrap_or_default(),
+            expiry_ms: finding.expiry.map(Timestamp::unix_ms),
+            expiry_is_estimate: finding.is_estimate,
+        });
+        Ok(Some(v1::ErasureReceipt {
+            actor: erasure.origin.actor.to_string(),
+            reason: erasure.origin.reason.to_string(),
+            requested_ms: erasure.origin.at.get(),
+            deleted_ms: deletion.at.unix_ms(),
+            finished_ms: at.get(),
+            existed: erasure.has_existed,
+            exists_again: self.driver.resource_exists(&erasure.resource).await?,
+            retired_key_ids: purge.keys.iter().map(|key| key.get()).collect(),
+            kek: Some(encryption::kek(kek)),
+            kek_is_replaced: self.runner.node.store.kek().is_some_and(|now| now.identity() != kek.identity()),
+            members: members.collect(),
+            backups: backups.collect(),
+            copies: erasure.copies.clone(),
+        }))
+    }
+
+    async fn erasure_state(&self, resource: &str, is_repeated: bool) -> Result<State, ErrorResponse> {
+        let mut earlier_refusal = String::new();
+        if let Some(last) = self.driver.last_erasure(resource).await?.filter(|_| !is_repeated) {
+            if let Some(receipt) = self.receipt(&last).await? {
+                return Ok(State::Receipt(receipt));
+            }
+            let goal =
+                self.driver.goal().filter(|goal| !goal.phase.is_over() && goal.begun <= last.requested);
+            match (last.stage, goal) {
+                (ErasureStage::Refused(text), _) => earlier_refusal = text,
+                (_, Some(goal)) => return Ok(State::Goal(self.goal_to_wire(goal))),
+                _ => {}
+            }
         }
-        let secrets = SecretFingerprints::new(secrets.into_iter().collect());
-        let secrets =
-            secrets.ok_or_else(|| ErrorResponse::malformed("the access files have too many access keys"))?;
-        Ok(KekLeak {
-            kek,
-            successor: fingerprint(successor.identity()),
-            index: view.applied,
-            backups_before: node.wall_time(),
-            contained_at: None,
-            secrets,
-        })
+        let plan = self.driver.plan_erasure(resource).await?;
+        Ok(State::Plan(v1::ErasurePlan { exists: plan.exists, copies: plan.copies, earlier_refusal }))
+    }
+
+    fn goal_status(&self, changed: bool) -> v1::KeyGoalStatus {
+        v1::KeyGoalStatus {
+            goal: self.driver.goal().map(|goal| self.goal_to_wire(goal)),
+            changed,
+            rewrite: None,
+        }
     }
 }
 
 impl KeyUpkeep for KeyUpkeepService {
     async fn report(&self, request: Request<v1::KeyReportRequest>) -> RpcResult<v1::KeyReport> {
         let (caller, _) = Caller::with_message(request);
-        let mut report = v1::KeyReport { policy: Some(self.policy_status()), exposure: None };
+        let goal = self.goal_status(false).goal;
+        let mut report = v1::KeyReport { policy: Some(self.policy_status()), exposure: None, goal };
         if [Role::Monitor, Role::Operate, Role::Admin].into_iter().any(|role| caller.actor.has(role)) {
             report.exposure = Some(exposure_to_wire(
                 exposure::judge(&self.runner.node, caller.actor.has(Role::Admin)).await,
@@ -185,19 +238,20 @@ impl KeyUpkeep for KeyUpkeepService {
     async fn set_policy(&self, request: Request<v1::SetKeyPolicyRequest>) -> RpcResult<v1::KeyPolicyStatus> {
         let (caller, request) = Caller::with_message(request);
         self.runner.check_cluster(&request.expected_cluster_id)?;
-        let _changing = self.changing.lock().await;
+        let _changing = self.driver.changing.lock().await;
         let old = self.runner.cluster_view().await?.control.upkeep.policy;
         let new = changed_policy(old, request.policy.unwrap_or_default());
         caller.set_subject(format!("{new:?}"));
         new.check().map_err(|text| ErrorResponse::bad_request(ErrorReason::BadPolicy, text))?;
         if new != old {
-            self.save(UpkeepChange::Policy(new)).await?;
+            save_upkeep(&self.runner.node, UpkeepChange::Policy(new)).await?;
         }
         Ok(Response::new(v1::KeyPolicyStatus { changed: new != old, ..self.policy_status() }))
     }
 
     async fn inspect_kek(&self, request: Request<v1::KekChangeRequest>) -> RpcResult<v1::KekInspection> {
-        let (_, standing) = self.standing(request.get_ref()).await?;
+        self.runner.check_cluster(&request.get_ref().expected_cluster_id)?;
+        let (_, standing) = self.driver.kek_standing().await?;
         let waiting = self
             .runner
             .operations
@@ -219,6 +273,7 @@ impl KeyUpkeep for KeyUpkeepService {
                 .filter_map(|backup| backup.kek)
                 .any(|kek| kek.identity() != standing.current.identity()),
             follows_leak: successor == Some(fingerprint(standing.current.identity())),
+            was_beside_data: self.driver.was_kek_beside_data(&standing).await,
         }))
     }
 
@@ -226,50 +281,84 @@ impl KeyUpkeep for KeyUpkeepService {
         &self,
         request: Request<v1::KekChangeRequest>,
     ) -> RpcResult<v1::RewrappedBackups> {
-        let _changing = self.changing.lock().await;
-        let (keks, label) = self.established_kek(request.get_ref()).await?;
-        let done = self.backups.rewrap(&keks.current, &label).await.map_err(backup::refusal)?;
-        Ok(Response::new(v1::RewrappedBackups {
-            backups: done.proven.len() as u64,
-            changed: done.has_changed,
-            obstacles: done.obstacles,
-            list_is_full: done.is_list_full,
-        }))
+        self.runner.check_cluster(&request.get_ref().expected_cluster_id)?;
+        Ok(Response::new(backups_to_wire(self.driver.rewrap_backups().await?)))
     }
 
     async fn record_leak(&self, request: Request<v1::KekChangeRequest>) -> RpcResult<v1::LeakStatus> {
-        let _changing = self.changing.lock().await;
-        let (_, kek) = self.established_kek(request.get_ref()).await?;
-        let view = self.runner.cluster_view().await?;
-        let backups = BackupState::of(&self.runner.node.store).map_err(backup::refusal)?;
-        let recorded =
-            view.control.upkeep.leak.as_ref().filter(|leak| leak.successor == fingerprint(kek.identity()));
-        let mut leak = match recorded {
-            Some(leak) => leak.clone(),
-            None => self.new_leak(&kek, &view).await?,
-        };
-        let leaked = Vec::from_iter(
-            view.control.keys.unretired().map(|(_, row)| row).filter(|row| row.created <= leak.index),
-        );
-        // The new backup may have begun before the leak was recorded.
-        let new_backup = backups.scheduled_since(&kek);
-        if let Some(from) = new_backup {
-            leak.backups_before = leak.backups_before.min(UnixMillis::new(from.unix_ms()));
-        }
-        if leaked.is_empty() && (backups.schedule.is_none() || new_backup.is_some()) {
-            leak.contained_at.get_or_insert(self.runner.node.wall_time());
-        }
-        let contained = leak.contained_at.is_some();
-        if recorded != Some(&leak) {
-            self.save(UpkeepChange::Leak(leak)).await?;
-        }
-        let active = leaked.iter().filter(|row| row.state == KeyState::Active);
-        let backup_problem = backups.problems().next().map(ToString::to_string).unwrap_or_default();
+        self.runner.check_cluster(&request.get_ref().expected_cluster_id)?;
+        let leak = self.driver.record_leak().await?;
         Ok(Response::new(v1::LeakStatus {
-            to_rotate: active.map(|row| encryption::purpose(row.purpose).into()).collect(),
-            contained,
-            has_schedule: backups.schedule.is_some(),
-            backup_problem,
+            to_rotate: leak
+                .to_rotate
+                .into_iter()
+                .map(|purpose| encryption::purpose(purpose).into())
+                .collect(),
+            contained: leak.is_contained,
+            has_schedule: leak.has_schedule,
+            backup_problem: leak.backup_problem.unwrap_or_default(),
         }))
+    }
+
+    async fn set_goal(&self, request: Request<v1::SetKeyGoalRequest>) -> RpcResult<v1::KeyGoalStatus> {
+        let (caller, request) = Caller::with_message(request);
+        self.runner.check_cluster(&request.expected_cluster_id)?;
+        let wish = match request.kind.ok_or_else(|| ErrorResponse::malformed("the request has no goal"))? {
+            Kind::Encrypt(_) => Wish::Encrypt,
+            Kind::ReplaceDeks(_) => Wish::ReplaceDeks,
+            Kind::ReplaceKek(kek) => Wish::ReplaceKek { is_leaked: kek.leaked },
+            Kind::Erase(erase) => Wish::Erase(erase.resource),
+        };
+        caller.set_subject(match &wish {
+            Wish::Erase(resource) => format!("Erase {}", self.concealed(resource).await?),
+            other => format!("{other:?}"),
+        });
+        let origin = CommandOrigin {
+            operation: self.runner.given_or_new_id(&request.request_id)?,
+            actor: caller.for_history(),
+            reason: wire::reason(request.reason)?,
+            at: self.runner.node.wall_time(),
+        };
+        let rate = ByteRate::from_u64(request.rate);
+        let begun = request.begun_index.map(LogIndex::new);
+        let is_new = self.driver.set_goal(GoalRequest { origin, wish, rate, begun }).await?;
+        Ok(Response::new(self.goal_status(is_new)))
+    }
+
+    async fn get_goal(&self, _: Request<v1::GetKeyGoalRequest>) -> RpcResult<v1::KeyGoalStatus> {
+        let is_rewriting =
+            self.runner.cluster_view().await?.control.job.as_ref().is_some_and(|job| !job.phase.is_over());
+        let waits_for_rewrite = |goal: &KeyGoal| match goal.phase {
+            GoalPhase::Running => self.driver.progress(goal).is_some_and(|it| it.step.changes_deks()),
+            phase => phase == GoalPhase::Paused,
+        };
+        let rewrite = if is_rewriting && self.driver.goal().as_ref().is_some_and(waits_for_rewrite) {
+            self.runner.current_job().await?
+        } else {
+            None
+        };
+        Ok(Response::new(v1::KeyGoalStatus { rewrite, ..self.goal_status(false) }))
+    }
+
+    async fn get_erasure(&self, request: Request<v1::GetErasureRequest>) -> RpcResult<v1::ErasureStatus> {
+        let request = request.into_inner();
+        self.runner.check_cluster(&request.expected_cluster_id)?;
+        let state = self.erasure_state(&request.resource, request.again).await?;
+        Ok(Response::new(v1::ErasureStatus { state: Some(state) }))
+    }
+
+    async fn change_goal(&self, request: Request<v1::ChangeKeyGoalRequest>) -> RpcResult<v1::KeyGoalStatus> {
+        let (caller, request) = Caller::with_message(request);
+        self.runner.check_cluster(&request.expected_cluster_id)?;
+        let phase = match request.state() {
+            v1::JobState::Running => GoalPhase::Running,
+            v1::JobState::Paused => GoalPhase::Paused,
+            v1::JobState::Cancelled => GoalPhase::Cancelled,
+            _ => return Err(ErrorResponse::malformed("a goal can be paused, resumed or cancelled").into()),
+        };
+        caller.set_subject(format!("{phase:?}"));
+        let origin = (caller.for_history(), wire::reason(request.reason)?);
+        let changed = self.driver.set_goal_phase(phase, origin).await?;
+        Ok(Response::new(self.goal_status(changed)))
     }
 }

@@ -25,7 +25,7 @@ mod registration;
 mod removal;
 mod revalidate;
 mod router;
-mod row_formats;
+pub(crate) mod row_formats;
 mod s3;
 mod sharing;
 mod single_write;
@@ -69,8 +69,10 @@ use router::Router;
 type RpcResult<T> = Result<tonic::Response<T>, tonic::Status>;
 
 /// `started_ms` is the start time of the process in Unix milliseconds. `stopped` ends the streams of other members.
+/// Without `protocols`, the node cannot lead an erasure.
 pub fn start_services(
     node: &Arc<Node>,
+    protocols: Option<data::DataService>,
     logs: Arc<Logs>,
     started_ms: u64,
     stopped: watch::Receiver<bool>,
@@ -92,6 +94,7 @@ pub fn start_services(
     let runner = OperationRunner { node: node.clone(), operations: operations.clone() };
     let backups = backup::start(node);
     upkeep::start(node, &operations);
+    let driver = lifecycle::driver::KeyDriver::start(node, &operations, &backups, protocols);
     let router = Router::default()
         .with(large!(RawKvServer::from_arc(node.clone())))
         .with(large!(TransactionalKvServer::from_arc(node.clone())))
@@ -118,11 +121,7 @@ pub fn start_services(
             backups: backups.clone(),
         }))
         .with(JobsServer::new(runner.clone()))
-        .with(KeyUpkeepServer::new(key_upkeep::KeyUpkeepService {
-            runner: runner.clone(),
-            backups: backups.clone(),
-            changing: Default::default(),
-        }))
+        .with(KeyUpkeepServer::new(key_upkeep::KeyUpkeepService { runner: runner.clone(), driver }))
         .with(large!(BackupServer::new(backup::BackupService {
             node: node.clone(),
             backups: backups.clone()

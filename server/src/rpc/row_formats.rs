@@ -12,7 +12,7 @@ use elastickv_types::SpanSet;
 use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS};
 use futures_util::future::BoxFuture;
 
-pub(super) struct ProtocolRows;
+pub(crate) struct ProtocolRows;
 
 fn key_space(key: &[u8]) -> &[u8] {
     key.get(..=RESERVED_PREFIX.len()).unwrap_or_default()
@@ -59,6 +59,17 @@ impl RowFormats for ProtocolRows {
             ContainerKind::Table => Box::pin(dynamodb::names(source)),
             ContainerKind::Queue => Box::pin(sqs::names(source)),
             ContainerKind::Bucket => Box::pin(s3::names(source)),
+        }
+    }
+
+    fn names_with_copies<'a>(
+        &self,
+        source: &'a dyn RowSource,
+        kind: ContainerKind,
+    ) -> BoxFuture<'a, SelectResult<Vec<(String, SpanSet)>>> {
+        match kind {
+            ContainerKind::Table => Box::pin(dynamodb::names_with_copies(source)),
+            _ => self.names(source, kind),
         }
     }
 

@@ -135,7 +135,7 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         sqs: aws.sqs.clone(),
         s3: aws.s3.clone(),
     };
-    let services = rpc::start_services(&node, logs, started_ms, stopped)?
+    let services = rpc::start_services(&node, Some(data.clone()), logs, started_ms, stopped)?
         .with(dynamodb_server::DynamodbServer::new(data.clone()))
         .with(sqs_server::SqsServer::new(data.clone()))
         .with(s3_server::S3Server::new(data.clone()))

@@ -222,8 +222,13 @@ impl<'a> Answers<'a> {
         found.extend((!to.is_empty()).then_some(Problem::CutLinks { to }));
         for replica in &node.groups {
             found.extend(self.delay_of(node, replica));
-            if replica.role() == v1::Role::Leader && (replica.blocked_by_restore || replica.blocked_by_recovery) {
-                found.push(Problem::BlockedKeys { group: replica.group_id, is_recovery: replica.blocked_by_recovery });
+            if replica.role() == v1::Role::Leader
+                && (replica.blocked_by_restore || replica.blocked_by_recovery)
+            {
+                found.push(Problem::BlockedKeys {
+                    group: replica.group_id,
+                    is_recovery: replica.blocked_by_recovery,
+                });
             }
             if let Some(damage) = replica.damage.as_ref().filter(|damage| damage.lost_rows > 0) {
                 found.push(Problem::LostRows {

@@ -1,0 +1,136 @@
+//! The steps of a KEK change that are not operations (ADR 95).
+
+use std::collections::BTreeSet;
+
+use elastickv_backup::{BackupState, RewrappedBackups};
+use elastickv_fsm::{KekGoal, KekLeak, KeyState, SecretFingerprints, UnixMillis, UpkeepChange};
+use elastickv_lifecycle::exposure::keks_beside_data;
+use elastickv_lifecycle::{ClusterView, KekStanding, Keks, Obstacle, rewrapped_at};
+use elastickv_types::{ErrorReason, KekLabel, Purpose};
+use tonic::Code;
+
+use super::KeyDriver;
+use crate::error_response::ErrorResponse;
+use crate::lifecycle::exposure::{ask_members, fingerprint};
+use crate::lifecycle::save_upkeep;
+
+#[derive(Debug)]
+pub(crate) struct LeakProgress {
+    /// The purposes whose active DEK is from before the leak.
+    pub to_rotate: Vec<Purpose>,
+    /// No DEK from before the leak is left, and the schedule has a new backup.
+    pub is_contained: bool,
+    pub has_schedule: bool,
+    pub backup_problem: Option<String>,
+}
+
+impl KeyDriver {
+    pub(crate) async fn kek_standing(&self) -> Result<(Keks, KekStanding), ErrorResponse> {
+        let has_keys = self.cluster_view().await?.control.stage.bootstrap().is_some();
+        let no_keys = || ErrorResponse::precondition(ErrorReason::NotBootstrapped, "the cluster has no keys");
+        let keks = self.node.keys.as_ref().filter(|_| has_keys).ok_or_else(no_keys)?.keks();
+        let standing = self.operations.kek_standing(&keks).await;
+        Ok((keks, standing.map_err(|error| ErrorResponse::gate(self.node.control_group(), error))?))
+    }
+
+    /// The leader's KEKs, if the current one wraps all DEKs. The checks of the rewrap have shown that all members have it.
+    async fn established_kek(&self) -> Result<(Keks, KekLabel), ErrorResponse> {
+        let (keks, standing) = self.kek_standing().await?;
+        if !standing.outdated.is_empty() {
+            let text = "the KEK of the leader does not wrap the DEKs yet";
+            return Err(ErrorResponse::precondition(ErrorReason::KekMismatch, text));
+        }
+        Ok((keks, standing.current))
+    }
+
+    /// The operator has confirmed one KEK, so the goal must not change to another one.
+    pub(super) async fn check_successor(&self, goal: KekGoal) -> Result<(), Obstacle> {
+        let (_, standing) = self.kek_standing().await?;
+        if fingerprint(standing.current.identity()) != goal.successor {
+            return Err(Obstacle::lasting("the setting kek of the leader has changed since the request"));
+        }
+        Ok(())
+    }
+
+    /// Whether another KEK than the current one was on a disk with data, and has wrapped DEKs that are not retired.
+    pub(crate) async fn was_kek_beside_data(&self, standing: &KekStanding) -> bool {
+        let members = ask_members(&self.node, self.node.config.request_timeout).await;
+        let control = self.node.control_state();
+        let is_earlier = |kek: &KekLabel| kek.identity() != standing.current.identity();
+        let has_old_deks = !standing.outdated.is_empty()
+            || control.keys.unretired().any(|(_, row)| Some(row.created) <= rewrapped_at(&control));
+        control.goals.harmful_kek(&control.keys).is_some_and(is_earlier)
+            || (has_old_deks && keks_beside_data(&control, &members).into_iter().any(is_earlier))
+    }
+
+    pub(crate) async fn rewrap_backups(&self) -> Result<RewrappedBackups, ErrorResponse> {
+        let (keks, label) = self.established_kek().await?;
+        Ok(self.backups.rewrap(&keks.current, &label).await?)
+    }
+
+    /// Records that the KEK before the current one has leaked. A later call records that the leak is contained, if it is.
+    pub(crate) async fn record_leak(&self) -> Result<LeakProgress, ErrorResponse> {
+        let _changing = self.changing.lock().await;
+        let view = self.cluster_view().await?;
+        let control = &view.control;
+        // A test of the KEK would call the KMS in each round, while the goal waits for the new backup.
+        let mut keks = control.keys.unretired().filter_map(|(_, row)| Some(row.wrapping.as_ref()?.kek()));
+        let is_successor = |leak: &&KekLeak| keks.all(|kek| fingerprint(kek.identity()) == leak.successor);
+        let recorded = control.upkeep.leak.as_ref().filter(is_successor);
+        let mut leak = match recorded {
+            Some(leak) => leak.clone(),
+            None => self.new_leak(&view).await?,
+        };
+        let backups = BackupState::of(&self.node.store)?;
+        let rows = control.keys.unretired().map(|(_, row)| row);
+        let leaked = Vec::from_iter(rows.filter(|row| row.created <= leak.index));
+        // The new backup may have begun before the leak was recorded.
+        let new_backup = self.node.store.kek().and_then(|kek| backups.scheduled_since(&kek));
+        if let Some(from) = new_backup {
+            leak.backups_before = leak.backups_before.min(UnixMillis::new(from.unix_ms()));
+        }
+        if leaked.is_empty() && (backups.schedule.is_none() || new_backup.is_some()) {
+            leak.contained_at.get_or_insert(self.node.wall_time());
+        }
+        let is_contained = leak.contained_at.is_some();
+        if recorded != Some(&leak) {
+            save_upkeep(&self.node, UpkeepChange::Leak(leak)).await?;
+        }
+        let active = leaked.iter().filter(|row| row.state == KeyState::Active);
+        Ok(LeakProgress {
+            to_rotate: active.map(|row| row.purpose).collect(),
+            is_contained,
+            has_schedule: backups.schedule.is_some(),
+            backup_problem: backups.problems().next().map(ToString::to_string),
+        })
+    }
+
+    async fn new_leak(&self, view: &ClusterView) -> Result<KekLeak, ErrorResponse> {
+        let node = &self.node;
+        let (_, successor) = self.established_kek().await?;
+        let never = || ErrorResponse::precondition(ErrorReason::KekMismatch, "the KEK was never replaced");
+        let kek = view.control.upkeep.replaced_kek.clone().ok_or_else(never)?;
+        let mut secrets = BTreeSet::new();
+        for (name, answer) in ask_members(node, node.config.request_timeout).await {
+            let silent = || {
+                ErrorResponse::new(
+                    Code::Unavailable,
+                    ErrorReason::Unreachable,
+                    format!("{name} does not answer"),
+                )
+            };
+            secrets.extend(answer.ok_or_else(silent)?.credentials.iter().map(|it| it.fingerprint));
+        }
+        let secrets = SecretFingerprints::new(secrets.into_iter().collect());
+        let secrets =
+            secrets.ok_or_else(|| ErrorResponse::malformed("the access files have too many access keys"))?;
+        Ok(KekLeak {
+            kek,
+            successor: fingerprint(successor.identity()),
+            index: view.applied,
+            backups_before: node.wall_time(),
+            contained_at: None,
+            secrets,
+        })
+    }
+}

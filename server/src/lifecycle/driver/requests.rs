@@ -1,0 +1,169 @@
+//! Records the requests of operators as one goal.
+
+use elastickv_fsm::{
+    ActorName, ClusterVersion, CommandOrigin, GoalPhase, JobChange, JobPhase, KekGoal, KeyGoal, ReasonText,
+    UpkeepChange,
+};
+use elastickv_types::{ByteRate, ErrorReason, LogIndex};
+
+use super::{GoalProgress, KeyDriver};
+use crate::error_response::ErrorResponse;
+use crate::lifecycle::exposure::fingerprint;
+use crate::lifecycle::save_upkeep;
+
+#[derive(Clone, derive_more::Debug)]
+pub(crate) enum Wish {
+    Encrypt,
+    ReplaceDeks,
+    ReplaceKek {
+        is_leaked: bool,
+    },
+    #[debug("Erase")]
+    Erase(String),
+}
+
+#[derive(Debug)]
+pub(crate) struct GoalRequest {
+    pub origin: CommandOrigin,
+    pub wish: Wish,
+    pub rate: Option<ByteRate>,
+    /// The start of an earlier goal that this request continues.
+    pub begun: Option<LogIndex>,
+}
+
+impl KeyDriver {
+    /// The current or the last goal.
+    pub(crate) fn goal(&self) -> Option<KeyGoal> {
+        self.unreplicated_goal.lock().clone().or_else(|| self.node.control_state().goals.goal.clone())
+    }
+
+    pub(crate) fn is_goal_replicated(&self) -> bool {
+        self.unreplicated_goal.lock().is_none()
+    }
+
+    /// What the leader has last done for the latest request.
+    pub(crate) fn progress(&self, goal: &KeyGoal) -> Option<GoalProgress> {
+        self.progress.lock().clone().filter(|progress| progress.request == goal.origin.operation)
+    }
+
+    /// Returns whether the goal is new.
+    pub(crate) async fn set_goal(&self, request: GoalRequest) -> Result<bool, ErrorResponse> {
+        let GoalRequest { origin, wish, rate, begun } = request;
+        let _changing = self.changing.lock().await;
+        let view = self.cluster_view().await?;
+        let last = self.goal();
+        if let Some(repeated) = last.as_ref().filter(|goal| goal.origin.operation == origin.operation) {
+            return Ok(repeated.begun == repeated.requested);
+        }
+        let unfinished = last.filter(|goal| !goal.phase.is_over());
+        let is_new = unfinished.is_none();
+        let is_continued = begun.is_some();
+        let begun = begun.map_or(view.applied, |earlier| earlier.min(view.applied));
+        let mut goal = KeyGoal {
+            origin,
+            begun: unfinished.as_ref().map_or(begun, |goal| goal.begun),
+            requested: view.applied,
+            rate: rate.or(unfinished.as_ref().and_then(|goal| goal.rate)),
+            phase: GoalPhase::Running,
+            encrypts: unfinished.as_ref().is_some_and(|goal| goal.encrypts),
+            replaces_deks_until: unfinished.as_ref().and_then(|goal| goal.replaces_deks_until),
+            kek: unfinished.as_ref().and_then(|goal| goal.kek),
+        };
+        match wish {
+            Wish::Encrypt => goal.encrypts = true,
+            Wish::ReplaceDeks if view.control.stage.bootstrap().is_none() => {
+                return Err(ErrorResponse::precondition(
+                    ErrorReason::NotBootstrapped,
+                    "the cluster has no keys",
+                ));
+            }
+            Wish::ReplaceDeks => goal.replaces_deks_until = goal.replaces_deks_until.or(Some(begun)),
+            Wish::ReplaceKek { is_leaked } => goal.kek = Some(self.kek_goal(goal.kek, is_leaked).await?),
+            // The cluster has the record of the first request.
+            Wish::Erase(_) if is_continued => {}
+            // Without its goal, the record has no effect.
+            Wish::Erase(resource) => self.request_erasure(&view.control, &goal, resource).await?,
+        }
+        let (actor, reason) = (goal.origin.actor.clone(), goal.origin.reason.clone());
+        self.save_goal(goal).await?;
+        self.goal_changed.notify_one();
+        if !is_new {
+            self.change_rewrite(GoalPhase::Running, (actor, reason)).await?;
+        }
+        Ok(is_new)
+    }
+
+    async fn kek_goal(&self, earlier: Option<KekGoal>, is_leaked: bool) -> Result<KekGoal, ErrorResponse> {
+        let (_, standing) = self.kek_standing().await?;
+        let was_beside_data = self.was_kek_beside_data(&standing).await;
+        Ok(KekGoal {
+            successor: fingerprint(standing.current.identity()),
+            is_leaked: is_leaked || earlier.is_some_and(|goal| goal.is_leaked),
+            replaces_deks: was_beside_data || earlier.is_some_and(|goal| goal.replaces_deks),
+            has_erased_wrappings: false,
+            backups: None,
+        })
+    }
+
+    /// Pauses, resumes or cancels the goal. Returns whether that is a change.
+    pub(crate) async fn set_goal_phase(
+        &self,
+        phase: GoalPhase,
+        origin: (ActorName, ReasonText),
+    ) -> Result<bool, ErrorResponse> {
+        let _changing = self.changing.lock().await;
+        self.cluster_view().await?;
+        let Some(goal) = self.goal().filter(|goal| !goal.phase.is_over()) else { return Ok(false) };
+        let has_changed = goal.phase != phase;
+        // The driver must not start a rewrite after the change of the current one.
+        self.save_goal(KeyGoal { phase, ..goal }).await?;
+        self.goal_changed.notify_one();
+        self.change_rewrite(phase, origin).await?;
+        Ok(has_changed)
+    }
+
+    /// Gives the rewrite of the goal the same phase. An earlier rewrite belongs to another operator, or to the policy.
+    async fn change_rewrite(
+        &self,
+        phase: GoalPhase,
+        origin: (ActorName, ReasonText),
+    ) -> Result<(), ErrorResponse> {
+        let begun = self.goal().map(|goal| goal.begun);
+        let job = self.cluster_view().await?.control.job.clone();
+        let Some(job) = job.filter(|job| !job.phase.is_over() && Some(job.begun) > begun) else {
+            return Ok(());
+        };
+        let change = match phase {
+            GoalPhase::Running if job.phase == JobPhase::Running => return Ok(()),
+            GoalPhase::Running => JobChange::Resume,
+            GoalPhase::Paused => JobChange::Pause,
+            GoalPhase::Cancelled | GoalPhase::Finished => JobChange::Cancel,
+        };
+        match self.operations.change_job(job.id(), origin, change).await {
+            Err(elastickv_lifecycle::OperationRequestError::Propose(error)) => {
+                Err(ErrorResponse::proposal(self.node.control_group(), error))
+            }
+            // A rejection means that the rewrite has just ended.
+            _ => Ok(()),
+        }
+    }
+
+    /// Saves a change by the driver, unless an operator has changed the goal meanwhile.
+    pub(super) async fn update_goal(&self, before: &KeyGoal, after: KeyGoal) -> Result<(), ErrorResponse> {
+        let _changing = self.changing.lock().await;
+        self.cluster_view().await?;
+        if self.goal().as_ref() == Some(before) {
+            self.save_goal(after).await?;
+        }
+        Ok(())
+    }
+
+    async fn save_goal(&self, goal: KeyGoal) -> Result<(), ErrorResponse> {
+        let is_replicated = self.node.store.groups().has_version(ClusterVersion::SECOND);
+        if is_replicated {
+            save_upkeep(&self.node, UpkeepChange::Goal(Box::new(goal.clone()))).await?;
+        }
+        *self.unreplicated_goal.lock() = (!is_replicated).then_some(goal);
+        Ok(())
+    }
+}
