@@ -21,8 +21,8 @@ A target holds the backups of one cluster:
   PATH                      a directory on this machine; not for schedules
 
 The nodes reach a URL themselves, with the credentials of their environment. The
-backups of an encrypted cluster are encrypted, and only its key encryption key
-(KEK) can open them. Do not store the KEK with the backups.
+backups of an encrypted cluster are encrypted. Only its key encryption key (KEK)
+and its recovery keys can open them. Do not store these keys with the backups.
 
 Examples:
   elastickv-admin backup schedule s3://backups/prod
@@ -83,7 +83,8 @@ A restore makes no bucket public, and changes no existing user. A table gets a
 new stream.
 
 To restore into a new cluster of any size, create that cluster with the KEK of
-the backup, and run this command on it. That also adds the users.
+the backup, and run this command on it. That also adds the users. If the KEK is
+lost, use --recovery-key. This machine then needs access to the target too.
 
 Examples:
   elastickv-admin backup restore --redis-db 0 --at '10m ago'
@@ -91,6 +92,7 @@ Examples:
   elastickv-admin backup restore --table orders --as orders-old --at '1h ago'
   elastickv-admin backup restore --prefix config/ --at '2h ago' --dry-run
   elastickv-admin --context new backup restore s3://backups/prod
+  elastickv-admin --context new backup restore s3://backups/prod --recovery-key key.txt
   elastickv-admin backup restore --cancel")]
     Restore(RestoreArgs),
 
@@ -124,6 +126,7 @@ compare, it exits with 7.
 
 Examples:
   elastickv-admin backup drill --kek file:/etc/elastickv/kek
+  elastickv-admin backup drill --recovery-key key.txt
   elastickv-admin backup drill s3://backups/prod --kek file:/etc/elastickv/kek --dir /scratch")]
     Drill(DrillArgs),
 }
@@ -230,6 +233,13 @@ pub struct SourceArgs {
     pub id: Option<String>,
 }
 
+#[derive(Args, Debug, Clone)]
+pub struct RecoveryKeyArgs {
+    /// Open the backup with the private recovery key in this file, instead of its KEK
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub recovery_key: Option<PathBuf>,
+}
+
 /// `None` means the newest time.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreTime(pub Option<PointInTime>);
@@ -270,8 +280,10 @@ pub struct RestoreArgs {
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]
     pub rate: Option<NonZeroU64>,
+    #[command(flatten)]
+    pub recovery: RecoveryKeyArgs,
     /// Undo the restore that is running
-    #[arg(long, conflicts_with_all = ["target", "at", "id", "scope", "rate", "op_id"])]
+    #[arg(long, conflicts_with_all = ["target", "at", "id", "scope", "rate", "op_id", "recovery_key"])]
     pub cancel: bool,
     /// Let an encrypted cluster restore a backup that is not encrypted, although it may be forged
     #[arg(long, help_heading = "Safety")]
@@ -301,6 +313,8 @@ pub struct VerifyArgs {
     pub id: Option<String>,
     #[command(flatten)]
     pub keks: KekArgs,
+    #[command(flatten)]
+    pub recovery: RecoveryKeyArgs,
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]
     pub rate: Option<NonZeroU64>,
@@ -312,6 +326,8 @@ pub struct DrillArgs {
     pub source: SourceArgs,
     #[command(flatten)]
     pub keks: KekArgs,
+    #[command(flatten)]
+    pub recovery: RecoveryKeyArgs,
     /// Where to create the temporary directory (default: TMPDIR or /tmp)
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub dir: Option<PathBuf>,

@@ -17,7 +17,9 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &DeleteArgs) -> Comman
     let given = args.from.as_deref().map(BackupTarget::parse).transpose()?;
     let expected = args.expect.expect_cluster.as_deref();
     let survey = find_leader(session, expected).await?;
-    let known = Vec::from_iter(known(session, &survey).await?.backups.iter().map(BackupView::from));
+    let listed = known(session, &survey).await?;
+    let unfinished = listed.unfinished.iter().map(BackupView::unfinished);
+    let known = Vec::from_iter(listed.backups.iter().map(BackupView::from).chain(unfinished));
     let (backup, is_deleted_here) = find(&survey, &known, given, args).await?;
     let mut consequences = vec![if args.forget {
         format!("the cluster no longer lists, verifies or deletes backup {}, nor reports its KEK", backup.id)

@@ -4,17 +4,17 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use elastickv_proto::v1;
-use elastickv_repository::{Backup, Contents, Moment};
+use elastickv_repository::Contents;
 use elastickv_types::Timestamp;
 use futures_util::future::join;
 use tokio::time::Instant;
 
 use super::args::DrillArgs;
+use super::recovery_key::{BackupOpener, keys_for_restore};
 use super::reports::{DigestSource, DrillReport, RestoreReport};
 use super::restore::{perform, scheduled_target};
-use super::verify::kek_error;
 use super::{BackupTarget, LeaderJob};
-use crate::args::{CredentialArgs, PointInTime};
+use crate::args::CredentialArgs;
 use crate::client::{
     CallPlan, ClientCredentials, ClusterAccess, Deadlines, Session, Survey, TimeLimit, backup_rpc,
 };
@@ -25,7 +25,6 @@ use crate::output::amounts::{Decimal, Millis};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::leader::{find_leader, leader_target};
-use crate::runner::offline::open_kek;
 use crate::setup::args::NewNode;
 use crate::setup::bundles::{BUNDLED_KEK, ClusterPlan};
 use crate::setup::init::{context_entry, write_files};
@@ -37,7 +36,7 @@ const DEADLINES: Deadlines =
 
 pub(crate) async fn run(session: &Session, args: &DrillArgs) -> CommandResult<DrillReport> {
     let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;
-    let kek = open_kek(&args.keks)?;
+    let opener = BackupOpener::new(&args.keks, &args.recovery)?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let sandbox = Sandbox::create(&parent, NAME, args.server.as_deref())?;
     let live = session.with_call_time_limit(find_leader(session, None)).await;
@@ -46,14 +45,15 @@ pub(crate) async fn run(session: &Session, args: &DrillArgs) -> CommandResult<Dr
         None => scheduled_target(session, live.as_ref().map_err(CliError::clone)?).await?,
     };
     session.progress().say(format!("reading {target}"));
-    let moment = args.source.at.and_then(|at| at.0).map_or(Moment::Newest, |at| match at {
-        PointInTime::Timestamp(at) => Moment::Timestamp(at),
-        time => Moment::Time(time.unix_ms(session.cluster_unix_ms())),
-    });
+    let moment = args.source.moment(session);
     let repository = target.open()?;
     let description = repository.choose(args.source.id.as_deref(), moment).await?;
     let header = description.header.clone();
-    let backup = Backup::open(repository, description, kek.as_ref()).await.map_err(kek_error)?;
+    let recovered_keys = match &opener {
+        BackupOpener::Recovery(secret) => keys_for_restore(&repository, &description, secret).await?,
+        BackupOpener::Kek(_) => Vec::new(),
+    };
+    let backup = opener.open(repository, description).await?;
     let contents = backup.contents(moment).await?;
     let live = live.and_then(|survey| {
         let other = || CliError::new(Code::BackupOfAnother, "the backup is from another cluster");
@@ -68,6 +68,7 @@ pub(crate) async fn run(session: &Session, args: &DrillArgs) -> CommandResult<Dr
         moment: Some(v1::restore_request::Moment::Timestamp(contents.at.get())),
         scope: Some(v1::restore_request::Scope::Verbatim(v1::restore_request::Verbatim {})),
         allow_unencrypted: header.key.is_none(),
+        recovered_keys,
         ..v1::RestoreRequest::default()
     };
     let restore = async {
@@ -105,10 +106,16 @@ fn start_node(
 ) -> Result<(DemoNode, Session), CliError> {
     let invalid = |_| CliError::new(Code::Unexpected, "invalid name of the temporary node");
     let mut node = DemoNode::new(sandbox, NAME)?;
+    // A drill with a recovery key must show that the restore needs no KEK of the cluster.
+    let kek = args.keks.uri().filter(|_| args.recovery.recovery_key.is_none());
+    let previous_kek = args.keks.kek_previous.iter().filter(|_| kek.is_some());
+    let previous_kek =
+        Vec::<OsString>::from_iter(previous_kek.flat_map(|uri| ["--kek-previous".into(), uri.into()]));
     let mut plan = ClusterPlan {
         name: NAME.parse().map_err(invalid)?,
-        kek: args.keks.uri().unwrap_or_else(|| BUNDLED_KEK.to_owned()),
-        generated_kek: args.keks.uri().is_none(),
+        generated_kek: kek.is_none(),
+        kek: kek.unwrap_or_else(|| BUNDLED_KEK.to_owned()),
+        recovery_keys: Vec::new(),
         data_dir: None,
         also_hosts: Vec::new(),
         redis_port: 0,
@@ -126,7 +133,7 @@ fn start_node(
     // Without garbage collection, the values that have expired since the backup stay readable for the digest.
     let mut flags = ["--gc-rate", "0", "--gc-retention", "720h", "--config"].map(OsString::from).to_vec();
     flags.push(planned.bundle(&dir).join("elastickv.yaml").into());
-    flags.extend(args.keks.kek_previous.iter().flat_map(|uri| ["--kek-previous".into(), uri.into()]));
+    flags.extend(previous_kek);
     node.spawn(sandbox, &flags)?;
     let entry = context_entry(&plan, &dir)?;
     let files = CredentialArgs {
@@ -161,6 +168,7 @@ async fn restore_and_digest(
     let survey = loop {
         let is_ready = |survey: &Survey| {
             survey.leader().and_then(|leader| leader.facts()).is_some_and(|node| node.ready)
+                && survey.cluster_version() > Some(1)
         };
         match temporary.survey().await {
             Ok(survey) if is_ready(&survey) => break survey,

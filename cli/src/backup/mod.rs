@@ -5,6 +5,7 @@ mod delete;
 mod drill;
 mod job;
 mod list;
+mod recovery_key;
 pub mod reports;
 pub(crate) mod restore;
 mod schedule;

@@ -6,10 +6,12 @@ use std::time::Duration;
 use elastickv_proto::v1;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::restore_request::{Moment, RedisDatabases, Scope};
+use elastickv_repository::Moment as BackupMoment;
 use elastickv_types::RequestId;
 
 use super::args::{RestoreArgs, SourceArgs};
 use super::job::other_outcome;
+use super::recovery_key::{NO_PROOF_OF_ORIGIN, keys_for_restore};
 use super::reports::{RestoreCancelReport, RestoreReport};
 use super::{BackupTarget, LeaderJob, known};
 use crate::args::PointInTime;
@@ -29,6 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
     let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;
     let scope = scope(args)?;
+    let secret = args.recovery.read()?;
     if scope.is_some() && args.source.at.is_none() {
         return Err(CliError::new(
             Code::Usage,
@@ -65,18 +68,26 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
     {
         return Ok(CommandOutput::changed(report(&restored(earlier)?), true));
     }
-    let request = v1::RestoreRequest {
+    let moment = args.source.moment(session);
+    let mut request = v1::RestoreRequest {
         rate: args.rate.map_or(0, NonZeroU64::get),
         scope,
         new_name: new_name.clone().map(Into::into),
         allow_unencrypted: args.allow_unencrypted,
-        ..request(session, &target, &args.source)
+        ..request(&target, &args.source, moment)
     };
+    if let Some(secret) = &secret {
+        let repository = target.open()?;
+        let chosen = repository.choose(args.source.id.as_deref(), moment).await?;
+        request.recovered_keys = keys_for_restore(&repository, &chosen, secret).await?;
+        request.backup_id = chosen.header.id;
+    }
     let planned = perform(&job, v1::RestoreRequest { dry_run: true, ..request.clone() }).await?;
     if session.is_dry_run() {
         return Ok(CommandOutput::read(report(&planned)));
     }
-    let consequences = report(&planned).consequences();
+    let mut consequences = report(&planned).consequences();
+    consequences.extend(secret.map(|_| NO_PROOF_OF_ORIGIN.to_owned()));
     let cluster_name = &survey.cluster_name;
     confirm(session, ui, &IrreversibleStep { consequences, cluster_name, expected, command: None }).await?;
     // The operator has confirmed this time, even if a newer increment exists by now.
@@ -133,14 +144,24 @@ pub(crate) async fn scheduled_target(session: &Session, survey: &Survey) -> Resu
     BackupTarget::parse(&schedule.url)
 }
 
-fn request(session: &Session, target: &BackupTarget, source: &SourceArgs) -> v1::RestoreRequest {
+impl SourceArgs {
+    pub(super) fn moment(&self, session: &Session) -> BackupMoment {
+        self.at.and_then(|at| at.0).map_or(BackupMoment::Newest, |at| match at {
+            PointInTime::Timestamp(at) => BackupMoment::Timestamp(at),
+            time => BackupMoment::Time(time.unix_ms(session.cluster_unix_ms())),
+        })
+    }
+}
+
+fn request(target: &BackupTarget, source: &SourceArgs, moment: BackupMoment) -> v1::RestoreRequest {
     v1::RestoreRequest {
         target: Some(target.to_wire()),
         backup_id: source.id.clone().unwrap_or_default(),
-        moment: source.at.and_then(|at| at.0).map(|at| match at {
-            PointInTime::Timestamp(at) => Moment::Timestamp(at.get()),
-            time => Moment::UnixMs(time.unix_ms(session.cluster_unix_ms())),
-        }),
+        moment: match moment {
+            BackupMoment::Newest => None,
+            BackupMoment::Timestamp(at) => Some(Moment::Timestamp(at.get())),
+            BackupMoment::Time(unix_ms) => Some(Moment::UnixMs(unix_ms)),
+        },
         ..v1::RestoreRequest::default()
     }
 }
@@ -158,9 +179,9 @@ pub(crate) async fn perform(
 
 fn with_kek_hint(error: CliError) -> CliError {
     match error.code() {
-        Code::KekMismatch => {
-            error.hint("restart the nodes with that KEK as --kek-previous, and run this again")
-        }
+        Code::KekMismatch => error.hint(
+            "give the nodes that KEK as kek-previous, and run this again; if it is lost, use --recovery-key",
+        ),
         _ => error,
     }
 }

@@ -5,6 +5,7 @@ use tokio::time::Instant;
 
 use super::BackupTarget;
 use super::args::VerifyArgs;
+use super::recovery_key::BackupOpener;
 use super::reports::{BackupView, VerifiedBackup, VerifyReport};
 use crate::args::credentials::quoted;
 use crate::client::Session;
@@ -12,11 +13,11 @@ use crate::error::{CliError, Code};
 use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
-use crate::runner::offline::{open_kek, progress_text, rate_limiter};
+use crate::runner::offline::{progress_text, rate_limiter};
 
 pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<VerifyReport> {
     let target = BackupTarget::parse(&args.target)?;
-    let kek = open_kek(&args.keks)?;
+    let opener = BackupOpener::new(&args.keks, &args.recovery)?;
     let repository = target.open()?;
     session.progress().say(format!("reading {target}"));
     // This fails with the right message if there is nothing to verify.
@@ -31,7 +32,7 @@ pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<V
         let verified = async {
             let description = listed.description?;
             if description.summary().is_some() {
-                if kek.is_some() && description.header.key.is_none() {
+                if matches!(opener, BackupOpener::Kek(Some(_))) && description.header.key.is_none() {
                     let text = format!(
                         "backup {} is not encrypted, so the KEK cannot show that it is authentic",
                         view.id
@@ -40,8 +41,8 @@ pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<V
                     return Err(CliError::new(Code::BackupNotEncrypted, text).hint(hint));
                 }
                 session.learn_cluster(description.header.cluster_id.to_string());
-                let backup = Backup::open(repository.clone(), description, kek.as_ref()).await;
-                backups.push(verify(session, args, &backup.map_err(kek_error)?, view).await?);
+                let backup = opener.open(repository.clone(), description).await?;
+                backups.push(verify(session, args, &backup, view).await?);
             }
             Ok::<_, CliError>(())
         };
@@ -63,15 +64,6 @@ fn summarize(failures: Vec<(String, CliError)>) -> Option<CliError> {
         return Some(first);
     }
     Some(first.state(format!("these backups have failed too: {}", others.join(", "))))
-}
-
-pub(super) fn kek_error(error: elastickv_repository::BackupError) -> CliError {
-    match CliError::from(error) {
-        error if error.code() == Code::KekMismatch => {
-            error.hint("pass that KEK as --kek or as --kek-previous")
-        }
-        error => error,
-    }
 }
 
 async fn verify(

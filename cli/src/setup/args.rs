@@ -21,7 +21,8 @@ If several nodes have the same host, each further node gets the next ports.
 Examples:
   elastickv-admin cluster init prod n1=a.example.com n2=b.example.com n3=c.example.com \\
       --kek vault-transit://transit/elastickv --also-host kv.example.com
-  elastickv-admin cluster init prod n1=10.0.0.11 n2=10.0.0.12 n3=10.0.0.13 --generate-kek
+  elastickv-admin cluster init prod n1=10.0.0.11 n2=10.0.0.12 n3=10.0.0.13 --generate-kek \\
+      --generate-recovery-key
   elastickv-admin cluster init trial n1=localhost n2=localhost n3=localhost \\
       --generate-kek --kek-in bundle";
 
@@ -113,6 +114,13 @@ pub struct InitArgs {
     /// Do not test the KEK, because only the nodes can reach it
     #[arg(long, conflicts_with = "generate_kek")]
     pub no_kek_check: bool,
+    /// Create a recovery key, whose private half opens the backups even if the KEK is lost
+    #[arg(long)]
+    pub generate_recovery_key: bool,
+    /// The public half of a recovery key that you have made with age-keygen; can be repeated
+    // Not parsed by clap, which would print a private key in its error.
+    #[arg(long, value_name = "KEY", value_delimiter = ',', value_hint = ValueHint::Other)]
+    pub recovery_key: Vec<String>,
     /// Directory for the files; it must be missing or empty (default: the name of the cluster)
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub dir: Option<PathBuf>,

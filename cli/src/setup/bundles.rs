@@ -6,6 +6,7 @@
 //! operator.crt operator.key       the identity in the context
 //! access.yaml                     copied into each bundle
 //! kek                             a generated KEK; it is in the bundles only if the operator has chosen that
+//! recovery-key.txt                a generated private recovery key, until the operator has moved it offline
 //! nodes/NAME/elastickv.yaml …     a bundle
 //! ```
 
@@ -14,6 +15,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use elastickv_kek::{Kek, KekUri};
+use elastickv_repository::RecoveryKey;
 use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_sys::random::SystemRandom;
 use elastickv_types::{ClusterName, NodeName, PeerAddress};
@@ -29,6 +31,7 @@ use crate::{certs, local_files};
 
 pub const ACCESS_FILE: &str = "access.yaml";
 pub const KEK_FILE: &str = "kek";
+pub const RECOVERY_KEY_FILE: &str = "recovery-key.txt";
 /// The server resolves this URI in the directory of its configuration.
 pub const BUNDLED_KEK: &str = "file:./kek";
 /// systemd decrypts the credential to this place in memory.
@@ -46,6 +49,8 @@ pub struct ClusterPlan {
     pub kek: String,
     /// Whether the directory has the KEK.
     pub generated_kek: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recovery_keys: Vec<RecoveryKey>,
     pub data_dir: Option<String>,
     pub also_hosts: Vec<String>,
     /// Zero turns a port off.
@@ -314,7 +319,15 @@ impl ClusterPlan {
         ];
         let zone = node.zone.as_ref().map(|zone| ("locality", format!("zone={zone}").into()));
         let choice = (self.kek == BUNDLED_KEK).then(|| ("accept-kek-beside-data", true.into()));
-        settings.into_iter().chain(choice).chain(zone).map(|(name, value)| (name.into(), value)).collect()
+        let keys = Vec::from_iter(self.recovery_keys.iter().map(ToString::to_string)).join(",");
+        let recovery = (!keys.is_empty()).then(|| ("recovery-keys", keys.into()));
+        settings
+            .into_iter()
+            .chain(recovery)
+            .chain(choice)
+            .chain(zone)
+            .map(|(name, value)| (name.into(), value))
+            .collect()
     }
 }
 

@@ -4,12 +4,13 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use elastickv_kek::KekUri;
+use elastickv_repository::{MAX_RECOVERY_KEYS, RecoveryKey, RecoverySecret};
 use elastickv_sys::files::{Files, SystemFiles};
 use elastickv_sys::private_files;
 use elastickv_sys::random::SystemRandom;
 
 use super::args::InitArgs;
-use super::bundles::{ACCESS_FILE, CERTIFICATE_DAYS, ClusterPlan, KEK_FILE, SEALED_KEK};
+use super::bundles::{ACCESS_FILE, CERTIFICATE_DAYS, ClusterPlan, KEK_FILE, RECOVERY_KEY_FILE, SEALED_KEK};
 use super::reports::InitReport;
 use crate::args::ContextName;
 use crate::certs::args::{CaArgs, ClientCertificateArgs};
@@ -33,7 +34,8 @@ pub(crate) async fn run(session: &Session, args: &InitArgs) -> CommandResult<Ini
     let dir = args.dir.clone().unwrap_or_else(|| args.name.to_string().into());
     let context: ContextName =
         args.name.to_string().parse().map_err(|text| CliError::new(Code::BadName, text))?;
-    let plan = plan(args)?;
+    let generated = args.generate_recovery_key.then(RecoverySecret::generate);
+    let plan = plan(args, recovery_keys(args, generated.as_ref().map(|(public, _)| public))?)?;
     let existed = check_unused(&dir)?;
     let contexts = Environment::of_process().store()?;
     check_new_context(&contexts.load()?, &context)?;
@@ -45,6 +47,10 @@ pub(crate) async fn run(session: &Session, args: &InitArgs) -> CommandResult<Ini
     ])?;
     let write = || {
         write_files(&plan, &dir, session.unix_ms())?;
+        if let Some((_, private)) = &generated {
+            private_files::create(&dir.join(RECOVERY_KEY_FILE), private.as_bytes())
+                .map_err(file_error(dir.display()))?;
+        }
         let entry = context_entry(&plan, &dir)?;
         contexts.change(|document| {
             check_new_context(document, &context)?;
@@ -59,16 +65,29 @@ pub(crate) async fn run(session: &Session, args: &InitArgs) -> CommandResult<Ini
         dir: dir.display().to_string(),
         nodes: plan.nodes.iter().map(|node| plan.view(&dir, node)).collect(),
         kek_file: args.generate_kek.then(|| dir.join(KEK_FILE).display().to_string()),
+        recovery_keys: plan.recovery_keys.iter().map(|key| key.name().to_string()).collect(),
+        recovery_key_file: generated.map(|_| dir.join(RECOVERY_KEY_FILE).display().to_string()),
         context_is_default,
     };
     Ok(CommandOutput::changed(report, true))
 }
 
-fn plan(args: &InitArgs) -> Result<ClusterPlan, CliError> {
+fn recovery_keys(args: &InitArgs, generated: Option<&RecoveryKey>) -> Result<Vec<RecoveryKey>, CliError> {
+    let invalid = |text: &str| CliError::new(Code::Usage, format!("invalid --recovery-key: {text}"));
+    let given = args.recovery_key.iter().map(|text| text.parse().map_err(invalid));
+    let keys = given.chain(generated.cloned().map(Ok)).collect::<Result<Vec<_>, _>>()?;
+    if keys.len() > MAX_RECOVERY_KEYS {
+        return Err(invalid(&format!("at most {MAX_RECOVERY_KEYS} keys are allowed")));
+    }
+    Ok(keys)
+}
+
+fn plan(args: &InitArgs, recovery_keys: Vec<RecoveryKey>) -> Result<ClusterPlan, CliError> {
     let mut plan = ClusterPlan {
         name: args.name.clone(),
         kek: args.kek.as_deref().or(args.kek_in.as_deref()).unwrap_or(SEALED_KEK).to_owned(),
         generated_kek: args.generate_kek,
+        recovery_keys,
         data_dir: args.data_dir.clone(),
         also_hosts: args.also_host.clone(),
         redis_port: args.redis_port,

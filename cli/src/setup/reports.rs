@@ -33,6 +33,10 @@ pub struct InitReport {
     pub nodes: Vec<BundleView>,
     /// The generated KEK file. Null if the KEK was given.
     pub kek_file: Option<String>,
+    /// The names of the recovery keys, as in `backup list`.
+    pub recovery_keys: Vec<String>,
+    /// The file with the private half of the generated recovery key; null if none was generated.
+    pub recovery_key_file: Option<String>,
     /// Whether the new context is the default one.
     pub context_is_default: bool,
 }
@@ -65,6 +69,21 @@ impl BundleView {
                 "copy the files of {} to /etc/elastickv on {}, and start the service",
                 self.dir, self.node
             )
+        }
+    }
+}
+
+impl InitReport {
+    fn recovery_line(&self) -> Option<Cell> {
+        match &self.recovery_key_file {
+            Some(file) => Some(Cell::new(
+                Tone::Warn,
+                format!("Move {file} offline. It opens all backups, even without the KEK."),
+            )),
+            None => self
+                .recovery_keys
+                .is_empty()
+                .then(|| "A lost KEK also loses the backups. --generate-recovery-key prevents that.".into()),
         }
     }
 }
@@ -107,6 +126,7 @@ impl Report for InitReport {
             .line("")
             .line(format!("Clients need {dir}/ca.crt. Keep {dir}/ca.key secret, and away from the nodes."))
             .lines(kek)
+            .lines(self.recovery_line())
     }
 
     fn short(&self) -> String {

@@ -4,6 +4,7 @@ mod restore;
 
 pub use restore::{DigestSource, DrillReport, RestoreCancelReport, RestoreReport};
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use elastickv_proto::v1;
@@ -46,6 +47,8 @@ pub struct BackupView {
     pub increment_bytes: Option<Decimal>,
     /// Null if the backup is not encrypted.
     pub kek: Option<KekView>,
+    /// The public keys whose private halves open the backup without its KEK.
+    pub recovery_keys: Vec<String>,
     /// Whether the current schedule deletes the backup. Always false in the list of a target.
     pub managed: bool,
     /// When the schedule deletes the backup; null if that is not known yet.
@@ -94,6 +97,7 @@ impl From<&v1::KnownBackup> for BackupView {
             full_bytes: backup.full_bytes.map(Decimal),
             increment_bytes: backup.increment_bytes.map(Decimal),
             kek: backup.kek.as_ref().map(KekView::from),
+            recovery_keys: backup.recovery_keys.clone(),
             managed: backup.managed,
             expires_at: (backup.expires_ms > 0).then(|| utc(backup.expires_ms)),
         }
@@ -105,6 +109,8 @@ impl BackupView {
         let state = if *is_fragment { BackupState::Unfinished } else { BackupState::Damaged };
         let named = Self { target: target.to_owned(), id: id.clone(), state, ..Self::default() };
         let Ok(description @ Description { header, .. }) = description else { return named };
+        let recovery_keys = description.recovery_keys.iter().map(ToString::to_string).collect();
+        let named = Self { recovery_keys, ..named };
         let label = description.kek().cloned();
         let kek = label.map(|KekLabel { provider, key, version }| KekView { provider, key, version });
         let Some(summary) = description.summary() else {
@@ -118,6 +124,16 @@ impl BackupView {
             increment_bytes: Some(Decimal(summary.increment_bytes)),
             kek,
             ..named
+        }
+    }
+
+    pub fn unfinished(backup: &v1::KnownBackup) -> Self {
+        Self {
+            state: BackupState::Unfinished,
+            window: None,
+            full_bytes: None,
+            increment_bytes: None,
+            ..backup.into()
         }
     }
 
@@ -199,6 +215,8 @@ pub struct BackupsReport {
     pub windows: Vec<Window>,
     /// Oldest first.
     pub backups: Vec<BackupView>,
+    /// The interrupted backups that the cluster knows. The list of a target has them in `backups`.
+    pub unfinished: Vec<BackupView>,
     pub keks: Vec<KekNeed>,
 }
 
@@ -321,7 +339,8 @@ fn windows<'a>(backups: impl Iterator<Item = &'a BackupView>) -> Vec<Window> {
 
 impl BackupsReport {
     pub fn of_target(backups: Vec<BackupView>) -> Self {
-        Self { cluster: None, windows: windows(backups.iter()), keks: KekNeed::all(&backups, None), backups }
+        let keks = KekNeed::all(&backups, None);
+        Self { cluster: None, windows: windows(backups.iter()), keks, backups, unfinished: Vec::new() }
     }
 
     pub fn of_cluster(known: &v1::KnownBackups, now_ms: u64) -> Self {
@@ -340,6 +359,7 @@ impl BackupsReport {
         Self {
             windows: windows(backups.iter().filter(is_scheduled)),
             keks: KekNeed::all(&backups, earliest_expiry.as_deref()),
+            unfinished: known.unfinished.iter().map(BackupView::unfinished).collect(),
             cluster: Some(ClusterBackups {
                 schedule,
                 age_ms: Millis(known.age_ms),
@@ -417,6 +437,23 @@ impl BackupsReport {
             .left("TARGET", if has_one_target { Wide } else { IfRoom(2) }, |backup| &backup.target)
     }
 
+    fn unfinished_lines(&self) -> impl Iterator<Item = Cell> {
+        self.unfinished.iter().map(|BackupView { id, target, kek, failure, .. }| {
+            let protection = if kek.is_some() { "" } else { ", not encrypted" };
+            let failure =
+                failure.as_ref().map(|cause| format!("; it cannot be deleted: {cause}")).unwrap_or_default();
+            Cell::new(Tone::Warn, format!("Unfinished{protection}: {id} in {target}{failure}"))
+        })
+    }
+
+    fn recovery_lines(&self) -> impl Iterator<Item = String> {
+        let keys = BTreeSet::from_iter(self.backups.iter().flat_map(|backup| &backup.recovery_keys));
+        keys.into_iter().map(|key| {
+            let opened = self.backups.iter().filter(|backup| backup.recovery_keys.contains(key)).count();
+            format!("recovery key {key} opens {opened} of {}", counted(self.backups.len() as u64, "backup"))
+        })
+    }
+
     /// The target that the other lines already name.
     fn target(&self) -> Option<&String> {
         match &self.cluster {
@@ -457,7 +494,7 @@ impl Report for BackupsReport {
     fn table(&self) -> Table {
         let table = Table::new().lines(self.cluster.iter().flat_map(ClusterBackups::lines));
         if self.backups.is_empty() {
-            return table.line("There is no complete backup yet.");
+            return table.line("There is no complete backup yet.").lines(self.unfinished_lines());
         }
         // The list of a target reads no data, so it cannot tell whether a restore would work.
         let (tone, label) =
@@ -481,7 +518,9 @@ impl Report for BackupsReport {
             .lines(windows)
             .lines(gaps.filter(|_| has_schedule))
             .grid(self.grid())
+            .lines(self.unfinished_lines())
             .lines(self.keks.iter().map(KekNeed::line))
+            .lines(self.recovery_lines())
     }
 }
 
