@@ -1,8 +1,8 @@
 //! `encryption retire-dek`: removes a replaced key from all members.
 //!
 //! First, the servers *close* the key: they stop encrypting new data with it. Then they check whether any data still
-//! needs the key. With `--prepare`, this command re-encrypts that data and erases the old ciphertext from disk. It then
-//! makes the members count their values by key, and tries again to retire the key.
+//! needs the key. That check accepts only counts and snapshots from after the closing, so this command makes the members
+//! take them, and tries again. With `--prepare`, it first re-encrypts the data that needs the key.
 
 use elastickv_proto::v1;
 
@@ -24,15 +24,16 @@ use crate::runner::leader::find_leader;
 use crate::runner::{CommandResult, warn_all};
 use crate::ui::Ui;
 
-pub(crate) async fn find_key(
+const STAYS_CLOSED: &str = "the DEK stays closed until it is retired";
+
+async fn find_key(
     session: &Session,
     typed: &str,
     expected_cluster: Option<&str>,
-) -> Result<(Survey, u32), CliError> {
+) -> Result<(Survey, v1::EncryptionKey), CliError> {
     let survey = find_leader(session, expected_cluster).await?;
     let keys = keys::table(session, &survey, true).await?.keys;
-    let key = keys::resolve(typed, &keys)?.key_id;
-    Ok((survey, key))
+    Ok((survey, keys::resolve(typed, &keys)?.clone()))
 }
 
 pub(crate) async fn run(
@@ -43,7 +44,8 @@ pub(crate) async fn run(
 ) -> CommandResult<OperationReport> {
     session.begin_change();
     let expected = args.step.change.expect.expect_cluster.as_deref();
-    let (survey, key) = find_key(session, args.key(), expected).await?;
+    let (survey, before) = find_key(session, args.key(), expected).await?;
+    let key = before.key_id;
     let attempt = |id| OperationRun::new(session, EncryptionStep::Retire(key), &args.step, id);
     let prepare_flag = if args.prepare { " --prepare" } else { "" };
     let command = format!("{}{prepare_flag}", EncryptionStep::Retire(key).command());
@@ -57,36 +59,49 @@ pub(crate) async fn run(
         let step = IrreversibleStep::of_operation(&survey, &args.step, consequences, command.clone());
         confirm(session, ui, &step).await?;
     }
-    let ended = first.perform(&survey).await?;
-    if !args.prepare || !is_resolved_by_prepare(&ended) {
-        return Ok(first.report(&survey, with_backups(session, &survey, OperationView::from(&ended)).await));
+    let rate = args.prepare.then_some(default_rate);
+    let mut run = first;
+    let mut ended = run.perform(&survey).await?;
+    if !args.step.no_wait && may_pass_after_preparing(&ended, rate) {
+        prepare(session, &survey, &command, rate).await?;
+        run = attempt(session.new_request_id());
+        ended = run.perform(&survey).await?;
     }
-    prepare(session, &survey, &command, default_rate).await?;
-    let second = attempt(session.new_request_id());
-    let ended = second.perform(&survey).await?;
-    Ok(second.report(&survey, with_backups(session, &survey, OperationView::from(&ended)).await))
+    let view = with_backups(session, &survey, OperationView::from(&ended)).await;
+    let has_closed = before.state() == v1::KeyState::Retiring
+        && view.judgement.as_ref().is_some_and(JudgementView::is_key_closed);
+    let mut output = run.report(&survey, view);
+    output.changed = output.changed.map(|has_retired| has_retired || has_closed);
+    Ok(output)
 }
 
-/// Whether the operation failed only for reasons that `--prepare` resolves.
-pub fn is_resolved_by_prepare(ended: &v1::Operation) -> bool {
+/// Whether the operation failed only for reasons that [`prepare`] may resolve.
+pub(super) fn may_pass_after_preparing(ended: &v1::Operation, rewrite: Option<RateLimit>) -> bool {
     let judgement = ended.judgement.as_ref().filter(|_| ended.state() == v1::OperationState::Refused);
-    judgement.is_some_and(|judgement| JudgementView::from(judgement).is_resolved_by_prepare())
+    judgement.map(JudgementView::from).is_some_and(|judgement| {
+        judgement.is_resolved_by_prepare() && (rewrite.is_some() || !judgement.waits_for_rewrite())
+    })
 }
 
-/// Re-encrypts the values that use closed keys, erases the old ciphertext, and counts all values. If this work is
-/// interrupted, the operator can resume it with `command`.
-pub(crate) async fn prepare(
+/// Purges the logs, and counts all values. With `rewrite`, it first re-encrypts the values that use closed keys. If this
+/// work is interrupted, the operator can resume it with `command`.
+pub(super) async fn prepare(
     session: &Session,
     survey: &Survey,
     command: &str,
-    rate: RateLimit,
+    rewrite: Option<RateLimit>,
 ) -> Result<(), CliError> {
-    let interrupted = CliError::new(Code::JobGoesOn, "interrupted before the retirement of a closed DEK")
-        .state("the members continue the rewrite; the DEK stays closed until it is retired");
+    let interrupted = CliError::new(Code::JobGoesOn, "interrupted before the retirement of a closed DEK");
     let resume_command = format!("{{cli}} {command}   # continues");
     session.set_unknown_outcome_hint(&resume_command);
-    session.set_interruption_error(interrupted.hint(resume_command));
-    let (job, is_new) = match start_or_find_rewrite(session, survey, rate, "retirement of a DEK").await {
+    let interrupted = interrupted.hint(resume_command);
+    let Some(rate) = rewrite else {
+        session.set_interruption_error(interrupted.state(STAYS_CLOSED));
+        return purge_logs(session).await.map_err(|error| error.state(STAYS_CLOSED));
+    };
+    let state = format!("the members continue the rewrite; {STAYS_CLOSED}");
+    session.set_interruption_error(interrupted.state(state));
+    let (job, is_new) = match start_or_find_rewrite(session, survey, rate).await {
         // The cluster does not encrypt values yet. So only log entries can need the key. Purge these entries.
         Err(error) if error.code() == Code::RowsNotEncrypted => return purge_logs(session).await,
         job => job?,
@@ -103,14 +118,11 @@ pub(crate) async fn prepare(
     }
 }
 
-pub(super) async fn purge(session: &Session, group: GroupArgs) -> Result<(), CliError> {
+async fn purge_logs(session: &Session) -> Result<(), CliError> {
+    let group = GroupArgs { group: None };
     let all_members =
         SnapshotArgs { purge: true, member: Vec::new(), all: true, group, expect: ExpectArgs::default() };
-    cluster::snapshot::run(session, &all_members).await?.problem.map_or(Ok(()), Err)
-}
-
-async fn purge_logs(session: &Session) -> Result<(), CliError> {
-    purge(session, GroupArgs { group: None }).await?;
+    cluster::snapshot::run(session, &all_members).await?.problem.map_or(Ok(()), Err)?;
     count(session, &session.survey_with_leader().await?).await
 }
 
@@ -122,14 +134,13 @@ async fn count(session: &Session, survey: &Survey) -> Result<(), CliError> {
 }
 
 /// Starts a rewrite, or finds the running rewrite. The returned flag is true if the rewrite is new.
-pub(crate) async fn start_or_find_rewrite(
+async fn start_or_find_rewrite(
     session: &Session,
     survey: &Survey,
     rate: RateLimit,
-    default_reason: &str,
 ) -> Result<(v1::Job, bool), CliError> {
     let reason = match session.reason() {
-        "" => default_reason.to_owned(),
+        "" => "retirement of a DEK".to_owned(),
         given => given.to_owned(),
     };
     match rewrite::begin(session, survey, session.new_request_id(), reason, rate).await {
@@ -142,7 +153,7 @@ pub(crate) async fn start_or_find_rewrite(
 
 pub(crate) async fn simulate(session: &Session, args: &RetireArgs) -> CommandResult<SimulationReport> {
     let expected = args.step.change.expect.expect_cluster.as_deref();
-    let (survey, key) = find_key(session, args.key(), expected).await?;
+    let (survey, v1::EncryptionKey { key_id: key, .. }) = find_key(session, args.key(), expected).await?;
     let backups = kek_needs(session, &survey).await;
     let judgement = run_preflight_checks(session, &survey, EncryptionStep::Retire(key)).await?;
     let problem = judgement.refusal();

@@ -170,13 +170,25 @@ impl JudgementView {
             [] => String::new(),
             places => format!(" on {}", places.join(", ")),
         };
-        let is_closed = self.gate == OperationKind::RetireDek
-            && self.blocking().all(|finding| finding.check != "key-closed");
-        let closed = if is_closed { "; the DEK stays closed" } else { "" };
         // The reasons are in the table and in `blocking`.
-        let text = format!("the preflight checks of {} have failed{places}{closed}", self.gate);
-        let error = CliError::new(Code::GateRefused, text).hint(self.hint());
+        let text = format!("the preflight checks of {} have failed{places}", self.gate);
+        let mut error = CliError::new(Code::GateRefused, text).hint(self.hint());
+        if self.is_key_closed() {
+            error = error.state("the DEK is closed: it encrypts nothing new, and still decrypts its data");
+        }
         Some(error.blocked_by(self.blocking().map(blocker).collect()))
+    }
+
+    pub fn is_key_closed(&self) -> bool {
+        self.gate == OperationKind::RetireDek && self.blocking().all(|finding| finding.check != "key-closed")
+    }
+
+    fn is_blocked_by(&self, reasons: &[&str]) -> bool {
+        self.blocking().filter_map(|finding| finding.reason.as_deref()).any(|it| reasons.contains(&it))
+    }
+
+    pub fn waits_for_rewrite(&self) -> bool {
+        self.is_blocked_by(&["RewriteAtWork"])
     }
 
     /// The members (or "cluster") that have a blocking finding. Each appears once, in the order of the findings.
@@ -202,7 +214,13 @@ impl JudgementView {
     fn hint(&self) -> String {
         let command = self.command();
         if self.gate == OperationKind::RetireDek && self.is_resolved_by_prepare() {
-            return format!("{{cli}} encryption {command}   # resolves this automatically");
+            return if self.waits_for_rewrite() {
+                "{cli} encryption rewrite status --watch   # then run this again".to_owned()
+            } else if self.is_blocked_by(&["RowsLeft", "FilesLeft", "Leftovers"]) {
+                "{cli} encryption rewrite   # then run this again".to_owned()
+            } else {
+                format!("{{cli}} encryption {command}   # takes the snapshots, and counts the values")
+            };
         }
         let is_off = |finding: &&FindingView| {
             matches!(finding.reason.as_deref(), Some("EncryptionNotEnabled" | "NoKek"))
@@ -221,7 +239,7 @@ impl JudgementView {
             OperationKind::RotateDek => "rotate-dek --purpose storage|raft --dry-run".to_owned(),
             OperationKind::RetireDek | OperationKind::CloseDek => {
                 let key = self.key.map_or("ID".to_owned(), |key| key.to_string());
-                format!("retire-dek --key-id {key} --prepare")
+                format!("retire-dek --key-id {key}")
             }
             other => format!("{other} --dry-run"),
         }
@@ -358,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn suggests_the_prepare_flag_and_says_whether_it_resolves_all_blockers() {
+    fn a_refused_retirement_names_the_one_step_that_is_missing() {
         let blocks = |check: &str, reason: &str| v1::Finding {
             check: check.to_owned(),
             reason: reason.to_owned(),
@@ -371,8 +389,12 @@ mod tests {
             judgement.refusal().unwrap().hint_text("admin")
         };
         let ordinary = vec![blocks("key-closed", "KeyNotClosed"), blocks("no-row-under-it", "NotCounted")];
-        let command = "admin encryption retire-dek --key-id 7 --prepare";
-        assert_eq!(advice(ordinary), format!("{command}   # resolves this automatically"));
+        let command = "admin encryption retire-dek --key-id 7";
+        assert!(advice(ordinary).starts_with(&format!("{command}   #")));
+        let rows = blocks("no-row-under-it", "RowsLeft");
+        assert_eq!(advice(vec![rows.clone()]), "admin encryption rewrite   # then run this again");
+        let rewriting = vec![rows, blocks("no-rewrite-at-work", "RewriteAtWork")];
+        assert!(advice(rewriting).contains("rewrite status --watch"));
         let used = vec![blocks("key-closed", "KeyInUse")];
         assert_eq!(advice(used), format!("fix the problems listed above, then: {command}"));
     }
