@@ -129,6 +129,8 @@ kinds! {
     backup::reports::BackupDeleteReport,
     encryption::reports::SimulationReport,
     encryption::reports::JobReport,
+    encryption::reports::GoalReport,
+    encryption::reports::ErasureReceipt,
     tools::reports::SchemaReport,
     tools::reports::SchemasReport,
     encryption::reports::ResyncReport,

@@ -113,8 +113,10 @@ pub mod encryption_rpc {
         report: KeyUpkeepClient(v1::KeyReportRequest) -> v1::KeyReport;
         set_policy: KeyUpkeepClient(v1::SetKeyPolicyRequest) -> v1::KeyPolicyStatus;
         inspect_kek: KeyUpkeepClient(v1::KekChangeRequest) -> v1::KekInspection;
-        rewrap_backups: KeyUpkeepClient(v1::KekChangeRequest) -> v1::RewrappedBackups;
-        record_leak: KeyUpkeepClient(v1::KekChangeRequest) -> v1::LeakStatus;
+        set_goal: KeyUpkeepClient(v1::SetKeyGoalRequest) -> v1::KeyGoalStatus;
+        get_goal: KeyUpkeepClient(v1::GetKeyGoalRequest) -> v1::KeyGoalStatus;
+        get_erasure: KeyUpkeepClient(v1::GetErasureRequest) -> v1::ErasureStatus;
+        change_goal: KeyUpkeepClient(v1::ChangeKeyGoalRequest) -> v1::KeyGoalStatus;
         watch_operation: EncryptionClient(v1::WatchOperationRequest) -> Streaming<v1::WatchOperationResponse>;
     }
 }

@@ -127,6 +127,9 @@ fn examine_keys(
     if report.previous_kek.as_ref().is_some_and(|previous| !previous.may_go && !previous.is_needed()) {
         examination.not_named("whether a previous KEK is needed", "not all members have answered in time");
     }
+    if let Some(goal) = &report.goal {
+        examination.examined("the goal for the keys", reports::of_goal(goal, session.cluster_unix_ms()));
+    }
     if let Some(running) = &report.running {
         examination.examined("the running operation", reports::of_operation(running, session.unix_ms()));
     }

@@ -4,8 +4,10 @@ pub mod args;
 pub(crate) mod check;
 mod enable;
 mod epochs;
+mod erase;
 mod evidence;
 mod follow;
+mod goal;
 pub(crate) mod history;
 pub(crate) mod keys;
 pub(crate) mod operation;
@@ -15,6 +17,7 @@ mod replace_kek;
 pub mod reports;
 mod resync_sidecar;
 mod retire;
+mod retire_all;
 pub(crate) mod rewrite;
 pub mod scan;
 pub(crate) mod status;
@@ -57,6 +60,10 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &EncryptionCommand) 
         EncryptionCommand::ReplaceKek(args) => {
             runner.show(replace_kek::run(session, runner.ui, args, runner.default_rate())).await
         }
+        EncryptionCommand::Erase(args) => {
+            runner.show(erase::run(session, runner.ui, args, runner.default_rate())).await
+        }
+        EncryptionCommand::Goal(command) => runner.show(goal::run(session, command)).await,
         EncryptionCommand::Policy(args) => runner.show(policy::run(session, args)).await,
         EncryptionCommand::RewrapDeks(args) => step(runner, EncryptionStep::Rewrap, args).await,
         EncryptionCommand::Rewrite(args) => run_rewrite(runner, args).await,
@@ -102,7 +109,7 @@ async fn run_retire(runner: CommandRunner<'_>, args: &RetireArgs) -> ExitStatus 
     if session.is_dry_run() && !args.all {
         runner.show(retire::simulate(session, args)).await
     } else if args.all {
-        runner.show(replace::retire_all(session, ui, args, runner.default_rate())).await
+        runner.show(retire_all::run(session, ui, args, runner.default_rate())).await
     } else {
         runner.show(retire::run(session, ui, args, runner.default_rate())).await
     }

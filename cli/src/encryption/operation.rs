@@ -17,6 +17,7 @@ use super::keys;
 use super::reports::{
     JudgementView, OperationKind, OperationReport, OperationState, OperationView, RewrapView,
 };
+use crate::args::ExpectArgs;
 use crate::backup::kek_needs;
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, encryption_rpc};
 use crate::cluster::reports::clock_warnings;
@@ -377,8 +378,17 @@ impl<'a> IrreversibleStep<'a> {
         consequences: Vec<String>,
         command: String,
     ) -> Self {
-        let (cluster_name, expected) = (&survey.cluster_name, args.change.expect.expect_cluster.as_deref());
-        Self { consequences, cluster_name, expected, command: Some(command) }
+        Self::of_command(survey, &args.change.expect, consequences, &command)
+    }
+
+    pub fn of_command(
+        survey: &'a Survey,
+        args: &'a ExpectArgs,
+        consequences: Vec<String>,
+        command: &str,
+    ) -> Self {
+        let expected = args.expect_cluster.as_deref();
+        Self { consequences, cluster_name: &survey.cluster_name, expected, command: Some(command.to_owned()) }
     }
 }
 

@@ -1,21 +1,18 @@
-//! `encryption replace-kek`. Each step follows from the state of the cluster, so a second run continues the first.
+//! `encryption replace-kek`
 
 use std::time::Duration;
 
 use elastickv_proto::v1;
-use elastickv_types::GroupId;
+use elastickv_proto::v1::set_key_goal_request::{Kind, ReplaceKek};
 
 use super::args::upkeep::ReplaceKekArgs;
-use super::args::{KeyPurpose, OperationArgs};
 use super::operation::{EncryptionStep, run_preflight_checks};
-use super::replace::KeyOperations;
-use super::reports::{KekReport, LeakView, WaitingView};
-use super::{retire, status};
-use crate::args::ChangeArgs;
+use super::reports::{GoalView, KekReport, LeakView};
+use super::{goal, status};
 use crate::args::sizes::RateLimit;
+use crate::backup;
 use crate::client::rpc::encryption_rpc;
 use crate::client::{CallPlan, Session, Survey, TimeLimit};
-use crate::cluster::args::GroupArgs;
 use crate::error::{Blocker, CliError, Code};
 use crate::report::{CommandOutput, KekView};
 use crate::runner::CommandResult;
@@ -26,9 +23,6 @@ use crate::ui::Ui;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The nodes may not have loaded their new settings yet.
 const CHECK_ATTEMPTS: usize = 5;
-/// The schedule repeats a failed backup within this number of polls.
-const MAX_BACKUP_FAILURES: usize = 30;
-const RESUME: &str = "run the same command again; it continues";
 
 struct KekChange<'a> {
     session: &'a Session,
@@ -58,62 +52,50 @@ pub(crate) async fn run(
     let old_kek = before.previous.as_ref().map(KekView::from);
 
     let command = if args.leaked { "encryption replace-kek --leaked" } else { "encryption replace-kek" };
-    let options = OperationArgs {
-        change: ChangeArgs { op_id: None, expect: args.expect.clone() },
-        ..OperationArgs::default()
-    };
     let mut consequences = vec![
         format!("the DEKs and all backups will need the KEK {kek}"),
         "if you lose that KEK, you lose the data and the backups".to_owned(),
     ];
-    consequences.extend(args.leaked.then(|| "all DEKs are replaced, which rewrites all data".to_owned()));
-    confirm(
-        session,
-        ui,
-        &IrreversibleStep::of_operation(&survey, &options, consequences, command.to_owned()),
-    )
-    .await?;
-
-    let cluster_name = survey.cluster_name.clone();
-    let mut operations = KeyOperations::new(session, survey, &options, command);
-    let rewrapped_deks = !before.outdated.is_empty();
-    if rewrapped_deks {
-        operations.perform(EncryptionStep::Rewrap).await?;
+    if args.leaked {
+        consequences.push("all DEKs are replaced, which rewrites all data".to_owned());
+    } else if before.was_beside_data {
+        let cause = "the old KEK was on a disk with data, and may stay in its free blocks";
+        consequences.push(format!("{cause}, so all DEKs are replaced too, which rewrites all data"));
     }
-    let rest = async {
-        session.set_resume_hint(RESUME);
-        let new_backup =
-            if args.leaked { Some(change.contain_leak(&mut operations, rate).await?) } else { None };
-        Ok::<_, CliError>((
-            new_backup,
-            change.rewrap_backups().await?,
-            change.members_that_need_old_kek(&kek).await?,
-        ))
-    };
-    let (new_backup, backups, mut blockers) =
-        rest.await.map_err(|error| error.state(format!("keep both KEKs, and {RESUME}")))?;
-    blockers.extend(backups.obstacles.iter().map(|obstacle| Blocker::new("backups", obstacle)));
-    let leak = match new_backup {
-        Some(new_backup) => Some(LeakView {
-            new_backup,
-            exposure: status::of(session, &session.survey_with_leader().await?).await.exposure,
-        }),
-        None => None,
-    };
+    confirm(session, ui, &IrreversibleStep::of_command(&survey, &args.expect, consequences, command)).await?;
+
+    let followed =
+        goal::pursue(session, &survey, Kind::ReplaceKek(ReplaceKek { leaked: args.leaked }), rate).await?;
+    let backups = followed.goal.backups.unwrap_or_default();
+    let blockers = Vec::from_iter(backups.obstacles.iter().map(|obstacle| Blocker::new("backups", obstacle)));
+    if let Some(problem) = followed.problem.filter(|_| blockers.is_empty()) {
+        let state = format!("keep both KEKs; {}", problem.state_text());
+        return Err(problem.state(state));
+    }
+    let leak = if followed.goal.leaked { Some(leak_view(session).await?) } else { None };
+    let rewrapped_deks = !before.outdated.is_empty();
     let report = KekReport {
-        cluster_name,
+        cluster_name: survey.cluster_name,
         kek,
         old_kek,
         rewrapped_deks,
+        replaced_deks: followed.goal.replaces_deks,
         backups: backups.backups as usize,
         may_have_older_backups: backups.list_is_full,
         old_kek_is_needed: !blockers.is_empty(),
         leak,
     };
+    let has_changed = rewrapped_deks || before.outdated_backups || before.was_beside_data || args.leaked;
     let problem = report
         .old_kek_is_needed
         .then(|| blocked(Code::OldKekNeeded, "the old KEK is still needed", blockers));
-    Ok(CommandOutput::changed(report, operations.has_run_any() || backups.changed).with_problem(problem))
+    Ok(CommandOutput::changed(report, has_changed).with_problem(problem))
+}
+
+async fn leak_view(session: &Session) -> Result<LeakView, CliError> {
+    let survey = session.survey_with_leader().await?;
+    let new_backup = backup::known(session, &survey).await?.schedule.is_some();
+    Ok(LeakView { new_backup, exposure: status::of(session, &survey).await.exposure })
 }
 
 /// No table shows the blockers, so the message lists them.
@@ -136,10 +118,6 @@ fn continues_change(found: &v1::KekInspection, is_leaked: bool) -> bool {
 }
 
 impl KekChange<'_> {
-    fn plan(&self) -> CallPlan {
-        CallPlan { time_limit: TimeLimit::Work, ..CallPlan::idempotent_write(leader_target(&self.survey)) }
-    }
-
     async fn inspect(&self) -> Result<v1::KekInspection, CliError> {
         self.session.progress().say("the members are testing their KEKs");
         let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::read(leader_target(&self.survey)) };
@@ -184,12 +162,14 @@ impl KekChange<'_> {
             ));
         }
         let kek = KekView::from(&found.kek.clone().unwrap_or_default());
+        let goal = goal::current(self.session, &self.survey).await?;
+        let is_unfinished = goal.is_some_and(|goal| goal.replaces_kek && !GoalView::from(&goal).is_over());
         Ok(if found.same_key {
             Readiness::NotReady(CliError::new(
                 Code::NoNewKek,
                 format!("kek and kek-previous are the same key: {kek}"),
             ))
-        } else if found.outdated.is_empty() && !continues_change(&found, is_leaked) {
+        } else if found.outdated.is_empty() && !is_unfinished && !continues_change(&found, is_leaked) {
             Readiness::NotReady(CliError::new(
                 Code::NoNewKek,
                 format!("the setting kek names the KEK that is already in use: {kek}"),
@@ -197,57 +177,5 @@ impl KekChange<'_> {
         } else {
             Readiness::Ready(found)
         })
-    }
-
-    async fn record_leak(&self) -> Result<v1::LeakStatus, CliError> {
-        Ok(self.session.call(self.plan(), &self.request, encryption_rpc::record_leak).await?.message)
-    }
-
-    /// Replaces the keys that the leaked KEK has wrapped. Returns whether there is a new backup.
-    async fn contain_leak(
-        &self,
-        operations: &mut KeyOperations<'_>,
-        rate: RateLimit,
-    ) -> Result<bool, CliError> {
-        // A rotation may activate a DEK that was installed before the leak.
-        while let Some(purpose) = self.record_leak().await?.to_rotate.first().copied() {
-            let purpose =
-                if purpose == i32::from(v1::Purpose::Raft) { KeyPurpose::Raft } else { KeyPurpose::Storage };
-            operations.perform(EncryptionStep::Rotate(purpose)).await?;
-        }
-        operations.retire(Some(rate)).await?;
-        let mut failures = 0;
-        loop {
-            let leak = self.record_leak().await?;
-            if leak.contained {
-                return Ok(leak.has_schedule);
-            }
-            self.session.progress().say("waiting for a new backup");
-            failures = if leak.has_schedule && leak.backup_problem.is_empty() { 0 } else { failures + 1 };
-            if failures > MAX_BACKUP_FAILURES || !self.session.sleep(POLL_INTERVAL).await {
-                let text = format!("the new backup is not complete. {}", leak.backup_problem);
-                return Err(CliError::new(Code::Partial, text.trim_end()).hint("{cli} backup list"));
-            }
-        }
-    }
-
-    async fn rewrap_backups(&self) -> Result<v1::RewrappedBackups, CliError> {
-        self.session.progress().say("wrapping the keys of the backups");
-        Ok(self.session.call(self.plan(), &self.request, encryption_rpc::rewrap_backups).await?.message)
-    }
-
-    async fn members_that_need_old_kek(&self, kek: &KekView) -> Result<Vec<Blocker>, CliError> {
-        let mut found = self.inspect().await?;
-        if !found.waiting.is_empty() {
-            retire::purge(self.session, GroupArgs { group: Some(GroupId::CONTROL.get()) }).await?;
-            found = self.inspect().await?;
-        }
-        let mut blockers = Vec::from_iter(
-            found.waiting.iter().map(|it| Blocker::new("members", WaitingView::from(it).text())),
-        );
-        if !found.outdated.is_empty() || !KekView::from(&found.kek.unwrap_or_default()).is_same(kek) {
-            blockers.push(Blocker::new("members", "their KEK has changed again meanwhile"));
-        }
-        Ok(blockers)
     }
 }

@@ -5,7 +5,7 @@ use elastickv_types::PeerAddress;
 use futures_util::future::join_all;
 
 use super::args::EncryptionStatusArgs;
-use super::reports::{EncryptionStatusReport, PreviousKekView, Verification};
+use super::reports::{EncryptionStatusReport, GoalView, PreviousKekView, Verification};
 use super::{epochs, rewrite, verify};
 use crate::client::{RpcFailure, Session, Survey, TimeLimit, encryption_rpc};
 use crate::error::{Code, Warning};
@@ -47,6 +47,7 @@ pub(crate) async fn of(session: &Session, survey: &Survey) -> EncryptionStatusRe
     EncryptionStatusReport {
         exposure: upkeep.exposure.map(Into::into).unwrap_or_default(),
         policy: upkeep.policy.map(Into::into),
+        goal: upkeep.goal.as_ref().map(GoalView::from).filter(|goal| !goal.is_over()),
         ..EncryptionStatusReport::of(survey, &replies.into_iter().collect(), session.cluster_unix_ms())
     }
 }

@@ -59,6 +59,7 @@ impl From<ErrorReason> for Code {
             UnknownQueue => Code::UnknownQueue,
             UnknownEntry => Code::KeyNotFound,
             InvalidEntry => Code::BadInput,
+            ErasureRefused => Code::ErasureRefused,
             RedriveRefused => Code::RedriveRefused,
             UserExists => Code::UserExists,
             BadGrant => Code::BadGrant,

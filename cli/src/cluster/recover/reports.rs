@@ -101,7 +101,8 @@ fn client_keys(range: &v1::recover_response::Range) -> Option<String> {
 
 fn has_definitions(range: &v1::recover_response::Range) -> bool {
     let span = Span { start: range.start.clone(), end: range.end.clone() };
-    let directories = SpanSet::from_iter([DYNAMODB_DEFINITIONS, S3_DIRECTORY, SQS_DIRECTORY].map(Span::with_prefix));
+    let directories =
+        SpanSet::from_iter([DYNAMODB_DEFINITIONS, S3_DIRECTORY, SQS_DIRECTORY].map(Span::with_prefix));
     directories.overlaps(span.keys())
 }
 

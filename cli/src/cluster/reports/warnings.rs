@@ -110,8 +110,11 @@ fn problem_warning(name: &str, problem: &Problem) -> Warning {
             ),
         ),
         Problem::BlockedKeys { group, is_recovery } => {
-            let (code, work) =
-                if *is_recovery { (Code::RangesUnavailable, "recovery") } else { (Code::RestoreGoesOn, "restore") };
+            let (code, work) = if *is_recovery {
+                (Code::RangesUnavailable, "recovery")
+            } else {
+                (Code::RestoreGoesOn, "restore")
+            };
             let text = format!("keys{} are unavailable until the {work} has ended", place(group));
             return Warning::new(code, text).about("backups");
         }

@@ -6,7 +6,7 @@ use elastickv_proto::v1;
 
 use super::{Finding, Severity};
 use crate::backup::reports::{BackupState, BackupsReport};
-use crate::encryption::reports::OperationView;
+use crate::encryption::reports::{GoalView, JobState, OperationView};
 use crate::error::{Code, Warning};
 use crate::output::amounts::{duration_text, unix_ms};
 
@@ -28,6 +28,18 @@ pub fn of_operation(running: &OperationView, now_ms: u64) -> Option<Finding> {
     let text = format!("{} has been running for {}{waits}", running.kind, duration_text(taken));
     let show = format!("{{cli}} encryption history --id {}", running.operation_id);
     Some(Finding::new(Code::OperationStands, running.kind.to_string(), text).with_try(show))
+}
+
+/// The command of a goal may have ended, so no operator may know that it waits.
+pub fn of_goal(goal: &GoalView, now_ms: u64) -> Option<Finding> {
+    let is_paused = goal.state == JobState::Paused;
+    let is_slow = goal.obstacle.is_some() && age(now_ms, unix_ms(&goal.requested_at)?) >= SLOW_AFTER;
+    if !(is_paused || is_slow || goal.needs_operator) {
+        return None;
+    }
+    let text = format!("the goal ({}) is not reached: {}", goal.includes.join(", "), goal.activity());
+    let next = if is_paused { "{cli} encryption goal resume" } else { "{cli} encryption goal status" };
+    Some(Finding::new(Code::JobStands, "goal", text).with_try(next))
 }
 
 pub fn of_job(job: &v1::Job, now_ms: u64) -> Vec<Finding> {

@@ -25,7 +25,7 @@ use crate::output::{Cell, Table, Tone};
 use crate::report::Report;
 use crate::report::service::ServiceView;
 
-pub use jobs::{of_backups, of_job, of_operation};
+pub use jobs::{of_backups, of_goal, of_job, of_operation};
 pub use keys::{of_encryption, of_gate};
 pub use members::of_survey;
 pub use ranges::of_placement;

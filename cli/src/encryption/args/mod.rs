@@ -11,7 +11,9 @@ use elastickv_types::NodeName;
 
 use self::keys::KeysCommand;
 use self::rewrite::{RewriteArgs, RewriteCommand};
-use self::upkeep::{POLICY_HELP, PolicyArgs, REPLACE_KEK_HELP, ReplaceKekArgs};
+use self::upkeep::{
+    ERASE_HELP, EraseArgs, GOAL_HELP, GoalCommand, POLICY_HELP, PolicyArgs, REPLACE_KEK_HELP, ReplaceKekArgs,
+};
 use super::scan::args::LeakArgs;
 use crate::args::sizes::RateLimit;
 use crate::args::{ChangeArgs, ConsentArgs, ExpectArgs, KekArgs, SafetyOptions, WatchArgs};
@@ -45,6 +47,7 @@ To replace keys later:
   encryption policy                     the cluster replaces its DEKs by itself
   encryption replace-deks               rotate, rewrite and retire in one command
   encryption replace-kek                change the KEK of the DEKs and the backups
+  encryption goal                       follow, pause or cancel that work
 
 Examples:
   elastickv-admin encryption status
@@ -68,9 +71,10 @@ Examples:
 
     /// Encrypt a running cluster completely: new values, new log entries and older data
     #[command(after_help = "\
-The command checks all members, asks once, and then runs enable-storage-envelope,
-enable-raft-envelope and rewrite. Each node must run with --encryption-enabled and
-the same --kek. If the command is interrupted, run it again. This cannot be undone.
+The command checks all members, and asks once. The cluster then does the steps
+enable-storage-envelope, enable-raft-envelope and rewrite, even if you interrupt the
+command: see `encryption goal`. Each node must run with --encryption-enabled and the
+same --kek. This cannot be undone.
 
 Examples:
   elastickv-admin encryption enable
@@ -126,9 +130,9 @@ Examples:
 
     /// Replace the storage DEK and the raft DEK, rewrite all data, and retire the old DEKs
     #[command(after_help = "\
-This runs `rotate-dek` for the storage DEK and the raft DEK, and then
-`retire-dek --all --prepare`. If the command is interrupted, run it again. Within
-a day and on this machine, it then keeps the new DEKs, and only retires the old ones.
+The cluster does the steps rotate-dek, rewrite and retire-dek for both DEKs, even if
+you interrupt the command: see `encryption goal`. While that work has not ended, this
+command only follows it.
 
 Examples:
   elastickv-admin encryption replace-deks
@@ -138,6 +142,14 @@ Examples:
     /// Replace the KEK of the DEKs and of all backups, without a restart
     #[command(after_help = REPLACE_KEK_HELP)]
     ReplaceKek(ReplaceKekArgs),
+
+    /// Delete a table, queue, bucket, Redis database or prefix for good, and print a receipt
+    #[command(after_help = ERASE_HELP)]
+    Erase(EraseArgs),
+
+    /// Follow, pause or cancel the work of `enable`, `replace-deks`, `replace-kek` and `erase`
+    #[command(subcommand, after_help = GOAL_HELP)]
+    Goal(GoalCommand),
 
     /// Show or set when the cluster replaces its DEKs, and whether a revoked KEK locks the data
     #[command(after_help = POLICY_HELP)]
@@ -179,18 +191,17 @@ Examples:
     /// Retire a replaced DEK: stop using it, and remove it from all nodes
     #[command(after_help = "\
 The command first closes the DEK: nodes may no longer encrypt new data with it.
-If a member still needs the DEK, the command fails and shows why. You cannot
-override this check. After a failure, the DEK stays closed, and you can try
-again later.
+It then purges old logs and snapshots, and checks that no value uses the DEK.
+If data still needs the DEK, the command fails and names the missing step. You
+cannot override this check. The DEK stays closed, and you can try again later.
 
-With --prepare, the command first rewrites all data that uses the DEK. It also
-purges old logs and snapshots. Then it checks that no value still uses the DEK.
+With --prepare, the command also runs the rewrite of the data that uses the DEK.
 
 Examples:
   elastickv-admin encryption retire-dek --key-id 286331153 --dry-run      shows what needs the DEK
-  elastickv-admin encryption retire-dek --key-id 0x11111111 --prepare
+  elastickv-admin encryption retire-dek --key-id 0x11111111               after rotate-dek and rewrite
   elastickv-admin encryption retire-dek --all --prepare
-  elastickv-admin encryption retire-dek --key-id 2863 --yes --expect-cluster prod-tokyo --prepare")]
+  elastickv-admin encryption retire-dek --key-id 2863 --yes --expect-cluster prod-tokyo")]
     RetireDek(RetireArgs),
 
     /// Allow nodes to encrypt with a DEK; normally, nodes register for this automatically
@@ -290,8 +301,11 @@ impl EncryptionCommand {
             Self::Enable(enable) => Some(SafetyOptions::of_many(&enable.expect).asking()),
             Self::ReplaceDeks(replace) => Some(SafetyOptions::of_many(&replace.expect).asking()),
             Self::ReplaceKek(replace) => Some(SafetyOptions::of_many(&replace.expect).asking()),
+            Self::Erase(erase) => Some(SafetyOptions::of_many(&erase.expect).asking()),
             Self::Policy(policy) => policy.change().map(|_| SafetyOptions::of_many(&policy.expect)),
-
+            Self::Goal(GoalCommand::Pause(args) | GoalCommand::Resume(args) | GoalCommand::Cancel(args)) => {
+                Some(SafetyOptions::of_many(&args.expect))
+            }
             Self::RetireDek(retire) => Some(SafetyOptions::of_change(&retire.step.change).asking()),
             Self::Rewrite(rewrite) => rewrite.safety(),
             Self::RegisterWriter(register) => Some(SafetyOptions::of_change(&register.change)),
@@ -308,8 +322,9 @@ impl EncryptionCommand {
                 Some(_) => false,
             },
             Self::Status(status) => status.verify || status.watching.watch,
-            Self::RetireDek(retire) => retire.prepare,
-            Self::Enable(_) | Self::ReplaceDeks(_) | Self::ReplaceKek(_) => true,
+            Self::Goal(GoalCommand::Status(status)) => status.watch,
+            Self::RetireDek(retire) => !retire.step.no_wait,
+            Self::Enable(_) | Self::ReplaceDeks(_) | Self::ReplaceKek(_) | Self::Erase(_) => true,
             _ => false,
         }
     }
@@ -396,7 +411,7 @@ pub struct RetireArgs {
     /// Retire all replaced DEKs
     #[arg(long, conflicts_with_all = ["key_id",  "no_wait", "op_id"])]
     pub all: bool,
-    /// Before retiring the DEK, rewrite its data, purge old logs and snapshots, and check all values
+    /// First rewrite the data that uses the DEK
     #[arg(long, conflicts_with = "no_wait")]
     pub prepare: bool,
 

@@ -1,9 +1,10 @@
-//! `elastickv-admin encryption policy` and `encryption replace-kek`
+//! `elastickv-admin encryption policy`, `replace-kek`, `erase` and `goal`
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use elastickv_proto::v1;
 use elastickv_types::millis;
 
+use super::rewrite::JobArgs;
 use crate::args::sizes::RateLimit;
 use crate::args::{ExpectArgs, duration};
 
@@ -23,13 +24,74 @@ pub(super) const REPLACE_KEK_HELP: &str = "\
 First set `kek: NEW` and `kek-previous: OLD` in the configuration file of each node.
 The nodes load these settings within seconds.
 
-The command checks all members, wraps the DEKs and the keys of the backups with the
-new KEK, and purges old logs. It then says whether the old KEK can be destroyed.
-If the command is interrupted, run it again.
+The cluster wraps the DEKs and the keys of the backups with the new KEK, and erases
+the old wrapped keys from its files. If the old KEK was on a disk with data, it also
+replaces the DEKs. The command then says whether the old KEK can be destroyed.
+If you interrupt it, the cluster continues: see `encryption goal`.
 
 Examples:
   elastickv-admin encryption replace-kek
   elastickv-admin encryption replace-kek --leaked --reason 'stolen disk'";
+
+pub(super) const ERASE_HELP: &str = "\
+The cluster deletes the resource with its indexes, streams and old versions. It then
+replaces the DEKs, which rewrites all data. This takes at least gc-retention, and
+continues if you interrupt the command. Erasures that overlap share one rewrite.
+
+The receipt says what each member has checked, and which backups still have the data.
+Run the command again for an updated receipt. That changes nothing.
+
+Examples:
+  elastickv-admin encryption erase table:orders --reason 'ticket 4711'
+  elastickv-admin encryption erase 'kv:customer/42/*' --dry-run
+  elastickv-admin encryption erase redis/3 -o json > receipt.json";
+
+#[derive(Args, Clone, derive_more::Debug)]
+#[debug("EraseArgs")]
+pub struct EraseArgs {
+    /// table:NAME, queue:NAME, bucket:NAME, redis/DATABASE or kv:PREFIX*
+    pub resource: String,
+    /// Begin a new erasure, although the resource was erased before
+    #[arg(long)]
+    pub again: bool,
+    #[command(flatten)]
+    pub expect: ExpectArgs,
+}
+
+pub(super) const GOAL_HELP: &str = "\
+`enable`, `replace-deks`, `replace-kek` and `erase` record a goal in the cluster. The
+leader does the work, so it continues without the command, and after a change of the
+leader. A later command joins a goal that has not ended.
+
+Examples:
+  elastickv-admin encryption goal status --watch
+  elastickv-admin encryption goal pause";
+
+#[derive(Subcommand, Debug, Clone)]
+pub enum GoalCommand {
+    /// Show the current step of the goal and what it waits for, or the result of the last goal
+    #[command(after_help = "\
+Examples:
+  elastickv-admin encryption goal status
+  elastickv-admin encryption goal status --watch      follow it; Ctrl-C does not stop the work")]
+    Status(GoalStatusArgs),
+    /// Pause the goal and its rewrite; the key policy waits too
+    #[command(after_help = "Examples:\n  elastickv-admin encryption goal pause")]
+    Pause(JobArgs),
+    /// Continue a paused goal
+    #[command(after_help = "Examples:\n  elastickv-admin encryption goal resume")]
+    Resume(JobArgs),
+    /// Give up the goal and its rewrite; the finished steps stay in effect
+    #[command(after_help = "Examples:\n  elastickv-admin encryption goal cancel")]
+    Cancel(JobArgs),
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct GoalStatusArgs {
+    /// Show the progress until the goal has ended, or needs an operator
+    #[arg(long)]
+    pub watch: bool,
+}
 
 #[derive(Args, Debug, Clone)]
 pub struct ReplaceKekArgs {

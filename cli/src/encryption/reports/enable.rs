@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{JobView, OperationView};
+use super::{JobView, OperationKind, OperationView};
 use crate::output::{Cell, Table, Tone};
 use crate::report::Report;
 
@@ -25,8 +25,10 @@ impl Report for EnableReport {
         let line = |what: &str, is_new: bool| {
             format!("{what} {} encrypted.", if is_new { "are now" } else { "were already" })
         };
-        let operations = ["New values", "New log entries"].into_iter().zip(&self.operations);
-        let table = Table::new().lines(operations.map(|(what, done)| line(what, done.changed == Some(true))));
+        let table = Table::new().lines(self.operations.iter().map(|done| {
+            let is_storage = done.kind == OperationKind::EnableStorageEnvelope;
+            line(if is_storage { "New values" } else { "New log entries" }, done.changed == Some(true))
+        }));
         if !self.fully_encrypted {
             return table;
         }

@@ -17,6 +17,18 @@ states! {
     pub enum JobState { Running, Paused, Cancelled, Finished, Unknown }
 }
 
+impl JobState {
+    pub fn of(state: v1::JobState) -> Self {
+        match state {
+            v1::JobState::Running => Self::Running,
+            v1::JobState::Paused => Self::Paused,
+            v1::JobState::Cancelled => Self::Cancelled,
+            v1::JobState::Finished => Self::Finished,
+            v1::JobState::Unspecified => Self::Unknown,
+        }
+    }
+}
+
 /// The steps of a member that the reports treat differently. A newer server may name other steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemberActivity {
@@ -89,13 +101,7 @@ impl From<&v1::Job> for JobView {
         });
         Self {
             job_id: operation_text(&job.job_id),
-            state: match job.state() {
-                v1::JobState::Running => JobState::Running,
-                v1::JobState::Paused => JobState::Paused,
-                v1::JobState::Cancelled => JobState::Cancelled,
-                v1::JobState::Finished => JobState::Finished,
-                v1::JobState::Unspecified => JobState::Unknown,
-            },
+            state: JobState::of(job.state()),
             actor: job.actor.clone(),
             reason: job.reason.clone(),
             begun_at: utc(job.begun_ms),
@@ -174,6 +180,20 @@ impl JobView {
         self.members.iter().map(JobMemberView::bar).collect()
     }
 
+    pub fn grid(&self) -> Grid<&JobMemberView> {
+        let tone = |member: &JobMemberView| if member.done { Tone::Plain } else { Tone::Warn };
+        Grid::of(&self.members)
+            .left("NODE", Always, |member| &member.member)
+            .left("AT", Always, |member| Cell::new(tone(member), &member.activity))
+            .right("DONE", Always, |member| Cell::maybe(member.per_cent.map(|share| format!("{share} %"))))
+            .right("ROWS", IfRoom(2), |member| format!("{}/{}", member.rows, member.total_rows))
+            .right("BYTES", IfRoom(3), |member| bytes_text(member.bytes.0))
+            .right("RATE", IfRoom(1), |member| Cell::maybe(member.speed_text()))
+            .right("ETA", IfRoom(1), |member| Cell::maybe(member.eta_ms))
+            .left("WAITING FOR", Always, |member| Cell::maybe(member.waiting_for.as_ref()))
+            .may_be_cut(24)
+    }
+
     pub fn warnings(&self) -> Vec<Warning> {
         let undecryptable =
             self.members.iter().filter(|member| member.undecryptable_rows.0 > 0).map(|member| {
@@ -210,23 +230,12 @@ impl Report for JobReport {
         let Some(job) = &self.job else {
             return Table::new().line(format!("{} has had no rewrite yet", self.cluster_name));
         };
-        let tone = |member: &JobMemberView| if member.done { Tone::Plain } else { Tone::Warn };
-        let grid = Grid::of(&job.members)
-            .left("NODE", Always, |member| &member.member)
-            .left("AT", Always, |member| Cell::new(tone(member), &member.activity))
-            .right("DONE", Always, |member| Cell::maybe(member.per_cent.map(|share| format!("{share} %"))))
-            .right("ROWS", IfRoom(2), |member| format!("{}/{}", member.rows, member.total_rows))
-            .right("BYTES", IfRoom(3), |member| bytes_text(member.bytes.0))
-            .right("RATE", IfRoom(1), |member| Cell::maybe(member.speed_text()))
-            .right("ETA", IfRoom(1), |member| Cell::maybe(member.eta_ms))
-            .left("WAITING FOR", Always, |member| Cell::maybe(member.waiting_for.as_ref()))
-            .may_be_cut(24);
         let ended = match (job.state, job.log_encrypted) {
             (JobState::Finished, true) => "; no log contains plaintext",
             (JobState::Finished, false) => "; logs may still contain plaintext",
             _ => "",
         };
-        Table::new().line(format!("{}{ended}", job.title())).grid(grid)
+        Table::new().line(format!("{}{ended}", job.title())).grid(job.grid())
     }
 
     fn short(&self) -> String {

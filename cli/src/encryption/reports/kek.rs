@@ -18,6 +18,8 @@ pub struct KekReport {
     pub old_kek: Option<KekView>,
     /// False if the DEKs had their KEK before this command.
     pub rewrapped_deks: bool,
+    /// The DEKs that the old KEK has wrapped are retired, because it has leaked, or was on a disk with data.
+    pub replaced_deks: bool,
     /// The number of backups that the new KEK alone has opened.
     pub backups: usize,
     /// The cluster may have forgotten old backups by hand. If they are in other targets, they still need the old KEK.
@@ -72,9 +74,11 @@ impl Report for KekReport {
     fn table(&self) -> Table {
         let backups = counted(self.backups as u64, "backup");
         let unchanged = "That KEK was already in use. This run has only continued the change to it.";
+        let replaced = "The old KEK was on a disk with data, so the DEKs that it has wrapped are retired.";
         let table = Table::new()
             .line(format!("The DEKs and {backups} need the KEK {}. Keep it.", self.kek))
             .lines((!self.rewrapped_deks).then(|| Cell::new(Tone::Warn, unchanged)))
+            .lines((self.replaced_deks && self.leak.is_none()).then_some(replaced))
             .lines(self.leak.iter().flat_map(LeakView::lines))
             .line("Not checked: copies of backups, targets that `backup list` omits, and other clusters.")
             .line("A target with versioning or object lock keeps the keys that the old KEK opens.");

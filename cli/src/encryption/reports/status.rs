@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::enum_names::{EncryptionStage, purpose_word};
 use super::job::MemberActivity;
 use super::operation::WaitingView;
-use super::{ExposureView, PolicyView};
+use super::{ExposureView, GoalView, PolicyView};
 use super::{KeyView, OperationView, Verification, key_hex};
 use crate::client::{BuildView, MemberRole, RpcFailure, Survey, SurveyedMember, member_role};
 use crate::cluster::reports::last_contact_text;
@@ -73,6 +73,8 @@ pub struct EncryptionStatusReport {
     pub exposure: ExposureView,
     /// Null if no member has reported it.
     pub policy: Option<PolicyView>,
+    /// Null unless the cluster has a goal that has not ended.
+    pub goal: Option<GoalView>,
     /// The recommended next command.
     pub next: Option<String>,
     /// The row counts of all members. Present only with `--verify`.
@@ -216,6 +218,7 @@ impl EncryptionStatusReport {
             verification: None,
             exposure: ExposureView::default(),
             policy: None,
+            goal: None,
         }
     }
 

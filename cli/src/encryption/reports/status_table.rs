@@ -5,7 +5,7 @@ use elastickv_types::LocalEpoch;
 use super::status::{
     EncryptionMember, EncryptionStatusReport, KeyStanding, NONCE_BUDGET, ROTATION_NONCES, SidecarState,
 };
-use super::{EncryptionStage, KeyState, WaitingView};
+use super::{EncryptionStage, GoalView, KeyState, WaitingView};
 use crate::client::MemberRole;
 use crate::cluster::reports::{build_text, heading, seen_cell};
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
@@ -38,8 +38,12 @@ impl Report for EncryptionStatusReport {
         let mut waiting = self.previous_kek.iter().flat_map(|previous| &previous.waiting);
         let needs_purge = waiting.any(|reason| RESOLVED_BY_PURGE.contains(&reason.name.as_str()));
         let has_verified = |next: &str| self.verification.is_some() && next.ends_with("--verify");
-        let next = self.next.as_ref().filter(|next| self.running.is_none() && !has_verified(next));
+        let next = self
+            .next
+            .as_ref()
+            .filter(|next| self.running.is_none() && self.goal.is_none() && !has_verified(next));
         table
+            .lines(self.goal.as_ref().map(GoalView::line))
             .lines(self.exposure.lines())
             .lines(self.policy.as_ref().and_then(|policy| policy.progress()))
             .lines(self.previous_kek_line())

@@ -20,7 +20,8 @@ super::entries! {
         hint: "{cli} encryption status",
         story: "The command stopped waiting: its --deadline passed, you interrupted it, or you used --no-wait. The \
                 servers continue the operation. To wait again, run the same command with the same --op-id. This does \
-                not start a second operation.",
+                not start a second operation. If the command has set a goal, as `replace-deks` does, follow it with \
+                `encryption goal status --watch`.",
     }
     JobGoesOn 1604 StillGoing {
         title: "the command stopped waiting for the rewrite",
@@ -64,5 +65,13 @@ super::entries! {
         story: "Each value is first written to the Raft log, and then to the store. Log entries are not encrypted yet, \
                 so every new value reaches the disk as plaintext. Enable encryption of the log. Then run another \
                 rewrite to remove the remaining plaintext.",
+    }
+    ErasureRefused 1610 Refused {
+        title: "something prevents the erasure, or its receipt",
+        state: "nothing was changed",
+        hint: "remove the cause, then run the command again",
+        story: "An erasure never overrides object lock or deletion protection, and does not run during a restore. A \
+                receipt needs an answer from every member. If a member is lost for good, destroy its disk, and remove \
+                it with `cluster remove`.",
     }
 }

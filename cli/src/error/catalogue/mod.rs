@@ -102,7 +102,7 @@ codes! {
     }
     jobs {
         WaitEnded SnapshotFailed OperationGoesOn JobGoesOn NoSuchJob JobRunning JobOver RowsNotEncrypted
-        LogStillClear
+        LogStillClear ErasureRefused
     }
     directories {
         DataDirInUse NoDataDir NotAFile OtherUser DirectoryNotEmpty StoreUnfit LogUnfit SetAside
