@@ -1,6 +1,7 @@
 """Read a backup with an independent implementation of docs/internals/formats/backup.md.
 
-    backup.py DIR KEK-FILE    print {key: newest value} of the newest backup in DIR as JSON, both in hex
+    backup.py DIR KEK-FILE         print {key: newest value} of the newest backup in DIR as JSON, both in hex
+    backup.py DIR KEK-FILE TEXT    print the ids of the backups in which any version has the text
 """
 
 import contextlib
@@ -64,8 +65,8 @@ def manifests(backup):
         yield f"manifests/{name}-{token}"
 
 
-def main(directory, kek_file):
-    backup = max(Path(directory).iterdir())
+def rows(backup, kek_file):
+    """All versions, each as key, commit timestamp, expiry and value."""
     header, header_checksum = document(backup / "header.json")
     key = unwrap(backup, header, Path(kek_file).read_bytes())
 
@@ -77,16 +78,28 @@ def main(directory, kek_file):
             raise SystemExit(f"{name} was modified")
         return unpack(io.BytesIO(snappy_expand(body) if stored[0] == 1 else body))
 
-    newest = {}
     for name in manifests(backup):
         _after, _up_to, objects, *_ = decrypt(name, (backup / name).read_bytes())
         for object_name, blocks, *_ in objects:
             path = f"data/{object_name.hex()}"
             stored = io.BytesIO((backup / path).read_bytes())
             for size, *_ in blocks:
-                for row_key, commit_ts, _expire_at, value in decrypt(f"{path}@{stored.tell()}", stored.read(size)):
-                    if row_key not in newest or newest[row_key][0] < commit_ts:
-                        newest[row_key] = (commit_ts, value)
+                yield from decrypt(f"{path}@{stored.tell()}", stored.read(size))
+
+
+def search(directory, kek_file, text):
+    for backup in sorted(Path(directory).iterdir()):
+        if any(text.encode() in key + (value or b"") for key, _, _, value in rows(backup, kek_file)):
+            print(backup.name)
+
+
+def main(directory, kek_file, text=None):
+    if text:
+        return search(directory, kek_file, text)
+    newest = {}
+    for row_key, commit_ts, _expire_at, value in rows(max(Path(directory).iterdir()), kek_file):
+        if row_key not in newest or newest[row_key][0] < commit_ts:
+            newest[row_key] = (commit_ts, value)
     json.dump({key.hex(): value.hex() for key, (_, value) in newest.items() if value is not None}, sys.stdout)
 
 

@@ -204,6 +204,15 @@ async fn rewrite_commands(operator: &mut Operator) -> Result<()> {
         replaced["data"]["operations"][1]["kind"] == "rotate-dek",
         "another command's DEK was kept: {replaced}"
     );
+    // A goal that has ended stays as it is.
+    for line in [
+        "encryption goal status",
+        "encryption goal pause",
+        "encryption goal resume",
+        "encryption goal cancel",
+    ] {
+        operator.record(line, 0)?;
+    }
     Ok(())
 }
 

@@ -1,7 +1,5 @@
 //! `replace-kek --leaked` and its printed steps lock out a thief who has the old KEK, a disk and the backups.
 
-use std::process::Stdio;
-
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{python, test_slots};
@@ -11,10 +9,6 @@ use super::{NODES, YES, has_cause, write_private};
 use crate::artifacts::setup::Trial;
 use crate::backups::users::wait_until_covered;
 use crate::backups::{items, number};
-
-/// The calls of the command, as the audit log names them.
-const STEPS: [&str; 6] =
-    ["Encryption/Rewrap", "/RecordLeak", "/RotateDEK", "/Retire", "/StartRewrite", "/RewrapBackups"];
 
 fn accepts_access_key(trial: &Trial, user: &Value) -> Result<bool> {
     let python = python::environment()?;
@@ -61,19 +55,14 @@ async fn a_thief_loses_all_access_although_everything_is_killed_at_each_step() -
     trial.shell("mkdir loot && cp -a trial/nodes/n1/node.* trial/nodes/n1/kek loot && cp -a --parents backups/*/keys loot")?;
 
     trial.set_keks(&NODES, &trial.new_kek("kek-2")?, "file:./kek")?;
-    let line = format!("encryption replace-kek --leaked {YES}");
-    for step in STEPS {
-        let mut command = trial.operator.command(&line, &[]).stdout(Stdio::null()).spawn()?;
-        let reached = wait::until_true(step, TIMEOUT, async || {
-            trial.nodes.iter().any(|node| node.log().contains(step))
-        })
-        .await;
-        command.kill()?;
-        let output = command.wait_with_output()?;
-        reached.with_context(|| format!("{output:?}"))?;
+    trial.begin_goal("encryption replace-kek --leaked").await?;
+    let crash = async || {
         trial.crash_and_restart().await?;
         ensure!(trial.has_value("old", "first")?);
-    }
+        Ok(())
+    };
+    ensure!(trial.finish_goal(crash).await?.contains("replacing-deks"));
+    let line = format!("encryption replace-kek --leaked {YES}");
     let leak = trial.run(&line)?["leak"].take();
     ensure!(
         has_cause(&leak["exposure"], "OldAccessKey") && has_cause(&leak["exposure"], "LeakedNodeKey"),

@@ -1,7 +1,12 @@
-//! The key policy, changes and leaks of the KEK, its revocation, and thieves. Most clusters come from `cluster init`.
+//! The key policy, goals, changes and losses of the KEK, erasures, and thieves. Most clusters come from `cluster init`.
 
+mod customer;
+mod erasure;
+mod goal;
 mod leak;
 mod locked_target;
+mod loot;
+mod recovery_key;
 mod replace_kek;
 mod revocation;
 mod thief;
@@ -56,8 +61,13 @@ fn has_cause(exposure: &Value, name: &str) -> bool {
 impl Trial {
     /// The value of `old` is in a data group and in a scheduled backup.
     async fn with_backups(label: &str) -> Result<Self> {
-        let mut trial = Self::new(label)?;
+        let trial = Self::new(label)?;
         trial.run(&trial.init_line("trial"))?;
+        trial.start_with_backups().await
+    }
+
+    async fn start_with_backups(self) -> Result<Self> {
+        let mut trial = self;
         trial.start_nodes().await?;
         trial.run(&format!("cluster rebalance --replicas 3 --pause {YES}"))?;
         trial.run("range split m")?;

@@ -1,15 +1,20 @@
 //! Changes of the KEK without a restart.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use elastickv_kek::kms::KmsService::{Aws, Vault};
+use elastickv_tests::cluster::kek;
+use elastickv_tests::tmpfs::Tmpfs;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::{python, test_slots, transcripts};
 
+use super::loot::Loot;
 use super::{NODES, YES, configure, write_kms_variables};
 use crate::artifacts::setup::Trial;
+use crate::backups::items;
 use crate::backups::users::wait_until_covered;
 use crate::keys::kms::servers::{KEK, KmsServers, uri};
 
@@ -38,6 +43,50 @@ fn replace(trial: &Trial) -> Result<()> {
         output.status.success() && String::from_utf8_lossy(&output.stdout).contains("can be destroyed"),
         "{output:?}"
     );
+    Ok(())
+}
+
+/// Replaces a KEK that is not beside the data, so that the DEKs stay. Returns the files with the old wrapped DEKs.
+async fn old_wrapped_keys_after_a_change(label: &str, flags: &[&str]) -> Result<Vec<PathBuf>> {
+    let volume = Tmpfs::mount("keks", 1 << 20)?;
+    let (first, second) = (volume.dir().join("kek"), volume.dir().join("kek-2"));
+    let mut trial = Trial::new(label)?;
+    trial.run(&trial.init_line_with(
+        "trial",
+        3,
+        &format!("--generate-kek --kek-in {}", volume.dir().display()),
+    ))?;
+    fs::copy(trial.path("trial/kek"), &first)?;
+    trial.flags = flags.iter().map(Into::into).collect();
+    let trial = trial.start_with_backups().await?;
+    // The records reach the tables of the store.
+    trial.run("cluster snapshot --all")?;
+    let before = Loot::take(&trial, &first)?;
+    kek::create(&second)?;
+    trial.set_keks(&NODES, &kek::uri(&second), &kek::uri(&first))?;
+    replace(&trial)?;
+    let after = Loot::take(&trial, &second)?;
+    ensure!(after.deks(&second)? == before.deks(&first)? && after.deks(&first)?.is_empty());
+    for backup in items(&trial.run("backup list")?["backups"]) {
+        let id = backup["id"].as_str().context("no id")?;
+        trial.expect_failure(
+            &format!("backup verify backups --id {id} --kek {}", kek::uri(&first)),
+            "KekMismatch",
+            id,
+        )?;
+    }
+    Ok(after.files_with_wrapped_keys_of(&before).into_iter().cloned().collect())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn no_file_has_anything_that_the_old_kek_unwraps() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let found = old_wrapped_keys_after_a_change("old-wrappings", &[]).await?;
+    ensure!(found.is_empty(), "{found:?}");
+    let control =
+        old_wrapped_keys_after_a_change("kept-wrappings", &["--testing-without=erase-old-wrappings"]);
+    ensure!(!control.await?.is_empty(), "the rule is not needed");
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 //! The bundle of the node stands for its disk, and a tmpfs for any other place.
 
 use std::fs;
+use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_kek::kms::KmsService::{Gcp, Vault};
@@ -13,10 +14,13 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::Value;
 
+use super::loot::Loot;
 use super::{YES, configure, has_cause, write_kms_variables};
 use crate::artifacts::setup::Trial;
+use crate::backups::users::wait_until_covered;
 use crate::backups::{items, objects};
 use crate::keys::kms::servers::{KEK, KmsServers, uri};
+use elastickv_tests::cluster::kek;
 
 // They do not compress.
 const VALUE: &str = "q7Zp2xWm9Lk4Vt8Rb3Nc";
@@ -139,6 +143,93 @@ async fn the_report_is_right_for_a_kek_in_a_kms() -> Result<()> {
         configure(&trial.bundle("n1"), &[("kms-env-file", file)])?;
         steal_at_each_stage(trial, revealed).await?;
     }
+    Ok(())
+}
+
+/// Moves the KEK away from the data. Returns the report, and whether the old KEK with both disks opens a later write.
+async fn steal_after_the_kek_has_moved(label: &str, flags: &[&str]) -> Result<(Value, bool)> {
+    let volume = Tmpfs::mount("moved-kek", 1 << 20)?;
+    let (old, moved, new) = (volume.dir().join("old"), volume.dir().join("moved"), volume.dir().join("new"));
+    let mut trial = Trial::alone(label, "--generate-kek --kek-in bundle")?;
+    trial.flags = flags.iter().map(Into::into).collect();
+    trial.start_nodes().await?;
+    fs::copy(trial.path("trial/kek"), &old)?;
+    trial.run(&format!("encryption replace-deks {YES}"))?;
+    // The free blocks of the disk can keep all of this.
+    let earlier = Loot::take(&trial, &old)?;
+    let old_deks = earlier.deks(&old)?;
+
+    fs::copy(&old, &moved)?;
+    trial.set_keks(&["n1"], &kek::uri(&moved), "")?;
+    fs::remove_file(trial.bundle("n1").join("kek"))?;
+    trial.crash_and_restart().await?;
+    let exposure = trial.run("encryption report")?["exposure"].take();
+
+    kek::create(&new)?;
+    trial.set_keks(&["n1"], &kek::uri(&new), &kek::uri(&moved))?;
+    trial.run(&format!("encryption replace-kek {YES}"))?;
+    trial.run(&format!("kv put later {VALUE}"))?;
+    ensure!(!has_cause(&trial.run("encryption report")?["exposure"], "KekWasBesideData"));
+    let today = Loot::take(&trial, &new)?;
+    ensure!(today.files_with_wrapped_keys_of(&earlier).is_empty());
+    Ok((exposure, !today.files_with(VALUE, &old_deks).is_empty()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs root"]
+async fn a_kek_that_was_beside_the_data_is_reported_until_its_deks_are_replaced() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let (exposure, has_read) = steal_after_the_kek_has_moved("thief-moved", &[]).await?;
+    ensure!(has_cause(&exposure, "KekWasBesideData") && !has_read, "{exposure}");
+    let control =
+        steal_after_the_kek_has_moved("thief-forgotten", &["--testing-without=remember-exposed-kek"]);
+    let (exposure, has_read) = control.await?;
+    ensure!(!has_cause(&exposure, "KekWasBesideData") && has_read, "the rule is not needed");
+    Ok(())
+}
+
+/// Encrypts a cluster after a backup of its plaintext was interrupted.
+async fn encrypt_after_an_interrupted_backup(label: &str, flags: &[&str]) -> Result<Trial> {
+    let mut trial = Trial::alone(label, "--generate-kek --kek-in bundle")?;
+    configure(&trial.bundle("n1"), &[("require-encryption", "")])?;
+    trial.flags = flags.iter().map(Into::into).collect();
+    trial.start_node()?;
+    trial.wait_for("cluster status", |status| status["data"]["cluster_version"] == 2).await?;
+    trial.wait_until_ready().await?;
+    trial.run(&format!("kv put a {VALUE}"))?;
+    for number in 0..8 {
+        let value = Alphanumeric.sample_string(&mut rand::rng(), 500_000);
+        ensure!(trial.operator.run(&format!("kv put bulk{number}"), &value, &[])?.status.success());
+    }
+    let line = format!("backup create {} --rate 64KiB/s", trial.target());
+    let mut command = trial.operator.command(&line, &[]).stdout(Stdio::null()).spawn()?;
+    let has_value = async || finds(&trial, "backups", VALUE).unwrap_or(false);
+    let written = wait::until_true("a data object", TIMEOUT, has_value).await;
+    command.kill()?;
+    command.wait()?;
+    written?;
+    trial.crash_and_restart().await?;
+    ensure!(trial.run("backup list")?["backups"][0]["state"] == "unfinished");
+    trial.run(&format!("encryption enable {YES}"))?;
+    trial.run(&format!("backup schedule {} --every 1s", trial.target()))?;
+    wait_until_covered(&trial).await?;
+    Ok(trial)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn an_interrupted_plaintext_backup_is_reported_until_it_is_deleted() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let trial = encrypt_after_an_interrupted_backup("thief-unfinished", &[]).await?;
+    trial.wait_for("encryption report", |report| report["data"]["exposure"]["backup"] == "no-values").await?;
+    trial.finish_backups().await?;
+    ensure!(!finds(&trial, "backups", VALUE)?);
+
+    let flags = ["--testing-without=delete-abandoned-backups"];
+    let trial = encrypt_after_an_interrupted_backup("thief-abandoned", &flags).await?;
+    trial.finish_backups().await?;
+    let exposure = trial.run("encryption report")?["exposure"].take();
+    ensure!(finds(&trial, "backups", VALUE)? && exposure["backup"] == "everything", "{exposure}");
     Ok(())
 }
 
