@@ -17,8 +17,7 @@ use crate::node::Node;
 const STEP: GcBudget = GcBudget { rows: NonZeroUsize::new(10_000).unwrap(), bytes: 1 << 20 };
 
 /// Searches all replicas of a member for versions from before a deletion.
-#[derive(Default)]
-pub(crate) struct FindRemains(Weak<Node>);
+pub(crate) struct FindRemains(pub Weak<Node>);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SearchedReplicas {
@@ -29,8 +28,7 @@ pub(crate) struct SearchedReplicas {
 }
 
 /// Removes deleted rows from the tables, snapshots and logs of all replicas of a member.
-#[derive(Default)]
-pub(crate) struct PurgeFiles(Weak<Node>);
+pub(crate) struct PurgeFiles(pub Weak<Node>);
 
 pub(crate) fn register(node: &Arc<Node>) {
     node.store.register(Arc::new(FindRemains(Arc::downgrade(node))));

@@ -1,5 +1,6 @@
 //! The steps of an erasure, and its receipt (ADR 116).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_backup::{BackupFinding, BackupState, WantedRows};
@@ -193,7 +194,7 @@ impl KeyDriver {
             return Ok(());
         }
         self.enter(GoalStep::ErasingFiles, progress);
-        self.call_all(&PurgeFiles::default(), &(), "erased its old files").await?;
+        self.call_all(&PurgeFiles(Arc::downgrade(&self.node)), &(), "erased its old files").await?;
         // A member may have received an older snapshot between its search and its purge.
         if !self.are_collected(&deleted).await? {
             return Ok(());
@@ -229,7 +230,7 @@ impl KeyDriver {
         &self,
         deletion: &Deletion,
     ) -> Result<Vec<(NodeName, SearchedReplicas)>, Obstacle> {
-        self.call_all(&FindRemains::default(), deletion, "searched its replicas").await
+        self.call_all(&FindRemains(Arc::downgrade(&self.node)), deletion, "searched its replicas").await
     }
 
     /// Searches all members and backups again. `finished` is the end of the erasure.

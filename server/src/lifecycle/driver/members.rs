@@ -62,14 +62,15 @@ pub(super) fn register(node: &Arc<Node>) {
 
 impl KeyDriver {
     pub(super) async fn count_rows(&self) -> Result<(), Obstacle> {
-        self.call_all(&CountRows(Weak::new()), &(), "counted its values").await.map(drop)
+        self.call_all(&CountRows(Arc::downgrade(&self.node)), &(), "counted its values").await.map(drop)
     }
 
     pub(super) async fn erase_wrappings(&self, index: LogIndex) -> Result<(), Obstacle> {
-        self.call_all(&EraseWrappings(Weak::new()), &index, "erased the old wrapped DEKs").await.map(drop)
+        self.call_all(&EraseWrappings(Arc::downgrade(&self.node)), &index, "erased the old wrapped DEKs")
+            .await
+            .map(drop)
     }
 
-    /// `procedure` only names the call, because each member executes its own instance.
     pub(super) async fn call_all<T, P: Procedure<Response = Result<T, String>>>(
         &self,
         procedure: &P,

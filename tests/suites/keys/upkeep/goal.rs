@@ -15,7 +15,7 @@ use super::{NODES, YES, configure};
 use crate::artifacts::setup::Trial;
 use crate::backups::items;
 
-const GOAL_TIMEOUT: Duration = Duration::from_secs(600);
+const GOAL_TIMEOUT: Duration = Duration::from_secs(180);
 
 impl Trial {
     fn goal(&self) -> Result<Value> {
