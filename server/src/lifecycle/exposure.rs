@@ -49,31 +49,28 @@ pub(super) fn start(node: &Arc<Node>) {
 
 async fn update_metrics(node: Arc<Node>) -> Result<(), WorkerError> {
     let exposure = judge(&node, false).await;
-    let has_kek_beside_data = exposure.0.iter().any(|cause| cause.name.ends_with("KekBesideData"));
     *node.exposure.lock() = node.control_group().leading_term().map(|term| (term, exposure));
-    if has_kek_beside_data {
-        remember_exposed_kek(&node).await;
-    }
     Ok(())
 }
 
 /// After the KEK has moved, nothing else shows where it was. If the change is not saved, the next round repeats it.
-async fn remember_exposed_kek(node: &Arc<Node>) {
-    let members = ask_members(node, TIMEOUT).await;
+async fn remember_exposed_kek(node: &Node, members: &[(NodeName, Option<MemberSecrets>)]) {
     let control = node.control_state();
     let known = control.goals.exposed_kek.as_ref().map(|exposed| exposed.kek.identity());
-    if let Some(&kek) = keks_beside_data(&control, &members).first()
+    if let Some(&kek) = keks_beside_data(&control, members).first()
         && known != Some(kek.identity())
         && control.cluster_version >= ClusterVersion::SECOND
         && !SafetyRule::RememberExposedKek.is_disabled()
     {
-        drop(save_upkeep(node, UpkeepChange::ExposeKek(kek.clone())).await);
+        let save = save_upkeep(node, UpkeepChange::ExposeKek(kek.clone()));
+        drop(tokio::time::timeout(TIMEOUT / 2, save).await);
     }
 }
 
 pub(crate) async fn judge(node: &Arc<Node>, may_name_users: bool) -> Exposure {
     let (members, stored) =
         tokio::join!(ask_members(node, TIMEOUT), tokio::time::timeout(TIMEOUT, stored_secrets(node)));
+    remember_exposed_kek(node, &members).await;
     let backups = BackupState::of(&node.store).ok().map(|state| {
         let evidence = |it: &KnownBackup, is_unfinished| BackupEvidence {
             id: it.id.clone(),

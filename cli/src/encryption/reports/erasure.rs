@@ -10,13 +10,13 @@ use crate::report::{KekView, Report};
 
 const CHECKS: [&str; 3] = [
     "no replica has a row of the resource from before the deletion",
-    "no replica has an old version or a stored response from before the deletion, under any key",
-    "each member has retired the DEKs that encrypted these rows, and has erased them from its files",
+    "no replica has any old version or stored response from before that time",
+    "each member has erased the DEKs of these rows from its files",
 ];
 
 const UNKNOWN: [&str; 5] = [
     "copies that clients have made, including exports",
-    "tables, buckets, databases and prefixes that `backup restore --as` has created from it",
+    "tables, buckets, databases and prefixes from `backup restore --as`",
     "backups that were copied or deleted, or that the cluster no longer lists",
     "remains in a backup that began within minutes after an earlier deletion",
     "the disks of removed members, and snapshots of any disk",
@@ -75,7 +75,8 @@ pub struct KeptBackup {
 }
 
 impl ErasureReceipt {
-    pub fn new(cluster_name: String, resource: &str, receipt: v1::ErasureReceipt) -> Self {
+    pub fn new(cluster_name: String, resource: &str, mut receipt: v1::ErasureReceipt) -> Self {
+        receipt.members.sort_by(|one, other| one.name.cmp(&other.name));
         let members = receipt.members.into_iter().map(|member| CheckedMember {
             name: member.name,
             checked_at: utc(member.checked_ms),
@@ -142,7 +143,7 @@ fn section(table: Table, title: Cell, lines: impl IntoIterator<Item = String>) -
     if lines.is_empty() {
         return table;
     }
-    lines.iter().fold(table.line("").line(title), |table, line| table.line(format!("  {line}")))
+    lines.iter().fold(table.line("").line(title), |table, line| table.line(format!("- {line}")))
 }
 
 impl Report for ErasureReceipt {
@@ -154,9 +155,10 @@ impl Report for ErasureReceipt {
         let absent = if self.existed { "" } else { " (it had no data then)" };
         let table = Table::new()
             .line(format!("Receipt for the erasure of {} in cluster {}", self.resource, self.cluster_name))
-            .line(format!("  requested  {} by {}{reason}", self.requested_at, self.actor))
-            .line(format!("  deleted    {}{absent}", self.deleted_at))
-            .line(format!("  finished   {}, with the retirement of the DEKs {keys}", self.finished_at));
+            .line(format!("Requested at {} by {}{reason}", self.requested_at, self.actor))
+            .line(format!("Deleted at {}{absent}", self.deleted_at))
+            .line(format!("Finished at {}", self.finished_at))
+            .line(format!("Retired DEKs: {keys}"));
         let members = self.members.iter().map(|member| {
             format!(
                 "{} has searched {} at {}",

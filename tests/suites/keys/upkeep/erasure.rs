@@ -87,7 +87,8 @@ async fn a_thief_finds_the_data_of_five_protocols_only_where_the_receipts_say() 
             "{receipt}"
         );
         // At worst, the free blocks have all earlier files.
-        ensure!(!before.files_with(&canary, &old_deks).is_empty() && receipt["kek_is_replaced"] == false);
+        ensure!(!before.files_with(&canary, &old_deks).is_empty(), "the thief cannot find {resource}");
+        ensure!(receipt["kek_is_replaced"] == false);
     }
 
     let resource = &gone.resources()[2];

@@ -13,13 +13,16 @@ use elastickv_crypto::WrapContext;
 use elastickv_offline::EncryptedDir;
 use elastickv_sys::files::SystemFiles;
 use elastickv_tests::cluster::kek;
+use elastickv_types::{KeyId, Purpose};
 use memchr::memmem;
+use serde_json::Value;
 
 use crate::artifacts::setup::Trial;
 
 const NONCE_BYTES: usize = 12;
-/// The thief decrypts this much after each header of an envelope.
-const ENVELOPE_BYTES: usize = 2048;
+/// The thief decrypts up to the next envelope of the same key, within these limits.
+const MIN_DECRYPTED_BYTES: usize = 2 << 10;
+const MAX_DECRYPTED_BYTES: usize = 1 << 20;
 
 /// The files of all nodes at one time. The encryption of whole files is removed, even if the thief could not do that.
 pub struct Loot {
@@ -42,9 +45,13 @@ impl Loot {
         for node in &trial.nodes {
             let dir = trial.path("disks").join(node.config().name).join("data");
             let found = EncryptedDir::find(SystemFiles::shared(), &dir)?.context("no encrypted files")?;
-            for (key, entry) in found.wrapped_keys() {
-                let context = WrapContext { cluster: found.cluster, key, purpose: entry.purpose };
-                loot.wrapped_keys.push((context, entry.wrapped.as_bytes().to_vec()));
+            let sidecar: Value = serde_json::from_slice(&fs::read(dir.join("encryption/keys.json"))?)?;
+            for (id, entry) in sidecar["keys"].as_object().context("no keys")? {
+                let Some(wrapped) = entry["wrapped"].as_str() else { continue };
+                let key = KeyId::from_u32(id.parse()?).context("no key id")?;
+                let purpose = if entry["purpose"] == "raft" { Purpose::Raft } else { Purpose::Storage };
+                let context = WrapContext { cluster: found.cluster, key, purpose };
+                loot.wrapped_keys.push((context, BASE64_STANDARD.decode(wrapped)?));
             }
             loot.files.extend(kek::contents(&dir)?);
         }
@@ -86,12 +93,11 @@ impl Loot {
 fn decrypt_envelopes<'a>(content: &'a [u8], deks: &'a Deks) -> impl Iterator<Item = Vec<u8>> + 'a {
     deks.iter().flat_map(move |(id, dek)| {
         let starts = Vec::from_iter(memmem::find_iter(content, &id.to_be_bytes()));
-        starts.into_iter().filter_map(move |start| {
+        let ends = Vec::from_iter(starts.iter().copied().skip(1).chain([content.len()]));
+        starts.into_iter().zip(ends).filter_map(move |(start, end)| {
             let (nonce, rest) = content[start + size_of::<u32>()..].split_first_chunk::<NONCE_BYTES>()?;
-            Aes256Gcm::new_from_slice(dek)
-                .ok()?
-                .encrypt(nonce.into(), &rest[..rest.len().min(ENVELOPE_BYTES)])
-                .ok()
+            let length = (end - start).clamp(MIN_DECRYPTED_BYTES, MAX_DECRYPTED_BYTES).min(rest.len());
+            Aes256Gcm::new_from_slice(dek).ok()?.encrypt(nonce.into(), &rest[..length]).ok()
         })
     })
 }

@@ -43,7 +43,7 @@ async fn a_recovery_key_restores_five_protocols_after_a_change_and_the_loss_of_t
     lost.run(&format!("encryption replace-kek {YES}"))?;
     wait_until_covered(&lost).await?;
     ensure!(has_cause(&lost.run("encryption report")?["exposure"], "RecoveryKey"));
-    lost.run("backup drill --recovery-key generated.txt")?;
+    lost.run(&format!("backup drill --recovery-key generated.txt --server {}", lost.server.display()))?;
 
     // The existing backups get a key that is added later.
     let public_key = |name: &str| run(Command::new(age.join("age-keygen")).arg("-y").arg(lost.path(name)));

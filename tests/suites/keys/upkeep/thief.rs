@@ -209,7 +209,7 @@ async fn encrypt_after_an_interrupted_backup(label: &str, flags: &[&str]) -> Res
     command.wait()?;
     written?;
     trial.crash_and_restart().await?;
-    ensure!(trial.run("backup list")?["backups"][0]["state"] == "unfinished");
+    ensure!(trial.run("backup list")?["unfinished"][0]["state"] == "unfinished");
     trial.run(&format!("encryption enable {YES}"))?;
     trial.run(&format!("backup schedule {} --every 1s", trial.target()))?;
     wait_until_covered(&trial).await?;
