@@ -62,7 +62,7 @@ _elastickv() {
 
     case "${cmd}" in
         elastickv)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --s3-listen --s3-domain --tls-cert --tls-key --tls-ca --client-tls-cert --client-tls-key --behind-tls-proxy --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --scrub-rate --scrub-interval --shutdown-delay --shutdown-timeout --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --kms-env-file --accept-kek-beside-data --no-compression --rotate-on-startup --accept-exhausted-epoch --help run dev config help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --s3-listen --s3-domain --tls-cert --tls-key --tls-ca --client-tls-cert --client-tls-key --behind-tls-proxy --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --scrub-rate --scrub-interval --shutdown-delay --shutdown-timeout --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --kms-env-file --recovery-keys --accept-kek-beside-data --no-compression --rotate-on-startup --accept-exhausted-epoch --help run dev config help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -264,6 +264,10 @@ _elastickv() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --recovery-keys)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 *)
                     COMPREPLY=()
                     ;;
@@ -286,7 +290,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__config__subcmd__check)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --s3-listen --s3-domain --tls-cert --tls-key --tls-ca --client-tls-cert --client-tls-key --behind-tls-proxy --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --scrub-rate --scrub-interval --shutdown-delay --shutdown-timeout --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --kms-env-file --accept-kek-beside-data --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --s3-listen --s3-domain --tls-cert --tls-key --tls-ca --client-tls-cert --client-tls-key --behind-tls-proxy --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --scrub-rate --scrub-interval --shutdown-delay --shutdown-timeout --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --kms-env-file --recovery-keys --accept-kek-beside-data --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -485,6 +489,10 @@ _elastickv() {
                     return 0
                     ;;
                 --kms-env-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --recovery-keys)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -680,7 +688,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__run)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --s3-listen --s3-domain --tls-cert --tls-key --tls-ca --client-tls-cert --client-tls-key --behind-tls-proxy --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --scrub-rate --scrub-interval --shutdown-delay --shutdown-timeout --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --kms-env-file --accept-kek-beside-data --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --sqs-listen --s3-listen --s3-domain --tls-cert --tls-key --tls-ca --client-tls-cert --client-tls-key --behind-tls-proxy --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --scrub-rate --scrub-interval --shutdown-delay --shutdown-timeout --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --kms-env-file --recovery-keys --accept-kek-beside-data --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -879,6 +887,10 @@ _elastickv() {
                     return 0
                     ;;
                 --kms-env-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --recovery-keys)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_elastickv_global_optspecs
-    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= s3-listen= s3-domain= tls-cert= tls-key= tls-ca= client-tls-cert= client-tls-key= behind-tls-proxy= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= scrub-rate= scrub-interval= shutdown-delay= shutdown-timeout= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= kms-env-file= accept-kek-beside-data no-compression rotate-on-startup accept-exhausted-epoch h/help
+    string join \n node-name= data-dir= cluster-name= listen= advertise= locality= http-listen= redis-listen= redis-advertise= redis-cluster-listen= redis-cluster-advertise= redis-scripts= dynamodb-listen= sqs-listen= s3-listen= s3-domain= tls-cert= tls-key= tls-ca= client-tls-cert= client-tls-key= behind-tls-proxy= access-file= bootstrap bootstrap-members= join config= allow-insecure log-format= log-level= slow-request= heartbeat-interval= election-timeout= read-lease= snapshot-entries= snapshot-log-size= snapshot-copy-limit= keep-log-entries= storage-reserve= gc-retention= gc-rate= scrub-rate= scrub-interval= shutdown-delay= shutdown-timeout= request-timeout= max-connections= memory= worker-threads= encryption-enabled require-encryption kek= kek-previous= kms-env-file= recovery-keys= accept-kek-beside-data no-compression rotate-on-startup accept-exhausted-epoch h/help
 end
 
 function __fish_elastickv_needs_command
@@ -73,6 +73,7 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -l worker-threads -d '
 complete -c elastickv -n "__fish_elastickv_needs_command" -l kek -d 'Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests), or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:)' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l kek-previous -d 'Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l kms-env-file -d 'File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs' -r
+complete -c elastickv -n "__fish_elastickv_needs_command" -l recovery-keys -d 'Public keys in the format of age, separated by commas. The private half of each opens all backups without the KEK' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l bootstrap -d 'Create a cluster that contains only this node'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add`'
 complete -c elastickv -n "__fish_elastickv_needs_command" -l allow-insecure -d 'Allow other machines to connect without TLS and authentication'
@@ -136,6 +137,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l worker-threa
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kek -d 'Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests), or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:)' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kek-previous -d 'Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l kms-env-file -d 'File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l recovery-keys -d 'Public keys in the format of age, separated by commas. The private half of each opens all backups without the KEK' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l bootstrap -d 'Create a cluster that contains only this node'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add`'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l allow-insecure -d 'Allow other machines to connect without TLS and authentication'
@@ -211,6 +213,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_s
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l kek -d 'Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests), or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:)' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l kek-previous -d 'Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l kms-env-file -d 'File with the variables for a KMS, as lines NAME=VALUE. Unlike the environment, it can change while the node runs' -r
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l recovery-keys -d 'Public keys in the format of age, separated by commas. The private half of each opens all backups without the KEK' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l bootstrap -d 'Create a cluster that contains only this node'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l join -d 'Wait until a running cluster adds this node with `elastickv-admin cluster add`'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l allow-insecure -d 'Allow other machines to connect without TLS and authentication'

@@ -58,27 +58,24 @@ fn starts_each_operation_and_waits_for_its_end() {
 }
 
 #[test]
-fn replaces_all_keys_with_one_confirmation() {
-    for (line, wanted) in [
-        ("replace-deks", &["rotate storage", "rotate raft", "retire", "retire"][..]),
-        ("retire-dek --all --prepare", &["retire", "retire"]),
-    ] {
+fn retires_all_keys_with_one_confirmation() {
+    for line in ["retire-dek --all", "retire-dek --all --prepare"] {
         let node = FakeNode::start(node_state(Kind::Retire));
         assert_contains(&encryption(&node, line).fails_with(2, "EK-0006")["error"]["try"], line);
         let document = encryption(&node, &format!("{line} {YES}")).ends_with(0);
         assert_eq!(document["changed"], true, "{document}");
-        assert_eq!(document["data"]["operations"].as_array().unwrap().len(), wanted.len(), "{document}");
-        assert_eq!(sent(&node), wanted);
+        assert_eq!(document["data"]["operations"].as_array().unwrap().len(), 2, "{document}");
+        assert_eq!(sent(&node), ["retire", "retire"]);
     }
 }
 
 #[test]
-fn a_replacement_repeats_an_operation_that_a_leader_change_has_ended() {
+fn a_retirement_of_all_keys_repeats_an_operation_that_a_leader_change_has_ended() {
     for reason in ["LeaderLost", "GateRefused"] {
         let behaviour = FakeBehaviour::EndsFirstRetirement(reason);
         let node = FakeNode::start(FakeState { behaviour, ..node_state(Kind::Retire) });
-        encryption(&node, &format!("replace-deks {YES}")).ends_with(0);
-        assert_eq!(sent(&node), ["rotate storage", "rotate raft", "retire", "retire", "retire"], "{reason}");
+        encryption(&node, &format!("retire-dek --all {YES}")).ends_with(0);
+        assert_eq!(sent(&node), ["retire", "retire", "retire"], "{reason}");
     }
 }
 

@@ -22,10 +22,10 @@ mod net;
 mod convert;
 mod current_rows;
 mod environment;
-mod erasure;
 mod logging;
 mod recorder;
 mod refusal;
+mod row_formats;
 
 mod error_response;
 mod listener;
@@ -38,6 +38,9 @@ mod lost_rows;
 mod quotas;
 
 mod node;
+mod protocols;
+
+mod erasure;
 
 mod boot;
 mod lifecycle;

@@ -112,7 +112,9 @@ pub fn advice_for_silent(survey: &Survey, health: &Health, member: &SurveyedMemb
     if !failing_groups(health).is_empty() {
         return way_out(survey, health);
     }
-    if health.control().leader.is_none() && 2 * survey.voters_answering() > survey.voters() {
+    let may_have_majority =
+        2 * survey.voters_answering() > survey.voters() || survey.unreached_leader().is_some();
+    if health.control().leader.is_none() && may_have_majority {
         return format!("start {name}, or repair the network; if it runs: {ASK_AGAIN}");
     }
     // A machine without power does not refuse connections, so the state of its groups stays unknown.

@@ -19,8 +19,8 @@ use elastickv_types::{Span, SpanSet};
 
 pub(crate) use self::replicas::{FindRemains, PurgeFiles, SearchedReplicas, register};
 use crate::current_rows::CurrentRows;
-use crate::rpc::data::DataService;
-use crate::rpc::row_formats::ProtocolRows;
+use crate::protocols::DataService;
+use crate::row_formats::ProtocolRows;
 
 /// If the resource has data after this many deletions, clients still write to it.
 const MAX_ATTEMPTS: usize = 5;

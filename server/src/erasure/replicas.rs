@@ -96,7 +96,7 @@ impl Procedure for FindRemains {
 
     async fn execute(&self, _: Call<'_>, deletion: &Deletion) -> Result<Self::Response, StoreError> {
         let node = self.0.upgrade().ok_or(StoreError::Stopping)?;
-        let closed = crate::lifecycle::closed_replicas(&node, &node.hosting.replicas());
+        let closed = node.closed_replicas(&node.hosting.replicas());
         if !closed.is_empty() {
             return Ok(Err(format!("these replicas are not running: {}", closed.join(", "))));
         }

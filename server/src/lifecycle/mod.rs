@@ -21,7 +21,7 @@ use crate::error_response::ErrorResponse;
 use crate::node::Node;
 
 pub(crate) use facts::{capability, key_wraps, member_facts};
-pub(crate) use replicas::{closed_replicas, count_rows, last_row_count, rewrite_part};
+pub(crate) use replicas::{count_rows, last_row_count, rewrite_part};
 pub(crate) use revocation::lock_when_revoked;
 pub use sidecars::{file_key, sidecar_state};
 

@@ -4,7 +4,6 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use elastickv_consensus::{GroupWaitReason, RewriteError};
-use elastickv_datadir::GROUPS_DIR;
 use elastickv_keyring::KeyLookupError;
 use elastickv_lifecycle::{JobPart, RowCount, RowCountError};
 use elastickv_proto::v1;
@@ -29,27 +28,13 @@ impl ReplicaFacts {
     /// Lists directories and reads the heads of snapshots.
     fn read(node: &Node) -> Self {
         let replicas = node.hosting.replicas();
-        let closed = closed_replicas(node, &replicas);
+        let closed = node.closed_replicas(&replicas);
         let mut rewrite = total_part(&replicas);
         if let Some(part) = rewrite.as_mut().filter(|part| part.done && !closed.is_empty()) {
             let text = format!("replicas that are not running: {}", closed.join(", "));
             (part.done, part.waiting) = (false, Some(("Leftovers".to_owned(), text, node.clock.unix_ms())));
         }
         Self { groups: replicas.iter().map(|replica| report(replica)).collect(), closed, rewrite }
-    }
-}
-
-/// Lists the directories that belong to none of the `running` replicas. If the listing fails, the error is the result.
-pub(crate) fn closed_replicas(node: &Node, running: &[Arc<HostedReplica>]) -> Vec<String> {
-    if !elastickv_lifecycle::has_placement(&node.store.groups().catalog()) {
-        return Vec::new();
-    }
-    let is_running = |name: &String| running.iter().any(|replica| replica.handle().id().to_string() == *name);
-    match node.hosting.directory_names() {
-        Ok(names) => {
-            names.iter().filter(|name| !is_running(name)).map(|name| format!("{GROUPS_DIR}/{name}")).collect()
-        }
-        Err(error) => vec![error.to_string()],
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use elastickv_consensus::GroupHandle;
+use elastickv_datadir::GROUPS_DIR;
 use elastickv_fsm::{ControlState, UnixMillis};
 use elastickv_health::Health;
 use elastickv_lifecycle::exposure::Exposure;
@@ -26,8 +27,8 @@ use tonic::Status;
 use crate::config::Config;
 use crate::environment::Environment;
 use crate::error_response::ErrorResponse;
-use crate::hosting::Hosting;
 use crate::hosting::disk_space::DiskSpaceMonitor;
+use crate::hosting::{HostedReplica, Hosting};
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::listener::Authorizer;
@@ -241,6 +242,23 @@ impl Node {
                 .iter()
                 .filter_map(|replica| replica.handle().store_bytes())
                 .sum(),
+        }
+    }
+
+    /// Lists the directories that belong to none of the `running` replicas. If the listing fails, the error is the result.
+    pub(crate) fn closed_replicas(&self, running: &[Arc<HostedReplica>]) -> Vec<String> {
+        if !elastickv_lifecycle::has_placement(&self.store.groups().catalog()) {
+            return Vec::new();
+        }
+        let is_running =
+            |name: &String| running.iter().any(|replica| replica.handle().id().to_string() == *name);
+        match self.hosting.directory_names() {
+            Ok(names) => names
+                .iter()
+                .filter(|name| !is_running(name))
+                .map(|name| format!("{GROUPS_DIR}/{name}"))
+                .collect(),
+            Err(error) => vec![error.to_string()],
         }
     }
 }

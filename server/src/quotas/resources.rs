@@ -10,7 +10,7 @@ use elastickv_types::key_spaces::{
 use elastickv_types::{Span, SpanSet};
 
 use crate::current_rows::{CurrentRows, store_error};
-use crate::rpc::row_formats::ProtocolRows;
+use crate::row_formats::ProtocolRows;
 
 pub(super) struct LimitedResource {
     pub id: String,

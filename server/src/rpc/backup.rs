@@ -20,10 +20,10 @@ use elastickv_types::{ErrorReason, KekLabel, SpanSet, Timestamp, millis};
 use tonic::{Request, Response, Status};
 
 use super::RpcResult;
-use super::row_formats::ProtocolRows;
 use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
 use crate::node::Node;
+use crate::row_formats::ProtocolRows;
 
 pub(super) const REDIS_DATABASES: u8 = 16;
 const MAX_RECOVERED_KEYS: usize = 2;

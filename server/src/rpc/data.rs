@@ -1,17 +1,13 @@
 //! `Data`: the entries and the hot keys of all protocols, for operators.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_dynamodb::DynamodbService;
 use elastickv_proto::v1::data_server::Data;
 use elastickv_proto::v1::{self, Protocol};
 use elastickv_ranges::statistics::Load;
-use elastickv_redis::RedisService;
-use elastickv_s3::S3Service;
-use elastickv_sqs::{Administration, SqsService};
+use elastickv_sqs::Administration;
 use elastickv_store::{
     Action, EntryError, EntryName, EntryQuery, ErrorKind, ListedEntry, MAX_ACCESS_KEY_BYTES, Permissions,
     Resource, ResourceKind,
@@ -27,7 +23,7 @@ use super::ranges::check_may_see;
 use super::{RpcResult, wire};
 use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
-use crate::node::Node;
+use crate::protocols::DataService;
 
 const MAX_PAGE_ENTRIES: usize = 1000;
 const MAX_HOT_KEYS: usize = 100;
@@ -35,15 +31,6 @@ const MAX_START_BYTES: usize = 256;
 const CONCURRENT_NAMES: usize = 16;
 /// The names of most keys are in rows. A group that is down must not delay the answer for longer than this.
 const NAMING_TIME: Duration = Duration::from_secs(1);
-
-#[derive(Clone, Debug)]
-pub struct DataService {
-    pub node: Arc<Node>,
-    pub redis: Arc<RedisService>,
-    pub dynamodb: Arc<DynamodbService>,
-    pub sqs: Arc<SqsService>,
-    pub s3: Arc<S3Service>,
-}
 
 pub(super) fn refusal(caller: &Caller) -> impl Fn(EntryError) -> Status {
     move |error| {

@@ -6,8 +6,9 @@ use elastickv_proto::v1::dynamodb_server::Dynamodb;
 use tonic::{Request, Response};
 
 use super::RpcResult;
-use super::data::{DataService, refusal};
+use super::data::refusal;
 use crate::listener::Caller;
+use crate::protocols::DataService;
 
 impl Dynamodb for DataService {
     async fn list_tables(

@@ -25,7 +25,6 @@ mod registration;
 mod removal;
 mod revalidate;
 mod router;
-pub(crate) mod row_formats;
 mod s3;
 mod sharing;
 mod single_write;
@@ -61,6 +60,7 @@ use tokio::sync::watch;
 
 use crate::logging::Logs;
 use crate::node::Node;
+use crate::protocols::DataService;
 use crate::{lifecycle, net};
 pub use middleware::Gateway;
 use operations::OperationRunner;
@@ -72,7 +72,7 @@ type RpcResult<T> = Result<tonic::Response<T>, tonic::Status>;
 /// Without `protocols`, the node cannot lead an erasure.
 pub fn start_services(
     node: &Arc<Node>,
-    protocols: Option<data::DataService>,
+    protocols: Option<DataService>,
     logs: Arc<Logs>,
     started_ms: u64,
     stopped: watch::Receiver<bool>,

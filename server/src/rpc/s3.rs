@@ -6,8 +6,9 @@ use elastickv_s3::{BucketMeasurement, BucketOverview};
 use tonic::{Request, Response};
 
 use super::RpcResult;
-use super::data::{DataService, refusal};
+use super::data::refusal;
 use crate::listener::Caller;
+use crate::protocols::DataService;
 
 impl S3 for DataService {
     async fn list_buckets(

@@ -8,10 +8,10 @@ use elastickv_types::ErrorReason;
 use tonic::{Request, Response, Status};
 
 use super::RpcResult;
-use super::data::DataService;
 use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
 use crate::node::Node;
+use crate::protocols::DataService;
 
 /// A name with this many hexadecimal digits, and nothing else, is taken for an id.
 const MIN_ID_DIGITS: usize = 48;

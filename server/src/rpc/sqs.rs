@@ -8,9 +8,9 @@ use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
-use super::data::DataService;
 use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
+use crate::protocols::DataService;
 
 impl DataService {
     fn admin<'a>(&'a self, caller: &'a Caller) -> Administration<'a> {

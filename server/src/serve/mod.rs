@@ -26,7 +26,7 @@ use crate::logging::Logs;
 use crate::net;
 use crate::node::{Node, NotReadyKind};
 use crate::ports::{self, AwsServer, RedisServer, http};
-use crate::rpc::data::DataService;
+use crate::protocols::DataService;
 use crate::rpc::{self, Gateway};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);

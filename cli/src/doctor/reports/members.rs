@@ -229,7 +229,7 @@ mod tests {
                 vec![silent("10.0.0.11:50051"), silent("10.0.0.12:50051"), reply("10.0.0.13:50051", n3)];
             let findings = of_survey(&Survey::of(replies), NOW);
             let names_recovery = findings.iter().any(|finding| finding.r#try.contains("recover"));
-            assert_eq!(names_recovery, findings[0].code == Code::NoLeader, "{findings:?}");
+            assert_eq!(names_recovery, !hears_leader, "{findings:?}");
             findings[0].code
         };
         assert_eq!(verdict(true, timed_out), Code::LeaderMoved);

@@ -18,7 +18,7 @@ use super::{GoalProgress, GoalStep, KeyDriver};
 use crate::erasure::{DeletionError, ErasedResource, FindRemains, PurgeFiles, SearchedReplicas};
 use crate::error_response::ErrorResponse;
 use crate::lifecycle::save_upkeep;
-use crate::rpc::data::DataService;
+use crate::protocols::DataService;
 
 /// An erasure waits for those that began up to this much later, so that they share one rewrite.
 const MAX_SHARING_DELAY_MS: u64 = 3_600_000;

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 use crate::error_response::ErrorResponse;
 use crate::node::Node;
-use crate::rpc::data::DataService;
+use crate::protocols::DataService;
 pub(crate) use goal::{GoalProgress, GoalStep};
 pub(crate) use requests::{GoalRequest, Wish};
 

@@ -57,14 +57,15 @@ fn known_backup() -> (KnownBackup, Vec<u8>) {
         is_scheduled: true,
         header_checksum: Some(CHECKSUM),
         check: check().0,
-        recovery_keys: None,
+        recovery_keys: Some(Vec::new()),
     };
     pinned(
         backup,
         &[
-            b"\x98\xa6s3://b\xa2id\x01\x95\x02\x03\x04\x05\x06\x93\xa1p\xa1k\xa1v\xc3",
+            b"\x99\xa6s3://b\xa2id\x01\x95\x02\x03\x04\x05\x06\x93\xa1p\xa1k\xa1v\xc3",
             STORED_CHECKSUM,
             &check().1,
+            b"\x90",
         ],
     )
 }
@@ -74,9 +75,9 @@ fn reference() -> (BackupRef, Vec<u8>) {
         target: BackupTarget::Shared("s3://b".into()),
         id: "id".into(),
         header_checksum: CHECKSUM,
-        recovered_keys: None,
+        recovered_keys: Some(Vec::new()),
     };
-    pinned(reference, &[b"\x93\x81\xa6Shared\xa6s3://b\xa2id", STORED_CHECKSUM])
+    pinned(reference, &[b"\x94\x81\xa6Shared\xa6s3://b\xa2id", STORED_CHECKSUM, b"\x90"])
 }
 
 fn growing_backup() -> (GrowingBackup, Vec<u8>) {
