@@ -72,6 +72,12 @@ pub(crate) async fn run(
         let state = format!("keep both KEKs; {}", problem.state_text());
         return Err(problem.state(state));
     }
+    // A later command can join the goal with other KEKs, even with the same two in the opposite order.
+    let after = KekChange { survey: session.survey_with_leader().await?, ..change }.inspect().await?;
+    if after.kek != before.kek || !after.outdated.is_empty() {
+        let error = CliError::new(Code::OldKekNeeded, "the KEK of the cluster has changed again meanwhile");
+        return Err(error.state("keep both KEKs").hint("run this command again"));
+    }
     let leak = if followed.goal.leaked { Some(leak_view(session).await?) } else { None };
     let rewrapped_deks = !before.outdated.is_empty();
     let report = KekReport {

@@ -196,3 +196,24 @@ async fn the_commands_and_errors_match_their_transcripts() -> Result<()> {
     trial.operator.compare_with_golden()?;
     transcripts::compare_commands(&trial.operator.recorded()[errors..])
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn a_command_does_not_release_a_kek_to_which_another_command_has_returned() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let trial = Trial::with_backups("kek-rollback").await?;
+    let new = trial.new_kek("kek-2")?;
+    trial.set_keks(&NODES, &new, BUNDLED)?;
+    let line = format!("encryption replace-kek {YES}");
+    let first = trial.operator.command(&line, &[]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    trial.wait_for("encryption goal status", |it| it["data"]["goal"]["step"] == "replacing-deks").await?;
+    ensure!(trial.run("encryption goal pause")?["goal"]["state"] == "paused");
+    trial.set_keks(&NODES, BUNDLED, &new)?;
+    replace(&trial)?;
+    let output = first.wait_with_output()?;
+    ensure!(
+        !output.status.success() && !String::from_utf8_lossy(&output.stdout).contains("destroyed"),
+        "{output:?}"
+    );
+    Ok(())
+}
