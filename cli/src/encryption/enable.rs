@@ -44,8 +44,12 @@ pub(crate) async fn run(
     } else {
         "older data is encrypted"
     }])?;
-    let followed =
-        goal::pursue(session, &survey, Kind::Encrypt(Encrypt {}), args.rate.unwrap_or(rate)).await?;
+    // A request would resume the goal of another operator.
+    let other_goal = goal::current(session, &survey).await?.filter(|goal| is_done && !goal.encrypts);
+    let followed = match other_goal {
+        Some(goal) => goal::FollowedGoal { goal, problem: None },
+        None => goal::pursue(session, &survey, Kind::Encrypt(Encrypt {}), args.rate.unwrap_or(rate)).await?,
+    };
     let history = goal::succeeded_operations(session, &survey, &followed).await;
     let operation = |kind, was_reached: bool| {
         let found = history.iter().rfind(|it| it.kind == kind && it.changed == Some(true))?;

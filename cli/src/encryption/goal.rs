@@ -20,6 +20,7 @@ use crate::runner::leader::{expected_cluster_id, find_leader, leader_target};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// If one step has an obstacle for this long, the command ends. The cluster keeps trying.
 const PATIENCE: Duration = Duration::from_secs(60);
+const NEXT_ATTEMPT: Duration = Duration::from_secs(20);
 const MAX_SHOWN_OPERATIONS: u32 = 100;
 const WATCH: &str = "{cli} encryption goal status --watch   # follows it again";
 const GOES_ON: &str = "the cluster continues the work, also after a change of the leader";
@@ -34,6 +35,8 @@ pub(super) struct FollowedGoal {
 struct Follower<'a> {
     session: &'a Session,
     leader: CallTarget,
+    /// How long an obstacle that needs an operator must last before the command ends.
+    grace: Duration,
 }
 
 /// Sets the goal, and follows it until it ends, needs an operator, or the deadline passes.
@@ -51,7 +54,7 @@ pub(super) async fn pursue(
         ..v1::SetKeyGoalRequest::default()
     };
     session.set_unknown_outcome_hint("run the same command again");
-    let mut follower = Follower { session, leader: leader_target(survey) };
+    let mut follower = Follower::new(session, survey);
     loop {
         request.request_id = Bytes::copy_from_slice(session.new_request_id().as_bytes());
         let plan =
@@ -60,9 +63,10 @@ pub(super) async fn pursue(
         let goal =
             status.goal.ok_or_else(|| CliError::new(Code::Unexpected, "the leader returned no goal"))?;
         let begun = *request.begun_index.get_or_insert(goal.begun_index);
-        // Without a goal, the leader has changed before cluster version 2, or the goal has ended and another one has
-        // begun. The same request then continues the work, or finds it done.
-        if let Some(mut followed) = follower.follow(goal).await {
+        // A new leader lacks a goal from before cluster version 2. The same request then continues the work.
+        let is_replicated = goal.replicated;
+        let followed = follower.follow(goal.clone()).await;
+        if let Some(mut followed) = followed.or_else(|| is_replicated.then(|| superseded(goal))) {
             followed.goal.begun_index = begun;
             return Ok(followed);
         }
@@ -71,10 +75,28 @@ pub(super) async fn pursue(
 
 /// Follows a goal that another command has set. Returns why it has not finished.
 pub(super) async fn follow(session: &Session, survey: &Survey, goal: v1::KeyGoal) -> Option<CliError> {
-    Follower { session, leader: leader_target(survey) }.follow(goal).await?.problem
+    let followed = Follower::of_earlier_request(session, survey).follow(goal.clone()).await;
+    followed.unwrap_or_else(|| superseded(goal)).problem
 }
 
-impl Follower<'_> {
+/// The goal may have been cancelled, so its request must not be repeated.
+fn superseded(goal: v1::KeyGoal) -> FollowedGoal {
+    let error = CliError::new(Code::JobOver, "the goal has ended, and another one has begun")
+        .state("it is unknown whether the goal was reached or cancelled")
+        .hint("{cli} encryption history");
+    FollowedGoal { goal, problem: Some(error) }
+}
+
+impl<'a> Follower<'a> {
+    fn new(session: &'a Session, survey: &Survey) -> Self {
+        Self { session, leader: leader_target(survey), grace: Duration::ZERO }
+    }
+
+    /// The operator may have just removed an obstacle, so this waits for the next attempt of the leader.
+    fn of_earlier_request(session: &'a Session, survey: &Survey) -> Self {
+        Self { grace: NEXT_ATTEMPT, ..Self::new(session, survey) }
+    }
+
     async fn get(&mut self) -> Result<v1::KeyGoalStatus, CliError> {
         let plan = CallPlan { time_limit: TimeLimit::Write, ..CallPlan::read(self.leader.clone()) };
         let request = v1::GetKeyGoalRequest {};
@@ -96,8 +118,9 @@ impl Follower<'_> {
                 None => session.progress().say(view.activity()),
             }
             blocked_since = view.obstacle.as_ref().and(blocked_since.or(Some(session.elapsed())));
-            let is_stuck = blocked_since.is_some_and(|since| session.elapsed() > since + PATIENCE);
-            if view.is_over() || view.needs_operator || is_stuck || !session.sleep(POLL_INTERVAL).await {
+            let patience = if view.needs_operator { self.grace } else { PATIENCE };
+            let is_stuck = blocked_since.is_some_and(|since| session.elapsed() >= since + patience);
+            if view.is_over() || is_stuck || !session.sleep(POLL_INTERVAL).await {
                 return Some(FollowedGoal { problem: problem(&view), goal });
             }
             let status = match self.get().await {
@@ -168,7 +191,7 @@ pub(super) async fn succeeded_operations(
 }
 
 pub(super) async fn current(session: &Session, survey: &Survey) -> Result<Option<v1::KeyGoal>, CliError> {
-    Ok(Follower { session, leader: leader_target(survey) }.get().await?.goal)
+    Ok(Follower::new(session, survey).get().await?.goal)
 }
 
 pub(super) async fn run(session: &Session, command: &GoalCommand) -> CommandResult<GoalReport> {
@@ -182,7 +205,7 @@ pub(super) async fn run(session: &Session, command: &GoalCommand) -> CommandResu
 
 async fn status(session: &Session, follows: bool) -> CommandResult<GoalReport> {
     let survey = find_leader(session, None).await?;
-    let mut follower = Follower { session, leader: leader_target(&survey) };
+    let mut follower = Follower::of_earlier_request(session, &survey);
     let report = |goal: Option<&v1::KeyGoal>, rewrite: Option<&v1::Job>| GoalReport {
         cluster_name: survey.cluster_name.clone(),
         goal: goal.map(GoalView::from),

@@ -30,6 +30,8 @@ const GOAL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_DELAY: Duration = Duration::from_secs(60);
 /// An operator may be waiting for a goal.
 const MAX_GOAL_DELAY: Duration = Duration::from_secs(5);
+/// `elastickv-admin` waits a little longer before it reports an obstacle that the operator may have removed.
+const MAX_LASTING_DELAY: Duration = Duration::from_secs(15);
 
 #[derive(derive_more::Debug)]
 #[debug("KeyDriver")]
@@ -127,7 +129,7 @@ impl KeyDriver {
         let progress = self.pursue(goal).await;
         let pace = match &progress.obstacle {
             None => Pace::Busy,
-            Some(obstacle) if obstacle.is_lasting => Pace::BackOff(MAX_DELAY),
+            Some(obstacle) if obstacle.is_lasting => Pace::BackOff(MAX_LASTING_DELAY),
             Some(_) => Pace::BackOff(MAX_GOAL_DELAY),
         };
         let is_in_the_way = progress.step.changes_deks();

@@ -57,11 +57,11 @@ impl KeyDriver {
         }
         let unfinished = last.filter(|goal| !goal.phase.is_over());
         let is_new = unfinished.is_none();
-        let is_continued = begun.is_some();
         let begun = begun.map_or(view.applied, |earlier| earlier.min(view.applied));
         let mut goal = KeyGoal {
             origin,
-            begun: unfinished.as_ref().map_or(begun, |goal| goal.begun),
+            // An earlier start would adopt the erasures of a cancelled goal.
+            begun: unfinished.as_ref().map_or(view.applied, |goal| goal.begun),
             requested: view.applied,
             rate: rate.or(unfinished.as_ref().and_then(|goal| goal.rate)),
             phase: GoalPhase::Running,
@@ -79,8 +79,6 @@ impl KeyDriver {
             }
             Wish::ReplaceDeks => goal.replaces_deks_until = goal.replaces_deks_until.or(Some(begun)),
             Wish::ReplaceKek { is_leaked } => goal.kek = Some(self.kek_goal(goal.kek, is_leaked).await?),
-            // The cluster has the record of the first request.
-            Wish::Erase(_) if is_continued => {}
             // Without its goal, the record has no effect.
             Wish::Erase(resource) => self.request_erasure(&view.control, &goal, resource).await?,
         }
