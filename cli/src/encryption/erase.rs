@@ -48,11 +48,18 @@ pub(crate) async fn run(
                 .problem
         }
     };
-    problem.map_or(Ok(()), Err)?;
-    let survey = session.survey_with_leader().await?;
-    let receipt = state(session, &survey, resource, false).await;
     let unfinished = "some or all of the data may be deleted, but there is no receipt yet";
-    match receipt.map_err(|error| error.state(unfinished))? {
+    let last_state = async { state(session, &session.survey_with_leader().await?, resource, false).await };
+    let state = match (last_state.await, problem) {
+        // Another part of the goal can have a problem although this erasure has finished.
+        (Ok(state @ State::Receipt(_)), _) | (Ok(state), None) => state,
+        (Err(error), None) => return Err(error.state(unfinished)),
+        (_, Some(problem)) => {
+            let state = format!("{unfinished}; {}", problem.state_text());
+            return Err(problem.state(state));
+        }
+    };
+    match state {
         State::Receipt(receipt) => Ok(output(survey, resource, receipt, true)),
         State::Plan(plan) if !plan.earlier_refusal.is_empty() => {
             Err(CliError::new(Code::ErasureRefused, plan.earlier_refusal).state(unfinished))

@@ -163,8 +163,7 @@ impl KeyDriver {
         progress: &mut GoalProgress,
     ) -> Result<(), Obstacle> {
         let mut kek = goal.kek;
-        let has_erasures = view.control.goals.erasures_of(goal).any(|erasure| !erasure.is_over());
-        if let Some(kek) = kek.as_mut().filter(|kek| kek.backups.is_none()) {
+        if let Some(kek) = &mut kek {
             if !kek.has_erased_wrappings {
                 self.enter(GoalStep::ErasingFiles, progress);
                 self.erase_wrappings(view.control.control_index.unwrap_or_default()).await?;
@@ -178,6 +177,12 @@ impl KeyDriver {
                     return leak.backup_problem.map_or(Ok(()), |problem| Err(Obstacle::transient(problem)));
                 }
             }
+        }
+        // A backup that the nodes cannot reach must not stop the erasures.
+        if view.control.goals.erasures_of(goal).any(|erasure| !erasure.is_over()) {
+            return self.advance_erasures(&view.control, goal, progress).await;
+        }
+        if let Some(kek) = &mut kek {
             self.enter(GoalStep::WrappingBackups, progress);
             self.check_successor(*kek).await?;
             let backups = progress.backups.insert(self.rewrap_backups().await?);
@@ -194,12 +199,6 @@ impl KeyDriver {
                 self.update_goal(goal, KeyGoal { kek: Some(again), ..goal.clone() }).await?;
                 return Err(obstacle);
             }
-            if has_erasures {
-                return Ok(self.update_goal(goal, KeyGoal { kek: Some(*kek), ..goal.clone() }).await?);
-            }
-        }
-        if has_erasures {
-            return self.advance_erasures(&view.control, goal, progress).await;
         }
         self.enter(GoalStep::CheckingMembers, progress);
         let behind = self.operations.members_behind(view.control.control_index.unwrap_or_default()).await;
