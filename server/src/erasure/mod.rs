@@ -24,7 +24,7 @@ use crate::row_formats::ProtocolRows;
 
 /// If the resource has data after this many deletions, clients still write to it.
 const MAX_ATTEMPTS: usize = 5;
-const MAX_COPIES: usize = 32;
+pub(crate) const MAX_COPIES: usize = 32;
 
 #[derive(Clone, derive_more::Debug)]
 pub(crate) enum ErasedResource {
@@ -148,7 +148,7 @@ impl DataService {
 
     /// The copies in the cluster that its definitions show.
     pub(crate) async fn copies(&self, resource: &ErasedResource) -> Result<Vec<String>, DeletionError> {
-        let Some((kind, name)) = resource.container() else { return Ok(Vec::new()) };
+        let Some((kind, name)) = resource.container() else { return Ok(self.boundaries(resource)) };
         let rows = &self.current_rows();
         let hasher = self.node.store.names().hasher().await?;
         let mut copies = match kind {
@@ -161,6 +161,16 @@ impl DataService {
             copies.push(format!("{more} more"));
         }
         Ok(copies)
+    }
+
+    /// A range can begin at a key of a gRPC client. The keys of the other protocols have no names at such places.
+    fn boundaries(&self, resource: &ErasedResource) -> Vec<String> {
+        let ErasedResource::Prefix(prefix) = resource else { return Vec::new() };
+        let catalog = self.node.store.groups().catalog();
+        let is_inside = |start: &[u8]| start.starts_with(prefix.as_bytes()) && start.len() > prefix.len();
+        let has_boundary = catalog.ranges().any(|range| is_inside(&range.span.start));
+        let text = "the range boundaries, which had names of its keys; run `range merge`, and erase it again";
+        Vec::from_iter(has_boundary.then(|| text.to_owned()))
     }
 
     /// Fails if the resource is protected.

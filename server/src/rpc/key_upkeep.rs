@@ -191,7 +191,7 @@ impl KeyUpkeepService {
             kek_is_replaced: self.runner.node.store.kek().is_some_and(|now| now.identity() != kek.identity()),
             members: members.collect(),
             backups: backups.collect(),
-            copies: erasure.copies.clone(),
+            copies: evidence.copies,
         }))
     }
 

@@ -17,7 +17,7 @@ const CHECKS: [&str; 3] = [
 const UNKNOWN: [&str; 5] = [
     "copies that clients have made, including exports",
     "tables, buckets, databases and prefixes from `backup restore --as`",
-    "backups that were copied or deleted, or that the cluster no longer lists",
+    "backups that were copied or deleted, and other targets, such as the source of a restore",
     "remains in a backup that began within minutes after an earlier deletion",
     "the disks of removed members, and snapshots of any disk",
 ];
@@ -44,7 +44,7 @@ pub struct ErasureReceipt {
     pub backups: Vec<KeptBackup>,
     /// These backups may have them.
     pub unchecked_backups: Vec<KeptBackup>,
-    /// The copies in the cluster that were known at the request. They were not erased.
+    /// The copies in the cluster that are known, or were known at the request. They were not erased.
     pub copies: Vec<String>,
     /// Free disk blocks can have the old files, and the retired DEKs that this KEK has wrapped.
     pub free_blocks_kek: KekView,
@@ -158,7 +158,8 @@ impl Report for ErasureReceipt {
             .line(format!("Requested at {} by {}{reason}", self.requested_at, self.actor))
             .line(format!("Deleted at {}{absent}", self.deleted_at))
             .line(format!("Finished at {}", self.finished_at))
-            .line(format!("Retired DEKs: {keys}"));
+            .line(format!("Retired DEKs: {keys}"))
+            .line("This covers nothing that was written after the deletion. --again erases that.");
         let members = self.members.iter().map(|member| {
             format!(
                 "{} has searched {} at {}",

@@ -24,7 +24,7 @@ pub struct WantedRows<'a> {
     pub requested_at: Timestamp,
     pub leftovers: &'a SpanSet,
     pub written_until: Timestamp,
-    /// A backup from after this timestamp cannot have the rows.
+    /// A backup from after this timestamp can have only copies: the DynamoDB backups of a table.
     pub removed_at: Timestamp,
 }
 
@@ -90,7 +90,7 @@ impl Backups {
         }
         let targets = known.iter().filter(is_reachable).map(|backup| &backup.target);
         for url in BTreeSet::from_iter(targets.chain(state.settings().map(|schedule| &schedule.target))) {
-            match self.search_target(url, wanted).await {
+            match self.search_target(url, &known, wanted).await {
                 Ok(found) => {
                     findings
                         .extend(found.into_iter().map(|(id, problem)| state.finding(url, &id, problem, now)));
@@ -105,13 +105,23 @@ impl Backups {
     async fn search_target(
         &self,
         url: &str,
+        known: &[&KnownBackup],
         wanted: &WantedRows<'_>,
     ) -> Result<Vec<(String, Option<String>)>> {
         let repository = self.repository(&BackupTarget::Shared(url.to_owned()))?;
         let mut found = Vec::new();
-        for Listed { id, description, .. } in repository.list().await? {
+        let listing = repository.list().await?;
+        // An empty mount point looks like an empty target.
+        for backup in known.iter().filter(|backup| backup.target == url && !backup.check.is_deleted) {
+            if listing.iter().all(|listed| listed.id != backup.id) {
+                found.push((backup.id.clone(), Some("the target does not list it".to_owned())));
+            }
+        }
+        for Listed { id, description, .. } in listing {
             let search = async |description: Description| {
-                if description.header.from > wanted.removed_at {
+                let may_have_copies = matches!(wanted.container, Some((ContainerKind::Table, _)));
+                let is_searched = may_have_copies && description.summary().is_some();
+                if description.header.from > wanted.removed_at && !is_searched {
                     return Ok(false);
                 }
                 if description.summary().is_none() {

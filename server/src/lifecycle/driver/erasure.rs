@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_backup::{BackupFinding, BackupState, WantedRows};
+use elastickv_backup::{BackupFinding, BackupState, ContainerKind, WantedRows};
 use elastickv_fsm::{
     ClusterVersion, ControlState, Deletion, Erasure, ErasureStage, KeyGoal, MAX_ERASURES, Purge, UnixMillis,
     UpkeepChange,
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::{GoalProgress, GoalStep, KeyDriver};
-use crate::erasure::{DeletionError, ErasedResource, FindRemains, PurgeFiles, SearchedReplicas};
+use crate::erasure::{DeletionError, ErasedResource, FindRemains, MAX_COPIES, PurgeFiles, SearchedReplicas};
 use crate::error_response::ErrorResponse;
 use crate::lifecycle::save_upkeep;
 use crate::protocols::DataService;
@@ -40,6 +40,8 @@ pub(crate) struct ErasurePlan {
 pub(crate) struct ErasureEvidence {
     pub members: Vec<(NodeName, SearchedReplicas)>,
     pub backups: Vec<BackupFinding>,
+    /// Those at the request, and the current ones.
+    pub copies: Vec<String>,
 }
 
 fn refusal(text: impl Into<String>) -> ErrorResponse {
@@ -111,17 +113,18 @@ impl KeyDriver {
             return Err(refusal(format!("the goal has {MAX_ERASURES} erasures; wait until it has ended")));
         }
         let ErasurePlan { exists, mut copies } = self.plan_erasure(&resource).await?;
-        let earlier = control.goals.erasure_of(&resource).filter(|earlier| !exists && !earlier.is_over());
-        if let Some(earlier) = earlier {
-            // The definition that has named them is deleted.
-            copies.clone_from(&earlier.copies);
+        let earlier = control.goals.erasure_of(&resource);
+        // These copies were known from a definition that is now deleted.
+        if matches!(parse(&resource)?.container(), Some((ContainerKind::Queue | ContainerKind::Bucket, _))) {
+            add_copies(&mut copies, earlier.iter().flat_map(|earlier| earlier.copies.clone()));
+            copies.truncate(MAX_COPIES + 1);
         }
         let erasure = Erasure {
             origin: goal.origin.clone(),
             requested: goal.requested,
             has_existed: exists || earlier.is_some_and(|earlier| earlier.has_existed),
             copies,
-            stage: earlier.map_or(ErasureStage::Requested, |earlier| earlier.stage.clone()),
+            stage: ErasureStage::Requested,
             resource,
         };
         save_upkeep(&self.node, UpkeepChange::Erasure(Box::new(erasure))).await
@@ -255,8 +258,10 @@ impl KeyDriver {
             removed_at: Timestamp::from_unix_ms(finished.get()),
         };
         let backups = self.backups.search(&wanted).await?;
+        let mut copies = erasure.copies.clone();
+        add_copies(&mut copies, self.protocols()?.copies(&resource).await?);
         self.check_no_restore()?;
-        Ok(ErasureEvidence { members, backups })
+        Ok(ErasureEvidence { members, backups, copies })
     }
 }
 
@@ -264,4 +269,12 @@ fn first_remains(members: &[(NodeName, SearchedReplicas)]) -> Option<String> {
     let found = members.iter().find_map(|(name, searched)| Some((name, searched.remains_in?)));
     let (name, group) = found.filter(|_| !SafetyRule::EraseOldVersions.is_disabled())?;
     Some(format!("{name} still has old versions in group {group}"))
+}
+
+fn add_copies(copies: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
+    for copy in more {
+        if !copies.contains(&copy) {
+            copies.push(copy);
+        }
+    }
 }

@@ -178,3 +178,32 @@ dynamodb.update_table(TableName='shop', DeletionProtectionEnabled=False)",
     trial.operator.compare_with_golden()?;
     transcripts::compare_commands(&trial.operator.recorded()[errors..])
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn the_receipt_stays_true_after_a_cancellation_and_with_an_empty_mount_point() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let trial = start("erasure-cancelled", QUICK_ERASURE).await?;
+    let erase = format!("encryption erase kv:shop/* {YES}");
+    trial.run("range split shop/jane")?;
+    trial.run("kv put shop/first value")?;
+    trial.begin_goal("encryption erase kv:shop/*").await?;
+    trial.wait_for("encryption goal status", |it| it["data"]["goal"]["step"] == "collecting-garbage").await?;
+    trial.run("encryption goal cancel")?;
+
+    trial.run("kv put shop/second value")?;
+    let other = trial.path("other");
+    let backup = trial.run(&format!("backup create file://{}", other.display()))?["id"].take();
+    let backup = backup.as_str().context("no id")?;
+    trial.run(&format!("encryption replace-deks {YES}"))?;
+    ensure!(trial.has_value("shop/second", "value")?, "another goal has continued the erasure");
+    trial.run("kv delete shop/second")?;
+    let receipt = trial.run(&format!("{erase} --again"))?;
+    ensure!(ids(&receipt["backups"]).contains(backup), "{receipt}");
+    ensure!(receipt["copies"].to_string().contains("range boundaries"), "{receipt}");
+
+    trial.shell("mv other unmounted && mkdir other")?;
+    let receipt = trial.run(&erase)?;
+    ensure!(ids(&receipt["unchecked_backups"]).contains(backup), "{receipt}");
+    Ok(())
+}
