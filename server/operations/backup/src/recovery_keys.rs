@@ -2,7 +2,7 @@
 //!
 //! No wrapped key is ever deleted, because a mistake in the settings of one node would destroy the way to recover.
 
-use elastickv_repository::Result;
+use elastickv_repository::{Description, Result};
 
 use crate::service::Backups;
 use crate::state::{BackupState, GrowingBackup, KnownBackup, recorded_keys};
@@ -29,6 +29,20 @@ impl Backups {
             .await?;
         }
         Ok(())
+    }
+
+    /// The next round then writes the lost objects again.
+    pub(crate) async fn forget_missing_recovery_keys(&self, found: &Description) -> Result<()> {
+        self.save(|state| {
+            if let Some(known) = state.backup_mut(&found.header.id) {
+                known
+                    .recovery_keys
+                    .iter_mut()
+                    .for_each(|keys| keys.retain(|key| found.recovery_keys.contains(key)));
+                known.recovery_keys.take_if(|keys| keys.is_empty());
+            }
+        })
+        .await
     }
 
     pub(crate) fn has_removed_recovery_key(&self, state: &BackupState, backup: &GrowingBackup) -> bool {

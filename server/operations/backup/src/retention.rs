@@ -151,6 +151,7 @@ impl Backups {
         Summary { until, full_bytes, .. }: Summary,
     ) -> Result<Timestamp> {
         let backup = self.open_complete(reference).await?;
+        self.forget_missing_recovery_keys(backup.description()).await?;
         let contents = backup.contents(Moment::Timestamp(until)).await?;
         let progress = CopyProgress::default();
         // A verification can take hours, so it must not count as a step of background work, for which others wait.

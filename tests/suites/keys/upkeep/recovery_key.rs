@@ -65,6 +65,10 @@ async fn a_recovery_key_restores_five_protocols_after_a_change_and_the_loss_of_t
         run(decrypt.current_dir(lost.operator.home()))?;
     }
 
+    let object = wrapped.last().context("no object")?;
+    fs::remove_file(object)?;
+    wait::until_true("a verification to repair the object", TIMEOUT, async || object.exists()).await?;
+
     // Only the settings name the keys. An object in the target does not.
     let planted = wrapped.first().context("no object")?.with_file_name(public_key("stranger.txt")?.trim());
     fs::write(planted.with_extension("age"), "")?;
