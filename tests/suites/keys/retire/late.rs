@@ -13,7 +13,7 @@ use elastickv_tests::wait::TIMEOUT;
 use super::{
     IN_SYNC_CHECK, LEADER, PAUSED, RetireBlockers, RetirementTest, on_all_members, on_member, pair, union,
 };
-use crate::keys::admin::{CONFIRM_FLAGS, only_key};
+use crate::keys::admin::only_key;
 use crate::keys::common::{replace_flags, start_and_settle};
 
 /// At this failpoint, the leader has encrypted some writes but has not sent them to any other node.
@@ -76,7 +76,7 @@ async fn check_key_floor(test: &RetirementTest, old: u32) -> Result<RetireBlocke
         leader.release(STEP_DUE)?;
         result
     };
-    let (found, missing_in_floor) = tokio::join!(test.problems(old, CONFIRM_FLAGS), missing_in_floor);
+    let (found, missing_in_floor) = tokio::join!(test.attempt_once(old), missing_in_floor);
     paused.release(COMMITTED)?;
     missing_in_floor?;
     ensure!(paused.count(COMMITTED, "held")? == before.1 + 1, "the member was not paused");

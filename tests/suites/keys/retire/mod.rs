@@ -162,12 +162,16 @@ impl RetirementTest {
         Ok(())
     }
 
-    /// Try to retire the key, and return the problems. If a member has not applied the latest entry yet, try again.
     /// With `--no-wait`, the command takes no counts and no snapshots.
+    async fn attempt_once(&self, key: u32) -> Result<RetireBlockers> {
+        let flags = format!("{CONFIRM_FLAGS} --no-wait --op-id {}", uuid::Uuid::now_v7());
+        wait::until("the refusal", TIMEOUT, || self.problems(key, &flags)).await
+    }
+
+    /// Try to retire the key, and return the problems. If a member has not applied the latest entry yet, try again.
     async fn try_retire(&self, key: u32) -> Result<RetireBlockers> {
         wait::until("all members to be in sync", TIMEOUT, || async {
-            let flags = format!("{CONFIRM_FLAGS} --no-wait --op-id {}", uuid::Uuid::now_v7());
-            let found = wait::until("the refusal", TIMEOUT, || self.problems(key, &flags)).await?;
+            let found = self.attempt_once(key).await?;
             ensure!(!found.iter().any(|(_, check, _)| check == IN_SYNC_CHECK), "{found:?}");
             Ok(found)
         })
