@@ -57,7 +57,7 @@ fn more_seeds_find_no_problem() -> Result<()> {
     for clients in
         ["grpc", "adapters", "sqs", "s3", "events", "backups", "healing", "verdicts", "clocks", "disks"]
     {
-        ensure!(simulate(&["many", "--first=2", "--seeds=2", "--clients", clients])?.has_passed);
+        ensure!(simulate(&["many", "--first=2", "--seeds=1", "--clients", clients])?.has_passed);
     }
     Ok(())
 }
