@@ -152,7 +152,9 @@ dynamodb.update_table(TableName='shop', DeletionProtectionEnabled=False)",
         .await?;
     trial.expect_failure(&format!("{} --deadline 5s", erase("table:shop")), "OperationGoesOn", "n3")?;
     trial.nodes[2].start()?;
-    ensure!(trial.run(&erase("table:shop"))?["copies"].to_string().contains("monday"));
+    let copies = trial.run(&erase("table:shop"))?["copies"].to_string();
+    let (_, backup) = copies.split_once("monday (table/shop/backup/").context("the copy is not named")?;
+    trial.operator.add_placeholder(backup.trim_end_matches([')', '"', ']']), "ID");
     trial.nodes[2].terminate(TIMEOUT).await?;
     trial.wait_for(&erase("table:shop"), |it| it["error"]["name"] == "ErasureRefused").await?;
     trial.expect_failure(&erase("table:shop"), "ErasureRefused", "n3")?;
