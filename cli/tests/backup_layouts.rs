@@ -97,7 +97,7 @@ fn backups_and_restores() {
         objects: Decimal(6_288),
         rows: Decimal(41_205),
     };
-    check_report("backup-verify", VerifyReport { backups: vec![verified] });
+    check_report("backup-verify", VerifyReport { used_recovery_key: false, backups: vec![verified] });
     let effects = vec!["table orders: the setting TimeToLive is removed".to_owned()];
     check_report("backup-restore", RestoreReport { effects, ..restored("table orders") });
     let drill = DrillReport {

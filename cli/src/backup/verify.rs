@@ -49,9 +49,10 @@ pub(crate) async fn run(session: &Session, args: &VerifyArgs) -> CommandResult<V
         // A damaged backup must not hide the intact ones.
         failures.extend(verified.await.err().map(|error| (listed.id, error)));
     }
+    let used_recovery_key = matches!(opener, BackupOpener::Recovery(_));
     match summarize(failures).map(|error| error.fill("TARGET", quoted(&target.to_string()))) {
         Some(error) if backups.is_empty() => Err(error),
-        problem => Ok(CommandOutput::read(VerifyReport { backups }).with_problem(problem)),
+        problem => Ok(CommandOutput::read(VerifyReport { used_recovery_key, backups }).with_problem(problem)),
     }
 }
 

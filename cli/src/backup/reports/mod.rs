@@ -527,6 +527,8 @@ impl Report for BackupsReport {
 /// The backups whose objects are all intact.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct VerifyReport {
+    #[serde(skip)]
+    pub used_recovery_key: bool,
     pub backups: Vec<VerifiedBackup>,
 }
 
@@ -544,6 +546,8 @@ impl Report for VerifyReport {
 
     fn table(&self) -> Table {
         let result = |verified: &VerifiedBackup| match verified.backup.kek {
+            // Anybody can encrypt for a public key.
+            Some(_) if self.used_recovery_key => Cell::new(Tone::Good, "intact; writer not checked"),
             Some(_) => Cell::new(Tone::Good, "intact and authentic"),
             None => Cell::new(Tone::Warn, "intact; not encrypted"),
         };
