@@ -61,7 +61,7 @@ impl GroupHandle {
         self.supervisor().start("lag", async move {
             loop {
                 group.inner.commits.lock().add(group.committed());
-                group.inner.snapshots.end_idle_streams();
+                group.inner.snapshots.end_idle_streams(group.is_leader());
                 periodic::sleep(SAMPLE_INTERVAL).await;
             }
         });

@@ -87,7 +87,14 @@ impl Snapshots {
     }
 
     /// Must be called once per second.
-    pub fn end_idle_streams(&self) {
+    pub fn end_idle_streams(&self, is_leader: bool) {
+        let has_streams = !self.streams.lock().is_empty();
+        // If a view has filled the disk of a leader, that node steps down, and the receiver turns to the next leader.
+        if has_streams && !is_leader && self.free_bytes() < self.reserve {
+            for stream in self.streams.lock().values() {
+                stream.seconds_left.fetch_min(FINAL_SECONDS, Ordering::Relaxed);
+            }
+        }
         let ended = Vec::from_iter(
             self.streams
                 .lock()

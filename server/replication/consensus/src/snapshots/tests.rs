@@ -82,6 +82,22 @@ fn single_file(dir: &Path) -> PathBuf {
     files.remove(0)
 }
 
+#[test]
+fn a_former_leader_with_a_full_disk_soon_ends_a_stream_that_has_no_reader() {
+    let lifetime_in_seconds = |reserve, is_leader| {
+        let dir = tempfile::tempdir().unwrap();
+        let local =
+            Snapshots::open(group(), dir.path(), SystemFiles::shared(), SystemRandom::shared(), reserve);
+        let (local, member) = (local.unwrap(), replica(NodeKeys::none()));
+        built_of(&member, &local, 5);
+        let file = local.build_with(&member, 0, SnapshotContent::Streamed).unwrap();
+        std::iter::from_fn(|| local.can_send(&file).then(|| local.end_idle_streams(is_leader))).count()
+    };
+    assert_eq!(lifetime_in_seconds(u64::MAX, false), 5);
+    assert_eq!(lifetime_in_seconds(u64::MAX, true), 60);
+    assert_eq!(lifetime_in_seconds(0, false), 60);
+}
+
 /// Without steps, a build would not reach the failing sync.
 #[test]
 fn a_build_syncs_in_steps_and_leaves_no_file_after_a_failed_step() {
