@@ -145,13 +145,10 @@ async fn compare(
     let mut are_all_steady = true;
     for (group, experience) in samples.keys().zip(&experiences) {
         let verdict = health.group(*group);
-        // A verdict of success must not be excused by the failures that the clients then reveal. But on a simulated disk,
-        // an entry can join a stalled sync that is about to end, and then seems only slow.
-        let may_pass = verdict.has_failed()
-            || (verdict.availability == Availability::Slow && ailments.contains(&Ailment::StalledDisk));
+        // A verdict of success must not be excused by the failures that the clients then reveal.
         let has_changed = |later: &Health| {
             let now = later.group(*group);
-            now.leader != verdict.leader || (may_pass && now.availability != verdict.availability)
+            now.leader != verdict.leader || (verdict.has_failed() && now.availability != verdict.availability)
         };
         if later.iter().any(has_changed) {
             report.work.add("changing verdicts", 1);
@@ -190,7 +187,10 @@ fn is_true(verdict: Availability, experience: &Experience) -> bool {
 fn check_readiness(answers: &[DescribeResponse], health: &Health, experiences: &[Experience]) -> Result<()> {
     let ready = Vec::from_iter(answers.iter().filter(|node| node.ready).map(|node| &node.node_name));
     let readable = experiences.iter().filter(|experience| experience.can_read).count();
-    ensure!(readable > 0 || ready.is_empty(), "a false verdict: all reads fail, but {ready:?} are ready");
+    ensure!(
+        readable > 0 || ready.is_empty(),
+        "a false verdict: all reads fail, but {ready:?} are ready: {health:?}"
+    );
     let has_working_node = answers.iter().any(|node| !node.disk.is_some_and(|disk| disk.full));
     let is_one_group_down = readable > 1 && readable + 1 >= experiences.len();
     ensure!(

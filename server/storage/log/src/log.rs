@@ -279,10 +279,14 @@ impl Log {
         let work = state.refusal().map_or(Ok(()), Err).and_then(|()| change(&mut state));
         match work {
             Ok(work) => {
+                let follows_fixed_sync =
+                    !state.queue.is_empty() && !self.open.log_dir.files.simulated_sync_time().is_zero();
                 state.enqueue(work, done);
                 drop(state);
                 self.open.shared.wake.notify_one();
-                self.open.write_simulated();
+                if !follows_fixed_sync {
+                    self.open.write_simulated();
+                }
             }
             Err(refusal) => {
                 drop(state);
@@ -330,15 +334,29 @@ impl Log {
 }
 
 impl OpenLog {
-    /// Most syncs take a millisecond, and a few stall.
+    /// Unless the disk has a fixed sync time, most syncs take a millisecond, and a few stall.
     async fn write_after_simulated_sync(self: Arc<Self>) {
-        let longest = if random::fast_u64().is_multiple_of(200) { 300 } else { 1 };
-        task::sleep(
-            Duration::from_millis(1 + random::fast_u64() % longest)
-                + self.log_dir.files.simulated_sync_time(),
-        )
-        .await;
-        self.write_simulated();
+        loop {
+            let mut time = self.log_dir.files.simulated_sync_time();
+            // As on a real disk, a sync of fixed length does not cover the calls that arrive while it runs.
+            let mut first_later = self.shared.state.lock().calls;
+            if time.is_zero() {
+                let longest = if random::fast_u64().is_multiple_of(200) { 300 } else { 1 };
+                time = Duration::from_millis(1 + random::fast_u64() % longest);
+                first_later = u32::MAX;
+            }
+            task::sleep(time).await;
+            let later = Vec::from_iter(
+                self.shared.state.lock().queue.extract_if(.., |call| call.number >= first_later),
+            );
+            self.write_simulated();
+            if later.is_empty() {
+                return;
+            }
+            let queue = &mut self.shared.state.lock().queue;
+            queue.extend(later);
+            queue.sort_by_key(|call| call.number);
+        }
     }
 
     /// Has no effect outside of a simulated cluster.
