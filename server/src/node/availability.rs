@@ -81,13 +81,13 @@ impl Node {
             Some(own) => {
                 !has_lasting_outage(own.handle()) && !self.follows_leader_without_quorum(own.handle())
             }
-            None => self.store.reaches_majority(id),
+            None => self.store.may_have_quorum(id),
         }
     }
 
     /// A leader without a quorum still sends a heartbeat now and then, so its followers keep hearing from it.
     fn follows_leader_without_quorum(&self, group: &GroupHandle) -> bool {
-        group.commit_status().state == CommitState::Overdue && !self.store.reaches_majority(group.id())
+        group.commit_status().state == CommitState::Overdue && !self.store.may_have_quorum(group.id())
     }
 
     /// Whether other members have heard from a leader of the control group, long after this node has lost it.

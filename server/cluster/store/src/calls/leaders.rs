@@ -21,6 +21,8 @@ pub(super) struct Leaders {
     hints: Mutex<HashMap<GroupId, FullNodeId>>,
     /// The members that have not answered a call, and no test of the link since then.
     pub unreachable: Mutex<BTreeSet<FullNodeId>>,
+    /// The groups for which the last search has found no leader. It is empty while the control group commits.
+    pub leaderless: Mutex<BTreeSet<GroupId>>,
     /// When the test of a link has last reached a member that hears from a leader of the control group.
     pub control_leader_heard: Mutex<Option<Instant>>,
     /// All calls that wait for the same leader share its checks.
@@ -43,6 +45,7 @@ impl Leaders {
             groups,
             hints: Mutex::default(),
             unreachable: Mutex::default(),
+            leaderless: Mutex::default(),
             control_leader_heard: Mutex::default(),
             checks: Mutex::default(),
         }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use elastickv_consensus::CommitState;
 use elastickv_sys::periodic;
 use elastickv_types::{FullNodeId, GroupId};
 use futures_util::future::join_all;
@@ -16,6 +17,7 @@ use super::procedure::{Call, Procedure};
 use crate::error::StoreError;
 
 const LINK_TEST_INTERVAL: Duration = Duration::from_secs(1);
+const LEADER_SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Asks a member which node leads a group.
 pub(super) struct FindLeader;
@@ -47,6 +49,41 @@ pub(super) async fn test_links(router: Router) {
             suspect_link(&router, node);
         }
     }
+}
+
+/// While the control group shows no commit, finds the groups that have no leader with a quorum. Their voters may all
+/// answer this node, but not each other.
+pub(super) async fn search_leaders(router: Router) {
+    let control = router.groups().control().handle();
+    loop {
+        periodic::sleep(LEADER_SEARCH_INTERVAL).await;
+        let is_in_doubt =
+            matches!(control.commit_status().state, CommitState::Overdue | CommitState::NoWorkingLeader);
+        let mut groups = Vec::new();
+        if is_in_doubt {
+            groups.extend(router.groups().catalog().groups_in_use().chain([GroupId::CONTROL]));
+        }
+        let limit = control.config().election_timeout;
+        let led = join_all(groups.iter().map(|group| has_leader(&router, *group, limit))).await;
+        let leaderless = groups.into_iter().zip(led).filter_map(|(group, is_led)| (!is_led).then_some(group));
+        *router.leaders().leaderless.lock() = leaderless.collect();
+    }
+}
+
+/// A follower still names a leader that has lost its quorum, but that leader does not name itself. A leader that does
+/// not answer this node counts only if another voter follows it.
+async fn has_leader(router: &Router, group: GroupId, limit: Duration) -> bool {
+    let voters = router.voters_of(group);
+    let answers =
+        join_all(voters.iter().map(|voter| router.call_member(&FindLeader, *voter, &group, limit))).await;
+    let denies = |leader| {
+        voters.iter().zip(&answers).any(|(voter, answer)| *voter == leader && matches!(answer, Ok(None)))
+    };
+    let named =
+        voters.iter().zip(&answers).filter_map(|(voter, answer)| Some((*voter, (*answer.as_ref().ok()?)?)));
+    named
+        .filter(|(voter, leader)| *voter != router.me() || voter == leader)
+        .any(|(_, leader)| !denies(leader))
 }
 
 /// Tests the link to a member again, if it has failed recently.

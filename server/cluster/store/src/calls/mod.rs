@@ -31,7 +31,7 @@ use serde::de::DeserializeOwned;
 use crate::error::{ErrorKind, StoreError};
 use crate::groups::{Group, Groups};
 use leaders::Leaders;
-use links::{FindLeader, test_links};
+use links::{FindLeader, search_leaders, test_links};
 use procedure::Addressee;
 use serve::EncodedProcedure;
 
@@ -88,6 +88,7 @@ impl Router {
         }));
         router.register(Arc::new(FindLeader));
         router.supervisor().start("link tests", test_links(router.clone()));
+        router.supervisor().start("leader search", search_leaders(router.clone()));
         router
     }
 
@@ -245,20 +246,25 @@ impl Router {
         self.leaders().control_leader_heard.lock().map(|heard| heard.elapsed())
     }
 
-    /// Whether most voters of a group have answered the last test of their link.
-    pub fn reaches_majority(&self, group: GroupId) -> bool {
-        let voters = match self.groups().catalog().groups.get(&group) {
-            Some(data_group) => {
-                let joined =
-                    data_group.replicas.iter().filter(|(_, replica)| replica.state != ReplicaState::Joining);
-                Vec::from_iter(joined.map(|(node, _)| *node))
-            }
-            None => self.members().iter().filter(|member| member.is_voter).map(|member| member.id).collect(),
-        };
+    /// Whether most voters of a group have answered the last test of their link, and are not known to lack a leader.
+    pub fn may_have_quorum(&self, group: GroupId) -> bool {
+        let voters = self.voters_of(group);
         let is_reached = |node: &&FullNodeId| {
             self.member(**node).is_some() && !self.leaders().unreachable.lock().contains(node)
         };
         voters.iter().filter(is_reached).count() > voters.len() / 2
+            && !self.leaders().leaderless.lock().contains(&group)
+    }
+
+    fn voters_of(&self, group: GroupId) -> Vec<FullNodeId> {
+        match self.groups().catalog().groups.get(&group) {
+            Some(data_group) => {
+                let joined =
+                    data_group.replicas.iter().filter(|(_, replica)| replica.state != ReplicaState::Joining);
+                joined.map(|(node, _)| *node).collect()
+            }
+            None => self.members().iter().filter(|member| member.is_voter).map(|member| member.id).collect(),
+        }
     }
 
     async fn send_with_timeout<T: DeserializeOwned>(
