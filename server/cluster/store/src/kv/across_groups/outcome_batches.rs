@@ -75,7 +75,9 @@ async fn report_contention(router: Router, report: Arc<ReportContention>) {
             reported.entry(coordinator).or_insert_with(|| {
                 let router = router.clone();
                 let report = report.clone();
-                task::spawn(async move { router.call_group(&*report, coordinator, &(), SUSPENSION).await });
+                // A timeout makes the link suspect, so it must be longer than any round trip.
+                let limit = router.groups().control().handle().config().election_timeout;
+                task::spawn(async move { router.call_group(&*report, coordinator, &(), limit).await });
                 Instant::now()
             });
         }
