@@ -64,6 +64,7 @@ pub fn append_to_wire(envelope: v1::Envelope, call: AppendCall) -> v1::AppendReq
         entries: call.entries.into_iter().map(entry).collect(),
         committed: call.committed.map(id_to_wire),
         previous_acknowledged: call.previous_acknowledged,
+        previous_in_flight: call.previous_in_flight,
     }
 }
 
@@ -75,6 +76,7 @@ pub fn append_from_wire(request: v1::AppendRequest) -> Option<AppendCall> {
         entries: request.entries.into_iter().map(entry).collect::<Option<_>>()?,
         committed: request.committed.map(id_from_wire),
         previous_acknowledged: request.previous_acknowledged,
+        previous_in_flight: request.previous_in_flight,
     })
 }
 

@@ -43,8 +43,8 @@ pub struct CommitIndex {
     pub now: u64,
 }
 
-/// Collects the entries for a member while the other members commit without it. The caller must ask for the next
-/// request only after the response to the previous request.
+/// Collects the entries for a member while the other members commit without it. This works only if the caller asks for
+/// the next request after the response to the previous request, as it does on a short link.
 ///
 /// If an entry is already committed when its response arrives, then a faster majority exists. In that case, this member
 /// gets its next entries later, in one request. The delay ends early if the commit index stops advancing. A member that

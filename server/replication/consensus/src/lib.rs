@@ -12,6 +12,7 @@
 //! - A leader without a quorum reports this state, and rejects proposals.
 
 mod append_batching;
+mod append_window;
 mod config;
 mod convert;
 mod entry;
@@ -26,6 +27,7 @@ mod peer_transport;
 mod quorum;
 mod recent_waits;
 mod replica;
+mod round_trips;
 mod runtime;
 mod snapshots;
 mod state_machine;

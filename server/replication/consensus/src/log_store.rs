@@ -12,7 +12,7 @@ use elastickv_types::LogIndex;
 use futures_util::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::convert::{self, RaftEntry, RaftLogId, RaftVote, TypeConfig};
@@ -80,6 +80,7 @@ pub struct SyncTimes {
 pub struct LogStore {
     pub log: Log,
     pub sync_delay: Arc<Mutex<SyncDelay>>,
+    pub appended: Arc<Notify>,
     /// Without this, damage is an error.
     pub damaged_entries: Option<Arc<DamagedEntries>>,
     durable_end: watch::Sender<LogIndex>,
@@ -88,7 +89,7 @@ pub struct LogStore {
 impl LogStore {
     pub fn new(log: Log) -> Self {
         let (durable_end, _) = watch::channel(LogIndex::after(log.last_id()));
-        Self { log, durable_end, sync_delay: Arc::default(), damaged_entries: None }
+        Self { log, durable_end, sync_delay: Arc::default(), appended: Arc::default(), damaged_entries: None }
     }
 
     pub fn durable_end(&self) -> DurableEnd {
@@ -240,7 +241,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             callback.io_completed(result.map_err(io::Error::other));
         });
-        self.log.append(entries, done).map_err(io::Error::other)
+        self.log.append(entries, done).map_err(io::Error::other)?;
+        self.appended.notify_waiters();
+        Ok(())
     }
 
     async fn truncate_after(&mut self, last_kept: Option<RaftLogId>) -> io::Result<()> {

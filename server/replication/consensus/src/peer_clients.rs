@@ -1,6 +1,6 @@
 //! Connects a [`PeerTransport`](crate::PeerTransport) to openraft's network traits: a client for each member.
 
-use std::future::Future;
+use std::future::{Future, ready};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,18 +8,20 @@ use std::time::Duration;
 
 use elastickv_log::Vote;
 use elastickv_types::{FullNodeId, GroupId, LogIndex};
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, stream_append_sequential};
+use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use crate::append_batching::{CommitIndex, batch_while_not_needed, coalesce_commits};
+use crate::append_window::{InFlight, MAX_REQUESTS, WINDOW_BYTES, send_within_window};
 use crate::convert::{self, RaftLogId, RaftVote, TypeConfig};
 use crate::entry;
 use crate::log_repair::DamagedEntries;
@@ -125,7 +127,18 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             at_response: at_response.load(Ordering::Relaxed),
             now: quorum.committed_index(),
         };
-        stream_append_sequential(self, batch_while_not_needed(coalesce_commits(requests), committed), option)
+        let client = &*self;
+        let send = move |request, ahead| {
+            let call = client.append_call(request, ahead);
+            (payload_bytes(&call), client.append(call, ahead, option.hard_ttl()))
+        };
+        let answers = send_within_window(
+            batch_while_not_needed(coalesce_commits(requests), committed),
+            || client.peers.quorum.long_round_trip().is_some(),
+            send,
+        );
+        // If the stream ends without an error, the Raft library continues after the last acknowledged entry.
+        Box::pin(ready(Ok(answers.scan((), |(), answer| ready(answer.transpose())).boxed())))
     }
 
     async fn append_entries(
@@ -133,52 +146,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
-        let (to, term) = (self.member.id().get(), request.vote.leader_id.term);
-        self.peers.quorum.leading_since(term);
-        let is_acknowledged = |id: &RaftLogId| self.peers.quorum.has_acknowledged(to, term, id.index);
-        let call = AppendCall {
-            vote: convert::vote(&request.vote),
-            previous_acknowledged: request.prev_log_id.as_ref().is_some_and(is_acknowledged),
-            previous: request.prev_log_id.as_ref().map(convert::log_id),
-            entries: request.entries.iter().map(entry::encode).collect(),
-            committed: request.leader_commit.as_ref().map(convert::log_id),
-        };
-        if call.entries.is_empty() && self.peers.damaged_entries.is_unreadable(LogIndex::after(call.previous))
-        {
-            // Only an error ends the attempt to send the entry. Until then, the Raft library delays its purge.
-            return Err(RPCError::Unreachable(Unreachable::new(&io::Error::other(
-                "the next entry is damaged",
-            ))));
-        }
-        let PeerClients { group, transport, append_timeout, snapshot_wanted, .. } = &self.peers;
-        let timeout = call_timeout(&call, option.hard_ttl(), *append_timeout);
-        let first = call.entries.first().map(|entry| entry.id.index);
-        let answer = transport.append(*group, &self.member, call, timeout).await;
-        self.committed_at_response.store(self.peers.quorum.committed_index(), Ordering::Relaxed);
-        // Heartbeats continue while a snapshot is being sent. A rejected heartbeat must not trigger another snapshot.
-        if let Some(first) = first {
-            if matches!(answer, Err(PeerError::NeedsSnapshot { .. })) {
-                snapshot_wanted.notify_one();
-            }
-            self.peers.snapshots.full_members.record_append(
-                self.member.id(),
-                first,
-                answer.as_ref().is_err_and(is_full),
-            );
-        }
-        Ok(match answer.map_err(rpc_error)? {
-            AppendAnswer::Matched => {
-                Ok(request.entries.last().map(|last| last.log_id).or(request.prev_log_id))
-            }
-            AppendAnswer::Conflict => {
-                let invalid =
-                    || NetworkError::from_string("the member reported a conflict before the first entry");
-                Err(AppendError::Conflict { log_id: request.prev_log_id.ok_or_else(invalid)?, hint: None })
-            }
-            AppendAnswer::HigherVote(vote) => {
-                Err(AppendError::HigherVote(self.checked_vote(vote).map_err(rpc_error)?))
-            }
-        })
+        let ahead = InFlight::default();
+        let answer = self.append(self.append_call(request, ahead), ahead, option.hard_ttl()).await?;
+        Ok(answer.expect("the call has overtaken no other call"))
     }
 
     async fn vote(
@@ -312,6 +282,86 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
 }
 
 impl PeerClient {
+    fn append_call(&self, request: AppendEntriesRequest<TypeConfig>, ahead: InFlight) -> AppendCall {
+        let term = request.vote.leader_id.term;
+        let quorum = &self.peers.quorum;
+        quorum.leading_since(term);
+        let is_acknowledged =
+            |id: &RaftLogId| quorum.has_acknowledged(self.member.id().get(), term, id.index);
+        let previous_acknowledged = request.prev_log_id.as_ref().is_some_and(is_acknowledged);
+        AppendCall {
+            vote: convert::vote(&request.vote),
+            previous: request.prev_log_id.as_ref().map(convert::log_id),
+            previous_acknowledged,
+            previous_in_flight: ahead.requests > 0 && !previous_acknowledged,
+            entries: request.entries.iter().map(entry::encode).collect(),
+            committed: request.leader_commit.as_ref().map(convert::log_id),
+        }
+    }
+
+    /// Returns `None` if the call has overtaken an earlier one, and must be sent again. That is no conflict for the Raft
+    /// library, because the member may have acknowledged the missing entry by now.
+    async fn append(
+        &self,
+        call: AppendCall,
+        ahead: InFlight,
+        heartbeat_timeout: Duration,
+    ) -> Result<Option<AppendResult<TypeConfig>>, RpcError> {
+        let PeerClients { group, transport, snapshot_wanted, quorum, damaged_entries, snapshots, .. } =
+            &self.peers;
+        let AppendCall { previous, previous_in_flight, .. } = call;
+        if call.entries.is_empty() && damaged_entries.is_unreadable(LogIndex::after(previous)) {
+            // Only an error ends the attempt to send the entry. Until then, the Raft library delays its purge.
+            return Err(RPCError::Unreachable(Unreachable::new(&io::Error::other(
+                "the next entry is damaged",
+            ))));
+        }
+        let first = call.entries.first().map(|entry| entry.id.index);
+        let last = call.entries.last().map(|entry| entry.id).or(previous);
+        let is_heartbeat = first.is_none() && ahead.requests == 0;
+        let timeout = if is_heartbeat { heartbeat_timeout } else { self.append_timeout(&call, ahead) };
+        let began = Instant::now();
+        let answer = transport.append(*group, &self.member, call, timeout).await;
+        self.committed_at_response.store(quorum.committed_index(), Ordering::Relaxed);
+        if is_heartbeat {
+            quorum.record_heartbeat(self.member.id().get(), answer.is_ok().then(|| began.elapsed()));
+        }
+        // Heartbeats continue while a snapshot is being sent. A rejected heartbeat must not trigger another snapshot.
+        if let Some(first) = first {
+            if matches!(answer, Err(PeerError::NeedsSnapshot { .. })) {
+                snapshot_wanted.notify_one();
+            }
+            snapshots.full_members.record_append(
+                self.member.id(),
+                first,
+                answer.as_ref().is_err_and(is_full),
+            );
+        }
+        Ok(Some(match answer.map_err(rpc_error)? {
+            AppendAnswer::Matched => Ok(last.map(convert::raft_log_id)),
+            AppendAnswer::Conflict if previous_in_flight => return Ok(None),
+            AppendAnswer::Conflict => {
+                let invalid =
+                    || NetworkError::from_string("the member reported a conflict before the first entry");
+                let log_id = convert::raft_log_id(previous.ok_or_else(invalid)?);
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            AppendAnswer::HigherVote(vote) => {
+                Err(AppendError::HigherVote(self.checked_vote(vote).map_err(rpc_error)?))
+            }
+        }))
+    }
+
+    /// The limit grows with the size of the entries. With a fixed limit, a large call could time out on every attempt.
+    fn append_timeout(&self, call: &AppendCall, ahead: InFlight) -> Duration {
+        let own = payload_bytes(call);
+        // The calls in flight share the link equally, so later calls delay this one too.
+        let shares_link = self.peers.quorum.long_round_trip().is_some();
+        let later = if shares_link { (own * MAX_REQUESTS).min(WINDOW_BYTES) } else { 0 };
+        self.peers.append_timeout
+            + Duration::from_secs_f64((ahead.bytes + own + later) as f64 / MIN_BANDWIDTH)
+    }
+
     /// Sends a heartbeat.
     async fn is_running(&self, vote: Vote) -> bool {
         let PeerClients { group, transport, append_timeout, .. } = &self.peers;
@@ -319,6 +369,7 @@ impl PeerClient {
             vote,
             previous: None,
             previous_acknowledged: false,
+            previous_in_flight: false,
             entries: Vec::new(),
             committed: None,
         };
@@ -400,12 +451,6 @@ fn is_full(error: &PeerError) -> bool {
     matches!(error, PeerError::Refused { reason, .. } if reason.starts_with("StorageFull"))
 }
 
-/// The time limit of a call. For heartbeats, the Raft library sets the limit. For entries, the limit grows with their
-/// size. With a fixed limit, a large call could time out on every attempt.
-fn call_timeout(call: &AppendCall, heartbeat: Duration, append_timeout: Duration) -> Duration {
-    let bytes: usize = call.entries.iter().map(|entry| entry.payload.len()).sum();
-    match call.entries.is_empty() {
-        true => heartbeat,
-        false => append_timeout + Duration::from_secs_f64(bytes as f64 / MIN_BANDWIDTH),
-    }
+fn payload_bytes(call: &AppendCall) -> usize {
+    call.entries.iter().map(|entry| entry.payload.len()).sum()
 }

@@ -37,6 +37,8 @@ pub struct AppendCall {
     pub previous: Option<LogId>,
     /// The receiver has acknowledged the entry `previous` to this leader.
     pub previous_acknowledged: bool,
+    /// The entry `previous` is in an earlier call, which this call may overtake.
+    pub previous_in_flight: bool,
     pub entries: Vec<LogEntry>,
     pub committed: Option<LogId>,
 }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::config::GroupConfig;
 use crate::convert::TypeConfig;
 use crate::member::MemberId;
+use crate::round_trips::RoundTrips;
 
 type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
@@ -23,6 +24,9 @@ pub struct Quorum {
     leading: Mutex<(u64, Instant)>,
     /// This field is set after the Raft library has started, because the library provides no metrics before that.
     metrics: OnceLock<MetricsReceiver>,
+    round_trips: Mutex<RoundTrips>,
+    /// Computed after each heartbeat, because each write reads it.
+    long_round_trip: Mutex<Option<Duration>>,
 }
 
 impl Quorum {
@@ -31,6 +35,8 @@ impl Quorum {
             timeout: config.longest_election_timeout(),
             leading: Mutex::new((0, Instant::now())),
             metrics: OnceLock::new(),
+            round_trips: Mutex::default(),
+            long_round_trip: Mutex::default(),
         }
     }
 
@@ -66,6 +72,19 @@ impl Quorum {
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&member)?.as_ref());
             metrics.current_term == term && matched.is_some_and(|matched| matched.index >= index)
         })
+    }
+
+    /// `time` is `None` if the member has not answered.
+    pub fn record_heartbeat(&self, member: MemberId, time: Option<Duration>) {
+        let Some(metrics) = self.metrics.get() else { return };
+        let voters = Vec::from_iter(metrics.borrow_watched().membership_config.voter_ids());
+        let mut round_trips = self.round_trips.lock();
+        round_trips.record(member, time);
+        *self.long_round_trip.lock() = round_trips.long_for_majority(&voters);
+    }
+
+    pub fn long_round_trip(&self) -> Option<Duration> {
+        *self.long_round_trip.lock()
     }
 
     /// Records that this node is the leader in `term`, and returns the time of the first such record.

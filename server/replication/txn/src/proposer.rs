@@ -27,7 +27,9 @@ use elastickv_fsm::{
 use elastickv_mvcc::{ReadPins, ValueExpiry, expiry};
 use elastickv_sys::latency::{Stopwatch, WriteStage};
 use elastickv_types::{RequestId, Term, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
 
 use crate::holds::Holds;
 use crate::steps::{QueuedStep, StepOutcome, StepRetryQueue, TransactionStep, TransactionStepError};
@@ -43,6 +45,9 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of entries in flight. A higher limit would make the entries smaller. A lower limit
 /// would sometimes leave the disk idle.
 const MAX_IN_FLIGHT: usize = 4;
+/// On a long link, this many further entries can start during each round trip, at equal intervals (ADR 117).
+const PACED_PER_ROUND_TRIP: u32 = 16;
+const MAX_PACED_IN_FLIGHT: usize = 2 * PACED_PER_ROUND_TRIP as usize;
 /// Steps up to this total size count as one entry in flight.
 const STEP_BATCH_BYTES: usize = 64 << 10;
 /// The maximum size of an entry that contains no writes.
@@ -99,6 +104,8 @@ impl Proposer {
             step_retries: RetryQueue { queue: steps.downgrade(), me },
             renewing: renewing.clone(),
             in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
+            paced_in_flight: Arc::new(Semaphore::new(MAX_PACED_IN_FLIGHT)),
+            last_paced: Mutex::new(Instant::now()),
         };
         supervisor.start("proposer", task.run(write_receiver, renewal_receiver, step_receiver));
         Self { queue, renewals, steps, renewing, limiter: WriteLimiter::new(), stopwatch }
@@ -164,6 +171,8 @@ struct ProposerTask {
     step_retries: StepRetryQueue,
     renewing: Arc<AtomicBool>,
     in_flight: Arc<Semaphore>,
+    paced_in_flight: Arc<Semaphore>,
+    last_paced: Mutex<Instant>,
 }
 
 impl ProposerTask {
@@ -203,7 +212,7 @@ impl ProposerTask {
         }
     }
 
-    /// Waits until fewer than `MAX_IN_FLIGHT` entries are in flight. This can take long, for example without a quorum
+    /// Waits until a further entry may be in flight. This can take long, for example without a quorum
     /// or on a full disk. If this node loses leadership, the function stops waiting and fails. The clients are then
     /// redirected to the new leader.
     async fn entry_permit(&self, write_queue: &mut WriteQueue) -> Result<OwnedSemaphorePermit, WriteError> {
@@ -211,13 +220,26 @@ impl ProposerTask {
         tokio::pin!(permit);
         loop {
             tokio::select! {
+                biased;
                 permit = &mut permit => return permit.map_err(|_| WriteError::stopped(CLOSED)),
+                Some(permit) = self.paced_permit() => return Ok(permit),
                 () = tokio::time::sleep(SWEEP_INTERVAL) => write_queue.remove_cancelled(),
             }
             if self.group.leading_term().is_none() {
                 self.wait_for_leadership().await?;
             }
         }
+    }
+
+    /// Returns `None` on a short link.
+    async fn paced_permit(&self) -> Option<OwnedSemaphorePermit> {
+        let due = *self.last_paced.lock() + self.group.long_round_trip()? / PACED_PER_ROUND_TRIP;
+        if due > Instant::now() {
+            tokio::time::sleep_until(due).await;
+        }
+        let permit = self.paced_in_flight.clone().acquire_owned().await.ok()?;
+        *self.last_paced.lock() = Instant::now();
+        Some(permit)
     }
 
     async fn handle_writes(&self, write_queue: &mut WriteQueue, permit: OwnedSemaphorePermit) {

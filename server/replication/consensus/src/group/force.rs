@@ -41,6 +41,7 @@ impl GroupHandle {
             vote: Vote { term, voted_for: Some(sender), committed: true },
             previous,
             previous_acknowledged: false,
+            previous_in_flight: false,
             entries: vec![entry],
             committed: None,
         };

@@ -22,6 +22,8 @@ use crate::term_limit::{TermTooHigh, check_term};
 
 /// How often to check whether a snapshot is still being installed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How long an append waits for the earlier appends that it has overtaken. A whole window arrives in this time.
+const REORDER_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, thiserror::Error)]
 pub enum InboundError {
@@ -88,9 +90,26 @@ impl GroupHandle {
         self.inner.lost_entries.notified().await;
     }
 
+    /// If the entry does not arrive, the append ends with a conflict, and the leader sends it again.
+    async fn wait_for_previous(&self, previous: Option<LogId>) {
+        let arrival = async {
+            loop {
+                let appended = self.inner.appended.notified();
+                if self.inner.log.last_id() >= previous {
+                    return;
+                }
+                appended.await;
+            }
+        };
+        drop(tokio::time::timeout(REORDER_TIMEOUT, arrival).await);
+    }
+
     pub async fn handle_append(&self, call: AppendCall) -> Result<AppendAnswer, InboundError> {
         let invalid = |error: std::io::Error| InboundError::Invalid(error.to_string());
         self.check_terms(call.vote, call.entries.iter().map(|entry| entry.id).chain(call.committed))?;
+        if call.previous_in_flight {
+            self.wait_for_previous(call.previous).await;
+        }
         self.check_has_vote()?;
         self.check_history(call.vote, call.entries.iter().map(|entry| entry.id).chain(call.previous))?;
         self.check_required_snapshot(&call)?;

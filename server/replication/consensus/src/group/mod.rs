@@ -140,6 +140,8 @@ struct GroupInner {
     commits: Mutex<lag::CommitHistory>,
     commit_record: Arc<Mutex<commits::CommitRecord>>,
     sync_delay: Arc<Mutex<SyncDelay>>,
+    /// Notified when the log has accepted entries. They are not durable yet.
+    appended: Arc<Notify>,
     /// Held during a membership change.
     membership_lock: tokio::sync::Mutex<()>,
     /// Held while a node joins, and while the keys or the encryption stage change. So the keys and the stage cannot
@@ -451,6 +453,11 @@ impl GroupHandle {
 
     pub fn is_leader(&self) -> bool {
         self.inner.raft.is_leader()
+    }
+
+    /// On a leader: the round trip of the network to a majority, if it is so long that commits should overlap (ADR 117).
+    pub fn long_round_trip(&self) -> Option<Duration> {
+        self.inner.quorum.long_round_trip()
     }
 
     /// Whether this node believes that it is part of a quorum.

@@ -429,6 +429,7 @@ async fn a_former_leader_redirects_writes_while_its_entries_are_in_flight() {
         vote,
         previous: None,
         previous_acknowledged: false,
+        previous_in_flight: false,
         entries: Vec::new(),
         committed: None,
     };
