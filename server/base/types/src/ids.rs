@@ -61,6 +61,13 @@ uuid_id!(
     OperationId
 );
 
+impl RequestId {
+    /// Creates a UUIDv7. Only the results of such requests are stored.
+    pub fn created_at(unix_ms: u64, random: [u8; 10]) -> Self {
+        Self(uuid::Builder::from_unix_timestamp_millis(unix_ms, &random).into_uuid())
+    }
+}
+
 /// The FNV-1a-64 hash of the node's name. A hash of 0 is replaced by 1.
 #[derive(
     Clone,

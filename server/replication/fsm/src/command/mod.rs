@@ -54,7 +54,7 @@ pub use operation::{
     RefusalName, StepKind, UnixMillis, operation_created_at,
 };
 pub use ranges::{CatalogCommand, OwnershipCommand};
-pub use read_set::{ReadSet, ReadSetBuilder};
+pub use read_set::{Predecessor, ReadSet, ReadSetBuilder, merge_spans};
 pub use registration::{Cohort, EncryptionWriter, WriterRegistryRow};
 pub use step::{
     BootstrapStep, InstallStep, KeyWrapping, MAX_KEY_CREATION_TIME, MAX_KEYS, NewKey, OperationStep,

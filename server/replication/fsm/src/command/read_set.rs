@@ -1,7 +1,7 @@
 //! The read set of a write: the keys and ranges that the client has read, and the timestamp of that read.
 
 use bytes::{Bytes, BytesMut};
-use elastickv_types::{KeySpan, Timestamp};
+use elastickv_types::{KeySpan, RequestId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::EmptyKey;
@@ -10,6 +10,18 @@ use crate::encoding::list::{self, ListReader};
 fn read_span<'a>(list: &mut ListReader<'a>) -> Option<KeySpan<'a>> {
     list.array_header().filter(|fields| *fields == 2)?;
     Some(KeySpan { start: list.bytes()?, end: list.bytes()? })
+}
+
+/// A request, and the list of the keys that were read from it.
+fn read_predecessor<'a>(list: &mut ListReader<'a>) -> Option<(RequestId, &'a [u8])> {
+    list.array_header().filter(|fields| *fields == 2)?;
+    Some((RequestId::from_slice(list.bytes()?)?, list.bytes()?))
+}
+
+pub(super) fn are_valid_predecessors(predecessors: &[u8]) -> bool {
+    list::is_valid(predecessors, |list| {
+        read_predecessor(list).filter(|(_, keys)| list::is_valid(keys, ListReader::key))
+    })
 }
 
 pub(super) fn is_valid(at: Timestamp, keys: &[u8], spans: &[u8]) -> bool {
@@ -25,20 +37,45 @@ pub struct ReadSet {
     pub(super) at: Timestamp,
     pub(super) keys: Bytes,
     pub(super) spans: Bytes,
+    /// See [`Predecessor`]. They never leave their group, so only a [`Write`](super::Write) encodes them.
+    #[serde(skip)]
+    pub(super) predecessors: Bytes,
+}
+
+/// A write of the same group whose values were read before it had committed (ADR 117). It needs cluster version 2.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Predecessor({request})")]
+pub struct Predecessor {
+    pub request: RequestId,
+    keys: Bytes,
+}
+
+impl Predecessor {
+    /// The values are those of the predecessor, so they were read at its commit timestamp.
+    pub fn reads(&self, commit_ts: Timestamp) -> ReadSet {
+        ReadSet { at: commit_ts, keys: self.keys.clone(), spans: Bytes::new(), predecessors: Bytes::new() }
+    }
 }
 
 impl TryFrom<(Timestamp, Bytes, Bytes)> for ReadSet {
     type Error = &'static str;
 
     fn try_from((at, keys, spans): (Timestamp, Bytes, Bytes)) -> Result<Self, Self::Error> {
-        is_valid(at, &keys, &spans).then_some(Self { at, keys, spans }).ok_or("the read set is invalid")
+        is_valid(at, &keys, &spans)
+            .then_some(Self { at, keys, spans, predecessors: Bytes::new() })
+            .ok_or("the read set is invalid")
     }
 }
 
 impl ReadSet {
     /// Returns `None` for timestamp zero, since nothing can be read at that timestamp.
     pub fn builder(at: Timestamp) -> Option<ReadSetBuilder> {
-        (at > Timestamp::ZERO).then(|| ReadSetBuilder { at, keys: BytesMut::new(), spans: BytesMut::new() })
+        (at > Timestamp::ZERO).then(|| ReadSetBuilder {
+            at,
+            keys: BytesMut::new(),
+            spans: BytesMut::new(),
+            predecessors: BytesMut::new(),
+        })
     }
 
     pub fn at(&self) -> Timestamp {
@@ -53,13 +90,23 @@ impl ReadSet {
         list::items(&self.spans, read_span)
     }
 
+    pub fn predecessors(&self) -> impl Iterator<Item = Predecessor> {
+        list::items(&self.predecessors, read_predecessor)
+            .map(|(request, keys)| Predecessor { request, keys: self.predecessors.slice_ref(keys) })
+    }
+
     pub fn encoded_len(&self) -> usize {
-        self.keys.len() + self.spans.len()
+        self.keys.len() + self.spans.len() + self.predecessors.len()
     }
 
     /// Returns a builder that starts with the contents of this read set.
     pub fn extend(&self) -> ReadSetBuilder {
-        ReadSetBuilder { at: self.at, keys: self.keys[..].into(), spans: self.spans[..].into() }
+        ReadSetBuilder {
+            at: self.at,
+            keys: self.keys[..].into(),
+            spans: self.spans[..].into(),
+            predecessors: self.predecessors[..].into(),
+        }
     }
 }
 
@@ -69,6 +116,7 @@ pub struct ReadSetBuilder {
     at: Timestamp,
     keys: BytesMut,
     spans: BytesMut,
+    predecessors: BytesMut,
 }
 
 impl ReadSetBuilder {
@@ -83,22 +131,38 @@ impl ReadSetBuilder {
     }
 
     /// Adds ranges and merges overlapping ones, so that no key is checked twice.
-    pub fn spans(&mut self, mut spans: Vec<KeySpan<'_>>) {
-        spans.retain(|span| span.end.is_empty() || span.start < span.end);
-        spans.sort_by_key(|span| span.start);
-        spans.dedup_by(|next, merged| {
-            let overlaps = merged.end.is_empty() || next.start <= merged.end;
-            if overlaps && !merged.end.is_empty() && (next.end.is_empty() || next.end > merged.end) {
-                merged.end = next.end;
-            }
-            overlaps
-        });
-        spans.into_iter().for_each(|span| self.span(span));
+    pub fn spans(&mut self, spans: Vec<KeySpan<'_>>) {
+        merge_spans(spans).into_iter().for_each(|span| self.span(span));
+    }
+
+    /// The write is rejected unless `request` has committed, and the keys have not changed since then.
+    pub fn predecessor(&mut self, request: RequestId, keys: &[Bytes]) -> Result<(), EmptyKey> {
+        let mut encoded = BytesMut::new();
+        keys.iter().try_for_each(|key| put_key(key, &mut encoded))?;
+        list::put_array_header(2, &mut self.predecessors);
+        list::put_bytes(request.as_bytes(), &mut self.predecessors);
+        list::put_bytes(&encoded, &mut self.predecessors);
+        Ok(())
     }
 
     pub fn build(self) -> ReadSet {
-        ReadSet { at: self.at, keys: self.keys.freeze(), spans: self.spans.freeze() }
+        let Self { at, keys, spans, predecessors } = self;
+        ReadSet { at, keys: keys.freeze(), spans: spans.freeze(), predecessors: predecessors.freeze() }
     }
+}
+
+/// Sorts ranges, merges those that overlap, and drops the empty ones.
+pub fn merge_spans(mut spans: Vec<KeySpan<'_>>) -> Vec<KeySpan<'_>> {
+    spans.retain(|span| span.end.is_empty() || span.start < span.end);
+    spans.sort_by_key(|span| span.start);
+    spans.dedup_by(|next, merged| {
+        let overlaps = merged.end.is_empty() || next.start <= merged.end;
+        if overlaps && !merged.end.is_empty() && (next.end.is_empty() || next.end > merged.end) {
+            merged.end = next.end;
+        }
+        overlaps
+    });
+    spans
 }
 
 pub(super) fn put_key(key: &[u8], out: &mut BytesMut) -> Result<(), EmptyKey> {

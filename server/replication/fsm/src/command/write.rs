@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! Write    [commit_ts, request_id, mutations] · [commit_ts, request_id, mutations, read_ts, read_keys, read_spans]
+//!          · [commit_ts, request_id, mutations, read_ts, read_keys, read_spans, predecessors]
 //! ```
 
 use bytes::{Bytes, BytesMut};
@@ -11,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::{Mutation, Mutations, ReadSet, UnixMillis, read_set, uuid_created_at};
 use crate::encoding::list::{self, ListReader, encoded_list};
 
-/// The array header, the request id, two timestamps and the headers of three lists take at most this much.
-const MAX_OVERHEAD_BYTES: usize = 1 + 18 + 2 * list::MAX_NUMBER_BYTES + 3 * 5;
+/// The array header, the request id, two timestamps and the headers of four lists take at most this much.
+const MAX_OVERHEAD_BYTES: usize = 1 + 18 + 2 * list::MAX_NUMBER_BYTES + 4 * 5;
 
 /// The range of timestamps that the group may use. A value of zero leaves a bound unchanged. The bounds never decrease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -45,7 +46,12 @@ pub struct Write {
 
 impl Write {
     fn put(&self, out: &mut BytesMut) {
-        list::put_array_header(if self.reads.is_some() { 6 } else { 3 }, out);
+        let fields = match &self.reads {
+            None => 3,
+            Some(reads) if reads.predecessors.is_empty() => 6,
+            Some(_) => 7,
+        };
+        list::put_array_header(fields, out);
         list::put_number(self.commit_ts.get(), out);
         list::put_bytes(self.request_id.as_ref().map_or(&[], |request| request.as_bytes()), out);
         list::put_bytes(&self.mutations.0, out);
@@ -53,6 +59,9 @@ impl Write {
             list::put_number(reads.at.get(), out);
             list::put_bytes(&reads.keys, out);
             list::put_bytes(&reads.spans, out);
+            if !reads.predecessors.is_empty() {
+                list::put_bytes(&reads.predecessors, out);
+            }
         }
     }
 
@@ -94,6 +103,7 @@ struct EncodedWrite<'a> {
     mutations: &'a [u8],
     /// The timestamp, the keys and the spans.
     reads: Option<(Timestamp, &'a [u8], &'a [u8])>,
+    predecessors: &'a [u8],
 }
 
 impl<'a> EncodedWrite<'a> {
@@ -108,15 +118,17 @@ impl<'a> EncodedWrite<'a> {
             mutations: list.bytes()?,
             reads: match fields {
                 3 => None,
-                6 => Some((Timestamp::from_u64(list.number()?), list.bytes()?, list.bytes()?)),
+                6 | 7 => Some((Timestamp::from_u64(list.number()?), list.bytes()?, list.bytes()?)),
                 _ => return None,
             },
+            predecessors: if fields == 7 { list.bytes()? } else { &[] },
         })
     }
 
     fn is_valid(&self) -> bool {
         list::is_valid(self.mutations, Mutation::read)
             && self.reads.is_none_or(|(at, keys, spans)| read_set::is_valid(at, keys, spans))
+            && read_set::are_valid_predecessors(self.predecessors)
     }
 
     /// Builds the write. It shares the memory of `whole`.
@@ -125,7 +137,12 @@ impl<'a> EncodedWrite<'a> {
         Write {
             commit_ts: self.commit_ts,
             request_id: self.request_id,
-            reads: self.reads.map(|(at, keys, spans)| ReadSet { at, keys: part(keys), spans: part(spans) }),
+            reads: self.reads.map(|(at, keys, spans)| ReadSet {
+                at,
+                keys: part(keys),
+                spans: part(spans),
+                predecessors: part(self.predecessors),
+            }),
             mutations: Mutations(part(self.mutations)),
         }
     }

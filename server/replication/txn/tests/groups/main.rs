@@ -6,6 +6,7 @@ mod expiry;
 mod leases;
 mod locking;
 mod parallel_commits;
+mod predecessors;
 mod ranges;
 mod support;
 

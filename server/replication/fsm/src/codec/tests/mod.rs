@@ -46,6 +46,7 @@ pub(super) fn samples() -> Vec<(&'static str, Command)> {
     vec![
         ("write-batch", writes::full()),
         ("write-batch plain", writes::plain()),
+        ("write-batch predecessor", writes::with_predecessor()),
         ("ceiling", Command::Ceiling(writes::bounds())),
         ("pre-write", writes::prewrite()),
         ("resolve", writes::resolve()),

@@ -36,6 +36,14 @@ pub fn plain() -> Command {
     Command::WriteBatch(WriteBatch { writes: Writes::of(&[write]), ..WriteBatch::default() })
 }
 
+pub fn with_predecessor() -> Command {
+    let mut reads = ReadSet::builder(START_TS).unwrap();
+    reads.predecessor(RequestId::from_bytes([0x11; 16]), &["r".into()]).unwrap();
+    let mutations = Mutations::of([PUT]).unwrap();
+    let write = Write { commit_ts: COMMIT_TS, request_id: None, reads: Some(reads.build()), mutations };
+    Command::WriteBatch(WriteBatch { writes: Writes::of(&[write]), ..WriteBatch::default() })
+}
+
 pub fn prewrite() -> Command {
     let (expires_at, mutations) = (UnixMillis::new(EXPIRY), Mutations::of([PUT, DELETE]).unwrap());
     Command::PreWrite(PreWriteCommand { at: COMMIT_TS, start_ts: START_TS, expires_at, mutations })

@@ -8,12 +8,30 @@ use elastickv_mvcc::RowError;
 use elastickv_types::Timestamp;
 
 use super::BatchPlanner;
-use crate::command::{KeySpan, ReadSet};
+use crate::command::{KeySpan, Mutations, ReadSet};
 use crate::plan::committed_data::{ChangedKey, UnwrittenVersions, smaller_key};
+use crate::plan::transaction::check_access;
 use crate::state::{PlannedAction, WriteRejection};
 
 impl BatchPlanner<'_> {
-    pub(super) fn check_reads(&mut self, reads: &ReadSet) -> Result<Result<(), WriteRejection>, RowError> {
+    pub(super) fn check_reads_and_predecessors(
+        &mut self,
+        reads: &ReadSet,
+    ) -> Result<Result<(), WriteRejection>, RowError> {
+        for predecessor in reads.predecessors() {
+            let Some(position) = self.commit_position(&predecessor.request) else {
+                return Ok(Err(WriteRejection::Conflict { key: Bytes::new(), commit_ts: reads.at() }));
+            };
+            let its_reads = predecessor.reads(position.commit_ts);
+            let access = check_access(self.state, Some(&its_reads), &Mutations::default());
+            if let Err(rejection) = access.and(self.check_reads(&its_reads)?) {
+                return Ok(Err(rejection));
+            }
+        }
+        self.check_reads(reads)
+    }
+
+    fn check_reads(&mut self, reads: &ReadSet) -> Result<Result<(), WriteRejection>, RowError> {
         let read_ts = reads.at();
         if read_ts < self.oldest {
             return Ok(Err(WriteRejection::ReadTimestampCompacted { asked: read_ts, oldest: self.oldest }));

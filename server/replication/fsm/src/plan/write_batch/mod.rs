@@ -6,7 +6,7 @@
 //! 2. The group must serve all keys, and no prepared transaction may protect them.
 //! 3. A very old request is rejected. It may already have taken effect, and its result may have been deleted.
 //! 4. The commit timestamp has to be higher than the timestamp of the last write.
-//! 5. The read set must not have changed. This is optimistic concurrency control.
+//! 5. The read set must not have changed. This is optimistic concurrency control. Its predecessors must have committed.
 //! 6. A write is rejected if a transaction has locked one of its keys.
 //!
 //! A rejected write changes nothing. If the write is retried, all checks run again.
@@ -143,7 +143,9 @@ impl<'a> BatchPlanner<'a> {
             return Ok(Err(WriteRejection::StaleTimestamp { proposed: commit_ts, last: self.last }));
         }
         match &write.reads {
-            Some(reads) if self.rules.is_enabled(PlanningRule::ReadSets) => self.check_reads(reads),
+            Some(reads) if self.rules.is_enabled(PlanningRule::ReadSets) => {
+                self.check_reads_and_predecessors(reads)
+            }
             _ => Ok(Ok(())),
         }
     }
