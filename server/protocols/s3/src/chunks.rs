@@ -105,7 +105,13 @@ impl Procedure for Chunks {
         group.wait_for_leadership().await?;
         let new = || Arc::new(Semaphore::new(BYTES_PER_GROUP));
         let permits = self.permits.lock().entry(group.id()).or_insert_with(new).clone();
-        let factor = if group.has_other_writes_than_chunks(SHARED_LOG_TIME) { SHARED_LOG_FACTOR } else { 1 };
+        let factor =
+            match (group.has_other_writes_than_chunks(SHARED_LOG_TIME), group.handle().long_round_trip()) {
+                (false, _) => 1,
+                (true, None) => SHARED_LOG_FACTOR,
+                // Most of the bytes in flight are on the network, where they delay no other write.
+                (true, Some(_)) => SHARED_LOG_FACTOR / 2,
+            };
         let cost = BYTES_PER_GROUP.min(factor * value.len()) as u32;
         let _permit = timeout(router.request_timeout(), permits.acquire_many(cost))
             .await
