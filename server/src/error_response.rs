@@ -263,6 +263,7 @@ impl ErrorResponse {
             StoreError::Lagging => Self::not_ready("Lagging", message),
             StoreError::ReadTimedOut(_)
             | StoreError::TooManyLongReads
+            | StoreError::Referred(_)
             | StoreError::Memory(_)
             | StoreError::UserLimit { .. }
             | StoreError::WriteBudgetExceeded

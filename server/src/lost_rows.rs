@@ -54,7 +54,7 @@ impl Procedure for LostRowDeletion {
                 if rows.is_lost(&row) { rows.delete(row.clone()).map(|()| 1) } else { Ok(0) }
             };
             let job = Work { work, time_limit: TIME_LIMIT };
-            let output = self.executor.write(Home { group: call.group, partition: &key }, job).await?;
+            let output = self.executor.write(Home::new(call.group, &key), job).await?;
             deleted += output.ok_or_else(StoreError::outcome_unknown)?;
         }
         Ok(Ok(deleted))

@@ -8,6 +8,11 @@ pub fn fast_u64() -> u64 {
     RandomState::new().hash_one(())
 }
 
+/// Like [`fast_u64`].
+pub fn fast_bytes<const N: usize>() -> [u8; N] {
+    std::array::from_fn(|_| fast_u64() as u8)
+}
+
 pub trait Random: Send + Sync + std::fmt::Debug + 'static {
     fn fill(&self, bytes: &mut [u8]);
 

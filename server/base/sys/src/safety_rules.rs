@@ -100,6 +100,12 @@ pub enum SafetyRule {
     PreparedKeys,
     /// A request that reads several groups is answered only after each of them has validated its reads.
     ValidatedReads,
+    /// A batch that has seen uncommitted batches is answered only after their commits.
+    AnswersAfterPredecessors,
+    /// A batch that has seen uncommitted batches commits only if they have committed.
+    CommitsAfterPredecessors,
+    /// Requests across groups that conflict share one lane of the cluster. This rule protects only progress.
+    SharedLane,
     /// After a conflict, a request takes turns in its groups. This rule protects only progress.
     Turns,
     /// A node that cannot reach the leader of a data group sends its calls through another replica.

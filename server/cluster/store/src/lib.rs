@@ -52,7 +52,7 @@ pub use access::{
 };
 pub use calls::{
     Call, CallKind, CallOrigin, EncodedCall, MemberInfo, Procedure, REPEAT_WINDOW, Router, Transport,
-    TransportError,
+    TransportError, Venue,
 };
 pub use entries::{EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ListedEntry, entry_of};
 pub use error::{ErrorKind, StepRejection, StoreError};

@@ -156,7 +156,7 @@ impl<S: CommandSet> Procedure for Commands<S> {
             call.group.wait_for_leadership().await?;
             call.group.clock().advance_to(encoded.after);
         }
-        let home = Home { group: call.group, partition: &encoded.home };
+        let home = Home::new(call.group, &encoded.home);
         let time_limit = self.store.request_timeout();
         let command = encoded.command.clone();
         let run = move |rows: &Transaction| {

@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_consensus::Member;
-use elastickv_fsm::{ReplicaState, serialized};
+use elastickv_consensus::{CommitState, Member};
+use elastickv_fsm::{ClusterVersion, ReplicaState, serialized};
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, NodeName, Term};
@@ -35,7 +35,7 @@ use links::{FindLeader, search_leaders, test_links};
 use procedure::Addressee;
 use serve::EncodedProcedure;
 
-pub use kind::{CallKind, CallOrigin, REPEAT_WINDOW};
+pub use kind::{CallKind, CallOrigin, REPEAT_WINDOW, Venue};
 pub use procedure::{Call, EncodedCall, Procedure, Transport, TransportError};
 pub(crate) use route::{RETRY_DELAY, Route, SHORT_RETRY_DELAY};
 
@@ -188,7 +188,37 @@ impl Router {
         request: &P::Request,
         kind: CallKind,
     ) -> Result<P::Response, StoreError> {
-        Route::to_key(self, key, kind).run(procedure, request).await
+        let may_be_referred = kind == CallKind::RepeatableWrite && self.has_guests();
+        let venue = if may_be_referred { Venue::HomeOrReferral } else { Venue::Home };
+        Route::to_key(self, key, kind).with_venue(venue).run(procedure, request).await
+    }
+
+    /// Like [`Self::call_home`], for a read of several groups. Any leader has to call these groups. So if this node leads
+    /// a group, it runs the read itself, and saves the call to the home.
+    pub async fn read_across_groups<P: Procedure>(
+        &self,
+        procedure: &P,
+        home: &[u8],
+        request: &P::Request,
+    ) -> Result<P::Response, StoreError> {
+        let works = |group: &Arc<Group>| {
+            group.handle().is_leader() && group.handle().commit_status().state == CommitState::Committing
+        };
+        let mut route = Route::to_key(self, home, CallKind::LongRead);
+        let leads_home =
+            self.groups().by_id(self.groups().catalog().range_of(home).group).is_some_and(|it| works(&it));
+        if !leads_home
+            && self.has_guests()
+            && let Some(own) = self.groups().all().into_iter().rfind(works)
+        {
+            route.visit(own.id());
+        }
+        route.run(procedure, request).await
+    }
+
+    /// Whether a request may run in another group than its home.
+    pub(crate) fn has_guests(&self) -> bool {
+        self.is_distributed() && self.groups().has_version(ClusterVersion::SECOND)
     }
 
     /// Executes a procedure on a member, which may be this node. The call is sent only once.
@@ -241,6 +271,10 @@ impl Router {
         self.leaders().seems_down(self.groups().catalog().range_of(key).group)
     }
 
+    pub(crate) fn seems_down(&self, group: GroupId) -> bool {
+        self.leaders().seems_down(group)
+    }
+
     /// How long ago another member has said that it hears from a leader of the control group.
     pub fn since_others_heard_leader(&self) -> Option<Duration> {
         self.leaders().control_leader_heard.lock().map(|heard| heard.elapsed())
@@ -288,7 +322,7 @@ impl Router {
     }
 
     pub(crate) fn local_call<'a>(&'a self, group: &'a Arc<Group>) -> Call<'a> {
-        Call { router: self, group, origin: CallOrigin::Local }
+        Call { router: self, group, origin: CallOrigin::Local, venue: Venue::Home }
     }
 
     /// The number of procedure calls that this node has sent to other members.

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Router;
-use super::kind::{CallKind, CallOrigin};
+use super::kind::{CallKind, CallOrigin, Venue};
 use crate::error::StoreError;
 use crate::groups::Group;
 
@@ -41,6 +41,7 @@ pub struct Call<'a> {
     /// The group that the caller has named. For a call to a member, this is the control group.
     pub group: &'a Arc<Group>,
     pub origin: CallOrigin,
+    pub venue: Venue,
 }
 
 /// Sends calls to other members. The server implements this with gRPC.
@@ -94,12 +95,16 @@ pub(crate) enum Addressee {
         group: GroupId,
         kind: CallKind,
         origin: CallOrigin,
+        #[serde(default, skip_serializing_if = "Venue::is_home")]
+        venue: Venue,
     },
     /// The caller cannot reach the leader. The receiver passes the call on.
     Relay {
         group: GroupId,
         kind: CallKind,
         origin: CallOrigin,
+        #[serde(default, skip_serializing_if = "Venue::is_home")]
+        venue: Venue,
     },
 }
 

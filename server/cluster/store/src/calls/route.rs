@@ -7,6 +7,9 @@
 //!
 //! The catalog of this node may be outdated, and a range is unavailable for a moment while it moves. So a request that
 //! was routed by its keys starts again when the catalog changes.
+//!
+//! The home of a request may refer it to another group, where it is a *guest*. If that group fails, the request returns
+//! to its home, and stays there.
 
 use std::future::pending;
 use std::sync::atomic::Ordering;
@@ -21,7 +24,7 @@ use elastickv_types::{FullNodeId, GroupId, LogIndex};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Router;
-use super::kind::{CallKind, CallOrigin, REPEAT_WINDOW};
+use super::kind::{CallKind, CallOrigin, REPEAT_WINDOW, Venue};
 use super::leaders::LeaderCheck;
 use super::links::{is_still_unreachable, leader_lost, suspect_link};
 use super::procedure::{Addressee, Call, EncodedCall, Procedure, TransportError};
@@ -55,6 +58,7 @@ pub(crate) struct Route<'a> {
     /// If set, each attempt goes to the group that serves this key then.
     key: Option<&'a [u8]>,
     kind: CallKind,
+    venue: Venue,
     request_id: &'a str,
     timeout: Duration,
     /// For a long call, this is `None` until an attempt has failed.
@@ -72,6 +76,7 @@ impl<'a> Route<'a> {
             catalog_version: None,
             key: None,
             kind,
+            venue: Venue::Home,
             request_id: "",
             timeout,
             deadline,
@@ -90,6 +95,16 @@ impl<'a> Route<'a> {
         Self { catalog_version: Some(catalog.version), ..self }
     }
 
+    pub fn with_venue(self, venue: Venue) -> Self {
+        Self { venue, ..self }
+    }
+
+    /// Makes the next attempt as a guest of this group. The route must have a key.
+    pub fn visit(&mut self, group: GroupId) {
+        self.id = group;
+        self.venue = Venue::Guest;
+    }
+
     /// Sets the id under which the leader logs the request.
     pub fn with_request_id(self, request_id: &'a str) -> Self {
         Self { request_id, ..self }
@@ -105,6 +120,7 @@ impl<'a> Route<'a> {
         let first_delay = if self.id == GroupId::CONTROL { RETRY_DELAY } else { SHORT_RETRY_DELAY };
         let mut backoff = Backoff::new(first_delay, RETRY_DELAY);
         let mut remote_origin = CallOrigin::Forwarded;
+        let mut has_followed_hint = false;
         loop {
             let began = Instant::now();
             let origin = if self.in_doubt_since.is_some() { CallOrigin::Repeated } else { CallOrigin::Local };
@@ -120,15 +136,30 @@ impl<'a> Route<'a> {
                 remote_origin = CallOrigin::Repeated;
                 let group = self.id;
                 let kind = self.kind;
+                let venue = self.venue;
                 let (receiver, to) = match self.router.leaders().relay_to(group, leader.id()) {
-                    Some(relay) => (relay, Addressee::Relay { group, kind, origin }),
-                    None => (leader, Addressee::Leader { group, kind, origin }),
+                    Some(relay) => (relay, Addressee::Relay { group, kind, origin, venue }),
+                    None => (leader, Addressee::Leader { group, kind, origin, venue }),
                 };
                 // This future is large. Without the box, requests that are not forwarded would also have to copy it.
                 match Box::pin(self.forward::<P>(receiver, to, request)).await {
                     Ok(done) => return Ok(done),
                     Err(remote_failure) => failure = remote_failure,
                 }
+            }
+            match &failure {
+                AttemptFailure::Final(StoreError::Referred(group)) if self.venue == Venue::HomeOrReferral => {
+                    self.visit(*group);
+                    continue;
+                }
+                AttemptFailure::Refused(error)
+                    if self.venue == Venue::Guest && error.named_leader().is_some() && !has_followed_hint =>
+                {
+                    has_followed_hint = true;
+                    continue;
+                }
+                _ if self.venue == Venue::Guest => self.venue = Venue::Home,
+                _ => {}
             }
             let refusal = self.error_at_deadline(&failure, refusal);
             if let Err(error) = self.prepare_retry(failure, began, refusal) {
@@ -175,7 +206,7 @@ impl<'a> Route<'a> {
         let Some(leader) = leader.and_then(|leader| self.router.member(leader)) else {
             return self.attempt_locally(procedure, request, origin).await;
         };
-        let to = Addressee::Leader { group: self.id, kind: self.kind, origin };
+        let to = Addressee::Leader { group: self.id, kind: self.kind, origin, venue: self.venue };
         Box::pin(self.forward::<P>(leader, to, request)).await.map_err(|failure| match failure {
             AttemptFailure::Refused(error)
             | AttemptFailure::Unanswered(error)
@@ -202,7 +233,9 @@ impl<'a> Route<'a> {
         }
         group.executed_calls.fetch_add(1, Ordering::Relaxed);
         // Without the box, this large future would be a part of all enclosing futures. Each of them would copy it.
-        let attempt = Box::pin(procedure.execute(Call { router: self.router, group, origin }, request));
+        let attempt = Box::pin(
+            procedure.execute(Call { router: self.router, group, origin, venue: self.venue }, request),
+        );
         let result = tokio::select! {
             biased;
             result = attempt => result,
@@ -298,7 +331,17 @@ impl<'a> Route<'a> {
         let follows_moves = self.catalog_version.is_some() || self.key.is_some();
         // The other replicas of a data group may have a quorum without the node that was asked.
         let may_have_quorum_elsewhere = self.id != GroupId::CONTROL && error.lacks_quorum();
-        if error.needs_leader() || (error.is_moved() && follows_moves) || may_have_quorum_elsewhere {
+        let may_work_at_home = self.venue == Venue::Guest
+            && matches!(
+                error,
+                StoreError::Write(WriteError::StorageFull | WriteError::NoKey(_))
+                    | StoreError::ReadInterrupted(_)
+            );
+        if error.needs_leader()
+            || (error.is_moved() && follows_moves)
+            || may_have_quorum_elsewhere
+            || may_work_at_home
+        {
             AttemptFailure::Refused(error)
         } else if error.kind() == ErrorKind::OutcomeUnknown && is_repeatable {
             AttemptFailure::Unanswered(error)
@@ -350,6 +393,10 @@ impl<'a> Route<'a> {
     async fn time_limit(&self) {
         match self.deadline {
             Some(deadline) if !self.kind.is_long() => sleep_until(deadline).await,
+            // A group that cannot commit must not stop the reads of other groups.
+            _ if self.venue == Venue::Guest && self.kind.is_read() => {
+                sleep(self.router.groups().control().handle().config().election_timeout).await
+            }
             _ => pending().await,
         }
     }

@@ -34,13 +34,17 @@ impl<P: Procedure> EncodedProcedure for P {
                     )
                     .await
                 }
-                (Addressee::Leader { group, kind, origin }, request) => {
+                (Addressee::Leader { group, kind, origin, venue }, request) => {
                     Route::new(router, group, kind, Duration::MAX)
+                        .with_venue(venue)
                         .attempt_locally(self, &request, origin)
                         .await
                 }
-                (Addressee::Relay { group, kind, origin }, request) => {
-                    Route::new(router, group, kind, Duration::MAX).relay(self, &request, origin).await
+                (Addressee::Relay { group, kind, origin, venue }, request) => {
+                    Route::new(router, group, kind, Duration::MAX)
+                        .with_venue(venue)
+                        .relay(self, &request, origin)
+                        .await
                 }
             };
             Ok(serialized::encode(&response?))

@@ -12,7 +12,7 @@ use std::time::Duration;
 use elastickv_consensus::GroupError;
 use elastickv_sys::worker::WorkerError;
 use elastickv_txn::{LimitError, MemoryExhausted, ReadFailure, TransactionStepError, WriteError};
-use elastickv_types::FullNodeId;
+use elastickv_types::{FullNodeId, GroupId};
 use serde::{Deserialize, Serialize};
 
 use crate::privilege::{Action, Role};
@@ -95,6 +95,9 @@ pub enum StoreError {
          data uses disk space until garbage collection removes it"
     )]
     WriteBudgetExceeded,
+    /// Nothing was done. The route follows this answer, so no client gets it.
+    #[error("the request conflicts with others, and must run in group {0}")]
+    Referred(GroupId),
 }
 
 impl StoreError {
@@ -133,6 +136,7 @@ impl StoreError {
             | Self::TooManyLongReads
             | Self::UserLimit { .. }
             | Self::Memory(_)
+            | Self::Referred(_)
             | Self::WriteBudgetExceeded => ErrorKind::Busy,
             Self::QuotaExceeded { .. } => ErrorKind::OverQuota,
             Self::MalformedMessage => ErrorKind::Damaged,

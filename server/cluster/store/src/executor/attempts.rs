@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Executors;
 use super::job::Home;
 use super::transaction::{MAX_PREFETCHED_KEYS, Obstacles};
-use crate::calls::Router;
+use crate::calls::{Router, Venue};
 use crate::error::StoreError;
 
 /// Even a request whose runs are slow gets this many runs.
@@ -38,6 +38,7 @@ pub(super) struct Attempts {
     pub is_alone: bool,
     /// The next run must not wait for the groups of other requests.
     pub is_separate: bool,
+    pub venue: Venue,
     pub setbacks: u32,
     /// The time limit begins with the first setback.
     deadline: Option<Instant>,
@@ -49,7 +50,11 @@ impl Attempts {
             extra_keys.into_iter().flat_map(|span| router.groups().catalog().segments(span.keys()));
         let others =
             segments.map(|segment| segment.group).filter(|group| *group != home.group.id()).collect();
-        Self { others, ..Self::default() }
+        Self { others, venue: home.venue, ..Self::default() }
+    }
+
+    pub fn add_keys(&mut self, keys: Vec<Bytes>) {
+        self.keys.extend(keys.into_iter().take(MAX_PREFETCHED_KEYS - self.keys.len()));
     }
 
     /// Returns whether the request may run again.
@@ -67,9 +72,11 @@ impl Attempts {
         &mut self,
         Executors { router, names, .. }: &Executors,
         home: Home<'_>,
-        Obstacles { groups, prepared, needs_name_secret, keys }: Obstacles,
+        Obstacles { groups, prepared, needs_name_secret, needs_group_times, keys }: Obstacles,
     ) -> Result<(), StoreError> {
-        if !home.group.handle().with_state(|state| state.ownership.serves(KeySet::Key(home.partition))) {
+        let is_served =
+            home.group.handle().with_state(|state| state.ownership.serves(KeySet::Key(home.partition)));
+        if !is_served && home.venue != Venue::Guest {
             return Err(WriteError::NotOwner.into());
         }
         if needs_name_secret {
@@ -77,8 +84,9 @@ impl Attempts {
         }
         let known = self.others.len();
         self.others.extend(groups.into_iter().filter(|group| *group != home.group.id()));
-        self.keys.extend(keys.into_iter().take(MAX_PREFETCHED_KEYS - self.keys.len()));
-        if self.others.len() > known {
+        self.add_keys(keys);
+        self.is_separate |= needs_group_times;
+        if self.others.len() > known || needs_group_times {
             return Ok(());
         }
         if !self.count_setback(router) {
@@ -97,6 +105,11 @@ impl Attempts {
             return Ok(());
         }
         self.is_contended |= self.setbacks > 1;
+        if self.is_contended {
+            // Some transaction is always prepared. So the next run treats its home like another group: it waits for the
+            // keys itself, keeps its turn meanwhile, and can be referred.
+            self.others.insert(home.group.id());
+        }
         let deadline = self.deadline(router).max(Instant::now() + MIN_SETTLE_TIME);
         let settled = timeout_at(deadline, home.group.wait_until_settled(&Vec::from_iter(prepared))).await;
         Ok(settled.map_err(|_| StoreError::DataGroupUnavailable)?.map_err(ReadFailure::from)?)

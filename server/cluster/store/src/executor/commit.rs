@@ -4,6 +4,8 @@
 //! |---|---|---|
 //! | only reads | nothing | one validation in each group, without a log entry |
 //! | writes | one log entry | two-phase commit |
+//!
+//! A batch that has seen the writes of an uncommitted batch needs a log entry too, even if it only reads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use super::turns::{Turns, enter_groups};
 use crate::calls::{Call, Procedure, Router};
 use crate::error::{ErrorKind, StoreError};
 use crate::groups::Group;
-use crate::kv::{CommitPlan, split_write};
+use crate::kv::{CommitLimits, CommitPlan, split_write};
 
 /// Fails with a conflict if a key of a read set has changed, or if a value has expired. It writes no log entry.
 struct Validate;
@@ -83,17 +85,22 @@ impl Executors {
             // Before this, the clock may not be synchronized.
             group.wait_for_leadership().await?;
         }
+        let is_unasked = turns.is_none() && matches!(freshness, Freshness::Validated | Freshness::At(_));
         let entered = if others.is_empty() && turns.is_none() {
             None
-        } else if turns.is_none() && matches!(freshness, Freshness::Validated | Freshness::At(_)) {
+        } else if is_unasked {
             Some(Timestamp::ZERO)
         } else {
-            Some(Box::pin(enter_groups(&self.router, group.id(), others, turns)).await?)
+            let groups = others.iter().copied().chain([group.id()]).collect();
+            Some(Box::pin(enter_groups(&self.router, group.id(), groups, turns)).await?)
         };
         let wall_times =
             WallTimes { current: group.clock().wall_time(), latest: group.clock().latest_wall_time() };
         let point = match (entered.filter(|_| !others.is_empty()), freshness) {
             (_, Freshness::At(at)) => Box::pin(group.read_point_at(at)).await?,
+            (Some(_), Freshness::Validated) if is_unasked => {
+                Box::pin(group.recent_read_point(group.known_commit_ts())).await?
+            }
             (Some(at), _) => Box::pin(group.read_point_at(at.max(group.clock().now()))).await?,
             (None, Freshness::Stale) => group.read_point(Consistency::Stale).await?,
             (None, Freshness::Acknowledged | Freshness::Validated) => {
@@ -119,21 +126,21 @@ impl Executors {
     pub(super) async fn commit_transaction(
         &self,
         finished: FinishedTransaction,
-        stall_timeout: Option<Duration>,
+        limits: Option<CommitLimits>,
     ) -> Result<(), StoreError> {
-        let FinishedTransaction { group, catalog, write, first_expiry } = finished;
+        let FinishedTransaction { group, catalog, write, first_expiry, .. } = finished;
         let limit = self.router.request_timeout();
         let committed = match catalog {
-            None if write.mutations.is_empty() => return Ok(()),
+            None if write.mutations.is_empty() && write.reads.is_none() => return Ok(()),
             Some(catalog) if write.mutations.is_empty() => {
                 let validated = self.validate_reads(&catalog, &write, first_expiry.map(|expiry| expiry.at));
-                return within(stall_timeout, Box::pin(validated)).await;
+                return within(limits.map(|limits| limits.prepare_time), Box::pin(validated)).await;
             }
             Some(catalog) if !group.serves_alone(&write) => {
                 let plan = CommitPlan::for_home(group.id(), &catalog, &write, first_expiry)?;
-                let prepare_time = stall_timeout.map_or(limit, |timeout| timeout.min(limit));
+                let limits = limits.unwrap_or(CommitLimits::within(limit));
                 // If the participants miss their time, the transaction is certainly aborted.
-                timeout(2 * limit, Box::pin(self.committer.commit_within(group, plan, prepare_time))).await
+                timeout(2 * limit, Box::pin(self.committer.commit_within(group, plan, limits))).await
             }
             _ => timeout(limit, group.write_alone(write, first_expiry)).await,
         };

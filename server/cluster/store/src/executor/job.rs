@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::transaction::Transaction;
 use crate::access::Payer;
+use crate::calls::{Call, Venue};
 use crate::error::StoreError;
 use crate::groups::Group;
 
@@ -33,8 +34,22 @@ pub(super) type AwaitedKeys = HashMap<Bytes, BTreeSet<JobNumber>>;
 pub struct Home<'a> {
     /// A group that this node leads.
     pub group: &'a Arc<Group>,
-    /// If the group no longer serves this partition, the request fails, so that it is routed again.
+    /// If the group no longer serves this partition, the request fails, so that it is routed again. That does not hold
+    /// for a guest.
     pub partition: &'a [u8],
+    pub(super) venue: Venue,
+}
+
+impl<'a> Home<'a> {
+    /// For a request that always runs in the group of its partition.
+    pub fn new(group: &'a Arc<Group>, partition: &'a [u8]) -> Self {
+        Self { group, partition, venue: Venue::Home }
+    }
+
+    /// For the request of a call. It may be referred to another group, or be a guest of this one.
+    pub fn of_call(call: Call<'a>, partition: &'a [u8]) -> Self {
+        Self { group: call.group, partition, venue: call.venue }
+    }
 }
 
 /// A request that may write.
@@ -139,6 +154,10 @@ impl Batch<'_> {
 }
 
 pub(super) fn is_full(rows: &Transaction, began: Instant) -> bool {
+    is_large(rows) || began.elapsed() >= BATCH_TIME
+}
+
+pub(super) fn is_large(rows: &Transaction) -> bool {
     let size = rows.write_size();
-    size.bytes >= BATCH_BYTES || size.rows >= BATCH_ROWS || began.elapsed() >= BATCH_TIME
+    size.bytes >= BATCH_BYTES || size.rows >= BATCH_ROWS
 }

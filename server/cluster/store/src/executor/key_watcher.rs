@@ -62,7 +62,7 @@ impl Procedure for AwaitChange {
         (keys, after): &Self::Request,
     ) -> Result<bool, StoreError> {
         let executor = self.0.key_watcher.get_or_init(|| Executor::new(&self.0, "key-watcher"));
-        let home = Home { group, partition: keys.first().map_or(&[], |key| key) };
+        let home = Home::new(group, keys.first().map_or(&[], |key| key));
         let job = WaitForChange { keys: keys.clone(), after: *after, time_limit: router.request_timeout() };
         Ok(executor.write(home, job).await? == Some(true))
     }

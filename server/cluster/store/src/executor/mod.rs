@@ -12,8 +12,10 @@ mod job;
 mod key_watcher;
 mod lane;
 mod once;
+mod outages;
 mod queued_job;
 mod reads;
+mod referrals;
 mod supervision;
 mod transaction;
 mod turns;
@@ -27,10 +29,9 @@ use std::sync::{Arc, OnceLock};
 use elastickv_types::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::Instant;
 
 use crate::access::{Quotas, wait_for_budget};
-use crate::calls::Router;
+use crate::calls::{Router, Venue};
 use crate::error::StoreError;
 use crate::groups::Group;
 use crate::kv::{CrossGroupCommitter, KeyValues};
@@ -38,8 +39,10 @@ use crate::names::NameSecret;
 use attempts::Attempts;
 use key_watcher::AwaitChange;
 use lane::{Lane, Reach};
+use outages::Outages;
 use queued_job::{AnyJob, JobOutcome, QueuedJob, WithOutput};
 use reads::ReadQueues;
+use referrals::Referrals;
 use supervision::Supervision;
 
 pub use job::{Batch, Home, Job, RunOutcome, Wait, Work};
@@ -77,6 +80,7 @@ impl Executors {
         });
         transaction::register(router);
         commit::register(router);
+        outages::register(router);
         turns::register(router);
         router.register(Arc::new(AwaitChange(executors.clone())));
         executors
@@ -101,8 +105,8 @@ struct ExecutorState {
     /// A queue needs no limit, because each connection has at most one request in flight.
     lanes: Mutex<HashMap<LaneId, mpsc::UnboundedSender<QueuedJob>>>,
     last_job: AtomicU64,
-    /// When a batch across groups has last waited too long for one of them.
-    last_stall: Mutex<Option<Instant>>,
+    outages: Outages,
+    referrals: Referrals,
 }
 
 impl Executor {
@@ -115,7 +119,8 @@ impl Executor {
             supervision,
             lanes: Mutex::default(),
             last_job: AtomicU64::new(0),
-            last_stall: Mutex::default(),
+            outages: Outages::default(),
+            referrals: Referrals::default(),
         }))
     }
 
@@ -161,12 +166,10 @@ impl Executor {
     }
 
     fn reach_for(&self, attempts: &Attempts) -> Reach {
-        // While a group is down, each of its batches stalls once per request timeout.
-        let is_recent = |stall: Instant| stall.elapsed() < 2 * self.0.shared.router.request_timeout();
         if attempts.others.is_empty()
             || attempts.is_separate
             || attempts.is_contended
-            || self.0.last_stall.lock().is_some_and(is_recent)
+            || self.0.outages.is_recent(&self.0.shared.router)
         {
             Reach::Only(attempts.others.clone())
         } else {
@@ -177,6 +180,12 @@ impl Executor {
     /// A lane exists only while it has jobs.
     fn submit(&self, group: &Arc<Group>, queued: QueuedJob) {
         let id = (group.id(), self.reach_for(&queued.attempts));
+        if !queued.attempts.others.is_empty()
+            && queued.attempts.venue == Venue::HomeOrReferral
+            && let Some(host) = self.0.referrals.target_for(&self.0.shared.router, group.id())
+        {
+            return queued.finish(JobOutcome::Failed(StoreError::Referred(host)));
+        }
         let mut lanes = self.0.lanes.lock();
         let queued = match lanes.get(&id) {
             Some(lane) => match lane.send(queued) {

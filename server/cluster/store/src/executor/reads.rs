@@ -93,10 +93,6 @@ impl Executor {
             let error = match self.run_at_pace(home.group, &pace, late_runs, begin, execute).await {
                 Ok(ReadRun::Obstructed(obstacles)) => {
                     Box::pin(attempts.overcome(shared, home, obstacles)).await?;
-                    if attempts.is_contended {
-                        // Some transaction is always prepared. So the next run waits for those before its timestamp.
-                        attempts.others.insert(home.group.id());
-                    }
                     continue;
                 }
                 Ok(ReadRun::Ended { is_late: true, .. }) if late_runs < shared.read_queues.0.len() => {

@@ -90,14 +90,13 @@ impl Drop for Turns {
     }
 }
 
-/// Waits until a batch may begin in its groups. Returns a timestamp at or above all their commits.
+/// Waits until a batch may begin in these groups. Returns a timestamp at or above all their commits.
 pub(super) async fn enter_groups(
     router: &Router,
     home: GroupId,
-    others: &BTreeSet<GroupId>,
+    groups: BTreeSet<GroupId>,
     turns: Option<&mut Turns>,
 ) -> Result<Timestamp, StoreError> {
-    let groups: BTreeSet<_> = others.iter().copied().chain([home]).collect();
     let enter = |id: GroupId, turn| async move {
         match router.groups().by_id(id).filter(|_| id == home) {
             Some(group) => Enter.execute(router.local_call(&group), &turn).await,
@@ -114,5 +113,5 @@ pub(super) async fn enter_groups(
     } else {
         times = try_join_all(groups.into_iter().map(|id| enter(id, None))).await?;
     }
-    Ok(times.into_iter().max().expect("the groups include the home group"))
+    Ok(times.into_iter().max().unwrap_or_default())
 }

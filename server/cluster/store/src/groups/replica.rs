@@ -14,7 +14,7 @@ use elastickv_mvcc::{ValueExpiry, expiry};
 use elastickv_sys::{pause_point, periodic, random};
 use elastickv_txn::{Coordinator, LimitError, WriteRequest};
 use elastickv_types::key_spaces::{RESERVED_PREFIX, S3_CHUNKS, partition_of};
-use elastickv_types::{GroupId, KeySpan, ReplicaId, Span, StoreId, TransactionId};
+use elastickv_types::{GroupId, KeySpan, ReplicaId, Span, StoreId, Timestamp, TransactionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -44,6 +44,7 @@ pub struct Group {
     pub(crate) executed_calls: AtomicU64,
     /// The last write that was not the chunk of an object.
     last_other_write: Mutex<Option<Instant>>,
+    known_commit_ts: AtomicU64,
     pub(crate) coordinated: AtomicU64,
     pub(crate) coordinated_in_parallel: AtomicU64,
 }
@@ -90,6 +91,7 @@ impl Group {
             gate: Arc::default(),
             executed_calls: AtomicU64::new(0),
             last_other_write: Mutex::default(),
+            known_commit_ts: AtomicU64::new(0),
             coordinated: AtomicU64::new(0),
             coordinated_in_parallel: AtomicU64::new(0),
         })
@@ -152,9 +154,21 @@ impl Group {
         first_expiry: Option<ValueExpiry>,
     ) -> Result<CommittedWrite, StoreError> {
         pause_point!(WriteRouted);
-        let done = self.write_summarized(request.reads, first_expiry, request.mutations.clone()).await?;
+        let done = self
+            .write_summarized(request.request_id, request.reads, first_expiry, request.mutations.clone())
+            .await?;
         self.sample_writes(&request.mutations);
         Ok(done)
+    }
+
+    /// The latest time at which this leader knows that other groups may have committed. A snapshot below it is correct,
+    /// but its validation may fail.
+    pub(crate) fn known_commit_ts(&self) -> Timestamp {
+        Timestamp::from_u64(self.known_commit_ts.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn note_commit_ts(&self, at: Timestamp) {
+        self.known_commit_ts.fetch_max(at.get(), Ordering::Relaxed);
     }
 
     /// The number of procedure calls that this replica has executed for its group. They include all requests of clients.

@@ -31,7 +31,7 @@ use cluster_clock::ClusterClock;
 use watch::{ParkedFeeds, ReadChanges};
 
 pub use across_groups::CrossGroupCommitter;
-pub(crate) use across_groups::{CommitPlan, split_write};
+pub(crate) use across_groups::{CommitLimits, CommitPlan, split_write};
 pub use watch::ChangeBatch;
 pub use writes::{AtomicWrite, Expiry, KeyUpdate};
 

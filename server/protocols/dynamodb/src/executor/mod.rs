@@ -156,7 +156,7 @@ impl Procedure for RunOperation {
             Ok(parsed) => parsed,
             Err(error) => return Ok((Some(error.into()), false)),
         };
-        let home = Home { group: place.group, partition: &routed.route.home };
+        let home = Home::of_call(place, &routed.route.home);
         let access = parsed.operation.access;
         if !routed.may_write {
             let parsed = Arc::new(parsed);

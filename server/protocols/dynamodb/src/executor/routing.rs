@@ -146,7 +146,7 @@ impl Procedure for TableCache {
                 let read = move |rows: &Transaction| {
                     Database::for_background(rows, &shared).definition(&name).ok()?
                 };
-                let home = Home { group: call.group, partition: DYNAMODB_DEFINITIONS };
+                let home = Home::new(call.group, DYNAMODB_DEFINITIONS);
                 self.executor.read(home, Freshness::Acknowledged, ReadPace::Unlimited, read).await?
             }
         };

@@ -65,7 +65,7 @@ pub fn start(operations: Arc<RunOperation>) {
 }
 
 async fn work_while_serving(operations: Arc<RunOperation>, group: Arc<Group>) {
-    let home = Home { group: &group, partition: DYNAMODB_DEFINITIONS };
+    let home = Home::new(&group, DYNAMODB_DEFINITIONS);
     let runner = TaskRunner { operations: &operations, home, turn: Mutex::new(()) };
     group.while_serving(home.partition, || runner.lead()).await;
 }

@@ -58,9 +58,13 @@ impl Database<'_> {
         if old == new {
             return Ok(());
         }
-        // If possible, all writes of a batch change the same row.
-        let first = Some(table.dataset.key(0, &[USAGE_TAG])).filter(|key| self.rows.is_at_home(key));
-        let key = first.unwrap_or_else(|| table.dataset.key(bucket_of(item_row), &[USAGE_TAG]));
+        // If possible, all writes of a batch change the same row. Batches of one group use even buckets, and batches
+        // across groups use odd ones, so that they do not conflict.
+        let row_of = |bucket| table.dataset.key(bucket, &[USAGE_TAG]);
+        let own = bucket_of(item_row);
+        let parity = u8::from(!self.rows.is_local());
+        let mut preferred = [parity, own & !1 | parity].into_iter().map(row_of);
+        let key = preferred.find(|key| self.rows.is_at_home(key)).unwrap_or_else(|| row_of(own));
         let mut changed = DatasetUsage {
             items: u64::from(new.is_some()).wrapping_sub(old.is_some().into()),
             bytes: (new.unwrap_or(0) as u64).wrapping_sub(old.unwrap_or(0) as u64),

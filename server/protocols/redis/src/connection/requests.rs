@@ -51,7 +51,16 @@ impl RedisService {
     }
 
     async fn send(&self, request: &Arc<Request>, kind: CallKind) -> Result<Response, StoreError> {
-        let response = self.store.call_home(&*self.executor, &request.home, request, kind).await?;
+        let commands = self.executor.shared.commands;
+        let is_read_across_groups = kind == CallKind::LongRead
+            && self.store.is_distributed()
+            && request.names_other_groups(commands, &self.store)
+            && !request.has_command(commands, Command::runs_code);
+        let response = if is_read_across_groups {
+            Box::pin(self.store.read_across_groups(&*self.executor, &request.home, request)).await?
+        } else {
+            self.store.call_home(&*self.executor, &request.home, request, kind).await?
+        };
         if response.outcome == Outcome::RepliesLost {
             Err(StoreError::outcome_unknown())
         } else {

@@ -128,7 +128,7 @@ impl Follower<'_> {
     async fn scan(&self, timers: &mut Timers) -> Result<(), StoreError> {
         let mut next = Some(self.span.start.clone());
         while let Some(start) = next {
-            let home = Home { group: self.group, partition: &self.span.start };
+            let home = Home::new(self.group, &self.span.start);
             let end = self.span.end.clone();
             let read = move |rows: &Transaction| rows.scan_unvalidated(&start, &end, ROWS_PER_PAGE);
             let page = self.executor.read(home, Freshness::Acknowledged, ReadPace::Unlimited, read).await??;

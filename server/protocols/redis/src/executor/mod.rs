@@ -116,21 +116,17 @@ impl Procedure for RunRequest {
     type Request = Arc<Request>;
     type Response = Response;
 
-    async fn execute(
-        &self,
-        Call { router, group, origin }: Call<'_>,
-        request: &Arc<Request>,
-    ) -> Result<Response, StoreError> {
-        let home = Home { group, partition: &request.home };
+    async fn execute(&self, call: Call<'_>, request: &Arc<Request>) -> Result<Response, StoreError> {
+        let home = Home::of_call(call, &request.home);
         let response = if request.may_write(self.shared.commands) {
-            self.write(home, origin, request).await
+            self.write(home, call.origin, request).await
         } else if request.has_command(self.shared.commands, Command::runs_code) {
             Box::pin(self.script_threads.read(home, request.clone())).await
         } else {
             self.read(home, request.clone()).await
         };
         if self.shared.scripts.has_unshared_changes() {
-            Box::pin(self.shared.scripts.share_changes(router)).await;
+            Box::pin(self.shared.scripts.share_changes(call.router)).await;
         }
         response
     }

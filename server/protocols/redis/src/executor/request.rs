@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Action, Permissions, RequestNumber, Resource, ResourceKind, Transaction};
+use elastickv_store::{Action, Permissions, RequestNumber, Resource, ResourceKind, Store, Transaction};
 use elastickv_types::key_spaces::REDIS_CODE;
 use elastickv_types::{FullNodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -129,6 +129,18 @@ impl Request {
         self.commands.iter().all(|Invocation { words, .. }| {
             let keys = table.find(words).ok().and_then(|(command, _)| command.keys.select(words));
             keys.is_some_and(|keys| !keys.is_empty())
+        })
+    }
+
+    /// Whether a command names a key outside of the group of the home.
+    pub fn names_other_groups(&self, table: &CommandTable, store: &Store) -> bool {
+        let catalog = store.groups().catalog();
+        let home = catalog.range_of(&self.home).group;
+        self.commands.iter().any(|Invocation { database, words }| {
+            let keys = table.find(words).ok().and_then(|(command, _)| command.keys.select(words));
+            let group_of =
+                |key: &Bytes| catalog.range_of(&partition(database_index(*database), slot_of(key))).group;
+            keys.unwrap_or_default().iter().any(|key| group_of(key) != home)
         })
     }
 

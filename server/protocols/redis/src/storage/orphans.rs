@@ -38,7 +38,7 @@ pub async fn collect_orphans(executor: Executor, group: Arc<Group>) {
                 (Vec::new(), None)
             });
             is_idle &= owners.is_empty();
-            let home = Home { group: &group, partition: &span.start };
+            let home = Home::new(&group, &span.start);
             let deleted = worker.record_step(delete_orphans(&executor, home, owners).await);
             if next.is_some() && deleted.unwrap_or(0) == 0 {
                 periodic::sleep(CHECK_INTERVAL).await;
@@ -71,7 +71,7 @@ async fn find_owners(
         }
         Ok((owners, next))
     };
-    executor.read(Home { group, partition: &start }, Freshness::Stale, ReadPace::Unlimited, find).await?
+    executor.read(Home::new(group, &start), Freshness::Stale, ReadPace::Unlimited, find).await?
 }
 
 /// Returns the number of orphaned collections.

@@ -1,7 +1,7 @@
 //! The part of one group in transactions that span several groups (ADR 48, ADR 59). The store sends the calls
 //! between groups.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,9 +26,9 @@ use crate::write::{WriteError, WriteRequest};
 const LONG_WAIT: Duration = Duration::from_secs(1);
 const SHORT_WAIT: Duration = Duration::from_millis(20);
 
-/// The transactions that this node is coordinating for the group.
+/// The transactions that this node is coordinating for the group, and whether each of them is decided.
 #[derive(Clone, Default, Debug)]
-pub(super) struct RunningTransactions(Arc<Mutex<HashSet<TransactionId>>>);
+pub(super) struct RunningTransactions(Arc<Mutex<HashMap<TransactionId, bool>>>);
 
 /// Permission to commit a transaction, in one term. Keep it until the outcome of the commit is known. Once it is
 /// dropped, a transaction that is not staged and has no record counts as aborted.
@@ -37,6 +37,13 @@ pub struct RunningTransaction {
     pub id: TransactionId,
     term: Term,
     running: RunningTransactions,
+}
+
+impl RunningTransaction {
+    /// From now on, the transaction waits for no lock. So a wait for it cannot be part of a deadlock.
+    pub fn mark_decided(&self) {
+        self.running.0.lock().insert(self.id, true);
+    }
 }
 
 impl Drop for RunningTransaction {
@@ -62,14 +69,28 @@ pub struct ValidatedPart {
 impl Coordinator {
     /// Makes this node the coordinator of a new transaction.
     pub async fn begin_transaction(&self) -> Result<RunningTransaction, WriteError> {
+        self.begin_with_id(random::fast_u64() | 1 << 63).await
+    }
+
+    /// Like [`Self::begin_transaction`], with such a high id that it gives way to nearly all other transactions.
+    pub async fn begin_yielding_transaction(&self) -> Result<RunningTransaction, WriteError> {
+        self.begin_with_id(random::fast_u64() | 0xff << 56).await
+    }
+
+    async fn begin_with_id(&self, id: u64) -> Result<RunningTransaction, WriteError> {
         let term = self.reads.wait_for_leadership().await?;
-        let id = TransactionId::new(random::fast_u64() | 1 << 63);
-        self.running.0.lock().insert(id);
+        let id = TransactionId::new(id);
+        self.running.0.lock().insert(id, false);
         Ok(RunningTransaction { id, term, running: self.running.clone() })
     }
 
     pub fn is_coordinating(&self, id: TransactionId) -> bool {
-        self.running.0.lock().contains(&id)
+        self.running.0.lock().contains_key(&id)
+    }
+
+    /// The transactions that this node has decided, and that some groups have not settled yet.
+    pub fn decided_transactions(&self) -> HashSet<TransactionId> {
+        self.running.0.lock().iter().filter(|(_, is_decided)| **is_decided).map(|(id, _)| *id).collect()
     }
 
     /// The status of a transaction that a leader of this group has begun. After all participants have settled a
@@ -283,7 +304,8 @@ impl Coordinator {
     }
 
     async fn wait_for_other(&self, id: TransactionId, other: TransactionId) -> Result<(), WriteError> {
-        let limit = if id < other { LONG_WAIT } else { SHORT_WAIT };
+        let is_decided = self.running.0.lock().get(&other) == Some(&true);
+        let limit = if id < other || is_decided { LONG_WAIT } else { SHORT_WAIT };
         let waited = tokio::time::timeout(limit, self.reads.wait_until_settled(&[other])).await;
         Ok(waited.map_err(|_| WriteError::Prepared(other))??)
     }

@@ -9,11 +9,13 @@
 
 mod lost_rows;
 mod meter;
+mod predecessors;
+mod recorded_reads;
 mod snapshot;
 mod write_buffer;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -34,21 +36,18 @@ use crate::entries::entry_of;
 use crate::error::StoreError;
 use crate::groups::{Group, KeyAccess, is_sampled};
 use crate::names::{NameHash, NameSecret};
+use predecessors::Predecessors;
+use recorded_reads::{CACHE_ENTRY_BYTES, MAX_RECORDED_BYTES, RecordedReads};
 use snapshot::{Snapshot, StoredPage};
 use write_buffer::{WriteBuffer, size_of_row};
 
 pub use meter::Meter;
+pub(super) use predecessors::UncommittedBatch;
 pub(super) use snapshot::{MAX_PREFETCHED_KEYS, Obstacles, register};
 pub use write_buffer::{Row, WriteSize};
 
 /// The maximum number of rows that the open savepoints may change together.
 const MAX_SAVEPOINT_ROWS: usize = 250_000;
-/// A transaction caches the rows that it has read, up to this size.
-const MAX_CACHED_BYTES: usize = 16 << 20;
-/// A transaction records its reads up to this size. If it reads more, it cannot commit any writes.
-const MAX_RECORDED_BYTES: usize = 32 << 20;
-/// The approximate memory of a cached row, without its key and value.
-const CACHE_ENTRY_BYTES: usize = 128;
 /// The sample of a request has at most this many entries.
 const MAX_SAMPLED_ENTRIES: usize = 128;
 
@@ -61,8 +60,8 @@ pub enum Freshness {
     Acknowledged,
     /// All acknowledged writes, and all writes that are being replicated.
     Settled,
-    /// Like `Acknowledged`, for a read whose rows are all validated. It does not ask other groups for their time, because
-    /// the validation also finds a write above its timestamp.
+    /// Like `Acknowledged`, for a transaction whose reads are all validated. It neither asks other groups for their time
+    /// nor waits for pending writes, because the validation also finds a write above its timestamp.
     Validated,
     /// For one part of a read whose parts share a timestamp. Nothing is validated.
     At(Timestamp),
@@ -77,23 +76,6 @@ pub struct RowPage {
     pub next: Option<Bytes>,
 }
 
-/// The read set that the commit validates, and a cache of the rows.
-#[derive(Default)]
-struct RecordedReads {
-    /// The keys, and the expiry times of their stored rows.
-    keys: HashMap<Bytes, Option<u64>>,
-    ranges: Vec<(Bytes, Bytes)>,
-    scanned_rows: usize,
-    /// The size of the keys and ranges, including those that were not recorded because of the limit.
-    bytes: usize,
-    /// The commit must happen before this expiry.
-    first_expiry: Option<ValueExpiry>,
-    /// A value expired after the timestamp of the snapshot. A pending write may still extend its life.
-    saw_recent_expiry: bool,
-    cache: HashMap<Bytes, Option<Row>>,
-    cached_bytes: usize,
-}
-
 /// All methods may wait for the disk, so they must not run on the threads of the async runtime.
 #[derive(derive_more::Debug)]
 #[debug("Transaction(at {})", snapshot.timestamp())]
@@ -105,6 +87,7 @@ pub struct Transaction {
     limits: Limits,
     quotas: Arc<Quotas>,
     records_reads: bool,
+    predecessors: Predecessors,
     writes: RefCell<WriteBuffer>,
     reads: RefCell<RecordedReads>,
     /// Set while a sampled request runs.
@@ -124,7 +107,7 @@ pub(crate) struct PendingTransaction {
 
     wall_times: WallTimes,
     pub meter: Meter,
-    /// How long a read may wait for another group, if that is less than usual.
+    /// Set in a shared lane. It limits the wait for another group.
     pub stall_timeout: Option<Duration>,
 }
 
@@ -145,6 +128,10 @@ pub(crate) struct FinishedTransaction {
     pub write: WriteRequest,
     /// The commit must happen before this expiry.
     pub first_expiry: Option<ValueExpiry>,
+    /// The same writes as in `write`, in the form that a later transaction can read.
+    pub rows: BTreeMap<Bytes, Option<Row>>,
+    /// Whether a job has waited for a call that no other job has shared.
+    pub has_single_calls: bool,
 }
 
 impl PendingTransaction {
@@ -184,6 +171,7 @@ impl PendingTransaction {
             limits,
             records_reads,
             quotas,
+            predecessors: Predecessors::default(),
             writes: RefCell::default(),
             reads: RefCell::default(),
             accesses: RefCell::default(),
@@ -197,6 +185,21 @@ impl PendingTransaction {
 }
 
 impl Transaction {
+    /// Makes the writes of these batches visible. Returns `None` if one of them cannot commit.
+    pub(crate) fn after(self, batches: Vec<Arc<UncommittedBatch>>) -> Result<Option<Self>, StoreError> {
+        let predecessors = Predecessors::missing_in(self.snapshot.view(), &self.snapshot.group, batches)?;
+        Ok(predecessors.map(|predecessors| Self { predecessors, ..self }))
+    }
+
+    pub(crate) fn has_seen_predecessors(&self) -> bool {
+        self.predecessors.were_seen()
+    }
+
+    /// While this is set, a row that needs a call and is not fetched yet is an obstacle.
+    pub(crate) fn defer_reads(&self, defers: bool) {
+        self.snapshot.defers_reads.set(defers);
+    }
+
     /// The leader's time at the start of the transaction, in Unix milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
@@ -224,6 +227,7 @@ impl Transaction {
 
     /// Makes [`Self::timestamp`] cover the acknowledged writes of these keys, without reading them.
     pub fn cover(&self, start: &[u8], end: &[u8]) {
+        self.snapshot.require_group_times();
         self.snapshot.check_span(KeySpan { start, end });
     }
 
@@ -250,7 +254,8 @@ impl Transaction {
         self.snapshot.has_obstacles()
     }
 
-    pub(crate) fn is_local(&self) -> bool {
+    /// Whether the transaction may use only its home group.
+    pub fn is_local(&self) -> bool {
         self.snapshot.is_local()
     }
 
@@ -319,7 +324,7 @@ impl Transaction {
     /// row, and that row is in the read set.
     pub fn get_unvalidated(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
         self.note_access(key, false);
-        if let Some(row) = self.written(key) {
+        if let Some(row) = self.written(key).or_else(|| self.predecessors.get(key)) {
             return Ok(row.filter(|row| self.is_alive(row)));
         }
         if let Some(row) = self.reads.borrow().cache.get(key) {
@@ -343,7 +348,9 @@ impl Transaction {
 
     /// Fills the cache with the rows of other groups. Otherwise, each of them would need a call.
     pub(crate) fn prefetch<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> Result<(), StoreError> {
-        for (key, stored) in self.snapshot.get_from_others(keys.into_iter().cloned().collect())? {
+        let missing =
+            keys.into_iter().filter(|key| !self.reads.borrow().cache.contains_key(*key)).cloned().collect();
+        for (key, stored) in self.snapshot.get_from_others(missing)? {
             let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
             self.reads.borrow_mut().cache_row(&key, row);
         }
@@ -358,7 +365,7 @@ impl Transaction {
         if self.is_recording() {
             self.reads.borrow_mut().keys.entry(key.clone()).or_default();
         }
-        Ok(has_changed == Some(true) || self.written(key).is_some())
+        Ok(has_changed == Some(true) || self.written(key).is_some() || self.predecessors.get(key).is_some())
     }
 
     /// Reads the first rows of `start..end`, in the order of their keys. `limit` does not apply to buffered writes.
@@ -394,6 +401,7 @@ impl Transaction {
         end: &Bytes,
         limit: NonZeroUsize,
     ) -> Result<RowPage, StoreError> {
+        self.snapshot.require_group_times();
         self.scan_page(Direction::Forward, start, end, limit, Gaps::Skip, |_, _, _| {})
     }
 
@@ -426,6 +434,9 @@ impl Transaction {
         let stored = pairs.into_iter().map(|pair| (pair.key, self.visible(pair.value, pair.expire_at)));
         let mut rows: BTreeMap<_, _> = stored.collect();
         record(start, end, rows.len());
+        rows.extend(
+            self.predecessors.rows_in(KeySpan { start, end }).map(|(key, row)| (key.clone(), row.clone())),
+        );
         for layer in self.writes.borrow().layers() {
             let written = layer.range::<Bytes, _>((Bound::Included(start), Bound::Excluded(end)));
             rows.extend(written.map(|(key, row)| (key.clone(), row.clone())));
@@ -519,47 +530,40 @@ impl Transaction {
     /// Closes the snapshot. Fails if the reads are too large to validate.
     pub(crate) fn finish(self) -> Result<FinishedTransaction, StoreError> {
         self.check_reads()?;
-        let group = self.snapshot.group.clone();
-        let catalog = (!self.is_local()).then(|| self.snapshot.catalog().clone());
-        let (reads, first_expiry, mutations) = self.into_write()?;
-        let write = WriteRequest { reads, mutations, ..WriteRequest::default() };
-        Ok(FinishedTransaction { group, catalog, write, first_expiry })
-    }
-
-    fn into_write(self) -> Result<(Option<ReadSet>, Option<ValueExpiry>, Mutations), StoreError> {
-        let writes = self.writes.into_inner();
-        let mut recorded = self.reads.into_inner();
-        // A write that extends the life of a key must commit before the old expiry.
-        for (key, row) in writes.layers().flatten() {
-            if let (Some(row), Some(&Some(old_expiry))) = (row, recorded.keys.get(key))
-                && row.expire_at.is_none_or(|new_expiry| new_expiry > old_expiry)
-            {
-                recorded.require_unexpired(key);
-            }
-        }
-        let mutations = Mutations::of(writes.layers().flatten().map(|(key, row)| match row {
+        let rows = self.writes.take().into_rows();
+        let mutations = Mutations::of(rows.iter().map(|(key, row)| match row {
             Some(Row { value, expire_at }) => {
                 Mutation::Put { key, value, expire_at: expire_at.unwrap_or(expiry::NEVER) }
             }
             None => Mutation::Delete { key },
         }));
         let mutations = mutations.map_err(LimitError::from)?;
-        let has_reads = !(recorded.keys.is_empty() && recorded.ranges.is_empty());
-        if (mutations.is_empty() && self.snapshot.is_local())
-            || !has_reads
-            || SafetyRule::LocalReadSets.is_disabled()
-        {
-            return Ok((None, None, mutations));
+        let mut recorded = self.reads.take();
+        let needs_validation = if rows.is_empty() {
+            self.predecessors.were_seen() || !(self.is_local() || recorded.is_empty())
+        } else {
+            !self.predecessors.is_empty() || !recorded.is_empty()
+        };
+        let mut reads = None;
+        if needs_validation && !SafetyRule::LocalReadSets.is_disabled() {
+            recorded.require_unexpired_for(&rows);
+            reads = Some(self.read_set(&recorded)?);
         }
-        if mutations.is_empty() {
-            // Another client may see an expiry, and then write to a group that this transaction reads later.
-            let expiring = recorded.keys.iter().filter_map(|(key, at)| Some((at.as_ref()?, key))).min();
-            recorded.first_expiry = expiring.map(|(&at, key)| ValueExpiry { key: key.clone(), at });
-        }
+        Ok(FinishedTransaction {
+            group: self.snapshot.group.clone(),
+            catalog: (!self.is_local()).then(|| self.snapshot.catalog().clone()),
+            first_expiry: recorded.first_expiry.filter(|_| reads.is_some()),
+            write: WriteRequest { reads, mutations, ..WriteRequest::default() },
+            rows,
+            has_single_calls: self.snapshot.has_single_calls.get(),
+        })
+    }
+
+    fn read_set(&self, recorded: &RecordedReads) -> Result<ReadSet, StoreError> {
         let zero = || WriteError::Damaged("timestamp zero cannot be read".to_owned());
         let mut reads = ReadSet::builder(self.snapshot.timestamp()).ok_or_else(zero)?;
-        recorded.keys.keys().try_for_each(|key| reads.key(key)).map_err(LimitError::from)?;
-        reads.spans(recorded.ranges.iter().map(|(start, end)| KeySpan { start, end }).collect());
+        let spans = recorded.ranges.iter().map(|(start, end)| KeySpan { start, end }).collect();
+        self.predecessors.record(recorded.keys.keys(), spans, &mut reads).map_err(LimitError::from)?;
         let reads = reads.build();
         let Limits { validated_rows, page_bytes, .. } = self.limits;
         if recorded.scanned_rows > validated_rows
@@ -568,28 +572,6 @@ impl Transaction {
         {
             return Err(WriteError::TooMuchRead { limit: validated_rows }.into());
         }
-        Ok((Some(reads), recorded.first_expiry, mutations))
-    }
-}
-
-impl RecordedReads {
-    /// Counts the bytes even if they do not fit, so that the commit notices the incomplete read set.
-    fn has_room_for(&mut self, bytes: usize) -> bool {
-        self.bytes += bytes;
-        self.bytes <= MAX_RECORDED_BYTES
-    }
-
-    fn require_unexpired(&mut self, key: &Bytes) {
-        let expiry = self.keys.get(key).copied().flatten().map(|at| ValueExpiry { key: key.clone(), at });
-        self.first_expiry = ValueExpiry::earliest(self.first_expiry.take(), expiry);
-    }
-
-    fn cache_row(&mut self, key: &Bytes, row: Option<Row>) {
-        if self.cached_bytes > MAX_CACHED_BYTES {
-            self.cache = HashMap::new();
-            self.cached_bytes = 0;
-        }
-        self.cached_bytes += CACHE_ENTRY_BYTES + size_of_row(key, row.as_ref());
-        self.cache.insert(key.clone(), row);
+        Ok(reads)
     }
 }

@@ -4,7 +4,7 @@
 //! whose leaders it asks. Any other row is an *obstacle*. Such a row seems to be missing, so that one run finds many
 //! obstacles. The executor discards that run, removes the obstacles, and runs the request again.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -41,7 +41,12 @@ pub(crate) struct Snapshot {
     view: TimestampedView,
     /// The groups that may be asked. If there is one, the snapshot also waits for the prepared transactions at home.
     others: BTreeSet<GroupId>,
+    /// Set in a shared lane. It limits the wait for another group.
     stall_timeout: Option<Duration>,
+    /// While this is set, a row that needs a call is an obstacle, so that one call can read the rows of many jobs.
+    pub defers_reads: Cell<bool>,
+    /// Whether a job has waited for a call that no other job has shared.
+    pub has_single_calls: Cell<bool>,
     at: Timestamp,
     catalog: OnceCell<Arc<Catalog>>,
     obstacles: RefCell<Obstacles>,
@@ -57,6 +62,8 @@ pub(crate) struct Obstacles {
     /// The transactions that hold keys of the home group. They may be committed already.
     pub prepared: BTreeSet<TransactionId>,
     pub needs_name_secret: bool,
+    /// The job has reads that no commit validates, so its timestamp must cover the commits of all its groups.
+    pub needs_group_times: bool,
     /// The keys that could not be read.
     pub keys: Vec<Bytes>,
 }
@@ -141,7 +148,15 @@ fn unreadable(error: RowError) -> StoreError {
 
 impl Obstacles {
     fn is_empty(&self) -> bool {
-        self.groups.is_empty() && self.prepared.is_empty() && !self.needs_name_secret
+        self.keys.is_empty() && self.are_only_keys()
+    }
+
+    /// Whether the job can run in the same transaction, after its keys were fetched.
+    pub fn are_only_keys(&self) -> bool {
+        self.groups.is_empty()
+            && self.prepared.is_empty()
+            && !self.needs_name_secret
+            && !self.needs_group_times
     }
 }
 
@@ -165,6 +180,8 @@ impl Snapshot {
             view,
             others,
             stall_timeout,
+            defers_reads: Cell::new(false),
+            has_single_calls: Cell::new(false),
             at,
             catalog: OnceCell::new(),
             obstacles: RefCell::default(),
@@ -213,6 +230,16 @@ impl Snapshot {
             self.obstacles.borrow_mut().needs_name_secret = true;
             NameHash::default()
         })
+    }
+
+    /// A shared lane does not ask the other groups for their time. So its timestamp may miss acknowledged writes, and
+    /// only the validation finds them.
+    pub fn require_group_times(&self) {
+        self.obstacles.borrow_mut().needs_group_times |= self.stall_timeout.is_some();
+    }
+
+    pub fn view(&self) -> &TimestampedView {
+        &self.view
     }
 
     pub fn serves(&self, keys: KeySet<'_>) -> bool {
@@ -284,6 +311,7 @@ impl Snapshot {
     }
 
     fn ask_one(&self, group: GroupId, query: RowQuery) -> Result<RowAnswer, StoreError> {
+        self.has_single_calls.set(true);
         self.ask(vec![(group, query)])?.pop().ok_or(StoreError::MalformedMessage)
     }
 
@@ -294,10 +322,10 @@ impl Snapshot {
                 self.group.sample(key, 0);
                 self.view.rows().get(key, self.at).map(Some).map_err(unreadable)
             }
-            RowLocation::At(group) => {
+            RowLocation::At(group) if !self.defers_reads.get() => {
                 Ok(self.ask_one(group, RowQuery::Values(vec![key.clone()]))?.values.pop())
             }
-            RowLocation::OutOfReach => {
+            RowLocation::At(_) | RowLocation::OutOfReach => {
                 let keys = &mut self.obstacles.borrow_mut().keys;
                 if keys.len() < MAX_PREFETCHED_KEYS {
                     keys.push(key.clone());
@@ -307,16 +335,24 @@ impl Snapshot {
         }
     }
 
-    /// Reads those of the keys that are in other groups, with one call to each group. Large values may be omitted.
+    /// Reads those of the keys that need a call, with one call to each group. Large values may be omitted.
     pub fn get_from_others(
         &self,
         keys: BTreeSet<Bytes>,
     ) -> Result<Vec<(Bytes, Option<ReadValue>)>, StoreError> {
+        let prepared = &self.view.applied().state.transactions.prepared;
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
-        for key in keys.into_iter().filter(|key| !self.serves(KeySet::Key(key))) {
-            by_group.entry(self.catalog().range_of(&key).group).or_default().push(key);
+        for key in keys {
+            let group = if self.serves(KeySet::Key(&key)) {
+                let is_locked = prepared.values().any(|other| other.writes_any(KeySet::Key(&key)));
+                (is_locked && !self.is_local()).then(|| self.group.id())
+            } else {
+                Some(self.catalog().range_of(&key).group).filter(|group| self.others.contains(group))
+            };
+            if let Some(group) = group {
+                by_group.entry(group).or_default().push(key);
+            }
         }
-        by_group.retain(|group, _| self.others.contains(group));
         if by_group.is_empty() {
             return Ok(Vec::new());
         }

@@ -57,6 +57,11 @@ impl WriteBuffer {
         [&self.base].into_iter().chain(&self.savepoints).map(|layer| &layer.rows)
     }
 
+    /// No savepoint may be open.
+    pub fn into_rows(self) -> BTreeMap<Bytes, Option<Row>> {
+        self.base.rows
+    }
+
     pub fn keys_since_savepoint(&self) -> impl Iterator<Item = &Bytes> {
         self.savepoints.last().unwrap_or(&self.base).rows.keys()
     }

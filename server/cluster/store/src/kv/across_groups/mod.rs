@@ -17,7 +17,7 @@ mod parallel;
 mod recovery;
 mod split;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -64,6 +64,21 @@ pub(crate) struct CommitPlan {
     pub others: BTreeMap<GroupId, GroupPart>,
     /// The earliest expiry in the summarized read sets.
     pub first_expiry: Option<ValueExpiry>,
+}
+
+/// When a coordinator gives up.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommitLimits {
+    /// The transaction is aborted unless all participants prepare it in this time.
+    pub prepare_time: Duration,
+    /// The transaction gives way to the locks of others, and is not repeated then.
+    pub yields: bool,
+}
+
+impl CommitLimits {
+    pub fn within(prepare_time: Duration) -> Self {
+        Self { prepare_time, yields: false }
+    }
 }
 
 /// The answer of a participant to [`Prepare`].
@@ -204,15 +219,14 @@ impl CrossGroupCommitter {
         group: Arc<Group>,
         plan: CommitPlan,
     ) -> Result<CommittedWrite, StoreError> {
-        self.commit_within(group, plan, self.router.request_timeout()).await
+        self.commit_within(group, plan, CommitLimits::within(self.router.request_timeout())).await
     }
 
-    /// Aborts the transaction unless all participants prepare it in time.
     pub(crate) async fn commit_within(
         &self,
         group: Arc<Group>,
         plan: CommitPlan,
-        prepare_time: Duration,
+        CommitLimits { prepare_time, yields }: CommitLimits,
     ) -> Result<CommittedWrite, StoreError> {
         let committer = self.clone();
         let deadline = Instant::now() + prepare_time;
@@ -221,17 +235,31 @@ impl CrossGroupCommitter {
             let mut parallel_deadline = committer.parallel_deadline(&group, &plan);
             let mut backoff = BACKOFF;
             let mut delay = backoff.next_delay();
+            let mut last_lock_conflict = None;
             loop {
-                let result = match parallel_deadline.take() {
-                    Some(before) => committer.attempt_in_parallel(&group, &plan, before).await,
-                    None => committer.attempt(&group, &plan, deadline).await,
+                let begun = if yields {
+                    group.begin_yielding_transaction().await
+                } else {
+                    group.begin_transaction().await
                 };
+                let result = match (begun, parallel_deadline.take()) {
+                    (Err(error), _) => Err(error.into()),
+                    (Ok(transaction), Some(before)) => {
+                        committer.attempt_in_parallel(&group, transaction, &plan, before).await
+                    }
+                    (Ok(transaction), None) => committer.attempt(&group, transaction, &plan, deadline).await,
+                };
+                let is_lock_conflict = matches!(result, Err(StoreError::Write(WriteError::Prepared(_))));
                 let may_retry = result.as_ref().is_err_and(|error| plan.may_retry_after(error));
-                if !may_retry || Instant::now() + delay >= deadline {
-                    return result;
+                if !may_retry || (yields && is_lock_conflict) || Instant::now() + delay >= deadline {
+                    // If locks have used up the time, the last attempt says nothing about its groups.
+                    return result.map_err(|error| {
+                        last_lock_conflict.filter(|_| may_retry && !error.is_changed_read()).unwrap_or(error)
+                    });
                 }
                 tokio::time::sleep(delay).await;
-                if matches!(result, Err(StoreError::Write(WriteError::Prepared(_)))) {
+                if is_lock_conflict {
+                    last_lock_conflict = result.err();
                     delay = backoff.next_delay();
                 }
             }
@@ -243,10 +271,10 @@ impl CrossGroupCommitter {
     async fn attempt(
         &self,
         group: &Arc<Group>,
+        transaction: RunningTransaction,
         plan: &CommitPlan,
         deadline: Instant,
     ) -> Result<CommittedWrite, StoreError> {
-        let transaction = group.begin_transaction().await?;
         let (participants, result) = self.prepare_and_decide(group, &transaction, plan, deadline).await;
         let commit_ts = match &result {
             Ok(done) => (!done.repeated).then_some(done.commit_ts),
@@ -269,6 +297,8 @@ impl CrossGroupCommitter {
         is_staged: bool,
     ) {
         group.coordinated.fetch_add(commit_ts.is_some().into(), Ordering::Relaxed);
+        group.note_commit_ts(commit_ts.unwrap_or_default());
+        transaction.mark_decided();
         let committer = self.clone();
         let group = group.clone();
         task::spawn(async move {
@@ -289,11 +319,11 @@ impl CrossGroupCommitter {
         deadline: Instant,
     ) -> (Vec<GroupId>, Result<CommittedWrite, StoreError>) {
         let id = transaction.id;
-        let timeout = deadline.saturating_duration_since(Instant::now());
+        let decided = &group.decided_transactions();
         let prepare = |(participant, share): (&GroupId, &GroupPart)| {
             let participant = *participant;
             let request = (id, group.id(), share.clone());
-            async move { self.router.call_group(&Prepare, participant, &request, timeout).await }
+            async move { self.ask_to_prepare(&Prepare, participant, &request, decided, deadline).await }
         };
         let (own, votes) =
             tokio::join!(validate(group, id, &plan.own), join_all(plan.others.iter().map(prepare)));
@@ -308,6 +338,26 @@ impl CrossGroupCommitter {
             Err(error) => Err(error),
         };
         (participants, result)
+    }
+
+    /// A participant waits only briefly for some locks, because it cannot rule out a deadlock. If their transaction was
+    /// `decided` by this coordinator, as the previous batch of a lane is, the participant is asked again.
+    async fn ask_to_prepare<P: Procedure>(
+        &self,
+        procedure: &P,
+        participant: GroupId,
+        request: &P::Request,
+        decided: &HashSet<TransactionId>,
+        deadline: Instant,
+    ) -> Result<P::Response, StoreError> {
+        loop {
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            match self.router.call_group(procedure, participant, request, timeout).await {
+                Err(StoreError::Write(WriteError::Prepared(other)))
+                    if decided.contains(&other) && Instant::now() < deadline => {}
+                vote => return vote,
+            }
+        }
     }
 
     /// Tells the participants the outcome. If that fails, [`recovery`] repeats it.

@@ -16,9 +16,10 @@ use elastickv_fsm::{CommittedWrite, StagedTransaction};
 use elastickv_mvcc::ValueExpiry;
 use elastickv_sys::pause_point;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_txn::{TransactionStatus, WriteError};
+use elastickv_txn::{RunningTransaction, TransactionStatus, WriteError};
 use elastickv_types::{GroupId, Timestamp, TransactionId, millis};
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use super::{CommitPlan, CrossGroupCommitter, GroupPart, validate};
 use crate::calls::{Call, CallKind, Procedure, Router};
@@ -110,10 +111,10 @@ impl CrossGroupCommitter {
     pub(super) async fn attempt_in_parallel(
         &self,
         group: &Arc<Group>,
+        transaction: RunningTransaction,
         plan: &CommitPlan,
         deadline: Timestamp,
     ) -> Result<CommittedWrite, StoreError> {
-        let transaction = group.begin_transaction().await?;
         let id = transaction.id;
         let participants = Vec::from_iter(plan.others.keys().copied());
         let stage = async {
@@ -121,10 +122,12 @@ impl CrossGroupCommitter {
             part.first_expiry = ValueExpiry::earliest(part.first_expiry, plan.first_expiry.clone());
             Ok::<_, StoreError>(group.stage(deadline, &transaction, participants.clone(), part).await?)
         };
+        let decided = &group.decided_transactions();
+        let until = Instant::now() + PREPARE_WINDOW;
         let prepare = |(participant, share): (&GroupId, &GroupPart)| {
             let participant = *participant;
             let request = (deadline, id, group.id(), share.clone());
-            async move { self.router.call_group(&PrepareBefore, participant, &request, PREPARE_WINDOW).await }
+            async move { self.ask_to_prepare(&PrepareBefore, participant, &request, decided, until).await }
         };
         let (staged, votes) = tokio::join!(stage, join_all(plan.others.iter().map(prepare)));
         pause_point!(TransactionPrepared);
