@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
+use elastickv_tests::links::{Links, NodeIndex};
 use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::scratch::Scratch;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -127,19 +128,33 @@ pub fn program() -> Result<PathBuf> {
 impl Etcd {
     /// `prepare` can change the command of each node.
     pub async fn start(medium: Medium, prepare: impl Fn(&mut ProcessConfig)) -> Result<Self> {
+        Self::start_with_links(medium, None, prepare).await
+    }
+
+    /// With `links`, the members reach each other through relays.
+    pub async fn start_with_links(
+        medium: Medium,
+        links: Option<&Links>,
+        prepare: impl Fn(&mut ProcessConfig),
+    ) -> Result<Self> {
         let scratch = Scratch::under(&medium.dir()?, "etcd")?;
         let peers = (1..=NODES).map(|number| Ok((format!("e{number}"), ports::free()?)));
         let peers = peers.collect::<Result<Vec<_>>>()?;
         let members: Vec<_> = peers.iter().map(|(name, peer)| format!("{name}=http://{peer}")).collect();
         let mut nodes = Vec::new();
-        for (name, peer) in peers {
+        for (index, (name, peer)) in peers.into_iter().enumerate() {
             let client = ports::free()?;
+            let mut listener = peer;
+            if let Some(links) = links {
+                listener = ports::free()?;
+                links.start_relay(NodeIndex(index), peer, listener).await?;
+            }
             let arguments = [
                 format!("--name={name}"),
                 format!("--data-dir={}", scratch.path().join(&name).display()),
                 format!("--listen-client-urls=http://{client}"),
                 format!("--advertise-client-urls=http://{client}"),
-                format!("--listen-peer-urls=http://{peer}"),
+                format!("--listen-peer-urls=http://{listener}"),
                 format!("--initial-advertise-peer-urls=http://{peer}"),
                 format!("--initial-cluster={}", members.join(",")),
                 "--initial-cluster-token=bench".to_owned(),
@@ -154,6 +169,7 @@ impl Etcd {
             });
             process.change(&prepare);
             process.start()?;
+            links.inspect(|links| links.set_process(NodeIndex(index), process.id()));
             nodes.push(EtcdNode { address: client.to_string(), process });
         }
         let etcd = Self { nodes, _scratch: scratch };

@@ -34,6 +34,7 @@ mod probe;
 mod redis;
 mod report;
 mod resource_usage;
+mod round_trips;
 mod s3;
 mod scale_out;
 mod sqs;
@@ -62,12 +63,14 @@ struct Arguments {
 
 #[derive(Subcommand, Debug)]
 enum Benchmark {
-    /// Measure all figures of docs/performance.md, and update that page, which takes about 16 minutes
+    /// Measure all figures of docs/performance.md, and update that page, which takes about 19 minutes
     Page,
     /// Compare throughput and latency with etcd
     Compare(compare::CompareOptions),
     /// Compare an encrypted cluster with a plaintext one, and update docs/performance.md, which takes about 4 minutes
     Encryption,
+    /// Count the round trips of requests beside those of etcd, and update docs/performance.md, which takes about 3 minutes
+    RoundTrips,
     /// Check the performance targets of the Redis protocol, which takes about 4 minutes
     Redis(redis::RedisOptions),
     /// Compare the DynamoDB protocol with dynalite and dynoxide, which takes about 4 minutes
@@ -91,6 +94,7 @@ impl Arguments {
             Benchmark::Page => page::run().await,
             Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
             Benchmark::Encryption => encryption::run().await,
+            Benchmark::RoundTrips => round_trips::run().await,
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,
             Benchmark::Sqs(options) => sqs::run(options, &file("sqs")).await,

@@ -10,7 +10,7 @@ use crate::comparison::TurnSeries;
 use crate::medium::Medium;
 use crate::report::Row;
 use crate::scale_out::ScaleOutOptions;
-use crate::{chart, compare, dynamodb, encryption, machine, redis, s3, scale_out, sqs};
+use crate::{chart, compare, dynamodb, encryption, machine, redis, round_trips, s3, scale_out, sqs};
 
 const ROUNDS: u32 = 6;
 /// These turns are longer.
@@ -27,6 +27,7 @@ pub async fn run() -> Result<()> {
             format!("Measured at commit {commit}, on {} cores.\n", std::thread::available_parallelism()?),
         ),
         ("growth", table(&Vec::from_iter(growth.iter().map(growth_row)))),
+        ("round-trips", Box::pin(round_trips::measure()).await?),
         ("grpc", comparison(&Box::pin(compare::throughput()).await?)),
         ("encryption", Box::pin(encryption::measure()).await?),
         ("redis", comparison(&Box::pin(redis::throughput(ROUNDS)).await?)),

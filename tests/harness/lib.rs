@@ -45,6 +45,7 @@ pub mod prometheus;
 pub mod python;
 pub mod read_monitor;
 pub mod redis;
+pub mod round_trips;
 pub mod runbooks;
 pub mod s3;
 pub mod scale;

@@ -29,14 +29,15 @@ use crate::scenario::{FAULT_PERIOD, Plan, check_replicas};
 const REDIS_CLIENTS: u32 = 4;
 const DYNAMODB_CLIENTS: u32 = 3;
 
-pub async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng) -> Result<Report> {
+/// `load` multiplies the number of clients.
+pub async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng, load: u32) -> Result<Report> {
     let (seed, tables) = (random.random(), cluster.endpoints(ClientConnection::Dynamodb));
     let first = tables.first().context("there is no node")?;
     let split_keys = prepare(&cluster, &plan, first).await.context("before the faults")?;
-    let redis = RedisClients::start(cluster.endpoints(ClientConnection::Redis), REDIS_CLIENTS, seed);
+    let redis = RedisClients::start(cluster.endpoints(ClientConnection::Redis), load * REDIS_CLIENTS, seed);
     let (of_redis, of_dynamodb) = (redis.recorder.clone(), Arc::new(Recorder::default()));
     let client = |id| HistoryClient::new(id, seed, &tables, Arc::clone(&of_dynamodb));
-    let running: JoinSet<_> = (0..DYNAMODB_CLIENTS).map(|id| client(id).run()).collect();
+    let running: JoinSet<_> = (0..load * DYNAMODB_CLIENTS).map(|id| client(id).run()).collect();
     let recovery = async {
         let recovered = tokio::try_join!(
             of_redis.progress.wait_for_acknowledged(20, TIMEOUT),
@@ -53,7 +54,7 @@ pub async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng) -> 
     let mut report = report?;
     running.join_all().await;
     let check_table = async {
-        client(DYNAMODB_CLIENTS).read_all_lists(first).await?;
+        client(load * DYNAMODB_CLIENTS).read_all_lists(first).await?;
         let findings = of_dynamodb.check();
         ensure!(findings.is_clean(), "DynamoDB: {findings}");
         table::check_indexes(first).await

@@ -31,6 +31,7 @@ mod process;
 mod queues;
 mod read_order;
 mod report;
+mod round_trips;
 mod scenario;
 mod target;
 mod verdicts;
@@ -52,6 +53,8 @@ enum Command {
     Seed(SeedOptions),
     /// Measure commits across two groups, over links with 2 ms of delay.
     CommitLatency(RunOptions),
+    /// Check how many round trips everyday requests need.
+    RoundTrips(round_trips::RoundTripOptions),
     /// Read two hot Redis keys of different groups, over a slow link.
     ReadOrder(RunOptions),
     /// Measure what the restore of a small table reads from a backup.
@@ -89,6 +92,8 @@ enum Clients {
     Grpc,
     /// Redis and DynamoDB.
     Adapters,
+    /// Four times as many of these, so that the batches of a lane overlap and conflict.
+    BusyAdapters,
     Sqs,
     S3,
     /// A bucket that notifies a queue.
@@ -128,6 +133,11 @@ fn main() -> Result<ExitCode> {
                 result.as_ref().map_or_else(|error| format!("{error:#}"), |()| "in order".to_owned())
             );
             result.is_ok()
+        }
+        Command::RoundTrips(options) => {
+            let result =
+                process::simulate(options.seed, options.log.as_deref(), || round_trips::run(&options));
+            result.inspect_err(|error| println!("{error:#}")).is_ok()
         }
         Command::RestoreCost { increments } => {
             println!("{}", process::simulate(0, None, || backups::cost::measure(increments))?);

@@ -131,7 +131,8 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
     let result = match clients {
         Clients::Disks => cluster.run(disk_faults::exercise(cluster.clone(), random)),
         Clients::Grpc => cluster.run(exercise(cluster.clone(), plan, random)),
-        Clients::Adapters => cluster.run(adapters::exercise(cluster.clone(), plan, random)),
+        Clients::Adapters => cluster.run(adapters::exercise(cluster.clone(), plan, random, 1)),
+        Clients::BusyAdapters => cluster.run(adapters::exercise(cluster.clone(), plan, random, 4)),
         Clients::Sqs => cluster.run(queues::exercise(cluster.clone(), plan, random)),
         Clients::Backups => cluster.run(backups::exercise(cluster.clone(), plan, random)),
         Clients::Healing => cluster.run(healing::exercise(cluster.clone(), plan, random)),

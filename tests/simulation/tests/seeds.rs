@@ -99,6 +99,43 @@ fn a_parallel_commit_is_faster_over_slow_links() -> Result<()> {
 }
 
 #[test]
+#[ignore = "gate: slow"]
+fn a_write_to_one_group_needs_one_round_trip() -> Result<()> {
+    ensure!(simulate(&["round-trips", "one-group"])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "gate: slow"]
+fn requests_across_groups_need_few_round_trips_and_none_starves() -> Result<()> {
+    ensure!(simulate(&["round-trips", "six-groups"])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn control_without_a_shared_lane_conflicting_requests_are_slow() -> Result<()> {
+    ensure!(!simulate(&["round-trips", "six-groups", "--only=among", "--without=shared-lane"])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow"]
+fn overlapping_batches_stay_strictly_serializable() -> Result<()> {
+    let seeds = elastickv_tests::scale::pick("8", "100");
+    ensure!(simulate(&["many", "--clients=busy-adapters", "--seeds", seeds])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn controls_batches_that_ignore_their_predecessors_break_histories() -> Result<()> {
+    ["answers-after-predecessors", "commits-after-predecessors"].into_iter().try_for_each(|rule| {
+        control_with("--clients=busy-adapters", rule, "crash,leadership-transfer", &["XXX"])
+    })
+}
+
+#[test]
 #[ignore = "release: slow control"]
 fn control_with_a_long_ceiling_values_expire_early() -> Result<()> {
     control("short-ceiling", "crash,leadership-transfer", &["early expiry"])
