@@ -35,8 +35,12 @@ async fn exercise(cluster: Arc<Cluster>) -> Result<()> {
         .await?;
     // The slot of `a` is in the second half.
     cluster.ranges().spread(&redis_parts(2), &[["n5"], ["n4"]]).await?;
+    // A node that leads a group would run the read itself, and so avoid the slow link.
+    let leader =
+        cluster.call_leader("the leader", |client| async move { client.status().await }).await?.leader_id;
+    let follower = usize::from(leader == "n1");
     let gateway =
-        cluster.endpoints(ClientConnection::Redis).into_iter().next().context("there is no node")?;
+        cluster.endpoints(ClientConnection::Redis).into_iter().nth(follower).context("there is no node")?;
     let ahead = cluster.named("n4").context("there is no n4")?;
     Connection::open(gateway.clone()).await?.run("MSET a 0 b 0").await?;
     cluster.network.set_added_delay(Link { from: Host(4), to: Host(5) }, 60);
