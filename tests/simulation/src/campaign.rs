@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, stream};
 use tokio::process::Command;
 
@@ -71,7 +71,8 @@ impl Campaign {
     fn arguments(&self, seed: u64) -> Vec<String> {
         let without = self.run.without.iter().map(|rule| format!("--without={rule}"));
         let faults = self.run.faults.iter().map(|fault| format!("--faults={}", fault.name()));
-        let clients = self.run.clients.map(|clients| format!("--clients={clients:?}").to_lowercase());
+        let clients = self.run.clients.and_then(|clients| clients.to_possible_value());
+        let clients = clients.map(|clients| format!("--clients={}", clients.get_name()));
         ["seed".to_owned(), seed.to_string()]
             .into_iter()
             .chain(without)

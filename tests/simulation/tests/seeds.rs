@@ -131,7 +131,7 @@ fn overlapping_batches_stay_strictly_serializable() -> Result<()> {
 #[ignore = "release: slow control"]
 fn controls_batches_that_ignore_their_predecessors_break_histories() -> Result<()> {
     ["answers-after-predecessors", "commits-after-predecessors"].into_iter().try_for_each(|rule| {
-        control_with("--clients=busy-adapters", rule, "crash,leadership-transfer", &["XXX"])
+        control_with("--clients=busy-adapters", rule, "crash,leadership-transfer", &["cycle", "duplicate"])
     })
 }
 
