@@ -2,6 +2,7 @@
 //! and every row of the table must name an existing RPC.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use elastickv_proto::v1;
@@ -21,6 +22,8 @@ use crate::cluster::common::tls_client;
 const ROLES: [&str; 4] = ["read", "write", "operate", "admin"];
 /// The node closes an unauthenticated connection that makes more than 32 calls in quick succession.
 const CALLS_PER_CONNECTION: usize = 30;
+/// It also closes such a connection after ten seconds.
+const TIME_PER_CONNECTION: Duration = Duration::from_secs(3);
 const SNAPSHOT: &str = "/elastickv.v1.Cluster/Snapshot";
 const INVITE: &str = "/elastickv.v1.Peer/Invite";
 
@@ -158,8 +161,10 @@ async fn check_all(cluster: &Cluster) -> Result<()> {
     }
     let mut callers = Vec::new();
     let (mut allowed, mut rejected) = (0, 0);
+    let mut connected = Instant::now();
     for (number, call) in calls.iter().enumerate() {
-        if number % CALLS_PER_CONNECTION == 0 {
+        if number % CALLS_PER_CONNECTION == 0 || connected.elapsed() > TIME_PER_CONNECTION {
+            connected = Instant::now();
             callers = connect_callers(cluster)?;
         }
         let requirement =
