@@ -123,7 +123,12 @@ impl<'a> Route<'a> {
         let mut has_followed_hint = false;
         loop {
             let began = Instant::now();
-            let origin = if self.in_doubt_since.is_some() { CallOrigin::Repeated } else { CallOrigin::Local };
+            let origin = match (self.in_doubt_since, self.venue) {
+                (Some(_), _) => CallOrigin::Repeated,
+                // A guest may have to be repeated at its home, even if this node leads the host.
+                (None, Venue::Guest) => CallOrigin::Forwarded,
+                (None, Venue::Home | Venue::HomeOrReferral) => CallOrigin::Local,
+            };
             let refusal = match self.attempt_locally(procedure, request, origin).await {
                 Ok(done) => return Ok(done),
                 Err(error) => error,

@@ -38,6 +38,8 @@ pub(super) struct Attempts {
     pub is_alone: bool,
     /// The next run must not wait for the groups of other requests.
     pub is_separate: bool,
+    /// A shared batch was full before the rows of this job had arrived.
+    pub has_missed_batch: bool,
     pub venue: Venue,
     pub setbacks: u32,
     /// The time limit begins with the first setback.
@@ -72,11 +74,11 @@ impl Attempts {
         &mut self,
         Executors { router, names, .. }: &Executors,
         home: Home<'_>,
-        Obstacles { groups, prepared, needs_name_secret, needs_group_times, keys }: Obstacles,
+        Obstacles { groups, prepared, needs_name_secret, needs_group_times, needs_home, keys }: Obstacles,
     ) -> Result<(), StoreError> {
         let is_served =
             home.group.handle().with_state(|state| state.ownership.serves(KeySet::Key(home.partition)));
-        if !is_served && home.venue != Venue::Guest {
+        if needs_home || (!is_served && home.venue != Venue::Guest) {
             return Err(WriteError::NotOwner.into());
         }
         if needs_name_secret {

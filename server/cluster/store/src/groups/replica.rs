@@ -82,13 +82,14 @@ impl Deref for Group {
 impl Group {
     pub(super) fn start(coordinator: Coordinator) -> Arc<Self> {
         let quorum = watch_quorum(coordinator.handle());
+        let gate = Arc::new(TurnGate::new(coordinator.handle().clone()));
         Arc::new(Self {
             coordinator,
             quorum,
             samples: Mutex::default(),
             accesses: Mutex::default(),
             settled: Mutex::default(),
-            gate: Arc::default(),
+            gate,
             executed_calls: AtomicU64::new(0),
             last_other_write: Mutex::default(),
             known_commit_ts: AtomicU64::new(0),

@@ -52,10 +52,12 @@ impl RedisService {
 
     async fn send(&self, request: &Arc<Request>, kind: CallKind) -> Result<Response, StoreError> {
         let commands = self.executor.shared.commands;
+        // The pages of a collection are best read at their home.
+        let may_read_pages = |command: &Command| !matches!(command.name, "get" | "mget" | "exists");
         let is_read_across_groups = kind == CallKind::LongRead
             && self.store.is_distributed()
-            && request.names_other_groups(commands, &self.store)
-            && !request.has_command(commands, Command::runs_code);
+            && !request.has_command(commands, may_read_pages)
+            && request.names_other_groups(commands, &self.store);
         let response = if is_read_across_groups {
             Box::pin(self.store.read_across_groups(&*self.executor, &request.home, request)).await?
         } else {

@@ -8,13 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::calls::Venue;
 use crate::error::StoreError;
 use crate::executor::attempts::Attempts;
 use crate::executor::job::{Batch, JobNumber, RunOutcome, is_full, is_large};
 use crate::executor::queued_job::{JobOutcome, QueuedJob};
 use crate::executor::supervision::BatchProgress;
 use crate::executor::transaction::{
-    FinishedTransaction, Freshness, MAX_PREFETCHED_KEYS, PendingTransaction, Transaction, UncommittedBatch,
+    FinishedTransaction, Freshness, MAX_PREFETCHED_KEYS, PendingTransaction, RemoteReads, Transaction,
+    UncommittedBatch,
 };
 use crate::executor::waiting::WaitingJobs;
 
@@ -36,6 +38,8 @@ pub(super) struct LaneJobs {
     pub executed: ExecutedJobs,
     /// The jobs that run again in this batch, after their rows were fetched.
     deferred: Vec<QueuedJob>,
+    /// Whether another round of fetches can follow.
+    may_defer: bool,
 }
 
 /// How the execution of a batch has ended.
@@ -92,10 +96,11 @@ impl LaneJobs {
             rows.prefetch(
                 self.queue.values().flat_map(|queued| &queued.attempts.keys).take(MAX_PREFETCHED_KEYS),
             )?;
-            rows.defer_reads(round < fetch_rounds);
+            self.may_defer = round < fetch_rounds;
             self.execute_queued(&rows, progress);
-            let deferred = mem::take(&mut self.deferred);
+            let mut deferred = mem::take(&mut self.deferred);
             let is_finished = deferred.is_empty() || is_large(&rows);
+            deferred.iter_mut().for_each(|queued| queued.attempts.has_missed_batch = is_finished);
             self.enqueue(deferred);
             if is_finished {
                 break;
@@ -155,6 +160,14 @@ impl LaneJobs {
         if queued.answer.is_closed() {
             return;
         }
+        // Otherwise, other jobs could fill each batch before this one has all its rows.
+        let defers = self.may_defer && !queued.attempts.has_missed_batch;
+        rows.set_remote_reads(match (queued.attempts.venue == Venue::Guest, defers) {
+            (false, false) => RemoteReads::Call,
+            (false, true) => RemoteReads::Defer,
+            (true, true) => RemoteReads::DeferOrRefuse,
+            (true, false) => RemoteReads::Refuse,
+        });
         let Self { waiting, changed_keys, executed, deferred, .. } = self;
         let batch = Batch { rows, awaited: waiting.awaited(), began, is_alone: queued.attempts.is_alone };
         // The job must survive a panic, so that its caller learns the cause.

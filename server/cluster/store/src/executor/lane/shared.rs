@@ -13,7 +13,7 @@ use super::{Lane, SHARED_ATTEMPTS};
 use crate::calls::Venue;
 use crate::error::StoreError;
 use crate::executor::commit::{is_contention, within};
-use crate::executor::queued_job::{JobOutcome, QueuedJob};
+use crate::executor::queued_job::QueuedJob;
 use crate::executor::transaction::{FinishedTransaction, Freshness, PendingTransaction};
 use crate::executor::turns::{Turns, enter_groups};
 use crate::executor::{Executor, referrals};
@@ -116,12 +116,12 @@ impl Lane {
             |queued: &QueuedJob| changed_key.is_some_and(|key| queued.attempts.keys.contains(key));
         let suspects_all = changed_key.is_some() && !jobs.iter().any(reads_key);
         for mut queued in jobs {
-            if queued.attempts.setbacks >= SHARED_ATTEMPTS && (suspects_all || reads_key(&queued)) {
-                self.separate(queued);
-            } else if queued.attempts.count_setback(router) {
+            let is_suspect =
+                queued.attempts.setbacks >= SHARED_ATTEMPTS && (suspects_all || reads_key(&queued));
+            if !is_suspect && queued.attempts.count_setback(router) {
                 self.jobs.enqueue([queued]);
             } else {
-                queued.finish(JobOutcome::Failed(WriteError::Busy.into()));
+                self.separate(queued);
             }
         }
     }

@@ -43,7 +43,7 @@ use write_buffer::{WriteBuffer, size_of_row};
 
 pub use meter::Meter;
 pub(super) use predecessors::UncommittedBatch;
-pub(super) use snapshot::{MAX_PREFETCHED_KEYS, Obstacles, register};
+pub(super) use snapshot::{MAX_PREFETCHED_KEYS, Obstacles, RemoteReads, register};
 pub use write_buffer::{Row, WriteSize};
 
 /// The maximum number of rows that the open savepoints may change together.
@@ -195,9 +195,8 @@ impl Transaction {
         self.predecessors.were_seen()
     }
 
-    /// While this is set, a row that needs a call and is not fetched yet is an obstacle.
-    pub(crate) fn defer_reads(&self, defers: bool) {
-        self.snapshot.defers_reads.set(defers);
+    pub(crate) fn set_remote_reads(&self, mode: RemoteReads) {
+        self.snapshot.remote_reads.set(mode);
     }
 
     /// The leader's time at the start of the transaction, in Unix milliseconds.

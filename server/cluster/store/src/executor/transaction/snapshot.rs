@@ -43,8 +43,7 @@ pub(crate) struct Snapshot {
     others: BTreeSet<GroupId>,
     /// Set in a shared lane. It limits the wait for another group.
     stall_timeout: Option<Duration>,
-    /// While this is set, a row that needs a call is an obstacle, so that one call can read the rows of many jobs.
-    pub defers_reads: Cell<bool>,
+    pub remote_reads: Cell<RemoteReads>,
     /// Whether a job has waited for a call that no other job has shared.
     pub has_single_calls: Cell<bool>,
     at: Timestamp,
@@ -52,6 +51,17 @@ pub(crate) struct Snapshot {
     obstacles: RefCell<Obstacles>,
     /// The first temporary failure of a read.
     failure: OnceCell<StoreError>,
+}
+
+/// What happens if a job needs a row that is not fetched yet, and that only a call can get.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RemoteReads {
+    Call,
+    /// A single row is an obstacle, so that one call can fetch the rows of many jobs. Other reads make their call.
+    Defer,
+    /// Like `Defer`, but no read makes a call of its own.
+    DeferOrRefuse,
+    Refuse,
 }
 
 #[derive(Default, derive_more::Debug)]
@@ -64,6 +74,8 @@ pub(crate) struct Obstacles {
     pub needs_name_secret: bool,
     /// The job has reads that no commit validates, so its timestamp must cover the commits of all its groups.
     pub needs_group_times: bool,
+    /// A guest needs calls of its own. At its home, most of them would be local reads.
+    pub needs_home: bool,
     /// The keys that could not be read.
     pub keys: Vec<Bytes>,
 }
@@ -157,6 +169,7 @@ impl Obstacles {
             && self.prepared.is_empty()
             && !self.needs_name_secret
             && !self.needs_group_times
+            && !self.needs_home
     }
 }
 
@@ -180,7 +193,7 @@ impl Snapshot {
             view,
             others,
             stall_timeout,
-            defers_reads: Cell::new(false),
+            remote_reads: Cell::new(RemoteReads::Call),
             has_single_calls: Cell::new(false),
             at,
             catalog: OnceCell::new(),
@@ -311,6 +324,10 @@ impl Snapshot {
     }
 
     fn ask_one(&self, group: GroupId, query: RowQuery) -> Result<RowAnswer, StoreError> {
+        if matches!(self.remote_reads.get(), RemoteReads::Refuse | RemoteReads::DeferOrRefuse) {
+            self.obstacles.borrow_mut().needs_home = true;
+            return Ok(RowAnswer::default());
+        }
         self.has_single_calls.set(true);
         self.ask(vec![(group, query)])?.pop().ok_or(StoreError::MalformedMessage)
     }
@@ -322,7 +339,9 @@ impl Snapshot {
                 self.group.sample(key, 0);
                 self.view.rows().get(key, self.at).map(Some).map_err(unreadable)
             }
-            RowLocation::At(group) if !self.defers_reads.get() => {
+            RowLocation::At(group)
+                if matches!(self.remote_reads.get(), RemoteReads::Call | RemoteReads::Refuse) =>
+            {
                 Ok(self.ask_one(group, RowQuery::Values(vec![key.clone()]))?.values.pop())
             }
             RowLocation::At(_) | RowLocation::OutOfReach => {
