@@ -233,7 +233,7 @@ impl ProposerTask {
 
     /// Returns `None` on a short link.
     async fn paced_permit(&self) -> Option<OwnedSemaphorePermit> {
-        let due = *self.last_paced.lock() + self.group.long_round_trip()? / PACED_PER_ROUND_TRIP;
+        let due = *self.last_paced.lock() + self.group.dominant_round_trip()? / PACED_PER_ROUND_TRIP;
         if due > Instant::now() {
             tokio::time::sleep_until(due).await;
         }

@@ -46,7 +46,7 @@ impl Referrals {
         let mut homes = self.0.lock();
         let contention = homes.entry(home.id()).or_default();
         contention.score += CONFLICT_POINTS;
-        let refers = home.handle().long_round_trip().is_none() || contention.score >= POINTS_ON_LONG_LINK;
+        let refers = home.handle().dominant_round_trip().is_none() || contention.score >= POINTS_ON_LONG_LINK;
         if refers {
             *contention = Contention {
                 score: contention.score.min(POINTS_ON_LONG_LINK),

@@ -25,6 +25,8 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(13);
 const SLOW_COMMIT: Duration = Duration::from_millis(500);
 /// By default, a request has the same time limit.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// If commits take more round trips than this, they mostly wait for the CPU or the disk.
+const MAX_ROUND_TRIPS_PER_COMMIT: u32 = 4;
 /// The maximum encoded size of a probe.
 const PROBE_BYTES: usize = 64;
 
@@ -178,6 +180,14 @@ impl GroupHandle {
             duration: progress.and_then(|progress| progress.durations.last()),
             probes: record.probes,
         }
+    }
+
+    /// Like [`Self::long_round_trip`], but only while the network causes much of the time of a commit. On an overloaded
+    /// node, even heartbeats are slow, and smaller batches would add to the load.
+    pub fn dominant_round_trip(&self) -> Option<Duration> {
+        let round_trip = self.long_round_trip()?;
+        let commit = self.inner.commit_record.lock().leading.map(|progress| progress.durations.shortest());
+        (commit.unwrap_or_default() <= round_trip * MAX_ROUND_TRIPS_PER_COMMIT).then_some(round_trip)
     }
 
     fn has_working_leader(&self) -> bool {

@@ -149,7 +149,7 @@ impl Lane {
 
     /// The round trip, if the next batch may overlap with others.
     fn overlap(&self) -> Option<Duration> {
-        let round_trip = self.group.handle().long_round_trip()?;
+        let round_trip = self.group.handle().dominant_round_trip()?;
         let oldest = self.jobs.queue.values().next().map(|queued| &queued.attempts);
         let is_exclusive = oldest.is_some_and(|attempts| attempts.is_contended || attempts.is_alone)
             || self.freshness == Freshness::Settled;
