@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 22] = [
+const FILES: [&str; 23] = [
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",
@@ -12,6 +12,7 @@ const FILES: [&str; 22] = [
     "admin.proto",
     "encryption_admin.proto",
     "elastickv/v1/activity.proto",
+    "elastickv/v1/audit.proto",
     "elastickv/v1/backup.proto",
     "elastickv/v1/cluster.proto",
     "elastickv/v1/data.proto",

@@ -253,9 +253,9 @@ impl ErrorResponse {
             StoreError::NoLeader | StoreError::Unreachable => {
                 Self::new(Code::Unavailable, ErrorReason::NoLeader, message)
             }
-            StoreError::ReadInterrupted(_) | StoreError::DataGroupUnavailable => {
-                Self::new(Code::Unavailable, ErrorReason::NoQuorum, message)
-            }
+            StoreError::ReadInterrupted(_)
+            | StoreError::DataGroupUnavailable
+            | StoreError::JournalUnavailable => Self::new(Code::Unavailable, ErrorReason::NoQuorum, message),
             StoreError::WriteInterrupted(_) => {
                 Self::new(Code::DeadlineExceeded, ErrorReason::OutcomeUnknown, message)
             }
@@ -272,6 +272,9 @@ impl ErrorResponse {
             }
             StoreError::QuotaExceeded { .. } => {
                 Self::new(Code::ResourceExhausted, ErrorReason::QuotaExceeded, message)
+            }
+            StoreError::JournalFull { .. } => {
+                Self::new(Code::ResourceExhausted, ErrorReason::JournalFull, message)
             }
             StoreError::MalformedMessage => Self::malformed(message),
             StoreError::Refused { reason, .. } => Self::relayed(Code::Unavailable, reason, message),

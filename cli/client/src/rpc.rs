@@ -3,6 +3,7 @@
 use elastickv_proto::encryption_admin_client::EncryptionAdminClient;
 use elastickv_proto::raft_admin_client::RaftAdminClient;
 use elastickv_proto::raw_kv_client::RawKvClient;
+use elastickv_proto::v1::audit_client::AuditClient;
 use elastickv_proto::v1::backup_client::BackupClient;
 use elastickv_proto::v1::cluster_client::ClusterClient;
 use elastickv_proto::v1::data_client::DataClient;
@@ -73,6 +74,10 @@ calls! {
     list_users: UsersClient(v1::ListUsersRequest) -> v1::ListUsersResponse;
     change_user: UsersClient(v1::ChangeUserRequest) -> v1::ChangeUserResponse;
     check_access: UsersClient(v1::CheckAccessRequest) -> v1::CheckAccessResponse;
+    list_journal: AuditClient(v1::ListJournalRequest) -> v1::ListJournalResponse;
+    verify_journal: AuditClient(v1::VerifyJournalRequest) -> Streaming<v1::JournalVerification>;
+    get_journal_status: AuditClient(v1::GetJournalStatusRequest) -> v1::JournalStatus;
+    configure_journal: AuditClient(v1::ConfigureJournalRequest) -> v1::ConfigureJournalResponse;
     list_quotas: SharingClient(v1::ListQuotasRequest) -> v1::ListQuotasResponse;
     change_sharing: SharingClient(v1::ChangeSharingRequest) -> v1::ChangeSharingResponse;
     resolve_resource: SharingClient(v1::ResolveResourceRequest) -> v1::ResolveResourceResponse;

@@ -65,6 +65,8 @@ impl From<ErrorReason> for Code {
             BadGrant => Code::BadGrant,
             LastAdministrator => Code::LastAdministrator,
             QuotaExceeded => Code::QuotaExceeded,
+            JournalFull => Code::JournalFull,
+            NoJournal => Code::NoJournal,
             BadResource => Code::BadResource,
             GateRefused => Code::GateRefused,
             UnknownOperation | OperationNotRunning => Code::UnknownOperation,

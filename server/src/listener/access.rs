@@ -6,6 +6,8 @@ use elastickv_store::Role;
 pub const CLUSTER_HEADER: &str = "x-elastickv-cluster-id";
 /// Identifies a request in the logs of all nodes that handle it.
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
+/// Marks the scans of an export, so that the journal records it.
+pub const EXPORT_HEADER: &str = "x-elastickv-export";
 /// This RPC is meant for operators, but members may also call it.
 pub const SNAPSHOT_RPC: &str = "/elastickv.v1.Cluster/Snapshot";
 /// These RPCs need no privileged role, but are always audited.
@@ -17,6 +19,8 @@ pub const DESTRUCTIVE_RPCS: [&str; 4] = [
 ];
 /// A client calls this RPC many times for one backup or restore, whose start has its own audit line.
 pub const FOLLOW_RPC: &str = "/elastickv.v1.Backup/FollowJob";
+/// `audit list --follow` repeats this RPC every second.
+pub const LIST_JOURNAL_RPC: &str = "/elastickv.v1.Audit/ListJournal";
 /// Members call this RPC on behalf of their clients.
 pub const CALL_RPC: &str = "/elastickv.v1.Peer/Call";
 
@@ -123,10 +127,51 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("elastickv.v1.Users", AccessClass::Admin, "ListUsers ChangeUser CheckAccess"),
     ("elastickv.v1.Sharing", AccessClass::State, "ListQuotas"),
     ("elastickv.v1.Sharing", AccessClass::Admin, "ChangeSharing ResolveResource"),
+    ("elastickv.v1.Audit", AccessClass::Admin, "ListJournal VerifyJournal GetJournalStatus ConfigureJournal"),
     ("grpc.health.v1.Health", AccessClass::Open, "Check Watch List"),
     ("grpc.reflection.v1.ServerReflection", AccessClass::Open, "ServerReflectionInfo"),
     ("grpc.reflection.v1alpha.ServerReflection", AccessClass::Open, "ServerReflectionInfo"),
 ];
+
+/// These RPCs destroy data, or change access, keys or settings. Their handlers must call `Caller::announce`.
+const JOURNALED: &[(&str, &str)] = &[
+    ("elastickv.v1.Txn", "DeleteRange"),
+    ("elastickv.v1.Sqs", "PurgeQueue StartRedrive CancelRedrive"),
+    ("elastickv.v1.Ranges", "ConfigurePlacement"),
+    ("RaftAdmin", "AddVoter AddLearner PromoteLearner RemoveServer"),
+    ("elastickv.v1.Cluster", "SetLogLevel RaiseVersion AcceptClocks DeleteLostRows"),
+    (
+        "EncryptionAdmin",
+        "BootstrapEncryption RotateDEK RegisterEncryptionWriter EnableStorageEnvelope EnableRaftEnvelope",
+    ),
+    ("elastickv.v1.Encryption", "Rewrap Retire"),
+    ("elastickv.v1.KeyUpkeep", "SetPolicy RewrapBackups RecordLeak SetGoal ChangeGoal"),
+    ("elastickv.v1.Jobs", "StartRewrite Change"),
+    ("elastickv.v1.Backup", "CreateBackup ScheduleBackups DeleteBackup Restore CancelRestore"),
+    ("elastickv.v1.Recovery", "Recover"),
+    ("elastickv.v1.Users", "ChangeUser"),
+    ("elastickv.v1.Sharing", "ChangeSharing"),
+    ("elastickv.v1.Audit", "ConfigureJournal"),
+];
+
+/// What the journal has of the accepted calls of an RPC. It summarizes the refusals of all RPCs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Recording {
+    Journaled,
+    Summarized,
+    Neither,
+}
+
+pub fn recording_of(path: &str, class: AccessClass) -> Recording {
+    let (service, rpc) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
+    if JOURNALED.iter().any(|(name, rpcs)| *name == service && rpcs.split(' ').any(|name| name == rpc)) {
+        Recording::Journaled
+    } else if class.is_privileged() {
+        Recording::Summarized
+    } else {
+        Recording::Neither
+    }
+}
 
 pub fn class_of(path: &str) -> Option<AccessClass> {
     let (service, rpc) = path.strip_prefix('/')?.split_once('/')?;
@@ -168,13 +213,15 @@ pub mod tests {
     }
 
     #[test]
-    fn the_security_page_lists_the_access_class_of_each_rpc() {
+    fn the_security_page_lists_the_access_class_and_the_recording_of_each_rpc() {
         let page = include_str!("../../../docs/security.md");
-        let (_, table) = page.split_once("| call | needs |").unwrap();
+        let (_, table) = page.split_once("| call | needs | journal |").unwrap();
         let mut rows = 0;
         for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
             let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-            let documented = match class_of(cells[1].trim_matches('`')).unwrap() {
+            let path = cells[1].trim_matches('`');
+            let class = class_of(path).unwrap();
+            let documented = match class {
                 AccessClass::Open => "nothing",
                 AccessClass::Known | AccessClass::State => "known",
                 AccessClass::Peer => "node",
@@ -184,8 +231,9 @@ pub mod tests {
                 AccessClass::Admin => "admin",
             };
             assert_eq!(cells[2], documented, "{row}");
+            assert_eq!(cells[3], format!("{:?}", recording_of(path, class)).to_lowercase(), "{row}");
             rows += 1;
         }
-        assert!(rows >= 55, "{rows}");
+        assert_eq!(rows, all_rpcs().len());
     }
 }

@@ -5,17 +5,21 @@
 //! writes only if they have a reason. A call is logged even if its client disconnects, because the call may have had an
 //! effect. Streams are logged when they end. Refusals have a rate limit, and so have the other calls that have
 //! destroyed nothing, unless their caller is privileged.
+//!
+//! The journal gets the outcome of a call that has announced itself, and a summary of the other audited calls.
 
 use std::sync::Arc;
 
-use elastickv_store::{AuditLine, Identity};
+use elastickv_store::{AuditLine, Identity, Store, Subject};
 use futures_util::StreamExt;
 use http::{Request, Response};
 use http_body_util::{BodyStream, StreamBody};
 use tonic::body::Body;
 
 use crate::error_response::{ErrorResponse, grpc_code};
-use crate::listener::access::{AccessClass, DESTRUCTIVE_RPCS, FOLLOW_RPC};
+use crate::listener::access::{
+    AccessClass, DESTRUCTIVE_RPCS, FOLLOW_RPC, LIST_JOURNAL_RPC, Recording, recording_of,
+};
 use crate::listener::{AuthorizationRequest, Authorizer, Caller, ConnectionInfo};
 
 /// Authorizes a call, and logs it if it is rejected.
@@ -72,16 +76,23 @@ pub struct PendingAudit {
     caller: Option<Arc<Caller>>,
     /// `None` for a privileged call.
     rate_limit: Option<Arc<Authorizer>>,
+    /// `None` if the journal records nothing of the call.
+    store: Option<Store>,
 }
 
 impl PendingAudit {
     /// Returns `None` if the call is not audited.
-    pub fn begin(authorizer: &Arc<Authorizer>, class: AccessClass, caller: &Arc<Caller>) -> Option<Self> {
+    pub fn begin(
+        store: &Store,
+        authorizer: &Arc<Authorizer>,
+        class: AccessClass,
+        caller: &Arc<Caller>,
+    ) -> Option<Self> {
         let is_audited = class.role()?.is_audited(&caller.reason) || is_destructive(caller);
-        let is_audited = is_audited && caller.path != FOLLOW_RPC;
         is_audited.then(|| Self {
             caller: Some(caller.clone()),
             rate_limit: (!class.is_privileged()).then(|| authorizer.clone()),
+            store: (recording_of(&caller.path, class) != Recording::Neither).then(|| store.clone()),
         })
     }
 
@@ -106,6 +117,15 @@ impl PendingAudit {
 
     fn write(&mut self, result: &str) {
         let Some(caller) = self.caller.take() else { return };
+        let entry = caller.entry.lock().take();
+        match (entry, &self.store) {
+            (Some(entry), _) => entry.finish(result),
+            (None, Some(store)) => store.access().summarize(caller.record(), result),
+            (None, None) => {}
+        }
+        if [FOLLOW_RPC, LIST_JOURNAL_RPC].contains(&caller.path.as_str()) {
+            return;
+        }
         let actor = caller.actor.to_string();
         match &self.rate_limit {
             Some(authorizer) if !is_destructive(&caller) || is_refusal(result) => {
@@ -124,7 +144,7 @@ impl Drop for PendingAudit {
 
 fn line<'a>(caller: &'a Caller, actor: &'a str, result: &'a str) -> AuditLine<'a> {
     let Caller { address, path, request_id, reason, .. } = caller;
-    let subject = caller.subject.get().map_or("", String::as_str);
+    let subject = caller.subject.get().map_or("", Subject::logged);
     AuditLine { actor, address: *address, call: path, subject, request_id, result, reason }
 }
 
@@ -143,7 +163,7 @@ mod tests {
         let actor = Identity::Node("n1".parse().unwrap());
         let (path, request_id) = ("/some.Service/Call".to_owned(), "7".to_owned());
         let caller = Arc::new(Caller { actor, path, request_id, ..Caller::default() });
-        PendingAudit { caller: Some(caller), rate_limit: None }
+        PendingAudit { caller: Some(caller), rate_limit: None, store: None }
     }
 
     /// Checks that `action` logs exactly one line, with the caller and this result.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use elastickv_store::{AUDIT_TARGET, AccessKey, AuthenticationError, Authenticator, Identity, Role, Users};
+use elastickv_store::{
+    AUDIT_TARGET, AccessKey, AuthenticationError, Authenticator, Backlog, Identity, Role, Users,
+};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_tls::{PresentedCertificate, ReloadingCertificates};
@@ -86,6 +88,7 @@ pub struct Authorizer {
     /// `None` without authentication.
     pub authentication: Option<Authentication>,
     users: Users,
+    backlog: Arc<Backlog>,
     /// By actor and subject.
     audit_limits: Mutex<HashMap<(String, String), LogLimit>>,
 }
@@ -95,7 +98,13 @@ impl Authorizer {
         let changes = watch::Sender::new(());
         let load = |files| Authentication::new(files, &config.node_name, &clock, changes.clone());
         let authentication = config.tls.as_ref().map(load).transpose()?;
-        Ok(Self { clock, authentication, users: Users::new(changes), audit_limits: Mutex::default() })
+        Ok(Self {
+            clock,
+            authentication,
+            users: Users::new(changes),
+            backlog: Arc::default(),
+            audit_limits: Mutex::default(),
+        })
     }
 
     pub fn authentication(&self) -> Option<&Authentication> {
@@ -169,6 +178,10 @@ impl Authenticator for Authorizer {
 
     fn users(&self) -> &Users {
         &self.users
+    }
+
+    fn backlog(&self) -> Option<&Arc<Backlog>> {
+        self.authentication.is_some().then_some(&self.backlog)
     }
 
     fn file_lists(&self, name: &str) -> bool {

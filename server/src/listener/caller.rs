@@ -4,18 +4,21 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use elastickv_fsm::ActorName;
-use elastickv_store::{Action, Identity, Requester, Resource, ResourceKind, StoreError};
+use elastickv_store::{
+    Action, CallEffect, CallRecord, Identity, OpenEntry, Requester, Resource, ResourceKind, Store,
+    StoreError, Subject,
+};
 use http::{HeaderMap, HeaderName};
+use parking_lot::Mutex;
 use tonic::metadata::MetadataMap;
 
 use super::connection::ConnectionInfo;
+use crate::error_response::ErrorResponse;
 use crate::testing;
 
 const REASON_HEADER: &str = "x-reason-bin";
 /// The maximum length of the reason that a caller gives. The history of encryption operations has the same limit.
 const MAX_REASON_BYTES: usize = 512;
-/// This is enough for a user with the highest number of grants.
-const MAX_SUBJECT_BYTES: usize = 48 << 10;
 
 /// The caller and the metadata of an authorized call.
 #[derive(Default, Debug)]
@@ -29,7 +32,9 @@ pub struct Caller {
     /// The reason given by the caller, or empty.
     pub reason: String,
     /// See [`Self::set_subject`].
-    pub subject: OnceLock<String>,
+    pub subject: OnceLock<Subject>,
+    /// See [`Self::announce`].
+    pub entry: Mutex<Option<OpenEntry>>,
 }
 
 impl Caller {
@@ -42,13 +47,36 @@ impl Caller {
             is_internal: testing::is_internal(request.headers()),
             reason: reason(request.headers()).unwrap_or_default(),
             subject: OnceLock::new(),
+            entry: Mutex::default(),
         }
     }
 
-    /// Tells the audit log what the call is about. The text must contain no secret.
-    pub fn set_subject(&self, mut subject: String) {
-        subject.truncate(subject.floor_char_boundary(MAX_SUBJECT_BYTES));
-        self.subject.get_or_init(|| subject);
+    /// Tells the audit log and the journal what the call is about. Without [`Self::announce`], it is only summarized.
+    pub fn set_subject(&self, subject: impl Into<Subject>) {
+        self.subject.get_or_init(|| subject.into());
+    }
+
+    /// Sets the subject, and waits until the call has its entry in the journal. Only then may the call take effect.
+    pub(crate) async fn announce(
+        &self,
+        store: &Store,
+        effect: CallEffect,
+        subject: impl Into<Subject>,
+    ) -> Result<(), ErrorResponse> {
+        self.set_subject(subject);
+        let entry = store.journal().begin(self.record(), self.actor.is_privileged(), effect).await;
+        *self.entry.lock() =
+            entry.map_err(|error| ErrorResponse::store(store.groups().control().handle(), error))?;
+        Ok(())
+    }
+
+    pub fn record(&self) -> CallRecord {
+        let call = CallRecord {
+            request_id: self.request_id.clone(),
+            reason: self.reason.clone(),
+            ..CallRecord::new(&self.actor, self.address, &self.path)
+        };
+        call.about(self.subject.get().unwrap_or(&Subject::default()))
     }
 
     /// For a call whose response depends on the data of all users.

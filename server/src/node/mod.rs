@@ -20,7 +20,7 @@ use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerStatus;
 use elastickv_txn::{AdmissionCheck, AdmissionError};
-use elastickv_types::{FullNodeId, GroupId, Term};
+use elastickv_types::{ClusterId, FullNodeId, GroupId, Term};
 use parking_lot::Mutex;
 use tonic::Status;
 
@@ -99,6 +99,10 @@ impl HostNode for StoreHost {
 
     fn cluster_name(&self) -> Option<String> {
         self.identity.cluster().map(|cluster| cluster.name.to_string())
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.identity.cluster_id()
     }
 
     fn is_stopping(&self) -> bool {

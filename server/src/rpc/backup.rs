@@ -15,11 +15,11 @@ use elastickv_proto::v1::backup_server::Backup;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::{self, backup_target, object_request, restore_request};
 use elastickv_repository::{BackupError, Location, Moment, RecoveredKey, StorageReply, Verb};
-use elastickv_store::{ResourceKind, Role};
-use elastickv_types::{ErrorReason, KekLabel, SpanSet, Timestamp, millis};
+use elastickv_store::{CallEffect, ResourceKind, Role, Subject};
+use elastickv_types::{ErrorReason, KekLabel, Span, SpanSet, Timestamp, millis};
 use tonic::{Request, Response, Status};
 
-use super::RpcResult;
+use super::{RpcResult, wire};
 use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
 use crate::node::Node;
@@ -57,9 +57,9 @@ pub struct BackupService {
     pub backups: Arc<Backups>,
 }
 
-/// Names the restored resource, and its copy, by their ids.
-async fn audited_scope(node: &Node, scope: &RestoreScope) -> String {
-    let prefix_text = |prefix: &Bytes| format!("kv:{}*", String::from_utf8_lossy(prefix));
+/// Names the restored resource, and its copy.
+async fn audited_scope(node: &Node, scope: &RestoreScope) -> Subject {
+    let prefix_text = |prefix: &Bytes| wire::range_resource(prefix, &Span::with_prefix(prefix).end);
     let (source, copy) = match scope {
         RestoreScope::Container { kind, name, new_name } => {
             (format!("{kind}:{name}"), new_name.as_ref().map(|name| format!("{kind}:{name}")))
@@ -67,12 +67,27 @@ async fn audited_scope(node: &Node, scope: &RestoreScope) -> String {
         RestoreScope::Prefix { prefix, new_prefix } => {
             (prefix_text(prefix), new_prefix.as_ref().map(prefix_text))
         }
-        _ => return format!("{scope:?}"),
+        RestoreScope::RedisDatabases(numbers) => {
+            let databases = numbers.iter().map(|number| Subject::resource(&format!("redis/{number}")));
+            return databases.fold(Subject::default(), Subject::and);
+        }
+        RestoreScope::LostRanges(_) | RestoreScope::RedisCopy { .. } => return format!("{scope:?}").into(),
+        RestoreScope::All | RestoreScope::Verbatim => return Subject::concealed("*", format!("{scope:?}")),
     };
     let source = node.conceal(&source).await;
     match copy {
-        Some(copy) => format!("{source} as {}", node.conceal(&copy).await),
+        Some(copy) => source.and("as").and(node.conceal(&copy).await),
         None => source,
+    }
+}
+
+fn effect_of(scope: &RestoreScope) -> CallEffect {
+    match scope {
+        RestoreScope::LostRanges(_) => CallEffect::Repairs,
+        RestoreScope::Container { new_name: Some(_), .. }
+        | RestoreScope::Prefix { new_prefix: Some(_), .. }
+        | RestoreScope::RedisCopy { .. } => CallEffect::Changes,
+        _ => CallEffect::DestroysData,
     }
 }
 
@@ -230,6 +245,7 @@ impl Backup for BackupService {
         if matches!(target, BackupTarget::Shared(_)) {
             self.require_admin(&caller)?;
         }
+        caller.announce(&self.node.store, CallEffect::Repairs, target.to_string()).await?;
         self.backups.create(id, target, NonZeroU64::new(request.rate)).map_err(refusal)?;
         Ok(Response::new(v1::StartedJob {}))
     }
@@ -258,9 +274,13 @@ impl Backup for BackupService {
             is_dry_run: request.dry_run,
             skips_counts: request.skip_counts,
         };
-        let dry_run = if request.dry_run { "dry run of " } else { "" };
         let restored = audited_scope(&self.node, &restore.scope).await;
-        caller.set_subject(format!("{dry_run}{restored} at {moment:?} from {}", restore.target));
+        let subject = restored.and(format!("at {moment:?} from {}", restore.target));
+        if request.dry_run {
+            caller.set_subject(subject.with_prefix("dry run of "));
+        } else {
+            caller.announce(&self.node.store, effect_of(&restore.scope), subject).await?;
+        }
         self.backups.restore(id, restore).map_err(refusal)?;
         Ok(Response::new(v1::StartedJob {}))
     }
@@ -300,7 +320,8 @@ impl Backup for BackupService {
         &self,
         request: Request<v1::CancelRestoreRequest>,
     ) -> RpcResult<v1::CancelRestoreResponse> {
-        self.begin(request).await?;
+        let (caller, _) = self.begin(request).await?;
+        caller.announce(&self.node.store, CallEffect::Repairs, "").await?;
         let job = self.backups.cancel_restore().await.map_err(refusal)?;
         Ok(Response::new(v1::CancelRestoreResponse {
             job_id: job.map(Bytes::from_owner).unwrap_or_default(),
@@ -325,7 +346,13 @@ impl Backup for BackupService {
         };
         let declines = request.not_needed && schedule.is_none();
         let off = if declines { "off, not needed" } else { "off" };
-        caller.set_subject(schedule.as_ref().map_or(off, |schedule| &schedule.target).to_owned());
+        let describe = |schedule: &Schedule| {
+            let [every, keep] = [schedule.every, schedule.keep].map(humantime::format_duration);
+            format!("{} every {every}, keep {keep}", schedule.target)
+        };
+        // Removing the schedule also ends the restores of a state that cannot be decoded.
+        let effect = if schedule.is_some() { CallEffect::Changes } else { CallEffect::Repairs };
+        caller.announce(&self.node.store, effect, schedule.as_ref().map_or(off.to_owned(), describe)).await?;
         if declines && !self.node.store.groups().has_version(ClusterVersion::SECOND) {
             let text = "the cluster needs version 2 to record that it needs no backups";
             return Err(ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, text).into());
@@ -354,7 +381,7 @@ impl Backup for BackupService {
         request: Request<v1::DeleteBackupRequest>,
     ) -> RpcResult<v1::DeleteBackupResponse> {
         let (caller, request) = self.begin(request).await?;
-        caller.set_subject(request.id.clone());
+        caller.announce(&self.node.store, CallEffect::Changes, Subject::named("backup", &request.id)).await?;
         self.backups.delete(&request.id, request.keep_objects).await.map_err(refusal)?;
         Ok(Response::new(v1::DeleteBackupResponse {}))
     }

@@ -9,6 +9,7 @@ use elastickv_fsm::ClusterVersion;
 use elastickv_lifecycle::{Operations, RaiseVersionError};
 use elastickv_proto::v1;
 use elastickv_proto::v1::cluster_server::Cluster;
+use elastickv_store::CallEffect;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerStatus;
 use elastickv_txn::DigestPosition;
@@ -339,7 +340,8 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::SetLogLevelRequest>,
     ) -> RpcResult<v1::SetLogLevelResponse> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        caller.announce(&self.node.store, CallEffect::Repairs, &request.level).await?;
         let before = self.logs.current();
         let duration = Some(Duration::from_millis(request.for_ms)).filter(|duration| !duration.is_zero());
         let set = self.logs.set(&request.level, duration);
@@ -351,7 +353,11 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::RaiseVersionRequest>,
     ) -> RpcResult<v1::RaiseVersionResponse> {
-        let raised = self.operations.raise_version(ClusterVersion(request.into_inner().version)).await;
+        let (caller, request) = Caller::with_message(request);
+        caller
+            .announce(&self.node.store, CallEffect::Repairs, format!("version {}", request.version))
+            .await?;
+        let raised = self.operations.raise_version(ClusterVersion(request.version)).await;
         let changed = raised.map_err(|error| match error {
             RaiseVersionError::Propose(error) => ErrorResponse::proposal(self.node.control_group(), error),
             RaiseVersionError::MembershipChanging => {
@@ -369,7 +375,7 @@ impl Cluster for ClusterService {
         request: Request<v1::DeleteLostRowsRequest>,
     ) -> RpcResult<v1::DeleteLostRowsResponse> {
         let (caller, request) = Caller::with_message(request);
-        caller.set_subject(format!("group {}", request.group_id));
+        caller.announce(&self.node.store, CallEffect::Repairs, format!("group {}", request.group_id)).await?;
         let group = GroupId::from_u64(request.group_id)
             .ok_or_else(|| ErrorResponse::malformed("the group id is zero"))?;
         let control = self.node.store.groups().control().handle();
@@ -385,7 +391,9 @@ impl Cluster for ClusterService {
         request: Request<v1::AcceptClocksRequest>,
     ) -> RpcResult<v1::AcceptClocksResponse> {
         let (caller, request) = Caller::with_message(request);
-        caller.set_subject(format!("a step of {} ms", request.step_ms));
+        caller
+            .announce(&self.node.store, CallEffect::Repairs, format!("a step of {} ms", request.step_ms))
+            .await?;
         let accepted = self.node.hosting.time.accept(request.step_ms).await;
         let changed =
             accepted.map_err(|error| ErrorResponse::precondition(ErrorReason::ClockStepRefused, error))?;

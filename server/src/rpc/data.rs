@@ -82,6 +82,14 @@ impl DataService {
     }
 }
 
+impl DataService {
+    pub(super) fn note_read(&self, caller: &Caller, kind: ResourceKind, name: &[u8]) {
+        if let Some(marks) = self.node.store.access().marks() {
+            marks.note(&caller.actor, Action::Read, Resource::named(kind, name));
+        }
+    }
+}
+
 impl Data for DataService {
     async fn list_entries(
         &self,
@@ -90,6 +98,10 @@ impl Data for DataService {
         let (caller, request) = Caller::with_message(request);
         let (permissions, protocol) = (caller.actor.permissions(), request.protocol());
         let limit = wire::limit(request.limit).unwrap_or(MAX_PAGE_ENTRIES).min(MAX_PAGE_ENTRIES);
+        // The name of an item is its key.
+        if protocol == Protocol::Dynamodb {
+            self.note_read(&caller, ResourceKind::Table, request.container.as_bytes());
+        }
         let query =
             EntryQuery { container: request.container, filter: request.filter, after: request.after, limit };
         let page = match protocol {
@@ -119,6 +131,13 @@ impl Data for DataService {
             _ => Err(wrong_protocol()),
         };
         let content = content.map_err(refusal(&caller))?;
+        match request.protocol() {
+            Protocol::Redis => {
+                self.note_read(&caller, ResourceKind::Redis(container.parse().ok().or(Some(0))), name)
+            }
+            Protocol::Dynamodb => self.note_read(&caller, ResourceKind::Table, container.as_bytes()),
+            _ => self.note_read(&caller, ResourceKind::Bucket, &[container.as_bytes(), b"/", name].concat()),
+        }
         let fields = content.fields.into_iter().map(|(name, value)| v1::EntryField { name, value }).collect();
         Ok(Response::new(v1::GetEntryResponse {
             kind: content.kind,

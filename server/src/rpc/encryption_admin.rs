@@ -10,6 +10,7 @@ use elastickv_lifecycle::{
 };
 use elastickv_proto::encryption_admin_server::EncryptionAdmin;
 use elastickv_proto::*;
+use elastickv_store::CallEffect;
 use elastickv_types::{ErrorReason, FullNodeId, KeyId, LocalEpoch, LogIndex, Purpose, WrappedKey};
 use tonic::{Code, Request, Response};
 
@@ -19,6 +20,7 @@ use super::wire::local_epoch;
 use crate::build;
 use crate::convert::index;
 use crate::error_response::ErrorResponse;
+use crate::listener::Caller;
 use crate::node::Node;
 
 fn node_id(raw: u64) -> Result<FullNodeId, ErrorResponse> {
@@ -166,9 +168,10 @@ impl EncryptionAdmin for OperationRunner {
         &self,
         request: Request<RegisterEncryptionWriterRequest>,
     ) -> RpcResult<RegisterEncryptionWriterResponse> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
         self.check_cluster(&request.expected_cluster_id)?;
         let view = self.cluster_view().await?;
+        caller.announce(&self.node.store, CallEffect::Repairs, "").await?;
         let keys: Vec<KeyId> = match KeyId::from_u32(request.dek_id) {
             Some(key) => vec![key],
             None => view.control.keys.unretired().map(|(key, _)| key).collect(),

@@ -7,6 +7,7 @@ use elastickv_fsm::JobChange;
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_job_request::Change;
 use elastickv_proto::v1::jobs_server::Jobs;
+use elastickv_store::CallEffect;
 use elastickv_types::{ByteRate, ErrorReason, OperationId};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -35,6 +36,7 @@ impl OperationRunner {
         change: JobChange,
     ) -> Result<(v1::Job, bool), ErrorResponse> {
         let origin = (caller.for_history(), wire::reason(reason)?);
+        caller.announce(&self.node.store, CallEffect::Repairs, format!("{change:?}")).await?;
         let result = self.operations.change_job(job, origin, change).await;
         let changed = result.map_err(|error| self.request_failed(error))?.changed;
         Ok((self.current_job().await?.ok_or_else(|| unknown(job))?, changed))

@@ -12,7 +12,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::erasure_status::State;
 use elastickv_proto::v1::key_upkeep_server::KeyUpkeep;
 use elastickv_proto::v1::set_key_goal_request::Kind;
-use elastickv_store::Role;
+use elastickv_store::{CallEffect, Role, Subject};
 use elastickv_types::{ByteRate, ErrorReason, LogIndex, Timestamp, millis};
 use tonic::{Request, Response, Status};
 
@@ -153,12 +153,12 @@ impl KeyUpkeepService {
     }
 
     /// The audit log must not have the names of users' data.
-    async fn concealed(&self, resource: &str) -> Result<String, Status> {
+    async fn concealed(&self, resource: &str) -> Result<Subject, Status> {
         let node = &self.runner.node;
         let Some((kind, name)) = resource.split_once(':') else {
-            return Ok(resource.chars().take(16).collect());
+            return Ok(Subject::resource(&String::from_iter(resource.chars().take(16))));
         };
-        Ok(node.store.names().hasher().await.map_err(|error| node.refusal(error))?.conceal(kind, name))
+        Ok(node.store.names().hasher().await.map_err(|error| node.refusal(error))?.subject(kind, name))
     }
 
     /// `None` unless the erasure has finished.
@@ -192,6 +192,7 @@ impl KeyUpkeepService {
             members: members.collect(),
             backups: backups.collect(),
             copies: evidence.copies,
+            in_journal: self.runner.node.store.journal().is_enabled(),
         }))
     }
 
@@ -241,7 +242,7 @@ impl KeyUpkeep for KeyUpkeepService {
         let _changing = self.driver.changing.lock().await;
         let old = self.runner.cluster_view().await?.control.upkeep.policy;
         let new = changed_policy(old, request.policy.unwrap_or_default());
-        caller.set_subject(format!("{new:?}"));
+        caller.announce(&self.runner.node.store, CallEffect::Repairs, format!("{new:?}")).await?;
         new.check().map_err(|text| ErrorResponse::bad_request(ErrorReason::BadPolicy, text))?;
         if new != old {
             save_upkeep(&self.runner.node, UpkeepChange::Policy(new)).await?;
@@ -281,12 +282,16 @@ impl KeyUpkeep for KeyUpkeepService {
         &self,
         request: Request<v1::KekChangeRequest>,
     ) -> RpcResult<v1::RewrappedBackups> {
-        self.runner.check_cluster(&request.get_ref().expected_cluster_id)?;
+        let (caller, request) = Caller::with_message(request);
+        self.runner.check_cluster(&request.expected_cluster_id)?;
+        caller.announce(&self.runner.node.store, CallEffect::Repairs, "").await?;
         Ok(Response::new(backups_to_wire(self.driver.rewrap_backups().await?)))
     }
 
     async fn record_leak(&self, request: Request<v1::KekChangeRequest>) -> RpcResult<v1::LeakStatus> {
-        self.runner.check_cluster(&request.get_ref().expected_cluster_id)?;
+        let (caller, request) = Caller::with_message(request);
+        self.runner.check_cluster(&request.expected_cluster_id)?;
+        caller.announce(&self.runner.node.store, CallEffect::Repairs, "").await?;
         let leak = self.driver.record_leak().await?;
         Ok(Response::new(v1::LeakStatus {
             to_rotate: leak
@@ -309,10 +314,13 @@ impl KeyUpkeep for KeyUpkeepService {
             Kind::ReplaceKek(kek) => Wish::ReplaceKek { is_leaked: kek.leaked },
             Kind::Erase(erase) => Wish::Erase(erase.resource),
         };
-        caller.set_subject(match &wish {
-            Wish::Erase(resource) => format!("Erase {}", self.concealed(resource).await?),
-            other => format!("{other:?}"),
-        });
+        let (effect, subject) = match &wish {
+            Wish::Erase(resource) => {
+                (CallEffect::Changes, Subject::from("Erase").and(self.concealed(resource).await?))
+            }
+            other => (CallEffect::Repairs, format!("{other:?}").into()),
+        };
+        caller.announce(&self.runner.node.store, effect, subject).await?;
         let origin = CommandOrigin {
             operation: self.runner.given_or_new_id(&request.request_id)?,
             actor: caller.for_history(),
@@ -356,7 +364,7 @@ impl KeyUpkeep for KeyUpkeepService {
             v1::JobState::Cancelled => GoalPhase::Cancelled,
             _ => return Err(ErrorResponse::malformed("a goal can be paused, resumed or cancelled").into()),
         };
-        caller.set_subject(format!("{phase:?}"));
+        caller.announce(&self.runner.node.store, CallEffect::Repairs, format!("{phase:?}")).await?;
         let origin = (caller.for_history(), wire::reason(request.reason)?);
         let changed = self.driver.set_goal_phase(phase, origin).await?;
         Ok(Response::new(self.goal_status(changed)))

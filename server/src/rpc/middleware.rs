@@ -85,9 +85,11 @@ impl AccessMiddleware {
             }
             return Err(refusal);
         }
-        if let (AccessClass::Read | AccessClass::Write, Some(info)) =
-            (class, request.extensions().get::<ConnectionInfo>())
-        {
+        let info = request.extensions().get::<ConnectionInfo>();
+        if let Some(info) = info {
+            self.node.store.access().note_login(&info.user_slot, &caller.actor, info.address, "grpc");
+        }
+        if let (AccessClass::Read | AccessClass::Write, Some(info)) = (class, info) {
             let admitted = info.user_slot.admit(&caller.actor);
             admitted.map_err(|limit| ErrorResponse::store(self.node.control_group(), limit))?;
         }
@@ -123,7 +125,7 @@ impl AccessMiddleware {
             }
         };
         let revalidation = revalidation(&self.node, class, &caller.actor, &request);
-        let audit = audit::PendingAudit::begin(&self.node.authorizer, class, &caller);
+        let audit = audit::PendingAudit::begin(&self.node.store, &self.node.authorizer, class, &caller);
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
         let authorizer = self.node.authorizer.clone();

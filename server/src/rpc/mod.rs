@@ -1,6 +1,7 @@
 //! The gRPC services and their shared helpers. Each service has its own file.
 
 mod admin;
+mod audit;
 mod backup;
 mod changes;
 mod cluster;
@@ -45,6 +46,7 @@ use elastickv_proto::encryption_admin_server::EncryptionAdminServer;
 use elastickv_proto::raft_admin_server::RaftAdminServer;
 use elastickv_proto::raw_kv_server::RawKvServer;
 use elastickv_proto::transactional_kv_server::TransactionalKvServer;
+use elastickv_proto::v1::audit_server::AuditServer;
 use elastickv_proto::v1::backup_server::BackupServer;
 use elastickv_proto::v1::cluster_server::ClusterServer;
 use elastickv_proto::v1::encryption_server::EncryptionServer;
@@ -108,6 +110,7 @@ pub fn start_services(
             operations: operations.clone(),
         }))
         .with(large!(UsersServer::from_arc(node.clone())))
+        .with(large!(AuditServer::new(audit::AuditService::start(node))))
         .with(AdminServer::from_arc(node.clone()))
         .with(MonitoringServer::from_arc(node.clone()))
         .with(DistributionServer::from_arc(node.clone()))

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::ProposeError;
-use elastickv_fsm::{ActorName, ChangeResult, ControlState, OperationKind, OperationRecord, UnixMillis};
+use elastickv_fsm::{ChangeResult, ControlState, OperationKind, OperationRecord, UnixMillis};
 use elastickv_lifecycle::{
     BegunOperation, ClusterView, Judgement, OperationRequest, OperationRequestError, Operations,
     SuppliedValues, WaitReason, new_operation_id,
 };
 use elastickv_proto::v1;
+use elastickv_store::CallEffect;
 use elastickv_sys::failpoint;
 use elastickv_types::{ClusterId, ErrorReason, LogIndex, OperationId, Purpose};
 use tokio::time::Instant;
@@ -31,7 +32,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The fields that are common to all operation requests.
 #[derive(Debug)]
 pub struct OperationOptions {
-    actor: ActorName,
+    caller: Arc<Caller>,
     operation_id: Bytes,
     reason: String,
     expected_cluster_id: Bytes,
@@ -40,22 +41,22 @@ pub struct OperationOptions {
 }
 
 pub trait OperationMessage {
-    fn options(&self, actor: ActorName) -> OperationOptions;
+    fn options(&self, caller: Arc<Caller>) -> OperationOptions;
 }
 
 impl OperationOptions {
     pub fn with_message<T: OperationMessage>(request: tonic::Request<T>) -> (Self, T) {
         let (caller, message) = Caller::with_message(request);
-        (message.options(caller.for_history()), message)
+        (message.options(caller), message)
     }
 }
 
 macro_rules! operation_messages {
     ($($message:ty),+) => {
         $(impl OperationMessage for $message {
-            fn options(&self, actor: ActorName) -> OperationOptions {
+            fn options(&self, caller: Arc<Caller>) -> OperationOptions {
                 OperationOptions {
-                    actor,
+                    caller,
                     operation_id: self.operation_id.clone(),
                     reason: self.reason.clone(),
                     expected_cluster_id: self.expected_cluster_id.clone(),
@@ -138,8 +139,17 @@ impl OperationRunner {
     ) -> Result<OperationOutcome, ErrorResponse> {
         self.check_cluster(&options.expected_cluster_id)?;
         let operation = self.given_or_new_id(&options.operation_id)?;
-        let (actor, reason) = (options.actor, wire::reason(options.reason)?);
+        let actor = options.caller.for_history();
+        let reason = wire::reason(options.reason)?;
         let limit = (options.limit_ms != 0).then(|| Duration::from_millis(options.limit_ms));
+        // A follower only redirects the caller, so it writes no entry.
+        self.cluster_view().await?;
+        // Until its keys change, a cluster may be unable to write. A retirement is never needed for that.
+        let (effect, subject) = match supplied.retires {
+            Some(key) => (CallEffect::Changes, format!("key {key}")),
+            None => (CallEffect::Repairs, purpose.map(|purpose| purpose.to_string()).unwrap_or_default()),
+        };
+        options.caller.announce(&self.node.store, effect, subject).await?;
         let request = OperationRequest { operation, actor, reason, kind, purpose, limit, supplied };
         let view = self.cluster_view().await?;
         let control = &view.control;

@@ -11,6 +11,7 @@ use elastickv_fsm::{ClusterVersion, OperationKind, Rejection, SupportedVersions}
 use elastickv_lifecycle::{AdmitError, Operations};
 use elastickv_proto::raft_admin_server::RaftAdmin;
 use elastickv_proto::*;
+use elastickv_store::{CallEffect, Subject};
 use elastickv_sys::pause_point;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{ErrorReason, LogIndex, NodeName, PeerAddress, StoreId};
@@ -370,6 +371,15 @@ impl RaftAdminService {
     }
 }
 
+impl RaftAdminService {
+    /// A follower only redirects the caller, so it writes no entry.
+    async fn announce(&self, caller: &Caller, member: &str) -> Result<(), ErrorResponse> {
+        caller.set_subject(Subject::named("node", member));
+        self.require_leader()?;
+        caller.announce(&self.node.store, CallEffect::Repairs, Subject::named("node", member)).await
+    }
+}
+
 impl RaftAdmin for RaftAdminService {
     async fn status(&self, request: Request<RaftAdminStatusRequest>) -> RpcResult<RaftAdminStatusResponse> {
         let status = wire::group(&self.node, request.into_inner().group_id)?.handle().status();
@@ -413,7 +423,7 @@ impl RaftAdmin for RaftAdminService {
 
     async fn add_voter(&self, request: Request<RaftAdminAddVoterRequest>) -> Result<Changed, Status> {
         let (caller, request) = Caller::with_message(request);
-        caller.set_subject(request.id.clone());
+        self.announce(&caller, &request.id).await?;
         let name = wire::node_name(&request.id)?;
         let status = self.require_leader()?;
         if status.membership.is_voter(name.full_id()) {
@@ -426,7 +436,7 @@ impl RaftAdmin for RaftAdminService {
 
     async fn add_learner(&self, request: Request<RaftAdminAddLearnerRequest>) -> Result<Changed, Status> {
         let (caller, request) = Caller::with_message(request);
-        caller.set_subject(request.id.clone());
+        self.announce(&caller, &request.id).await?;
         Ok(self.add(&request.id, &request.address, request.previous_index).await?)
     }
 
@@ -435,7 +445,7 @@ impl RaftAdmin for RaftAdminService {
         request: Request<RaftAdminPromoteLearnerRequest>,
     ) -> Result<Changed, Status> {
         let (caller, request) = Caller::with_message(request);
-        caller.set_subject(request.id.clone());
+        self.announce(&caller, &request.id).await?;
         let status = self.require_leader()?;
         let name = wire::node_name(&request.id)?;
         status.membership.by_name(&name).ok_or_else(|| unknown_member(&name))?;
@@ -451,7 +461,7 @@ impl RaftAdmin for RaftAdminService {
 
     async fn remove_server(&self, request: Request<RaftAdminRemoveServerRequest>) -> Result<Changed, Status> {
         let (caller, request) = Caller::with_message(request);
-        caller.set_subject(request.id.clone());
+        self.announce(&caller, &request.id).await?;
         let status = self.require_leader()?;
         let name = wire::node_name(&request.id)?;
         if status.membership.by_name(&name).is_none() {

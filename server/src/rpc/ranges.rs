@@ -11,7 +11,7 @@ use elastickv_proto::v1::ranges_server::Ranges;
 use elastickv_ranges::{
     ActivityKind, ControlLeader, DEFAULT_SETTINGS, MoveTarget, RangesError, Survey, UsageTotals,
 };
-use elastickv_store::{ResourceKind, Role, StoreError};
+use elastickv_store::{CallEffect, ResourceKind, Role, StoreError};
 use elastickv_types::{ErrorReason, GroupId, KeySpan, RangeId, Span, SpanSet};
 use tonic::{Code, Request, Response, Status};
 
@@ -232,7 +232,17 @@ impl Ranges for Node {
         &self,
         request: Request<v1::ConfigurePlacementRequest>,
     ) -> RpcResult<v1::ConfigurePlacementResponse> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        if !request.dry_run {
+            let before = self.store.groups().catalog().placement.unwrap_or(DEFAULT_SETTINGS);
+            caller
+                .announce(
+                    &self.store,
+                    CallEffect::Repairs,
+                    format!("{:?}", changed_settings(before, &request)),
+                )
+                .await?;
+        }
         self.as_control_leader(|leader| async move {
             let before = leader.catalog().placement;
             let settings = changed_settings(before.unwrap_or(DEFAULT_SETTINGS), &request);

@@ -12,9 +12,10 @@ use elastickv_proto::v1::recovery_server::Recovery;
 use elastickv_proto::v1::{RecoverRequest, RecoverResponse};
 use elastickv_ranges::{Assessment, LostWrites, RangesError};
 use elastickv_repository::BackupError;
+use elastickv_store::{CallEffect, CallRecord};
 use elastickv_types::key_spaces::{
-    DYNAMODB_DEFINITIONS, NAME_SECRET, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, S3_DIRECTORY, SQS_DIRECTORY,
-    USERS,
+    DYNAMODB_DEFINITIONS, JOURNALS, NAME_SECRET, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, S3_DIRECTORY,
+    SQS_DIRECTORY, USERS,
 };
 use elastickv_types::{GroupId, NodeName, Span, SpanSet, Timestamp};
 use tonic::{Request, Response};
@@ -93,6 +94,11 @@ impl RecoveryService {
         balancer.recover_data_groups(lost).await?;
         self.backups.settle_restores().await.map_err(failed)?;
         let mut unowned = leader.unowned_keys().await?;
+        if unowned.union(&leader.stale_keys().await?).contains(JOURNALS) {
+            let text =
+                "the journal has lost its majority, and may lack the last entries before this recovery";
+            self.node.store.journal().record(CallRecord::of_cluster("RecoverJournal", text), "Ok");
+        }
         leader.release_stale_keys(Timestamp::from_u64(request.backup_until)).await?;
         if request.declare_empty && !unowned.is_empty() {
             leader.assign(&std::mem::take(&mut unowned), leader.create_group_for_lost_keys().await?).await?;
@@ -117,8 +123,12 @@ impl RecoveryService {
 impl Recovery for RecoveryService {
     async fn recover(&self, request: Request<RecoverRequest>) -> RpcResult<RecoverResponse> {
         let (caller, request) = Caller::with_message(request);
-        let dry_run = if request.dry_run { "dry run, " } else { "" };
-        caller.set_subject(format!("{dry_run}lost: {}", request.lost_nodes.join(",")));
+        let subject = format!("lost: {}", request.lost_nodes.join(","));
+        if request.dry_run {
+            caller.set_subject(format!("dry run, {subject}"));
+        } else {
+            caller.announce(&self.node.store, CallEffect::Repairs, subject).await?;
+        }
         let lost = request.lost_nodes.iter().map(|name| wire::node_name(name)).collect::<Result<_, _>>()?;
         let refusal = |error| match error {
             RangesError::Failed(cause) => self.node.ranges_refusal(RangesError::RecoveryRefused(cause)),

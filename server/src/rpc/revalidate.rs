@@ -29,6 +29,7 @@ pub fn is_client_stream(path: &str) -> bool {
     matches!(
         path,
         "/Distribution/WatchCatalog"
+            | "/elastickv.v1.Audit/VerifyJournal"
             | "/elastickv.v1.Backup/Fetch"
             | "/elastickv.v1.Encryption/WatchOperation"
             | "/elastickv.v1.Jobs/Verify"

@@ -3,7 +3,9 @@
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_sharing_request::Change;
 use elastickv_proto::v1::sharing_server::Sharing;
-use elastickv_store::{Action, Identity, Resource, Role, SharingChange, UserError};
+use elastickv_store::{
+    Action, CallEffect, ChangedRules, Identity, Resource, Role, SharingChange, Subject, UserError,
+};
 use elastickv_types::ErrorReason;
 use tonic::{Request, Response, Status};
 
@@ -34,16 +36,27 @@ pub(super) fn may_see(actor: &Identity, resource: &str) -> bool {
 }
 
 impl Node {
-    /// Replaces the name in a text such as `table:orders` with its id, for the audit log.
+    /// A text such as `table:orders` as a subject. The audit log gets an id in place of the name.
     ///
     /// Without encryption, the disk shows the name anyway. An id would then create the secret for names too early.
-    pub(super) async fn conceal(&self, resource: &str) -> String {
+    pub(super) async fn conceal(&self, resource: &str) -> Subject {
         let Some((kind, name)) = resource.split_once(':').filter(|_| self.store.encrypts_new_data()) else {
-            return resource.to_owned();
+            return Subject::resource(resource);
         };
         // A revocation must work even if the group of the secret is down.
         let hasher = self.store.names().hasher().await;
-        hasher.map_or_else(|_| format!("{kind}:?"), |hasher| hasher.conceal(kind, name))
+        hasher.map_or_else(
+            |_| Subject::concealed(resource, format!("{kind}:?")),
+            |hasher| hasher.subject(kind, name),
+        )
+    }
+
+    /// Also for the settings of the journal.
+    pub(super) async fn change_rules(&self, change: &SharingChange) -> Result<ChangedRules, Status> {
+        self.store.users().change_rules(change).await.map_err(|error| match error {
+            UserError::Store(error) => self.refusal(error),
+            invalid => bad_resource(invalid),
+        })
     }
 }
 
@@ -81,25 +94,25 @@ impl Sharing for DataService {
     ) -> RpcResult<v1::ChangeSharingResponse> {
         let (caller, request) = Caller::with_message(request);
         let node = &self.node;
-        let change =
-            match request.change.ok_or_else(|| ErrorResponse::malformed("the request contains no change"))? {
-                Change::AllowPublicData(is_allowed) => {
-                    caller.set_subject(format!("{} public data", if is_allowed { "allow" } else { "deny" }));
-                    SharingChange::PublicData(is_allowed)
-                }
-                Change::SetQuota(v1::Quota { resource, limit_bytes }) => {
-                    caller.set_subject(format!("set quota {} {limit_bytes}", node.conceal(&resource).await));
-                    SharingChange::SetQuota(resource, limit_bytes)
-                }
-                Change::RemoveQuota(resource) => {
-                    caller.set_subject(format!("remove quota {}", node.conceal(&resource).await));
-                    SharingChange::RemoveQuota(resource)
-                }
-            };
-        let done = node.store.users().change_rules(&change).await.map_err(|error| match error {
-            UserError::Store(error) => node.refusal(error),
-            invalid => bad_resource(invalid),
-        })?;
+        let (subject, change) = match request
+            .change
+            .ok_or_else(|| ErrorResponse::malformed("the request contains no change"))?
+        {
+            Change::AllowPublicData(is_allowed) => {
+                let verb = if is_allowed { "allow" } else { "deny" };
+                (Subject::from(verb).and("public data"), SharingChange::PublicData(is_allowed))
+            }
+            Change::SetQuota(v1::Quota { resource, limit_bytes }) => (
+                Subject::from("set quota").and(node.conceal(&resource).await).and(limit_bytes.to_string()),
+                SharingChange::SetQuota(resource, limit_bytes),
+            ),
+            Change::RemoveQuota(resource) => (
+                Subject::from("remove quota").and(node.conceal(&resource).await),
+                SharingChange::RemoveQuota(resource),
+            ),
+        };
+        caller.announce(&node.store, CallEffect::Changes, subject).await?;
+        let done = node.change_rules(&change).await?;
         let unconfirmed_members = done.unconfirmed.iter().map(ToString::to_string).collect();
         Ok(Response::new(v1::ChangeSharingResponse { changed: done.has_changed, unconfirmed_members }))
     }

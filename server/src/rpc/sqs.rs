@@ -4,6 +4,7 @@ use bytes::Bytes;
 use elastickv_proto::v1;
 use elastickv_proto::v1::sqs_server::Sqs;
 use elastickv_sqs::{self as sqs, Administration, MoveTask, QueueOverview, StoredMessage};
+use elastickv_store::{CallEffect, ResourceKind};
 use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 
@@ -17,10 +18,9 @@ impl DataService {
         Administration { service: &self.sqs, permissions: caller.actor.permissions() }
     }
 
-    async fn set_audit_subject(&self, caller: &Caller, queue: &str) -> Result<(), Status> {
+    async fn announce(&self, caller: &Caller, effect: CallEffect, queue: &str) -> Result<(), Status> {
         let hasher = self.node.store.names().hasher().await.map_err(|error| self.node.refusal(error))?;
-        caller.set_subject(hasher.conceal("queue", queue));
-        Ok(())
+        Ok(caller.announce(&self.node.store, effect, hasher.subject("queue", queue)).await?)
     }
 }
 
@@ -40,6 +40,7 @@ impl Sqs for DataService {
         request: Request<v1::PeekMessagesRequest>,
     ) -> RpcResult<v1::PeekMessagesResponse> {
         let (caller, request) = Caller::with_message(request);
+        self.note_read(&caller, ResourceKind::Queue, request.queue.as_bytes());
         let found = self
             .admin(&caller)
             .peek(&request.queue, request.limit as usize)
@@ -50,14 +51,14 @@ impl Sqs for DataService {
 
     async fn purge_queue(&self, request: Request<v1::QueueRequest>) -> RpcResult<v1::PurgeQueueResponse> {
         let (caller, request) = Caller::with_message(request);
-        self.set_audit_subject(&caller, &request.queue).await?;
+        self.announce(&caller, CallEffect::DestroysData, &request.queue).await?;
         self.admin(&caller).purge(&request.queue, false).await.map_err(refusal(&caller))?;
         Ok(Response::new(v1::PurgeQueueResponse {}))
     }
 
     async fn start_redrive(&self, request: Request<v1::StartRedriveRequest>) -> RpcResult<v1::Redrive> {
         let (caller, request) = Caller::with_message(request);
-        self.set_audit_subject(&caller, &request.queue).await?;
+        self.announce(&caller, CallEffect::Changes, &request.queue).await?;
         let destination = Some(request.destination.as_str()).filter(|name| !name.is_empty());
         let rate = request.messages_per_second.map(i64::from);
         let task = self
@@ -79,7 +80,7 @@ impl Sqs for DataService {
         request: Request<v1::CancelRedriveRequest>,
     ) -> RpcResult<v1::CancelRedriveResponse> {
         let (caller, request) = Caller::with_message(request);
-        self.set_audit_subject(&caller, &request.queue).await?;
+        self.announce(&caller, CallEffect::Changes, &request.queue).await?;
         let task = request.id.first_chunk().copied().unwrap_or_default();
         match self.admin(&caller).cancel_move(&request.queue, task).await {
             Err(error) if error.code != sqs::Code::ResourceNotFoundException => Err(refusal(&caller)(error)),

@@ -9,7 +9,7 @@ use elastickv_health::{Health, VoterChange, next_voter_change};
 use elastickv_lifecycle::Operations;
 use elastickv_proto::v1::DescribeResponse;
 use elastickv_ranges::DEFAULT_SETTINGS;
-use elastickv_store::{Call, Procedure, StoreError};
+use elastickv_store::{Call, CallRecord, Procedure, StoreError, Subject};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerError;
 use elastickv_types::FullNodeId;
@@ -90,5 +90,8 @@ async fn round(admin: Arc<RaftAdminService>) -> Result<(), WorkerError> {
     promoted
         .map_err(|error| WorkerError::permanent(error.message).context(format!("promoting {promote}")))?;
     tracing::warn!(promoted = promote, demoted = demote, "changed the voters");
+    let demoted = demote.map(|name| Subject::from("in place of").and(Subject::named("node", &name)));
+    let subject = Subject::named("node", &promote).and(demoted.unwrap_or_default());
+    node.store.journal().record(CallRecord::of_cluster("PromoteLearner", subject), "Ok");
     Ok(())
 }

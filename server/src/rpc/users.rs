@@ -6,7 +6,9 @@ use std::time::Duration;
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_user_request::Change;
 use elastickv_proto::v1::users_server::Users;
-use elastickv_store::{Action, ChangedUser, Privileges, Resource, User, UserChange, UserError};
+use elastickv_store::{
+    Action, CallEffect, ChangedUser, Privileges, Resource, Subject, User, UserChange, UserError,
+};
 use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 
@@ -101,14 +103,14 @@ impl Users for Node {
         let (caller, v1::ChangeUserRequest { name, change }) = Caller::with_message(request);
         let change = change.ok_or_else(|| ErrorResponse::malformed("the request contains no change"))?;
         let (change, verb, privileges) = parse_change(change).map_err(|error| self.user_refusal(error))?;
-        let mut subject = format!("{verb} {name}");
+        let mut subject = Subject::from(verb).and(Subject::named("user", &name));
         for privilege in privileges {
-            subject += &match privilege.split_once('=') {
-                Some((actions, resource)) => format!(" {actions}={}", self.conceal(resource).await),
-                None => format!(" {privilege}"),
-            };
+            subject = subject.and(match privilege.split_once('=') {
+                Some((actions, resource)) => self.conceal(resource).await.with_prefix(&format!("{actions}=")),
+                None => privilege.into(),
+            });
         }
-        caller.set_subject(subject);
+        caller.announce(&self.store, CallEffect::Changes, subject).await?;
         let ChangedUser { user, has_changed, secrets, unconfirmed } =
             self.store.users().change(&name, &change).await.map_err(|error| self.user_refusal(error))?;
         let (token, secret_access_key) =

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use elastickv_fsm::{ReasonText, request_created_at};
 use elastickv_store::{Expiry, Group, HoldId, ReadAt, ScanToken};
-use elastickv_types::{ErrorReason, GroupId, LocalEpoch, NodeName, RequestId, Timestamp};
+use elastickv_types::{ErrorReason, GroupId, LocalEpoch, NodeName, RequestId, Span, Timestamp};
 
 use crate::error_response::ErrorResponse;
 use crate::node::Node;
@@ -104,6 +104,31 @@ pub fn reason(text: String) -> Result<ReasonText, ErrorResponse> {
 /// The requested limit. Zero and negative numbers mean no limit.
 pub fn limit(given: impl TryInto<usize>) -> Option<usize> {
     given.try_into().ok().filter(|limit| *limit > 0)
+}
+
+/// A range of gRPC keys in the journal: `kv:PREFIX*`, or else `kv:START..END`. The keys are in the notation `escaped`.
+pub fn range_resource(start: &[u8], end: &[u8]) -> String {
+    if Span::with_prefix(start).end == end {
+        format!("kv:{}*", escaped(start))
+    } else {
+        format!("kv:{}..{}", escaped(start), escaped(end))
+    }
+}
+
+fn escaped(key: &[u8]) -> String {
+    let escape = |bytes: &[u8]| bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
+    let mut text = String::new();
+    for chunk in key.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            if letter.is_control() || matches!(letter, '\\' | '*') {
+                text += &escape(letter.to_string().as_bytes());
+            } else {
+                text.push(letter);
+            }
+        }
+        text += &escape(chunk.invalid());
+    }
+    text
 }
 
 #[cfg(test)]

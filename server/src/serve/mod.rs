@@ -264,6 +264,7 @@ async fn shut_down(
     stop_serving: watch::Sender<bool>,
     server: elastickv_sys::task::JoinHandle<anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
+    node.store.journal().flush().await;
     node.serving_state.set_stopping();
     // Without a quorum, writes in flight cannot finish.
     let is_writing =

@@ -157,4 +157,12 @@ super::entries! {
                 disk of the log file is full, or if a reader lags by more than 1 MiB. A closed pipe needs a restart of \
                 the node. This warning ends when the member restarts.",
     }
+    JournalAltered 2026 FaultFound {
+        title: "entries of the journal were changed or removed",
+        state: "the journal still records new calls",
+        hint: "compare the journal with the audit lines of the nodes, or with its copy in your SIEM",
+        story: "Each entry has a hash of itself and of the entries before it. No role can change an entry. A recovery \
+                can lose the last entries, and records that as RecoverJournal. Deleting lost rows can remove any \
+                entry. Otherwise, suspect that someone has the private key of a member.",
+    }
 }

@@ -80,6 +80,7 @@ codes! {
     permission {
         Unauthenticated NotPermitted BadCredentials CredentialExists UnknownUser UserExists BadGrant LastAdministrator
         NotGranted UsersUnprotected QuotaExceeded BadResource
+        JournalFull NoJournal
     }
     refusals {
         GateRefused GateWarns MemberSilent ForeignCluster WrongNode NodeNameUsed NotAVoter AlreadyAMember
@@ -116,7 +117,7 @@ codes! {
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed SeriousFinding ClocksApart CertificateEnds JobStands
         OperationStands NoSpareVoter NotAllEncrypted NotLookedAt FilesRejected ClusterTimeWrong WorkerFailing
-        RowsLost FilesDamaged ClockStepRefused LogLinesLost
+        RowsLost FilesDamaged ClockStepRefused LogLinesLost JournalAltered
     }
     ranges {
         UnknownRange NotAdjacent InvalidPlacement RangeBusy MoveFailed MovesGoOn

@@ -103,4 +103,21 @@ super::entries! {
         story: "A quota applies to a whole bucket, table, queue or Redis database, or to a prefix of gRPC keys. An id \
             from the audit log can be resolved only by its own cluster, or by one that was restored from it.",
     }
+
+    JournalFull 1120 Refused {
+        title: "the journal has no room for further calls of this user",
+        state: "the call had no effect",
+        hint: "ask an administrator for a larger journal, or a shorter retention (`audit configure`)",
+        story: "A destructive call needs an entry in the journal, and one user must not displace the entries of others. \
+            So the largest users are refused first, when the calls have filled three quarters of their space. Other \
+            users are refused when it is full. The roles operate and admin are never refused for this reason.",
+    }
+
+    NoJournal 1121 Refused {
+        title: "this node keeps no journal",
+        state: "nothing was changed",
+        hint: "give the nodes certificates and an access file, as docs/operator-guide/tls.md describes",
+        story: "A node without TLS identifies no client, and any client could forge its entries. It still writes audit \
+            lines to its log.",
+    }
 }

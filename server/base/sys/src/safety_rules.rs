@@ -82,6 +82,10 @@ pub enum SafetyRule {
     Roles,
     /// A user needs a grant for each key, channel, table, queue and object that it uses.
     Grants,
+    /// A destructive call waits until its entry is in the journal.
+    EntryBeforeEffect,
+    /// One user cannot fill the journal.
+    JournalShares,
     /// The protocols of AWS refuse a setting that promises a protection which the cluster does not give.
     EffectiveSettings,
     /// On the ordinary Redis port, `PUBSUB` and `CLIENT` cover all nodes.

@@ -73,6 +73,8 @@ reasons! {
     GateRefused,
     GroupUnavailable,
     InvalidEntry,
+    JournalFull,
+    NoJournal,
     InvalidPlacement,
     InvitationRefused,
     JobOver,

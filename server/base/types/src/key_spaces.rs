@@ -31,6 +31,8 @@ pub const DYNAMODB_TOKENS: &[u8] = b"\xff\xfft";
 pub const USERS: &[u8] = b"\xff\xffu";
 /// The row with the quotas and the switch for public data. It is in the partition of the users.
 pub const SHARING_RULES: &[u8] = b"\xff\xffus";
+/// The journals of this cluster and of its predecessors. They are the last rows in the partition of the users.
+pub const JOURNALS: &[u8] = b"\xff\xffuz";
 
 /// In any partition, this byte after the prefix marks the stored response to a request.
 pub const RESPONSE_TAG: u8 = b'r';

@@ -13,6 +13,7 @@
 //! | `calls` | [`Router`] | executes a [`Procedure`] on a member, or on the leader of a group |
 //! | `kv` | [`KeyValues`] | reads, writes and watches keys, also across groups |
 //! | `users` | [`UserRegistry`] | stores the users as rows |
+//! | `journal` | [`Journal`] | records who did what, as rows |
 //! | `names` | [`NameSecret`] | hashes names for the keys of rows |
 //! | `executor` | [`Executor`] | runs the requests of the adapters as transactions on a leader |
 //!
@@ -24,6 +25,7 @@ mod entries;
 mod error;
 mod executor;
 mod groups;
+mod journal;
 mod kv;
 mod names;
 mod node;
@@ -45,9 +47,10 @@ pub use elastickv_txn::{
 
 pub use access::{
     AUDIT_TARGET, AccessControl, AccessError, AccessKey, ActiveUser, AuditLine, AuditedCall,
-    AuthenticationError, Authenticator, BytesByResource, ConnectionSlot, Credentials, Grant, Identity,
-    OldSecrets, Payer, Permissions, Quotas, REDIS_CODE_RESOURCE, Requester, Resource, ResourceKeys,
-    ResourceKind, SharingChange, SharingRules, UNRESTRICTED, User, UserLimits, UserSecrets, Users,
+    AuthenticationError, Authenticator, Backlog, BytesByResource, CallRecord, ConnectionSlot, Credentials,
+    Grant, Identity, JournalChange, JournalSettings, Marks, OldSecrets, OpenEntry, Payer, Permissions,
+    Quotas, REDIS_CODE_RESOURCE, Record, RecordKind, Requester, Resource, ResourceKeys, ResourceKind,
+    SharingChange, SharingRules, Subject, UNRESTRICTED, User, UserLimits, UserSecrets, Users,
     redis_databases,
 };
 pub use calls::{
@@ -61,6 +64,10 @@ pub use executor::{
     RowPage, RunOutcome, Transaction, Wait, Work, WriteSize, WriterFailure, WriterFailures,
 };
 pub use groups::{Group, Groups, KeyAccess, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
+pub use journal::{
+    CallEffect, Chain, Journal, JournalEntry, JournalFilter, JournalHead, JournalKeys, JournalPage,
+    JournalQuery, JournalRows, JournalStatus, Link, Verification,
+};
 pub use kv::{AtomicWrite, ChangeBatch, CrossGroupCommitter, Expiry, KeyUpdate, KeyValues};
 pub use names::{NameHash, NameHasher, NameSecret};
 pub use node::HostNode;

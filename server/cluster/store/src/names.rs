@@ -14,7 +14,7 @@ use elastickv_types::key_spaces::NAME_SECRET;
 use futures_util::future::join_all;
 use zeroize::Zeroizing;
 
-use crate::access::Requester;
+use crate::access::{Requester, Subject};
 use crate::calls::{Call, Procedure};
 use crate::error::{ErrorKind, StoreError};
 use crate::kv::{AtomicWrite, Expiry, KeyUpdate, KeyValues};
@@ -62,6 +62,11 @@ impl NameHasher {
             .seal_in_place_append_tag(Nonce::from(&[0_u8; 12]), Aad::from(kind), &mut bytes)
             .expect("a name is below the size limit of the cipher");
         format!("{kind}:{}", hex::encode(bytes))
+    }
+
+    /// A resource as the subject of an audited call.
+    pub fn subject(&self, kind: &str, name: &str) -> Subject {
+        Subject::concealed(&format!("{kind}:{name}"), self.conceal(kind, name))
     }
 
     /// Reverses [`Self::conceal`]. Returns `KIND:NAME`, or `None` unless the text is an id of this cluster.

@@ -15,6 +15,7 @@ use crate::access::{AccessControl, Authenticator, Payer, Permissions, Quotas};
 use crate::calls::{Router, Transport};
 use crate::executor::Executors;
 use crate::groups::{Group, Groups};
+use crate::journal::Journal;
 use crate::kv::KeyValues;
 use crate::names::NameSecret;
 use crate::node::HostNode;
@@ -50,6 +51,7 @@ struct StoreState {
     kv: KeyValues,
     names: Arc<NameSecret>,
     users: UserRegistry,
+    journal: Journal,
     executors: Arc<Executors>,
 }
 
@@ -69,13 +71,16 @@ impl Store {
         let kv = KeyValues::start(
             &router,
             parts.node.clone(),
+            access.clone(),
             Quotas::new(parts.authenticator.clone(), parts.node.clone(), parts.retention),
             parts.retention,
         );
         let names = NameSecret::start(&kv, parts.random.clone());
+        let backlog = parts.authenticator.backlog().cloned();
         let users = UserRegistry::start(&kv, parts.authenticator, parts.random);
+        let journal = Journal::start(&kv, &users, parts.node.clone(), backlog);
         let executors = Executors::start(&kv, names.clone());
-        Self(Arc::new(StoreState { node: parts.node, router, access, kv, names, users, executors }))
+        Self(Arc::new(StoreState { node: parts.node, router, access, kv, names, users, journal, executors }))
     }
 
     pub fn access(&self) -> &AccessControl {
@@ -103,6 +108,10 @@ impl Store {
 
     pub fn users(&self) -> &UserRegistry {
         &self.0.users
+    }
+
+    pub fn journal(&self) -> &Journal {
+        &self.0.journal
     }
 
     pub fn executors(&self) -> &Arc<Executors> {

@@ -71,6 +71,7 @@ impl Backups {
         self.start_job(id, Some(&target), |job| async move {
             let options = CopyOptions { progress: &job.progress, rate, retry_timeout: MANUAL_TIMEOUT };
             let created = backups.create_now(id, &its_target, options).await?;
+            backups.tell_journal("FinishBackup", &created.id, "Ok");
             // The backup is complete even if the cluster cannot remember it.
             if let Err(error) = backups.save(|state| state.remember(created.clone())).await {
                 tracing::warn!(%error, "cannot record a backup; `backup list` will not show it");

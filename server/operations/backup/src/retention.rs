@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_repository::{Backup, BackupError, ErrorKind, Moment, Result, Summary};
+use elastickv_store::{CallEffect, CallRecord, Subject};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{Timestamp, millis};
 use tokio::time::{sleep, timeout};
@@ -68,6 +69,7 @@ impl Backups {
     pub(crate) async fn verify_and_expire(self: Arc<Self>) {
         self.wait_until_ready().await;
         let worker = self.worker("backup retention");
+        let _forget = scopeguard::guard((), |()| self.deletions.lock().clear());
         let mut changes = self.changes.subscribe();
         loop {
             changes.mark_unchanged();
@@ -169,9 +171,30 @@ impl Backups {
         let deleted = state.backups.iter().filter(|backup| backup.check.is_deleted);
         let mut result = Ok(());
         for BackupRef { target, id, .. } in Vec::from_iter(deleted.filter_map(KnownBackup::reference)) {
-            result = result.and(self.delete_objects(&target, &id).await);
+            result = result.and(self.delete_expired(&target, &id).await);
         }
         result
+    }
+
+    /// The deletion frees a full target, so it does not wait for an unavailable journal.
+    async fn delete_expired(&self, target: &BackupTarget, id: &str) -> Result<()> {
+        // A target with a lock can refuse the deletion for weeks. All attempts share one entry.
+        if !self.deletions.lock().contains_key(id) {
+            let call = CallRecord::of_cluster("DeleteBackup", Subject::named("backup", id));
+            let entry = self.store().journal().begin(call, true, CallEffect::Repairs).await;
+            self.deletions.lock().extend(entry.ok().flatten().map(|entry| (id.to_owned(), entry)));
+        }
+        self.delete_objects(target, id).await?;
+        if let Some(entry) = self.deletions.lock().remove(id) {
+            entry.finish("Ok");
+        }
+        Ok(())
+    }
+
+    pub(crate) fn tell_journal(&self, action: &str, backup_id: &str, result: &str) {
+        self.store()
+            .journal()
+            .record(CallRecord::of_cluster(action, Subject::named("backup", backup_id)), result);
     }
 
     pub(crate) async fn delete_objects(&self, target: &BackupTarget, id: &str) -> Result<()> {

@@ -357,6 +357,9 @@ impl Backups {
             () = self.wait_for_state(is_blocked) => return Ok(AFTER_NEXT_CHANGE),
             written = self.write_full_copy(&growing, options) => written,
         };
+        if written.is_ok() {
+            self.tell_journal("FinishBackup", &growing.known.id, "Ok");
+        }
         self.record_step(&growing, written.map(|summary| growing.extended(summary, None))).await
     }
 

@@ -1,5 +1,6 @@
 //! What all work of this crate shares: the node, its calls to other groups, and the changes of the replicated state.
 
+use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use elastickv_fsm::{CatalogCommand, ClusterVersion, Command, CommandAnswer, reco
 use elastickv_kek::Kek;
 use elastickv_ranges::Balancer;
 use elastickv_repository::{Backup, BackupError, Location, RecoveryKey, Repository, Result};
-use elastickv_store::{Procedure, Store};
+use elastickv_store::{OpenEntry, Procedure, Store};
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::Worker;
@@ -58,6 +59,8 @@ pub struct Backups {
     pub(crate) planning: tokio::sync::Mutex<()>,
     /// The effects of the last restore contain names, so they are not in the state.
     pub(crate) last_effects: Mutex<(JobId, Vec<String>)>,
+    /// The entries of the journal for the expired backups that this leader is deleting, by id.
+    pub(crate) deletions: Mutex<BTreeMap<String, OpenEntry>>,
     /// Locked during a change of the state.
     saving: tokio::sync::Mutex<()>,
     /// Gets a signal after each change of the state by this node.
@@ -74,6 +77,7 @@ impl Backups {
             plan_cache: Mutex::default(),
             planning: tokio::sync::Mutex::default(),
             last_effects: Mutex::default(),
+            deletions: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
             changes: watch::Sender::default(),
         }

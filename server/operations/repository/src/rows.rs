@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use elastickv_types::key_spaces::JOURNALS;
 use elastickv_types::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -91,7 +92,8 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Commit timestamps do not count, because a restore assigns new ones.
+    /// Commit timestamps do not count, because a restore assigns new ones. Journals do not count, because each cluster
+    /// has its own.
     pub fn of(rows: &[BackupRow]) -> Self {
         let of_row = |row: &BackupRow| {
             let hash = Sha256::new()
@@ -102,7 +104,10 @@ impl Digest {
                 .finalize();
             Some(Self { values: 1, sum: u128::from_be_bytes(*hash.first_chunk()?) })
         };
-        rows.iter().filter_map(of_row).fold(Self::default(), Self::plus)
+        rows.iter()
+            .filter(|row| !row.key.starts_with(JOURNALS))
+            .filter_map(of_row)
+            .fold(Self::default(), Self::plus)
     }
 
     pub fn plus(self, other: Self) -> Self {

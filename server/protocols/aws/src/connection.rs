@@ -312,6 +312,7 @@ impl HttpConnection {
         self.slot
             .admit(&identity)
             .map_err(|limit| Refusal::new(RefusalKind::Throttled, limit.to_string()))?;
+        store.access().note_login(&self.slot, &identity, self.address, "aws");
         self.state.lock().payer = store.payer(identity.permissions());
         Ok((identity, verified))
     }

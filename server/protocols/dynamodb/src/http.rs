@@ -1,5 +1,6 @@
 //! Turns an HTTP request into a call on the leader (the protocol "JSON 1.0" of AWS).
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use elastickv_aws::{
     self as aws, FinishedRequest, HttpConnection, HttpHandler, Port, Refusal, RefusalKind, Service, Signature,
 };
-use elastickv_store::{Identity, Role};
+use elastickv_store::{Action, CallEffect, Identity, Resource, ResourceKind, Role, Subject};
 use elastickv_sys::random;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, header};
@@ -19,8 +20,9 @@ use serde::de::{self, Deserializer, IgnoredAny, SeqAccess, Visitor};
 use crate::error::{Error, Exception, Result};
 use crate::executor::{OperationCall, OperationResponse};
 use crate::operations::settings::DESCRIBE_ENDPOINTS;
-use crate::operations::{self, Operation, TableAccess};
+use crate::operations::{self, Operation, TableAccess, statements};
 use crate::service::DynamodbService;
+use crate::table::resource_of;
 
 /// Without a signed target, an attacker could turn a GetItem into a DeleteItem.
 pub const SERVICE: Service = Service { name: "dynamodb", signed_headers: &["Host", "X-Amz-Target"] };
@@ -31,6 +33,8 @@ const HEALTHY: &str = "healthy: dynamodb.us-east-1.amazonaws.com ";
 const REQUEST_ID_LENGTH: usize = 52;
 /// Far more than any operation accepts.
 const MAX_INSPECTED_STATEMENTS: usize = 1000;
+
+type AdmittedCall = (OperationCall, TableAccess, Identity);
 
 struct Exchange<'a> {
     service: &'a DynamodbService,
@@ -117,7 +121,7 @@ impl Exchange<'_> {
             let exception = Exception::UnknownOperation.name();
             return plain_response(StatusCode::NOT_FOUND, "<UnknownOperationException/>\n", &exception);
         }
-        match self.admit(body) {
+        match self.admit(body).and_then(|admitted| self.note_marked_tables(admitted)) {
             Ok((call, TableAccess::Schema, identity)) => {
                 Box::pin(self.call_audited(call, &identity)).await.unwrap_or_else(Into::into)
             }
@@ -144,22 +148,36 @@ impl Exchange<'_> {
         let store = &self.service.port.store;
         let hasher = store.names().hasher().await?;
         let subject = named_tables(&aws::parse_json(&call.body, store.memory())?.json, &call.operation)
-            .map(|name| hasher.conceal("table", name))
-            .collect::<Vec<_>>()
-            .join(" ");
-        let audit = store.access().begin_audit(
-            identity,
-            self.connection.address,
-            &call.operation,
-            self.request_id,
-            subject,
-        );
+            .fold(Subject::default(), |subject, name| subject.and(hasher.subject("table", name)));
+        let address = self.connection.address;
+        let mut audit =
+            store.access().begin_audit(identity, address, &call.operation, self.request_id, subject);
+        if let Some(effect) = effect_of(&call.operation)
+            && let Err(refusal) = store.journal().announce(&mut audit, effect).await
+        {
+            audit.failed("NotRecorded");
+            return Err(refusal.into());
+        }
         let response = self.service.executor.call(call, TableAccess::Schema).await;
         audit.ended_with_status(response.status.try_into().unwrap_or(500), &response.exception);
         Ok(response)
     }
 
-    fn admit(&self, body: &Bytes) -> Result<(OperationCall, TableAccess, Identity)> {
+    fn note_marked_tables(&self, admitted: AdmittedCall) -> Result<AdmittedCall> {
+        let store = &self.service.port.store;
+        let (call, access, identity) = &admitted;
+        if let Some(marks) = store.access().marks() {
+            let is_read = matches!(access, TableAccess::Read | TableAccess::Scan);
+            let action = if is_read { Action::Read } else { Action::Write };
+            for table in tables_of_items(&aws::parse_json(&call.body, store.memory())?.json, &call.operation)
+            {
+                marks.note(identity, action, Resource::named(ResourceKind::Table, table.as_bytes()));
+            }
+        }
+        Ok(admitted)
+    }
+
+    fn admit(&self, body: &Bytes) -> Result<AdmittedCall> {
         let operation = self.operation.ok_or_else(|| Error::new(Exception::UnknownOperation, ""))?;
         let signature = Signature::parse(SERVICE, self.request)?;
         let region = signature.region()?.to_owned();
@@ -259,10 +277,54 @@ fn named_tables<'a>(body: &'a serde_json::Value, operation: &str) -> impl Iterat
     members.iter().filter_map(|member| {
         let text = body.get(member)?.as_str()?;
         if *member == "BackupArn" {
-            return crate::table::resource_of(text).split('/').nth(1);
+            return resource_of(text).split('/').nth(1);
         }
-        text.split_once(":table/").map_or(Some(text), |(_, rest)| rest.split('/').next())
+        Some(table_in(text))
     })
+}
+
+/// Accepts a name, or the ARN of a table or of one of its parts.
+fn table_in(text: &str) -> &str {
+    text.split_once(":table/").and_then(|(_, rest)| rest.split('/').next()).unwrap_or(text)
+}
+
+/// How an operation on definitions depends on the journal. Applications repeat `CreateTable`, so it is only summarized.
+fn effect_of(operation: &str) -> Option<CallEffect> {
+    match operation {
+        "CreateTable" => None,
+        "DeleteTable" => Some(CallEffect::DestroysData),
+        _ => Some(CallEffect::Changes),
+    }
+}
+
+/// The tables whose items a request can reveal.
+fn tables_of_items(body: &serde_json::Value, operation: &str) -> BTreeSet<String> {
+    let listed = |member| body.get(member).and_then(|list| list.as_array()).into_iter().flatten();
+    let name_in = |part: &serde_json::Value, member| Some(part.get(member)?.as_str()?.to_owned());
+    let names: Vec<String> = match operation {
+        "GetItem" | "PutItem" | "UpdateItem" | "DeleteItem" | "Query" | "Scan" => {
+            name_in(body, "TableName").into_iter().collect()
+        }
+        "BatchGetItem" | "BatchWriteItem" => {
+            let tables = body.get("RequestItems").and_then(|items| items.as_object());
+            tables.into_iter().flat_map(|tables| tables.keys().cloned()).collect()
+        }
+        "TransactGetItems" | "TransactWriteItems" => {
+            let actions =
+                listed("TransactItems").filter_map(|item| item.as_object()).flat_map(|item| item.values());
+            actions.filter_map(|action| name_in(action, "TableName")).collect()
+        }
+        "ExecuteStatement" | "BatchExecuteStatement" | "ExecuteTransaction" => {
+            let all = listed("Statements").chain(listed("TransactStatements")).take(MAX_INSPECTED_STATEMENTS);
+            all.chain([body]).filter_map(statements::table_of).collect()
+        }
+        "GetRecords" => {
+            let iterator = name_in(body, "ShardIterator").unwrap_or_default();
+            resource_of(&iterator).split('/').nth(1).map(str::to_owned).into_iter().collect()
+        }
+        _ => Vec::new(),
+    };
+    names.iter().map(|name| table_in(name).to_owned()).collect()
 }
 
 fn is_select(statement: &str) -> bool {

@@ -7,7 +7,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use elastickv_aws::{ChunkVerifier, Mode, S3Signature};
-use elastickv_store::{AccessKey, Action, AuditedCall, Identity, Resource, ResourceKind, Role, Store};
+use elastickv_store::{
+    AccessKey, Action, AuditedCall, CallEffect, Identity, Resource, ResourceKind, Role, Store,
+};
 
 use crate::error::{Code, Error, Result};
 use crate::request::S3Request;
@@ -175,20 +177,65 @@ impl S3Request<'_> {
         Ok(())
     }
 
+    /// How the request depends on the journal. Applications repeat `CreateBucket` and the calls for single objects very
+    /// often. So these are only summarized, unless they override a lock.
+    fn effect(&self) -> Option<CallEffect> {
+        match (self.operation.name, self.operation.access) {
+            ("CreateBucket", _) => None,
+            ("DeleteBucket", _) => Some(CallEffect::DestroysData),
+            (_, RequiredGrant::Manage | RequiredGrant::Drop) => Some(CallEffect::Changes),
+            _ => (self.is_audited() && self.bypasses_governance(&self.key)).then_some(CallEffect::Changes),
+        }
+    }
+
+    /// Tells the journal about a permitted request, before it runs.
+    pub(crate) async fn tell_journal(&self) -> Result<()> {
+        if self.operation.access == RequiredGrant::Read {
+            self.note_read(&format!("{}/{}", self.bucket, self.key));
+        }
+        match self.effect() {
+            Some(effect) => self.announce(effect).await,
+            None => Ok(()),
+        }
+    }
+
+    /// `object` is `BUCKET/KEY`.
+    pub(crate) fn note_read(&self, object: &str) {
+        if let Some(marks) = self.store().access().marks() {
+            // A public object needs no grant.
+            let reader = self.caller.as_ref().filter(|caller| caller.check(Action::Read, object).is_ok());
+            let identity = reader.map_or(&Identity::Anonymous, |caller| &caller.identity);
+            marks.note(identity, Action::Read, Resource::named(ResourceKind::Bucket, object.as_bytes()));
+        }
+    }
+
+    /// Waits until the audited request has its entry in the journal.
+    pub(crate) async fn announce(&self, effect: CallEffect) -> Result<()> {
+        let Some(mut audit) = self.audit.lock().take() else { return Ok(()) };
+        let announced = self.store().journal().announce(&mut audit, effect).await;
+        *self.audit.lock() = Some(audit);
+        Ok(announced?)
+    }
+
     /// `key` is empty for the bucket itself.
     pub(crate) async fn new_audit(&self, key: &str, version: Option<VersionId>) -> Result<AuditedCall> {
         let hasher = self.store().names().hasher().await?;
-        let mut subject = vec![hasher.conceal("bucket", &self.bucket)];
-        subject
-            .extend((!key.is_empty()).then(|| hasher.conceal("object", &format!("{}/{key}", self.bucket))));
-        subject.extend(version.map(|version| format!("version {version}")));
-        subject.extend(self.bypasses_governance(key).then(|| "bypass-governance".to_owned()));
+        let mut subject = hasher.subject("bucket", &self.bucket);
+        if !key.is_empty() {
+            subject = subject.and(hasher.subject("object", &format!("{}/{key}", self.bucket)));
+        }
+        if let Some(version) = version {
+            subject = subject.and(format!("version {version}"));
+        }
+        if self.bypasses_governance(key) {
+            subject = subject.and("bypass-governance");
+        }
         Ok(self.store().access().begin_audit(
             &self.caller()?.identity,
             self.connection.address,
             self.operation.name,
             &self.id,
-            subject.join(" "),
+            subject,
         ))
     }
 
@@ -199,10 +246,13 @@ impl S3Request<'_> {
             Some(audit) => audit,
             None => self.new_audit(&self.key, None).await?,
         };
-        audit.subject += " public";
+        audit.extend_subject("public");
         *self.audit.lock() = Some(audit);
         let text = "This cluster does not allow public data. An operator can run `elastickv-admin s3 public-data allow`.";
-        if self.service.allows_public_data() { Ok(()) } else { Err(Code::AccessDenied.with(text)) }
+        if !self.service.allows_public_data() {
+            return Err(Code::AccessDenied.with(text));
+        }
+        if self.operation.name == "CreateBucket" { self.announce(CallEffect::Changes).await } else { Ok(()) }
     }
 
     /// Checks a request that no grant allows. It learns nothing about a private bucket, not even that it exists.

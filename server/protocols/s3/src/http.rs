@@ -147,6 +147,7 @@ impl S3Request<'_> {
                 None => self.authorize_anyone(Code::AccessDenied.into()).await?,
             }
             self.prepare().await?;
+            self.tell_journal().await?;
         }
         (self.operation.run)(self).await
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_aws::{self as aws, FinishedRequest, HttpConnection, HttpHandler, Port, Service, Signature};
-use elastickv_store::{Identity, Role};
+use elastickv_store::{Action, CallEffect, Identity, Resource, ResourceKind, Role};
 use elastickv_sys::{random, task};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode, header};
@@ -101,6 +101,15 @@ fn new_request_id() -> String {
     uuid_text(random.to_be_bytes())
 }
 
+/// How an operation on definitions depends on the journal. Applications repeat `CreateQueue`, so it is only summarized.
+fn effect_of(operation: &str) -> Option<CallEffect> {
+    match operation {
+        "CreateQueue" => None,
+        "DeleteQueue" | "PurgeQueue" => Some(CallEffect::DestroysData),
+        _ => Some(CallEffect::Changes),
+    }
+}
+
 fn unreadable_body(status: StatusCode) -> Error {
     match status {
         StatusCode::SERVICE_UNAVAILABLE => {
@@ -152,14 +161,26 @@ impl Exchange<'_> {
         let mut audit = None;
         if operation.access == OperationClass::Definition {
             let subject =
-                store.names().hasher().await?.conceal("queue", &parameters.audited_queue(operation.name));
-            audit = Some(store.access().begin_audit(
+                store.names().hasher().await?.subject("queue", &parameters.audited_queue(operation.name));
+            let mut call = store.access().begin_audit(
                 &identity,
                 connection.address,
                 operation.name,
                 self.request_id,
                 subject,
-            ));
+            );
+            if let Some(effect) = effect_of(operation.name)
+                && let Err(refusal) = store.journal().announce(&mut call, effect).await
+            {
+                call.failed("NotRecorded");
+                return Err(refusal.into());
+            }
+            audit = Some(call);
+        } else if operation.access == OperationClass::Receive
+            && let Some(marks) = store.access().marks()
+        {
+            let queue = parameters.audited_queue(operation.name);
+            marks.note(&identity, Action::Read, Resource::named(ResourceKind::Queue, queue.as_bytes()));
         }
         let result = (operation.run)(client, parameters).await;
         if let Some(audit) = audit {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use elastickv_backup::Backups;
 use elastickv_fsm::{GoalPhase, JobPhase, KeyGoal};
 use elastickv_lifecycle::{ClusterView, Obstacle, Operations, policy};
+use elastickv_store::{CallEffect, CallRecord, OpenEntry};
 use elastickv_sys::backoff::Backoff;
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -47,6 +48,8 @@ pub struct KeyDriver {
     progress: Mutex<Option<GoalProgress>>,
     /// What the key policy has last waited for on this node.
     pub policy_obstacle: Mutex<Option<String>>,
+    /// Set while this leader replaces keys for the policy.
+    policy_entry: Mutex<Option<OpenEntry>>,
     /// Ends the current step or pause.
     goal_changed: Notify,
 }
@@ -81,6 +84,7 @@ impl KeyDriver {
             unreplicated_goal: Mutex::default(),
             progress: Mutex::default(),
             policy_obstacle: Mutex::default(),
+            policy_entry: Mutex::default(),
             goal_changed: Notify::new(),
         });
         members::register(node);
@@ -95,6 +99,7 @@ impl KeyDriver {
         let _forget = scopeguard::guard((), |()| {
             self.unreplicated_goal.lock().take();
             self.progress.lock().take();
+            self.policy_entry.lock().take();
         });
         let mut backoff = Backoff::new(IDLE_INTERVAL, MAX_DELAY);
         loop {
@@ -145,6 +150,9 @@ impl KeyDriver {
         let is_due =
             !policy::due_keys(&control, node.wall_time()).is_empty() && !SafetyRule::KeyPolicy.is_disabled();
         let (obstacle, pace) = if !is_due {
+            if let Some(entry) = self.policy_entry.lock().take() {
+                entry.finish("Ok");
+            }
             (None, Pace::Idle)
         } else if let Some(reason) = precedence {
             (Some(reason.to_owned()), Pace::Idle)
@@ -171,6 +179,12 @@ impl KeyDriver {
         let now = self.node.wall_time();
         policy::check_stage(&view.control).map_err(Obstacle::lasting)?;
         let due = policy::due_keys(&view.control, now);
+        if self.policy_entry.lock().is_none() {
+            let keys = Vec::from_iter(due.iter().map(|(key, _)| format!("key {key}"))).join(", ");
+            let call = CallRecord::of_cluster("ReplaceKeys", format!("{keys}, by the key policy"));
+            let entry = self.node.store.journal().begin(call, true, CallEffect::Repairs).await;
+            *self.policy_entry.lock() = entry.ok().flatten();
+        }
         self.operations.replace_keys(&view, &due, &policy::work(&view.control, now), self.count_rows()).await
     }
 

@@ -12,19 +12,52 @@ use elastickv_proto::v1::{
     ScanResponse, Version, WatchRequest, WatchResponse,
 };
 use elastickv_store::{
-    AtomicWrite, ChangeBatch, ChangedVersion, Consistency, Direction, KeyVersion, RangeScan, ReadValue,
-    ScannedPair,
+    AtomicWrite, AuditedCall, CallEffect, ChangeBatch, ChangedVersion, Consistency, Direction, KeyVersion,
+    RangeScan, ReadValue, ScannedPair, Subject,
 };
 use futures_util::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
 use super::{RpcResult, wire};
 use crate::listener::Caller;
+use crate::listener::access::EXPORT_HEADER;
 use crate::node::Node;
 
 #[derive(Debug)]
 pub struct TxnService {
     pub node: Arc<Node>,
+}
+
+impl TxnService {
+    /// The log never shows a key itself. Without authentication, it cannot say who has used the range.
+    async fn subject_of(&self, start: &[u8], end: &[u8]) -> Subject {
+        let store = &self.node.store;
+        let mut id = "kv".to_owned();
+        if store.encrypts_new_data() && store.access().requires_authentication() {
+            let range = format!("kv:{}..{}", start.escape_ascii(), end.escape_ascii());
+            self.node.conceal(&range).await.logged().clone_into(&mut id);
+        }
+        Subject::concealed(&wire::range_resource(start, end), id)
+    }
+
+    async fn announce_export(
+        &self,
+        caller: &Caller,
+        start: &[u8],
+        end: &[u8],
+    ) -> Result<AuditedCall, Status> {
+        let store = &self.node.store;
+        let subject = self.subject_of(start, end).await;
+        let mut audit =
+            store.access().begin_audit(&caller.actor, caller.address, "Export", &caller.request_id, subject);
+        // An export may have to rescue data during an outage.
+        store
+            .journal()
+            .announce(&mut audit, CallEffect::Repairs)
+            .await
+            .map_err(|error| self.node.refusal(error))?;
+        Ok(audit)
+    }
 }
 
 impl Txn for TxnService {
@@ -47,8 +80,13 @@ impl Txn for TxnService {
     }
 
     async fn scan(&self, request: Request<ScanRequest>) -> RpcResult<ScanResponse> {
+        let is_export = request.metadata().contains_key(EXPORT_HEADER);
         let (caller, message) = Caller::with_message(request);
         let range = message.range.unwrap_or_default();
+        let mut export = None;
+        if is_export && message.token.is_empty() {
+            export = Some(Box::pin(self.announce_export(&caller, &range.start, &range.end)).await?);
+        }
         let scan = RangeScan {
             start: range.start,
             end: range.end,
@@ -61,6 +99,11 @@ impl Txn for TxnService {
             hold: wire::hold(&message.hold)?,
         };
         let read = self.node.store.kv().scan(caller.requester(), &scan, Consistency::Linearizable).await;
+        match (export, &read) {
+            (Some(export), Ok(_)) => export.succeeded(),
+            (Some(export), Err(error)) => export.failed(&format!("{:?}", error.kind())),
+            (None, _) => {}
+        }
         let read = read.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(ScanResponse {
             pairs: read.found.pairs.into_iter().map(pair).collect(),
@@ -102,15 +145,13 @@ impl Txn for TxnService {
     async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> RpcResult<DeleteRangeResponse> {
         let (caller, message) = Caller::with_message(request);
         let (range, request_id) = (message.range.unwrap_or_default(), wire::request_id(&message.request_id)?);
-        // The log never shows a key itself. Without authentication, it cannot say who has deleted the range.
-        let store = &self.node.store;
-        caller.set_subject(if store.encrypts_new_data() && store.access().requires_authentication() {
-            self.node
-                .conceal(&format!("kv:{}..{}", range.start.escape_ascii(), range.end.escape_ascii()))
-                .await
-        } else {
-            "kv".to_owned()
-        });
+        caller
+            .announce(
+                &self.node.store,
+                CallEffect::DestroysData,
+                self.subject_of(&range.start, &range.end).await,
+            )
+            .await?;
         let page =
             self.node.store.kv().delete_range(caller.requester(), request_id, &range.start, &range.end).await;
         let page = page.map_err(|error| self.node.refusal(error))?;

@@ -34,7 +34,7 @@ pub fn documented_requirements() -> Result<BTreeMap<String, String>> {
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
     rows.map(|row| {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        let [_, call, requirement, _] = cells[..] else { bail!("invalid row {row:?}") };
+        let [_, call, requirement, _, _] = cells[..] else { bail!("invalid row {row:?}") };
         Ok((call.trim_matches('`').to_owned(), requirement.to_owned()))
     })
     .collect()

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::authenticator::Authenticator;
+use super::backlog::OpenEntry;
+use super::record::{CallRecord, Subject};
 
 /// The log target of audit lines. They are written at any log level.
 pub const AUDIT_TARGET: &str = "audit";
@@ -25,7 +27,15 @@ pub struct AuditLine<'a> {
 impl AuditLine<'_> {
     /// Without a rate limit, any client could fill the disk. Each actor has its own limit, so it cannot hide the
     /// lines of other actors.
+    /// The journal gets a summary.
     pub fn write_refusal(self, authenticator: &dyn Authenticator) {
+        if let Some(backlog) = authenticator.backlog() {
+            // A known actor has the form `KIND:NAME`, and further words may follow.
+            let name = self.actor.split_once(':').and_then(|(_, rest)| rest.split(" (").next());
+            let user = name.unwrap_or_default().to_owned();
+            let call = CallRecord { user, ..CallRecord::of_stranger(self.actor, self.address, self.call) };
+            backlog.summarize(call, self.result);
+        }
         if authenticator.may_log(self.actor, "refused calls") {
             self.write();
         }
@@ -51,28 +61,38 @@ impl AuditLine<'_> {
 
 /// A running call that gets exactly one line, after its outcome. If this value is dropped earlier, for example because
 /// the client has left, the line says that the outcome is unknown.
+///
+/// The journal summarizes the call, unless [`crate::Journal::announce`] has given it an entry.
 #[derive(Debug)]
 #[must_use]
 pub struct AuditedCall {
     pub(super) authenticator: Arc<dyn Authenticator>,
-    pub(super) actor: String,
-    pub(super) address: SocketAddr,
-    pub(super) call: String,
-    pub(super) request_id: String,
-    pub subject: String,
+    pub(super) address: Option<SocketAddr>,
+    /// It has no subject yet.
+    pub(super) call: CallRecord,
+    pub(super) subject: Subject,
+    pub(crate) is_privileged: bool,
+    pub(crate) entry: Option<OpenEntry>,
     pub(super) is_logged: bool,
 }
 
 impl AuditedCall {
+    pub fn extend_subject(&mut self, more: impl Into<Subject>) {
+        self.subject = std::mem::take(&mut self.subject).and(more);
+    }
+
+    pub(crate) fn record(&self) -> CallRecord {
+        self.call.clone().about(&self.subject)
+    }
+
     pub fn succeeded(mut self) {
-        self.is_logged = true;
-        self.line("Ok").write();
+        self.end("Ok").write();
     }
 
     /// The call certainly had no effect. `error` is its code in the protocol.
     pub fn failed(mut self, error: &str) {
-        self.is_logged = true;
-        self.line(error).write_limited(&*self.authenticator);
+        let authenticator = self.authenticator.clone();
+        self.end(error).write_limited(&*authenticator);
     }
 
     /// In the protocols of AWS, only the status 500 leaves the outcome open.
@@ -84,16 +104,25 @@ impl AuditedCall {
         }
     }
 
-    fn line<'a>(&'a self, result: &'a str) -> AuditLine<'a> {
-        let Self { actor, address, call, request_id, subject, .. } = self;
-        AuditLine { actor, address: Some(*address), call, subject, request_id, result, reason: "" }
+    /// Tells the journal the result, and returns the line for the log.
+    fn end<'a>(&'a mut self, result: &'a str) -> AuditLine<'a> {
+        self.is_logged = true;
+        if let Some(mut entry) = self.entry.take() {
+            entry.call = self.record();
+            entry.finish(result);
+        } else if let Some(backlog) = self.authenticator.backlog() {
+            backlog.summarize(self.record(), result);
+        }
+        let CallRecord { actor, call, request_id, .. } = &self.call;
+        let subject = self.subject.logged();
+        AuditLine { actor, address: self.address, call, subject, request_id, result, reason: "" }
     }
 }
 
 impl Drop for AuditedCall {
     fn drop(&mut self) {
         if !self.is_logged {
-            self.line("OutcomeUnknown").write();
+            self.end("OutcomeUnknown").write();
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use elastickv_tls::PresentedCertificate;
 use tokio::sync::watch;
 
+use super::backlog::Backlog;
 use super::directory::Users;
 use super::identity::{AccessKey, Identity};
 
@@ -39,6 +40,9 @@ pub trait Authenticator: Debug + Send + Sync {
     fn access_key(&self, id: &str) -> Option<AccessKey>;
 
     fn users(&self) -> &Users;
+
+    /// The records for the journal. `None` without authentication.
+    fn backlog(&self) -> Option<&Arc<Backlog>>;
 
     /// Whether the access file has an entry with this name.
     fn file_lists(&self, name: &str) -> bool;

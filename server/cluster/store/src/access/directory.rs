@@ -128,6 +128,12 @@ impl Users {
         self.table.read().rules.clone()
     }
 
+    /// The rules, if they mark any resource. Each read asks for this.
+    pub(super) fn rules_with_marks(&self) -> Option<Arc<SharingRules>> {
+        let rules = &self.table.read().rules;
+        rules.journal.as_ref()?.has_marks().then(|| rules.clone())
+    }
+
     pub fn count(&self) -> usize {
         self.table.read().by_name.len()
     }

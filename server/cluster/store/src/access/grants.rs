@@ -204,6 +204,15 @@ impl Grant {
         self.includes(action) && self.resource().contains(resource)
     }
 
+    /// The narrower of the two resources, if one contains the other.
+    pub(super) fn common_part<'a>(&'a self, other: Resource<'a>) -> Option<Resource<'a>> {
+        let own = self.resource();
+        let (wide, narrow) = if own.kind.contains(other.kind) { (own, other) } else { (other, own) };
+        let kind = Some(narrow.kind).filter(|kind| wide.kind.contains(*kind))?;
+        let [own, other] = [own, other].map(|resource| Resource { kind, ..resource });
+        if own.contains(other) { Some(other) } else { other.contains(own).then_some(own) }
+    }
+
     /// Whether this grant allows one of the actions of another grant, on the whole resource of that grant.
     pub(crate) fn overrides(&self, other: &Self) -> bool {
         other.actions().any(|action| self.allows(action, other.resource()))
@@ -322,6 +331,10 @@ impl Permissions {
     /// A listing shows a resource if the user may do anything with it, or with a part of it.
     pub fn shows(&self, resource: Resource<'_>) -> bool {
         self.has_grant(|grant| grant.resource().contains(resource) || resource.contains(grant.resource()))
+    }
+
+    pub(super) fn may_read_part_of(&self, resource: Resource<'_>) -> bool {
+        self.has_grant(|grant| grant.includes(Action::Read) && grant.common_part(resource).is_some())
     }
 
     pub(crate) fn allows_anything(&self) -> bool {

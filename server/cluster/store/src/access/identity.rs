@@ -98,6 +98,10 @@ impl Identity {
         }
     }
 
+    pub fn is_privileged(&self) -> bool {
+        self.has(Role::Operate) || self.has(Role::Admin)
+    }
+
     pub fn require(&self, needs: Role) -> Result<(), StoreError> {
         if self.has(needs) || SafetyRule::Roles.is_disabled() {
             return Ok(());

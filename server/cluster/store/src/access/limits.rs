@@ -15,7 +15,11 @@ const BURST: Duration = Duration::from_secs(1);
 
 /// Counts a connection for the user of its last request, until this value is dropped.
 #[derive(Default, Debug)]
-pub struct ConnectionSlot(Mutex<Option<Arc<()>>>);
+pub struct ConnectionSlot {
+    claimed: Mutex<Option<Arc<()>>>,
+    /// The last actor whose login is recorded.
+    pub(super) actor: Mutex<String>,
+}
 
 impl ConnectionSlot {
     /// Checks both limits, for a protocol whose clients retry a refused request.
@@ -25,7 +29,7 @@ impl ConnectionSlot {
     }
 
     pub fn claim(&self, identity: &Identity) -> Result<(), StoreError> {
-        let mut claimed = self.0.lock();
+        let mut claimed = self.claimed.lock();
         let Identity::User(user) = identity else {
             *claimed = None;
             return Ok(());

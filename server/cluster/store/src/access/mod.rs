@@ -11,16 +11,20 @@
 
 mod audit;
 mod authenticator;
+mod backlog;
 mod directory;
 mod grants;
 mod identity;
+mod journal_settings;
 mod limits;
 mod quotas;
+mod record;
 mod requester;
 mod sharing;
 mod user;
 mod write_budgets;
 
+use std::fmt::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -30,13 +34,17 @@ use crate::privilege::Role;
 
 pub use audit::{AUDIT_TARGET, AuditLine, AuditedCall};
 pub use authenticator::{AuthenticationError, Authenticator, Credentials};
+pub use backlog::{Backlog, OpenEntry};
+pub(crate) use backlog::{Draft, DraftKind, IntentState};
 pub(crate) use directory::UserTable;
 pub use directory::Users;
 pub use grants::{Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
 pub use identity::{AccessKey, ActiveUser, Identity};
+pub use journal_settings::{JournalChange, JournalSettings, Marks};
 pub use limits::ConnectionSlot;
 pub(crate) use quotas::wait_for_budget;
 pub use quotas::{BytesByResource, Quotas};
+pub use record::{CallRecord, Record, RecordKind, Subject};
 pub use requester::Requester;
 pub use sharing::{REDIS_CODE_RESOURCE, SharingChange, SharingRules, redis_databases};
 pub use user::{OldSecrets, User, UserLimits, UserSecrets};
@@ -52,7 +60,7 @@ pub enum AccessError {
 }
 
 /// Admits the clients of the adapters, and audits their calls.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct AccessControl {
     authenticator: Arc<dyn Authenticator>,
 }
@@ -71,24 +79,59 @@ impl AccessControl {
         self.authenticator.changes()
     }
 
-    /// Call this before a destructive or access-changing call runs. `subject` must contain no secret name.
+    /// Call this before a destructive or access-changing call runs.
     pub fn begin_audit(
         &self,
         identity: &Identity,
-        address: SocketAddr,
+        address: impl Into<Option<SocketAddr>>,
         call: &str,
         request_id: &str,
-        subject: String,
+        subject: Subject,
     ) -> AuditedCall {
+        let address = address.into();
         AuditedCall {
             authenticator: self.authenticator.clone(),
-            actor: identity.to_string(),
             address,
-            call: call.to_owned(),
-            request_id: request_id.to_owned(),
+            call: CallRecord {
+                request_id: request_id.to_owned(),
+                ..CallRecord::new(identity, address, call)
+            },
             subject,
+            is_privileged: identity.is_privileged(),
+            entry: None,
             is_logged: false,
         }
+    }
+
+    /// Counts a call for the summaries of the journal.
+    pub fn summarize(&self, call: CallRecord, result: &str) {
+        if let Some(backlog) = self.authenticator.backlog() {
+            backlog.summarize(call, result);
+        }
+    }
+
+    /// Call this for each authenticated request. The first one of an actor on a connection counts as a login.
+    pub fn note_login(
+        &self,
+        slot: &ConnectionSlot,
+        identity: &Identity,
+        address: SocketAddr,
+        protocol: &str,
+    ) {
+        if matches!(identity, Identity::Unidentified | Identity::Anonymous | Identity::Node(_)) {
+            return;
+        }
+        let mut actor = slot.actor.lock();
+        if !has_text(identity, &actor) {
+            *actor = identity.to_string();
+            self.summarize(CallRecord::new(identity, Some(address), "Login").about(&protocol.into()), "Ok");
+        }
+    }
+
+    /// `None` unless an operator has marked a resource.
+    pub fn marks(&self) -> Option<Marks<'_>> {
+        let backlog = self.authenticator.backlog()?;
+        Some(Marks { rules: self.authenticator.users().rules_with_marks()?, backlog })
     }
 
     /// Logs a call for which a user has no grant.
@@ -140,7 +183,21 @@ impl AccessControl {
         }
         if needs.iter().any(|role| role.is_privileged()) {
             AuditLine { actor: &identity.to_string(), result: "Accepted", ..line }.write();
+            self.summarize(CallRecord::new(&identity, Some(address), call), "Accepted");
         }
         Ok(identity)
     }
+}
+
+/// Compares without an allocation, because each request does this.
+fn has_text(identity: &Identity, text: &str) -> bool {
+    struct Unmatched<'a>(&'a str);
+    impl Write for Unmatched<'_> {
+        fn write_str(&mut self, part: &str) -> fmt::Result {
+            self.0 = self.0.strip_prefix(part).ok_or(fmt::Error)?;
+            Ok(())
+        }
+    }
+    let mut rest = Unmatched(text);
+    write!(rest, "{identity}").is_ok() && rest.0.is_empty()
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::grants::{REDIS_DATABASES, Resource, ResourceKind};
+use super::journal_settings::{JournalChange, JournalSettings};
 
 /// Each write is compared with the quotas.
 const MAX_QUOTAS: usize = 1000;
@@ -19,6 +20,9 @@ pub struct SharingRules {
     /// Limits in bytes, by the text of a resource. `kv:PREFIX*` limits the sum of its keys. Any other text with a
     /// final `*` is a default, which applies to each matching bucket, table, queue or Redis database.
     pub quotas: BTreeMap<String, u64>,
+    /// `None` until an operator has changed the defaults. Needs cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub journal: Option<JournalSettings>,
 }
 
 #[derive(derive_more::Debug)]
@@ -28,6 +32,7 @@ pub enum SharingChange {
     SetQuota(String, u64),
     #[debug("RemoveQuota")]
     RemoveQuota(String),
+    Journal(JournalChange),
 }
 
 impl SharingRules {
@@ -65,6 +70,13 @@ impl SharingRules {
             SharingChange::RemoveQuota(resource) => {
                 check_quota_resource(resource)?;
                 self.quotas.remove(resource);
+            }
+            SharingChange::Journal(change) => {
+                let mut settings = self.journal.clone().unwrap_or_default();
+                settings.apply(change)?;
+                if settings != self.journal.clone().unwrap_or_default() {
+                    self.journal = Some(settings);
+                }
             }
         }
         Ok(())
@@ -123,7 +135,11 @@ mod tests {
 
     #[test]
     fn the_rules_keep_their_format() {
-        let rules = SharingRules { allows_public_data: Some(true), quotas: [("kv:*".into(), 9)].into() };
+        let rules = SharingRules {
+            allows_public_data: Some(true),
+            quotas: [("kv:*".into(), 9)].into(),
+            journal: None,
+        };
         assert_format(&rules, b"\x92\xc3\x81\xa4kv:*\x09");
     }
 }

@@ -98,6 +98,14 @@ pub enum StoreError {
     /// Nothing was done. The route follows this answer, so no client gets it.
     #[error("the request conflicts with others, and must run in group {0}")]
     Referred(GroupId),
+    #[error(
+        "the journal cannot record this call, so it was refused; try again, or run `elastickv-admin doctor`"
+    )]
+    JournalUnavailable,
+    #[error(
+        "the journal has no room for further calls of {user}; ask an administrator to run `elastickv-admin audit status`"
+    )]
+    JournalFull { user: String },
 }
 
 impl StoreError {
@@ -129,6 +137,7 @@ impl StoreError {
             | Self::ReadTimedOut(_)
             | Self::Stopping
             | Self::Lagging
+            | Self::JournalUnavailable
             | Self::Unreachable
             | Self::Refused { .. } => ErrorKind::Unavailable,
             Self::WriteInterrupted(_) => ErrorKind::OutcomeUnknown,
@@ -138,7 +147,7 @@ impl StoreError {
             | Self::Memory(_)
             | Self::Referred(_)
             | Self::WriteBudgetExceeded => ErrorKind::Busy,
-            Self::QuotaExceeded { .. } => ErrorKind::OverQuota,
+            Self::QuotaExceeded { .. } | Self::JournalFull { .. } => ErrorKind::OverQuota,
             Self::MalformedMessage => ErrorKind::Damaged,
         }
     }

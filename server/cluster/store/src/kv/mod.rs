@@ -18,15 +18,17 @@ mod writes;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use elastickv_fsm::Catalog;
-use elastickv_types::GroupId;
+use elastickv_types::key_spaces::RESERVED_PREFIX;
+use elastickv_types::{GroupId, KeySpan};
 use tokio::time::{Instant, sleep};
 
-use crate::access::{Quotas, Requester};
+use crate::access::{AccessControl, CallRecord, Quotas, Requester, Resource, ResourceKind, Subject};
 use crate::calls::{CallKind, Procedure, RETRY_DELAY, Route, Router, SHORT_RETRY_DELAY};
 use crate::error::StoreError;
 use crate::node::HostNode;
-use crate::privilege::Role;
+use crate::privilege::{Action, Role};
 use cluster_clock::ClusterClock;
 use watch::{ParkedFeeds, ReadChanges};
 
@@ -41,6 +43,7 @@ pub use writes::{AtomicWrite, Expiry, KeyUpdate};
 pub struct KeyValues {
     router: Router,
     node: Arc<dyn HostNode>,
+    access: AccessControl,
     clock: Arc<ClusterClock>,
     committer: CrossGroupCommitter,
     parked_feeds: Arc<ParkedFeeds>,
@@ -53,12 +56,14 @@ impl KeyValues {
     pub(crate) fn start(
         router: &Router,
         node: Arc<dyn HostNode>,
+        access: AccessControl,
         quotas: Arc<Quotas>,
         retention: Duration,
     ) -> Self {
         let kv = Self {
             router: router.clone(),
             node,
+            access,
             clock: ClusterClock::start(router),
             committer: CrossGroupCommitter::start(router),
             parked_feeds: Arc::default(),
@@ -83,6 +88,42 @@ impl KeyValues {
 
     pub fn committer(&self) -> &CrossGroupCommitter {
         &self.committer
+    }
+
+    /// Checks that a client may read keys, and tells the journal about the marked ones.
+    fn admit_keys<'k>(
+        &self,
+        requester: Requester<'_>,
+        keys: impl IntoIterator<Item = &'k Bytes> + Clone,
+    ) -> Result<(), StoreError> {
+        requester.check_keys(Action::Read, keys.clone())?;
+        if let Some(marks) = self.access.marks().filter(|_| !requester.is_internal) {
+            for key in keys {
+                marks.note(requester.identity, Action::Read, Resource::named(ResourceKind::Kv, key));
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::admit_keys`], and returns the end that applies to the client. A read of all values needs no mark.
+    fn admit_range(
+        &self,
+        requester: Requester<'_>,
+        keys: KeySpan<'_>,
+        reads_values: bool,
+    ) -> Result<Bytes, StoreError> {
+        let end = requester.range_end(Action::Read, keys.start, keys.end)?;
+        if requester.is_internal || !reads_values || !self.access.requires_authentication() {
+            return Ok(end);
+        }
+        if let Some(marks) = self.access.marks() {
+            marks.note_range(requester.identity, keys);
+        }
+        if keys.start.is_empty() && end == RESERVED_PREFIX {
+            let call = CallRecord::new(requester.identity, None, "ReadAll").about(&Subject::resource("kv:*"));
+            self.access.summarize(call, "Accepted");
+        }
+        Ok(end)
     }
 
     /// Checks the role of the client, and runs its request. If a range has moved, the request runs again with the

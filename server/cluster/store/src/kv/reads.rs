@@ -17,7 +17,7 @@ use super::cluster_clock::ClusterClock;
 use crate::access::Requester;
 use crate::calls::{Call, CallKind, Procedure};
 use crate::error::StoreError;
-use crate::privilege::{Action, Role};
+use crate::privilege::Role;
 
 type Values = ReadOutput<Vec<Option<ReadValue>>>;
 
@@ -162,7 +162,7 @@ impl KeyValues {
         at: ReadAt,
         consistency: Consistency,
     ) -> Result<ReadOutput<Option<ReadValue>>, StoreError> {
-        requester.check_keys(Action::Read, [key])?;
+        self.admit_keys(requester, [key])?;
         self.run_at_key(requester, key, CallKind::read(consistency), &Get, &(key.clone(), at, consistency))
             .await
     }
@@ -180,7 +180,7 @@ impl KeyValues {
         keys: &[Bytes],
         at: ReadAt,
     ) -> Result<Values, StoreError> {
-        requester.check_keys(Action::Read, keys)?;
+        self.admit_keys(requester, keys)?;
         self.router.groups().control().limits().check_keys(keys)?;
         self.with_catalog(requester, Role::Read, |catalog| async move {
             let first = keys.first().map_or(GroupId::CONTROL, |key| catalog.range_of(key).group);
@@ -235,7 +235,7 @@ impl KeyValues {
         from: ReadAt,
         limit: Option<usize>,
     ) -> Result<(KeyHistory, LogIndex), StoreError> {
-        requester.check_keys(Action::Read, [key])?;
+        self.admit_keys(requester, [key])?;
         self.run_at_key(requester, key, CallKind::Read, &History, &(key.clone(), from, limit)).await
     }
 }

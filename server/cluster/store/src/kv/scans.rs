@@ -12,7 +12,7 @@ use elastickv_engine::Direction;
 use elastickv_fsm::{Catalog, Segment};
 use elastickv_mvcc::{ScanRequest, ScanToken};
 use elastickv_txn::{Consistency, HoldId, MAX_LEASE, RangeScan, ReadAt, ReadFailure, ReadOutput, ScanPage};
-use elastickv_types::{LogIndex, Span, Timestamp};
+use elastickv_types::{KeySpan, LogIndex, Span, Timestamp};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
@@ -20,7 +20,7 @@ use super::KeyValues;
 use crate::access::Requester;
 use crate::calls::{Call, CallKind, Procedure};
 use crate::error::StoreError;
-use crate::privilege::{Action, Role};
+use crate::privilege::Role;
 
 /// A page ends after this many calls to groups, if the client supports tokens.
 const MAX_SEGMENTS_PER_PAGE: usize = 32;
@@ -74,8 +74,8 @@ impl KeyValues {
         scan: &RangeScan,
         consistency: Consistency,
     ) -> Result<ReadOutput<ScanPage>, StoreError> {
-        let scan =
-            &RangeScan { end: requester.range_end(Action::Read, &scan.start, &scan.end)?, ..scan.clone() };
+        let keys = KeySpan { start: &scan.start, end: &scan.end };
+        let scan = &RangeScan { end: self.admit_range(requester, keys, !scan.keys_only)?, ..scan.clone() };
         self.with_catalog(requester, Role::Read, |catalog| async move {
             let rest = scan.remaining();
             let first = catalog.range_of(rest.start).group;

@@ -194,7 +194,7 @@ impl KeyValues {
         requester.identity.require(Role::Write)?;
         self.check_request_time(requester, write.request_id)?;
         requester.check_keys(Action::Write, write.changes.iter().map(KeyUpdate::key))?;
-        requester.check_keys(Action::Read, write.conditions.iter().map(|condition| &condition.key))?;
+        self.admit_keys(requester, write.conditions.iter().map(|condition| &condition.key))?;
         let reads = write.reads.as_ref().map(|reads| requester.read_set(reads)).transpose()?;
         let mutations =
             Mutations::of(write.changes.iter().map(KeyUpdate::mutation)).map_err(LimitError::from)?;

@@ -178,6 +178,8 @@ impl Backups {
         if let Some(outcome) = self.state()?.restore_outcome(restore.job) {
             let blocked_ms = restore.blocked_at.map(|at| self.now().unix_ms().saturating_sub(at.unix_ms()));
             tracing::info!(?outcome, blocked_ms, "a restore has ended");
+            let result = outcome.map_or_else(|error| format!("{:?}", error.kind), |_| "Ok".to_owned());
+            self.tell_journal("FinishRestore", &restore.source.id, &result);
         }
         Ok(())
     }

@@ -12,9 +12,9 @@ use elastickv_repository::{Backup, ErrorKind, Moment, Result};
 use elastickv_store::restore::{
     Rename, RestoreContext, RestoreSelection, RowMap, RowSource, SelectError, SelectResult,
 };
-use elastickv_store::{NameHasher, Row, SharingRules, User, record};
+use elastickv_store::{JournalKeys, NameHasher, Row, SharingRules, User, record};
 use elastickv_types::key_spaces::{
-    NAME_SECRET, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, SHARING_RULES, USERS,
+    JOURNALS, NAME_SECRET, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, SHARING_RULES, USERS,
 };
 use elastickv_types::{Span, SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -93,6 +93,10 @@ fn select_prefix(prefix: &Bytes, new_prefix: Option<&Bytes>) -> Result<RestoreSe
         },
         None => RestoreSelection::in_place(copied),
     })
+}
+
+fn user_rows() -> Span {
+    Span { start: USERS.into(), end: JOURNALS.into() }
 }
 
 fn user_name(row: &Row) -> Option<String> {
@@ -177,11 +181,12 @@ impl Backups {
             RestoreScope::All => {
                 let mut selection = self.parts.formats.select_all(&context).await?;
                 self.select_users(&context, source, &mut selection).await?;
+                self.select_journals(&context, &mut selection).await?;
                 selection
             }
             _ => {
                 self.parts.formats.check_unlocked(cluster).await?;
-                RestoreSelection::in_place(SpanSet::all())
+                RestoreSelection::in_place(SpanSet::all().without(&Span::with_prefix(JOURNALS).into()))
             }
         };
         // The restore blocks these keys, so no client writes a row with the old secret.
@@ -193,6 +198,26 @@ impl Backups {
         Ok(SelectedRows { selection, replaces_secret })
     }
 
+    /// A restore never changes a journal. It only adds those of other clusters, so that they outlive their cluster.
+    async fn select_journals(
+        &self,
+        context: &RestoreContext<'_>,
+        selection: &mut RestoreSelection,
+    ) -> SelectResult<()> {
+        selection.leave_alone(&Span::with_prefix(JOURNALS).into());
+        let own = self.cluster_id().map_err(source_error)?;
+        let existing = context.cluster.read(JournalKeys::heads()).await?;
+        let heads = context.backup.read(JournalKeys::heads()).await?;
+        let missing = heads.keys().filter(|key| !existing.contains_key(*key));
+        for journal in missing.filter_map(|key| JournalKeys::of_head(key)).filter(|journal| journal.0 != own)
+        {
+            selection.copied = selection.copied.union(&journal.all());
+            selection.replaced = selection.replaced.union(&journal.all());
+            selection.effects.push(format!("the journal of cluster {} is added", journal.0));
+        }
+        Ok(())
+    }
+
     /// A restore must neither lock the operator out, nor bring back a user that was removed. So it never changes an
     /// existing user, and adds each user of another cluster only once.
     async fn select_users(
@@ -201,7 +226,7 @@ impl Backups {
         source: &RestoreSource,
         selection: &mut RestoreSelection,
     ) -> SelectResult<()> {
-        let span = Span::with_prefix(USERS);
+        let span = user_rows();
         selection.leave_alone(&span.clone().into());
         let current = context.cluster.read(span.clone()).await?;
         let existing = BTreeSet::from_iter(current.values().filter_map(user_name));
@@ -223,7 +248,7 @@ impl Backups {
         let is_new =
             |row: &Row| record::decode(&row.value).is_ok_and(|user: User| Some(user.created_ms) > earlier);
         restored.retain(|_, row| is_new(row));
-        let quotas = rules.filter(|_| !current.contains_key(SHARING_RULES)).and_then(only_quotas);
+        let quotas = rules.filter(|_| !current.contains_key(SHARING_RULES)).and_then(without_public_data);
         if self.cluster_id() != Ok(origin) && (!restored.is_empty() || quotas.is_some()) {
             match self.later_users(source).await {
                 Ok(Some(mut later)) => {
@@ -242,7 +267,9 @@ impl Backups {
             );
             if let Some(quotas) = quotas {
                 selection.put(SHARING_RULES.into(), quotas);
-                selection.effects.push("the quotas of the backup are set".to_owned());
+                selection
+                    .effects
+                    .push("the quotas and the journal's settings of the backup are set".to_owned());
             }
             // No user may change meanwhile.
             selection.replaced.insert(&span);
@@ -269,14 +296,14 @@ impl Backups {
         }
         source.reference.add_recovered_key_to(&mut newest);
         let backup = Backup::open(repository, newest, self.kek().as_ref()).await?;
-        let users =
-            backup.values(&backup.contents(Moment::Newest).await?, &Span::with_prefix(USERS).into()).await?;
+        let users = backup.values(&backup.contents(Moment::Newest).await?, &user_rows().into()).await?;
         Ok(Some(row_map(users.into_values())))
     }
 }
 
-/// The sharing rules without the switch for public data. `None` if they have no quota.
-fn only_quotas(row: Row) -> Option<Bytes> {
+/// The sharing rules without the switch for public data. `None` if they have no other setting.
+fn without_public_data(row: Row) -> Option<Bytes> {
     let rules: SharingRules = record::decode(&row.value).ok()?;
-    (!rules.quotas.is_empty()).then(|| record::encode(&SharingRules { allows_public_data: None, ..rules }))
+    (!rules.quotas.is_empty() || rules.journal.is_some())
+        .then(|| record::encode(&SharingRules { allows_public_data: None, ..rules }))
 }

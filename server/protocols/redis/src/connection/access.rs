@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{
-    AccessError, AuditedCall, ConnectionSlot, Credentials, Identity, Permissions, Role, Store,
+    AccessError, Action, AuditedCall, CallEffect, ConnectionSlot, Credentials, Identity, Permissions,
+    Resource, ResourceKind, Role, Store, StoreError, Subject,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 use super::clients::{Client, user_name};
 use crate::context::Command;
 use crate::error::{CommandError, Result};
+use crate::grants;
 
 /// How long a connection may stay open without authentication.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -84,19 +86,55 @@ impl Access {
         }
     }
 
-    /// Returns `None` if the command is not audited.
-    pub fn begin_audit(&self, command: &Command, database: u8, words: &[Bytes]) -> Option<AuditedCall> {
-        Some(self.new_audit(command.name, command.audit_subject(database, words)?))
+    /// Call this before a data command is sent. Returns `None` if the command is not audited.
+    pub(crate) async fn begin_audit(
+        &self,
+        command: &Command,
+        database: u8,
+        words: &[Bytes],
+    ) -> Result<Option<AuditedCall>, StoreError> {
+        self.note_marked_keys(command, database, words);
+        match command.audit_subject(database, words) {
+            Some(subject) => self.announce(command.name, &subject).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns when the command has its entry in the journal.
+    pub(crate) async fn announce(&self, command: &str, subject: &str) -> Result<AuditedCall, StoreError> {
+        let mut audit = self.new_audit(command, subject);
+        let effect =
+            if subject.starts_with("redis/") { CallEffect::DestroysData } else { CallEffect::Changes };
+        match self.store.journal().announce(&mut audit, effect).await {
+            Ok(()) => Ok(audit),
+            Err(refusal) => {
+                audit.failed("NotRecorded");
+                Err(refusal)
+            }
+        }
+    }
+
+    fn note_marked_keys(&self, command: &Command, database: u8, words: &[Bytes]) {
+        let Some(marks) = self.store.access().marks() else { return };
+        let action = if command.may_write() { Action::Write } else { Action::Read };
+        // Scripts and the patterns of `SORT` can read keys that the command does not name.
+        if command.runs_code() || command.name.starts_with("sort") {
+            return marks.note(&self.identity, action, Resource::all(ResourceKind::Redis(None)));
+        }
+        for key in command.keys.select(words).unwrap_or_default() {
+            marks.note(&self.identity, action, grants::key(database, key));
+        }
     }
 
     /// Logs the commands that committed scripts have run.
     pub fn audit_scripts(&self, commands: &[(String, String)]) {
         for (name, subject) in commands {
-            self.new_audit(name, subject.clone()).succeeded();
+            self.new_audit(name, subject).succeeded();
         }
     }
 
-    fn new_audit(&self, command: &str, subject: String) -> AuditedCall {
+    fn new_audit(&self, command: &str, resources: &str) -> AuditedCall {
+        let subject = resources.split(' ').map(Subject::resource).fold(Subject::default(), Subject::and);
         self.store.access().begin_audit(&self.identity, self.client.origin.address, command, "", subject)
     }
 
@@ -189,6 +227,7 @@ impl Access {
             self.is_checked = false;
             return Err(CommandError::new(format!("ERR max number of clients reached: {limit}")));
         }
+        self.store.access().note_login(&self.slot, &identity, self.client.origin.address, "redis");
         if identity.permissions() != self.permissions() {
             self.client.mailbox.set_permissions(identity.permissions().clone());
         }

@@ -263,7 +263,11 @@ impl<S: Transport> Connection<S> {
         if is_alone || has_cursor() {
             self.execute_pipeline().await?;
         }
-        self.pipeline.audit = self.session.access.begin_audit(command, self.session.database, &words);
+        self.pipeline.audit =
+            match self.session.access.begin_audit(command, self.session.database, &words).await {
+                Ok(audit) => audit,
+                Err(refusal) => return Box::pin(self.reject(Some(command), refusal.into())).await,
+            };
         self.pipeline.push(command, words);
         if is_alone || self.pipeline.is_full() {
             self.execute_pipeline().await?;
@@ -351,6 +355,10 @@ impl<S: Transport> Connection<S> {
         request: Request,
         kind: CallKind,
     ) -> Result<Result<Response, StoreError>, Disconnect> {
+        let mut sent = self.pipeline.commands.iter().take(request.commands.len());
+        if sent.any(|(command, _)| command.runs_code() && command.may_write()) {
+            return Ok(Box::pin(self.session.run_scripts(request, kind)).await);
+        }
         let service = self.session.service.clone();
         let mut call = std::pin::pin!(service.call_leader(request, kind));
         match kind {

@@ -15,6 +15,7 @@ mod handler;
 mod key_counts;
 mod parameters;
 mod requests;
+mod script_entries;
 pub mod service;
 mod session;
 mod slot_map;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use elastickv_store::{Store, UserChange, UserError};
+use elastickv_store::{CallRecord, Store, Subject, UserChange, UserError};
 use elastickv_sys::safety_rules::SafetyRule;
 use parking_lot::Mutex;
 
@@ -89,10 +89,13 @@ impl RunningScripts {
                 }
             }
             for user in std::mem::take(&mut to_suspend) {
-                if let Err(UserError::Store(_)) =
-                    store.users().change(&user, &UserChange::SuspendScripts).await
-                {
-                    to_suspend.push(user);
+                match store.users().change(&user, &UserChange::SuspendScripts).await {
+                    Ok(_) => store.journal().record(
+                        CallRecord::of_cluster("SuspendScripts", Subject::named("user", &user)),
+                        "Ok",
+                    ),
+                    Err(UserError::Store(_)) => to_suspend.push(user),
+                    Err(_) => {}
                 }
             }
         }

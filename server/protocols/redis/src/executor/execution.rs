@@ -47,6 +47,8 @@ pub enum Interruption {
     Blocked(Box<BlockedCommand>),
     ScriptTimedOut,
     ReadOnlyScript,
+    /// A script has run these audited commands, and some have no entry in the journal.
+    Unannounced(Vec<(String, String)>),
 }
 
 impl<'t> Execution<'t> {
@@ -119,8 +121,14 @@ impl<'t> Execution<'t> {
         let rows = self.rows;
         let answered = self.response.replies.len();
         let mut written_keys = Vec::new();
+        let mut is_announced = true;
         let result = rows.savepoint(|| {
             rows.request(|| self.run(&context))?;
+            is_announced =
+                self.request.announced.as_ref().is_none_or(|all| all.is_superset(&context.audited.borrow()));
+            if !is_announced {
+                return Err(CommandError::fixed("ERR the script has no entry in the journal"));
+            }
             rows.for_each_written_key(|key| written_keys.push(key.clone()));
             Ok(())
         });
@@ -133,6 +141,7 @@ impl<'t> Execution<'t> {
         }
         match result {
             Ok(()) => Ok(StepEffects { written_keys, messages: context.messages.take() }),
+            Err(_) if !is_announced => Err(Interruption::Unannounced(Vec::from_iter(context.audited.take()))),
             Err(CommandError::Blocked(blocked)) => Err(Interruption::Blocked(blocked)),
             Err(CommandError::TimedOut) => Err(Interruption::ScriptTimedOut),
             Err(CommandError::ReadOnlyScript) => Err(Interruption::ReadOnlyScript),

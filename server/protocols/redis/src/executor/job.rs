@@ -168,6 +168,11 @@ impl Job for RequestJob {
             }
             Err(Interruption::ScriptTimedOut) => declined(Outcome::NeedsTrial),
             Err(Interruption::ReadOnlyScript) => declined(Outcome::ReadOnlyScript),
+            Err(Interruption::Unannounced(audited)) => RunOutcome::Declined(Response {
+                outcome: Outcome::NeedsEntries,
+                audited,
+                ..Response::default()
+            }),
         })
     }
 

@@ -33,6 +33,9 @@ pub struct Request {
     pub listed_slots: Option<Vec<RangeInclusive<u16>>>,
     /// Where the first command continues, after [`Outcome::Unfinished`]. Empty for a read that has waited.
     pub resume_at: Option<Bytes>,
+    /// If set, a script may run only these audited commands, because they have their entries in the journal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub announced: Option<BTreeSet<(String, String)>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -108,6 +111,8 @@ pub enum Outcome {
     ReadOnlyScript,
     /// Only from a job to its caller: the reply of a `PUBLISH` needs the numbers of receivers on the other nodes.
     NeedsReceivers,
+    /// The first step was undone, because the commands in [`Response::audited`] are not [`Request::announced`].
+    NeedsEntries,
 }
 
 impl Request {
@@ -199,9 +204,9 @@ impl Request {
             .then_some(spans)
     }
 
-    /// A request with the first command of a pipeline, or with a whole transaction.
+    /// A request with the first command of a pipeline, or with a whole transaction. Its writes are never committed.
     pub fn first_step(&self) -> Self {
-        let mut step = self.clone();
+        let mut step = Self { announced: None, ..self.clone() };
         if self.kind == RequestKind::Pipeline {
             step.commands.truncate(1);
         }

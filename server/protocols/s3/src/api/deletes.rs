@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use elastickv_store::Action;
+use elastickv_store::{Action, CallEffect};
 use futures_util::future::join_all;
 
 use super::LIST_BYTES;
@@ -95,8 +95,15 @@ pub(crate) async fn delete_many(request: &mut S3Request<'_>) -> Result<S3Reply> 
         );
     }
     let mut audits = BTreeMap::new();
+    // The first deletion that may override a lock gets an entry for the whole request.
+    let announced =
+        versions.iter().find(|(_, key, _)| request.bypasses_governance(key)).map(|(index, ..)| *index);
     for (index, key, version) in versions {
-        audits.insert(index, request.new_audit(key, Some(version)).await?);
+        let mut audit = request.new_audit(key, Some(version)).await?;
+        if Some(index) == announced {
+            request.store().journal().announce(&mut audit, CallEffect::Changes).await?;
+        }
+        audits.insert(index, audit);
     }
     let (indexes, deletions): (Vec<_>, Vec<_>) = by_group.into_values().unzip();
     let outcomes = join_all(deletions.into_iter().map(|deletions| run(request, deletions))).await;

@@ -1,6 +1,6 @@
 //! The retention and the legal hold of a version, in documents and in headers.
 
-use elastickv_store::Action;
+use elastickv_store::{Action, CallEffect};
 use jiff::Timestamp;
 
 use super::SETTING_BYTES;
@@ -106,10 +106,11 @@ pub(crate) async fn put_legal_hold(request: &mut S3Request<'_>) -> Result<S3Repl
     let document = request.read_xml("LegalHold", SETTING_BYTES).await?;
     let is_on = parse_hold(document.required("Status")?).ok_or_else(malformed)?;
     if let Some(audit) = &mut *request.audit.lock() {
-        audit.subject += &format!(" hold {}", hold_text(is_on));
+        audit.extend_subject(format!("hold {}", hold_text(is_on)));
     }
     if !is_on {
         request.check_object(Action::Manage, &request.key)?;
+        request.announce(CallEffect::Changes).await?;
     }
     change(request, ObjectChange::LegalHold(is_on)).await
 }

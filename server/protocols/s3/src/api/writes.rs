@@ -323,6 +323,7 @@ pub(crate) async fn find_source(request: &S3Request<'_>) -> Result<CopySource> {
         Err(missing_grant) => find_public_source(request, bucket, get).await?.ok_or(missing_grant),
     };
     if found.is_ok() {
+        request.note_read(name);
         request.check_transport(object.shard()).await?;
     }
     let found = found.map_err(|error| match error.code {

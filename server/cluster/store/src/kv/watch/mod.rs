@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::KeyValues;
 use crate::access::Requester;
 use crate::error::StoreError;
-use crate::privilege::{Action, Role};
+use crate::privilege::Role;
 use source::ChangeSource;
 
 pub(super) use source::{ParkedFeeds, ReadChanges};
@@ -55,7 +55,7 @@ impl KeyValues {
         after: ReadAt,
     ) -> Result<BoxStream<'static, Result<ChangeBatch, StoreError>>, StoreError> {
         requester.identity.require(Role::Read)?;
-        let end = &requester.range_end(Action::Read, start, end)?;
+        let end = &self.admit_range(requester, KeySpan { start, end }, true)?;
         let span = KeySpan { start, end }.to_span();
         let request_id = requester.request_id.to_owned();
         let is_control_only = self.spans_by_group(&span).keys().eq([&GroupId::CONTROL]);

@@ -136,19 +136,20 @@ async fn execute_on_leader(
     for (command, words) in queued.data_commands() {
         request.commands.push(Invocation { database: database.into(), words: words.clone() });
         database = selected_database(command, words).unwrap_or(database);
-        audits.extend(
-            session
-                .access
-                .begin_audit(command, database, words)
-                .map(|audit| (request.commands.len() - 1, audit)),
-        );
+        if let Some(audit) = session.access.begin_audit(command, database, words).await? {
+            audits.push((request.commands.len() - 1, audit));
+        }
     }
     if request.commands.is_empty() && request.watched.is_empty() {
         return Ok(Response::default());
     }
     let kind = call_kind(queued.data_commands().map(|(command, _)| *command));
     let began = Instant::now();
-    let response = session.service.call_leader(request, kind).await;
+    let response = if queued.data_commands().any(|(command, _)| command.runs_code() && command.may_write()) {
+        Box::pin(session.run_scripts(request, kind)).await
+    } else {
+        session.service.call_leader(request, kind).await
+    };
     for (position, audit) in audits {
         match &response {
             Ok(Response { outcome: Outcome::Executed, replies, .. }) => {
