@@ -9,6 +9,7 @@ use std::iter::successors;
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::args::{ConsentArgs, GlobalArgs, PROGRAM, SafetyOptions};
+use crate::audit::args::AuditCommand;
 use crate::backup::args::BackupCommand;
 use crate::certs::args::CertsCommand;
 use crate::cluster::args::ClusterCommand;
@@ -35,7 +36,7 @@ const ABOUT: &str = "Manage an elastickv cluster";
 const TASKS: [(&str, &str); 6] = [
     ("Encrypt", "encryption kms"),
     ("Operate", "cluster backup range"),
-    ("Control access", "user quota certs"),
+    ("Control access", "user quota certs audit"),
     ("Work with data", "kv redis dynamodb sqs s3"),
     ("Diagnose", "doctor ui explain support-bundle"),
     ("Get started", "demo context completions"),
@@ -159,6 +160,9 @@ pub enum AdminCommand {
     /// Create and renew certificates and tokens
     #[command(subcommand)]
     Certs(CertsCommand),
+    /// Show who did what, and verify the journal
+    #[command(subcommand)]
+    Audit(AuditCommand),
     /// Read and write the keys of gRPC clients
     #[command(subcommand)]
     Kv(KvCommand),
@@ -211,6 +215,7 @@ impl AdminCommand {
             AdminCommand::Cluster(command) => command.safety(),
             AdminCommand::User(command) => command.safety(),
             AdminCommand::Quota(command) => command.safety(),
+            AdminCommand::Audit(command) => command.safety(),
             AdminCommand::S3(S3Command::PublicData { expect, .. }) => Some(SafetyOptions::of_many(expect)),
             AdminCommand::Range(command) => command.safety(),
             AdminCommand::Kv(command) => command.safety(),
@@ -248,6 +253,7 @@ impl AdminCommand {
             AdminCommand::Cluster(command) => !matches!(command, ClusterCommand::Init(_)),
             AdminCommand::User(_)
             | AdminCommand::Quota(_)
+            | AdminCommand::Audit(_)
             | AdminCommand::Range(_)
             | AdminCommand::Ui(_)
             | AdminCommand::Kv(_)

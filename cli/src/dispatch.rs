@@ -18,7 +18,7 @@ use crate::runner::protection::ProtectionCheck;
 use crate::schema::{self, DocumentKind};
 use crate::ui::Ui;
 use crate::{
-    backup, certs, completion, context, demo, doctor, encryption, invocation, kms, man_pages, sharing,
+    audit, backup, certs, completion, context, demo, doctor, encryption, invocation, kms, man_pages, sharing,
     support_bundle, tools, users,
 };
 
@@ -40,7 +40,7 @@ pub(crate) async fn run(cli: &Cli, settings: &ContextSettings, session: &Session
         AdminCommand::Cluster(command) => cluster::run(runner, command).await,
         AdminCommand::User(command) => users::run(runner, command).await,
         AdminCommand::Quota(command) => sharing::run_quota(runner, command).await,
-
+        AdminCommand::Audit(command) => audit::run(runner, command).await,
         AdminCommand::Range(command) => range::run(runner, command).await,
         AdminCommand::Kv(command) => kv::run(runner, command).await,
         AdminCommand::Redis(command) => redis::run(runner, command).await,

@@ -16,11 +16,12 @@
 //!
 //! 1. The whole program: `dispatch`, `completion`, `man_pages`, `usage_error`, `invocation`, `schema`, `command_list`.
 //! 2. Commands that combine several groups: `console`, `support_bundle`, `doctor`.
-//! 3. The command groups: `encryption`, `cluster`, `backup`, `setup`, `demo`, `data`, `sharing`, `users`, `kms`,
-//!    `certs`, `context`, `tools`.
+//! 3. The command groups: `encryption`, `cluster`, `backup`, `audit`, `setup`, `demo`, `data`, `sharing`, `users`,
+//!    `kms`, `certs`, `context`, `tools`.
 //! 4. What the groups share: `runner`, `ui`, `report`, `client`, `progress`, `args`, `local_files`, `output`, `error`.
 
 pub mod args;
+pub mod audit;
 pub mod backup;
 pub mod certs;
 pub mod client;

@@ -8,6 +8,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema};
 use serde_json::{Value, json};
 
+use crate::audit::reports::AuditEntry;
 use crate::client::contexts::did_you_mean;
 use crate::data::kv::reports::{KeyValuePair, WatchedChange};
 use crate::error::{CliError, Code};
@@ -17,8 +18,8 @@ use crate::report::{CommandOutput, NoReport, Report};
 use crate::runner::CommandResult;
 use crate::tools::reports::{SchemaReport, SchemaRow, SchemasReport};
 use crate::{
-    backup, certs, cluster, context, data, demo, doctor, encryption, kms, setup, sharing, support_bundle,
-    tools, users,
+    audit, backup, certs, cluster, context, data, demo, doctor, encryption, kms, setup, sharing,
+    support_bundle, tools, users,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -37,13 +38,21 @@ macro_rules! kinds {
                 form: "a result",
                 document: root::<Envelope<'static, $report>>,
             },
-        )+ item_kind::<KeyValuePair>(KeyValuePair::KIND), item_kind::<WatchedChange>(WatchedChange::KIND)];
+        )+
+            item_kind::<AuditEntry>(AuditEntry::KIND),
+            item_kind::<KeyValuePair>(KeyValuePair::KIND),
+            item_kind::<WatchedChange>(WatchedChange::KIND),
+        ];
     };
 }
 
 kinds! {
     NoReport,
     users::reports::AccessReport,
+    audit::reports::AuditReport,
+    audit::reports::AuditSettingsReport,
+    audit::reports::AuditStatusReport,
+    audit::reports::AuditVerifyReport,
     backup::reports::BackupReport,
     backup::reports::DrillReport,
     backup::reports::VerifyReport,

@@ -73,7 +73,7 @@ fn each_change_can_be_previewed_and_confirmed_and_is_protected() {
 }
 
 #[test]
-fn the_help_has_at_most_twenty_names_and_begins_with_encryption() {
+fn the_help_has_at_most_21_names_and_begins_with_encryption() {
     let mut program = documented(Cli::command());
     let help = program.render_help().to_string();
     let (sections, _) = help.split_once("Options:").unwrap();
@@ -81,7 +81,7 @@ fn the_help_has_at_most_twenty_names_and_begins_with_encryption() {
         Vec::from_iter(sections.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()));
     let visible = program.get_subcommands().filter(|command| !command.is_hide_set()).map(Command::get_name);
     assert_eq!(listed, Vec::from_iter(visible));
-    assert!(listed.len() <= 20 && listed[0] == "encryption", "{listed:?}");
+    assert!(listed.len() <= 21 && listed[0] == "encryption", "{listed:?}");
 }
 
 #[test]

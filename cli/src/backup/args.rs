@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueHint};
+use clap::{ArgGroup, Args, Subcommand, ValueHint};
 
 use crate::args::change::reason;
 use crate::args::sizes::rate;
@@ -253,9 +253,15 @@ impl FromStr for RestoreTime {
 }
 
 #[derive(Args, Debug, Clone)]
+#[command(group(
+    ArgGroup::new("selection").args(["before", "prefix", "redis_db", "table", "queue", "bucket"]).multiple(true)
+))]
 pub struct RestoreArgs {
     #[command(flatten)]
     pub source: SourceArgs,
+    /// Undo a deletion from `audit list`: restore its resource as it was just before this entry
+    #[arg(long, value_name = "ENTRY", conflicts_with = "at")]
+    pub before: Option<u64>,
     /// Restore only the gRPC keys with this prefix
     #[arg(long, group = "scope", help_heading = "Selection")]
     pub prefix: Option<RedactedBytes>,
@@ -275,7 +281,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "NAME", group = "scope", help_heading = "Selection")]
     pub bucket: Option<String>,
     /// Restore the selection under this new prefix, database number or name, and leave the original alone
-    #[arg(long = "as", value_name = "NAME", requires = "scope", help_heading = "Selection")]
+    #[arg(long = "as", value_name = "NAME", requires = "selection", help_heading = "Selection")]
     pub new_name: Option<RedactedBytes>,
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]
@@ -283,7 +289,7 @@ pub struct RestoreArgs {
     #[command(flatten)]
     pub recovery: RecoveryKeyArgs,
     /// Undo the restore that is running
-    #[arg(long, conflicts_with_all = ["target", "at", "id", "scope", "rate", "op_id", "recovery_key"])]
+    #[arg(long, conflicts_with_all = ["target", "at", "id", "selection", "rate", "op_id", "recovery_key"])]
     pub cancel: bool,
     /// Let an encrypted cluster restore a backup that is not encrypted, although it may be forged
     #[arg(long, help_heading = "Safety")]

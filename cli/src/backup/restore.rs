@@ -7,7 +7,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::restore_request::{Moment, RedisDatabases, Scope};
 use elastickv_repository::Moment as BackupMoment;
-use elastickv_types::RequestId;
+use elastickv_types::{RequestId, Timestamp};
 
 use super::args::{RestoreArgs, SourceArgs};
 use super::job::other_outcome;
@@ -15,10 +15,12 @@ use super::recovery_key::{NO_PROOF_OF_ORIGIN, keys_for_restore};
 use super::reports::{RestoreCancelReport, RestoreReport};
 use super::{BackupTarget, LeaderJob, known};
 use crate::args::PointInTime;
+use crate::audit;
+use crate::audit::reports::AuditEntry;
 use crate::client::{CallPlan, Session, Survey, backup_rpc};
 use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::output::amounts::counted;
-use crate::output::notation::{Notation, typed_bytes};
+use crate::output::notation::{Notation, RedactedBytes, typed_bytes};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::confirm::{IrreversibleStep, confirm};
@@ -30,9 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> CommandResult<RestoreReport> {
     let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;
-    let scope = scope(args)?;
+    let mut scope = scope(args)?;
     let secret = args.recovery.read()?;
-    if scope.is_some() && args.source.at.is_none() {
+    if scope.is_some() && args.source.at.is_none() && args.before.is_none() {
         return Err(CliError::new(
             Code::Usage,
             "a partial restore needs --at, because the newest backup may already have the mistake",
@@ -52,13 +54,21 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
         Some(target) => target,
         None => scheduled_target(session, &survey).await?,
     };
+    let mut moment = args.source.moment(session);
+    if let Some(number) = args.before {
+        let call = audit::find_call(session, &survey, number).await?;
+        moment = BackupMoment::Timestamp(restore_point(&call)?);
+        if scope.is_none() {
+            scope = destroyed_scope(&call)?;
+        }
+    }
     let what = describe(scope.as_ref());
     let report = |restored: &v1::Restored| RestoreReport {
         new_name: new_name.as_ref().map(|name| Notation::Escaped.show(name)),
         ..RestoreReport::of(&target.to_string(), &what, restored)
     };
     let job = LeaderJob::reading(session, &survey, Some(&target))?;
-    let options = (&args.redis_db, &new_name, args.source.at, &args.source.id);
+    let options = (&args.redis_db, &new_name, args.source.at, args.before, &args.source.id);
     let note = ResumeNote::of(session, &format!("restore {what} from {target} {options:?}"));
     if session.is_dry_run() && note.earlier.is_some() && known(session, &survey).await?.restoring {
         session.preview([format!("the interrupted restore of {what} continues")])?;
@@ -68,7 +78,6 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
     {
         return Ok(CommandOutput::changed(report(&restored(earlier)?), true));
     }
-    let moment = args.source.moment(session);
     let mut request = v1::RestoreRequest {
         rate: args.rate.map_or(0, NonZeroU64::get),
         scope,
@@ -82,7 +91,13 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
         request.recovered_keys = keys_for_restore(&repository, &chosen, secret).await?;
         request.backup_id = chosen.header.id;
     }
-    let planned = perform(&job, v1::RestoreRequest { dry_run: true, ..request.clone() }).await?;
+    let planned = perform(&job, v1::RestoreRequest { dry_run: true, ..request.clone() }).await;
+    let planned = planned.map_err(|error| match error.code() {
+        Code::OutsideWindow if args.before.is_some() => error.hint(
+            "if the entry is newer than the backups, wait for their next increment, and run this again",
+        ),
+        _ => error,
+    })?;
     if session.is_dry_run() {
         return Ok(CommandOutput::read(report(&planned)));
     }
@@ -235,6 +250,45 @@ fn scope(args: &RestoreArgs) -> Result<Option<Scope>, CliError> {
         .or(args.table.clone().map(Scope::Table))
         .or(args.queue.clone().map(Scope::Queue))
         .or(args.bucket.clone().map(Scope::Bucket)))
+}
+
+fn restore_point(call: &AuditEntry) -> Result<Timestamp, CliError> {
+    call.restore_point.map(|at| Timestamp::from_u64(at.0)).ok_or_else(|| {
+        CliError::new(
+            Code::Usage,
+            format!("entry {} is not the deletion of a whole resource or range", call.entry),
+        )
+        .hint(format!("choose what to restore, such as --table NAME, and use --at {}", call.time))
+    })
+}
+
+/// What a call has destroyed. `None` means all data.
+fn destroyed_scope(call: &AuditEntry) -> Result<Option<Scope>, CliError> {
+    let unknown = || {
+        CliError::new(
+            Code::Usage,
+            format!("entry {} names no resource that can be restored by itself", call.entry),
+        )
+        .hint("add what to restore, such as --prefix PREFIX")
+    };
+    let first = call.resources.first().ok_or_else(unknown)?;
+    if first == "*" {
+        return Ok(None);
+    }
+    if first.starts_with("redis/") {
+        let numbers = call.resources.join(",").replace("redis/", "").replace('*', "all");
+        let numbers = super::args::databases(&numbers).map_err(|_| unknown())?.0;
+        return Ok(Some(Scope::RedisDatabases(RedisDatabases { numbers })));
+    }
+    Ok(Some(match first.split_once(':').ok_or_else(unknown)? {
+        ("table", name) => Scope::Table(name.to_owned()),
+        ("queue", name) => Scope::Queue(name.to_owned()),
+        ("bucket", name) => Scope::Bucket(name.to_owned()),
+        (_, keys) => {
+            let prefix = RedactedBytes(keys.strip_suffix('*').ok_or_else(unknown)?.into());
+            Scope::Prefix(typed_bytes(&prefix, Notation::Escaped, "prefix")?.into())
+        }
+    }))
 }
 
 pub fn describe(scope: Option<&Scope>) -> String {

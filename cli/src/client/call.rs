@@ -26,7 +26,18 @@ impl Session {
 
     /// The client for work with many steps, such as a watch. Each of its calls has the full time limit of the command.
     pub fn client_for_steps(&self) -> Client {
-        // The servers log a change with its operation id and its reason.
+        self.client.with_metadata(self.metadata())
+    }
+
+    /// Like [`Self::client_for_steps`]. The journal records its scans as exports.
+    pub fn client_for_export(&self) -> Client {
+        let mut metadata = self.metadata();
+        metadata.insert("x-elastickv-export", MetadataValue::from_static("1"));
+        self.client.with_metadata(metadata)
+    }
+
+    /// The servers log a change with its operation id and its reason.
+    fn metadata(&self) -> MetadataMap {
         let mut metadata = MetadataMap::new();
         if let Ok(id) = self.op_id.get().to_string().parse() {
             metadata.insert("x-request-id", id);
@@ -34,7 +45,7 @@ impl Session {
         if !self.reason.is_empty() {
             metadata.insert_bin("x-reason-bin", MetadataValue::from_bytes(self.reason.as_bytes()));
         }
-        self.client.with_metadata(metadata)
+        metadata
     }
 
     /// Repeats a call until it succeeds, fails permanently or reaches the deadline.

@@ -2,6 +2,7 @@
 # Prints what the commands in cli/tests/changes.txt can change.
 set -e
 show() { "${admin:?}" --query "$@"; }
+show /data/settings audit status
 show /data/cluster/schedule backup list
 show '/data/backups/*/id' backup list
 show '/data/members/*/{name,part,draining}' cluster status

@@ -5,6 +5,7 @@ mod backups;
 mod data;
 mod encryption;
 mod findings;
+mod journal;
 mod overview;
 mod ranges;
 mod steps;
@@ -31,7 +32,7 @@ const OFTEN: Duration = Duration::from_secs(10);
 /// For commands that make each member call its key management service. They also run after each change of the state.
 const RARELY: Duration = Duration::from_secs(60);
 
-const SECTIONS: [(&str, &str); 7] = [
+const SECTIONS: [(&str, &str); 8] = [
     ("", "Overview"),
     ("activity", "Activity"),
     ("encryption", "Encryption"),
@@ -39,6 +40,7 @@ const SECTIONS: [(&str, &str); 7] = [
     ("data", "Data"),
     ("users", "Users"),
     ("backups", "Backups"),
+    ("journal", "Journal"),
 ];
 
 /// The parameters of a URL or of a form.
@@ -160,6 +162,7 @@ impl Console<'_> {
             "node" => activity::node_page(parameters),
             "users" => users::page(),
             "backups" => backups::page(),
+            "journal" => journal::page(parameters),
             _ => return None,
         };
         let health = panel!("health", "", LIVE, overview::health);

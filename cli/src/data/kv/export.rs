@@ -141,7 +141,7 @@ struct Pages<'a> {
 
 impl<'a> Pages<'a> {
     fn new(session: &'a Session, range: KeyRange, ts: u64) -> Self {
-        Self { session, stream: session.client_for_steps().scan_pages(range, Timestamp::from_u64(ts)) }
+        Self { session, stream: session.client_for_export().scan_pages(range, Timestamp::from_u64(ts)) }
     }
 
     async fn next(&mut self, so_far: u64) -> Result<Option<Page>, CliError> {

@@ -52,6 +52,8 @@ pub struct ErasureReceipt {
     pub kek_is_replaced: bool,
     /// What the cluster cannot know.
     pub unknown: Vec<String>,
+    /// The journal keeps the name of the resource, and may have names of its objects or keys.
+    pub name_is_in_journal: bool,
 }
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -108,6 +110,7 @@ impl ErasureReceipt {
             copies: receipt.copies,
             free_blocks_kek: KekView::from(&receipt.kek.unwrap_or_default()),
             kek_is_replaced: receipt.kek_is_replaced,
+            name_is_in_journal: receipt.in_journal,
             unknown: UNKNOWN.map(str::to_owned).into(),
         }
     }
@@ -178,6 +181,10 @@ impl Report for ErasureReceipt {
             Cell::new(Tone::Warn, "It may still be in:"),
             possible.chain([self.free_blocks()]),
         );
+        let journal = self
+            .name_is_in_journal
+            .then(|| "the journal, with the names in its calls, until they expire".to_owned());
+        let table = section(table, Cell::new(Tone::Warn, "Its name stays in:"), journal);
         section(table, Cell::new(Tone::Plain, "The cluster cannot know about:"), self.unknown.iter().cloned())
     }
 
