@@ -1,6 +1,8 @@
-//! Each destructive or access-changing operation writes one line. The operations come from the tables of the server.
+//! Each destructive or access-changing operation writes one line, and reaches the journal. The operations
+//! come from the tables of the server.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::client::request_id;
@@ -18,11 +20,15 @@ const S3_OPERATIONS: &str = include_str!("../../../server/protocols/s3/src/api/m
 const NAME: &str = "secret-plans";
 /// More than the rate limit of the log admits.
 const FLOOD: usize = 130;
+/// Applications repeat these very often. All other audited calls have an intent and an outcome.
+const SUMMARIZED: &str = "CreateTable CreateQueue CreateBucket PutObject PutObjectAcl CreateMultipartUpload DeleteObject \
+    DeleteObjects RawPut";
 
 /// The lines of one user in the log of the first node.
 struct AuditLog<'a> {
     cluster: &'a SharedCluster,
     seen: Cell<usize>,
+    calls: RefCell<BTreeSet<String>>,
 }
 
 impl AuditLog<'_> {
@@ -33,6 +39,7 @@ impl AuditLog<'_> {
     }
 
     fn expect(&self, call: &str, subject: &str, has_succeeded: bool) -> Result<()> {
+        self.calls.borrow_mut().insert(call.to_owned());
         let lines = self.new_lines();
         let is_right = |line: &str| {
             line.contains(&format!("{call}\""))
@@ -61,7 +68,7 @@ pub async fn check(cluster: &SharedCluster) -> Result<()> {
         "all=table:{NAME} all=queue:{NAME} all=bucket:{NAME} all=redis:* all=functions write=scripts all=kv:{NAME}*"
     );
     let user = cluster.add_user("suspect", &grants)?;
-    let log = AuditLog { cluster, seen: 0.into() };
+    let log = AuditLog { cluster, seen: 0.into(), calls: RefCell::default() };
     check_tables(&user, &log).await?;
     check_queues(&user, &log).await?;
     check_buckets(&user, &log).await?;
@@ -70,7 +77,28 @@ pub async fn check(cluster: &SharedCluster) -> Result<()> {
     ensure!(user.grpc(0)?.put("other".into(), "".into(), request_id()).await.is_err());
     log.expect("RawPut", "NotPermitted", false)?;
     ensure!(!cluster.logs().contains(NAME), "a log contains a name");
-    Ok(())
+    check_journal(&log)
+}
+
+fn check_journal(log: &AuditLog<'_>) -> Result<()> {
+    let entries = log.cluster.journal("--user suspect")?;
+    let calls = log.calls.borrow();
+    let short_name = |entry: &serde_json::Value| Some(entry["call"].as_str()?.rsplit('/').next()?.to_owned());
+    for call in calls.iter() {
+        let own = Vec::from_iter(entries.iter().filter(|entry| short_name(entry).as_ref() == Some(call)));
+        let has = |kind: &str| own.iter().any(|entry| entry["type"] == kind);
+        let is_summarized = SUMMARIZED.split(' ').any(|name| name == call);
+        let is_right =
+            if is_summarized { has("summary") && !has("intent") } else { has("intent") && has("outcome") };
+        ensure!(is_right, "{call}: {:#?}", own.last());
+    }
+    let others =
+        BTreeSet::from_iter(entries.iter().filter_map(short_name).filter(|call| !calls.contains(call)));
+    ensure!(others == ["Login".to_owned()].into(), "{others:?}");
+    let is_deletion = |entry: &&serde_json::Value| entry["call"] == "DeleteTable" && entry["result"] == "Ok";
+    let deletion = entries.iter().rfind(is_deletion).context("no deletion")?;
+    ensure!(deletion["subject"] == format!("table:{NAME}"), "{deletion}");
+    log.cluster.trial.run("audit verify").map(drop)
 }
 
 async fn check_tables(user: &Tenant<'_>, log: &AuditLog<'_>) -> Result<()> {

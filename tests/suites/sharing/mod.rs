@@ -4,6 +4,7 @@ mod attacks;
 mod audit;
 mod clients;
 mod full_user;
+mod journal;
 mod ports;
 mod previews;
 mod public_data;

@@ -186,7 +186,7 @@ operator_guide() {
     elastickv-admin user remove shop
     mkdir backup backups
     # From the page about members on, the cluster has data groups.
-    pages members users quotas audit backup
+    pages members users quotas audit audit-log backup
     elastickv-admin kv put config/mode wrong
     pages restore locked-backups
     on-node m1 stop
