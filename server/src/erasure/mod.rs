@@ -224,7 +224,8 @@ impl DataService {
                 dynamodb::dropped_keys(&self.current_rows()).await?
             }
             ContainerKind::Queue => {
-                match (Administration { service: &self.sqs, permissions: &UNRESTRICTED }).delete(name).await {
+                let queues = Administration { service: &self.sqs, permissions: &UNRESTRICTED, author: None };
+                match queues.delete(name).await {
                     Err(error) if error.code != elastickv_sqs::Code::QueueDoesNotExist => {
                         return Err(DeletionError::Failed(error.message));
                     }

@@ -71,7 +71,8 @@ impl DataService {
             REDIS_KEYS => (Protocol::Redis, self.redis.name_of(permissions, row).await?),
             DYNAMODB_DATASETS => (Protocol::Dynamodb, self.dynamodb.name_of(permissions, row).await?),
             SQS_SHARDS => {
-                (Protocol::Sqs, Administration { service: &self.sqs, permissions }.name_of(row).await?)
+                let queues = Administration { service: &self.sqs, permissions, author: None };
+                (Protocol::Sqs, queues.name_of(row).await?)
             }
             S3_SHARDS => (Protocol::S3, self.s3.name_of(permissions, row).await?),
             _ => {

@@ -15,7 +15,11 @@ use crate::protocols::DataService;
 
 impl DataService {
     fn admin<'a>(&'a self, caller: &'a Caller) -> Administration<'a> {
-        Administration { service: &self.sqs, permissions: caller.actor.permissions() }
+        Administration {
+            service: &self.sqs,
+            permissions: caller.actor.permissions(),
+            author: self.node.store.author(&caller.actor),
+        }
     }
 
     async fn announce(&self, caller: &Caller, effect: CallEffect, queue: &str) -> Result<(), Status> {

@@ -3,6 +3,7 @@
 mod attacks;
 mod audit;
 mod clients;
+mod deliveries;
 mod full_user;
 mod journal;
 mod ports;

@@ -213,6 +213,8 @@ pub enum SafetyRule {
     ObjectConditions,
     /// A queue skips the events of a bucket that it has already got.
     EventWatermark,
+    /// Events, dead letters and move tasks need the current grants of the user who has set them up.
+    DeliveryGrants,
     /// Neither a request, a lifecycle rule nor a restore deletes a locked version of an object.
     ObjectLock,
     /// A download keeps the chunks of its object, and an upload keeps its own chunks.

@@ -47,10 +47,10 @@ pub use elastickv_txn::{
 
 pub use access::{
     AUDIT_TARGET, AccessControl, AccessError, AccessKey, ActiveUser, AuditLine, AuditedCall,
-    AuthenticationError, Authenticator, Backlog, BytesByResource, CallRecord, ConnectionSlot, Credentials,
-    Grant, Identity, JournalChange, JournalSettings, Marks, OldSecrets, OpenEntry, Payer, Permissions,
-    Quotas, REDIS_CODE_RESOURCE, Record, RecordKind, Requester, Resource, ResourceKeys, ResourceKind,
-    SharingChange, SharingRules, Subject, UNRESTRICTED, User, UserLimits, UserSecrets, Users,
+    AuthenticationError, Authenticator, Author, Backlog, BytesByResource, CallRecord, ConnectionSlot,
+    Credentials, Grant, Identity, JournalChange, JournalSettings, Marks, OldSecrets, OpenEntry, Payer,
+    Permissions, Quotas, REDIS_CODE_RESOURCE, Record, RecordKind, Requester, Resource, ResourceKeys,
+    ResourceKind, SharingChange, SharingRules, Subject, UNRESTRICTED, User, UserLimits, UserSecrets, Users,
     redis_databases,
 };
 pub use calls::{

@@ -11,7 +11,7 @@ use elastickv_sys::supervisor::Supervisor;
 use elastickv_txn::MemoryBudget;
 use elastickv_types::KekLabel;
 
-use crate::access::{AccessControl, Authenticator, Payer, Permissions, Quotas};
+use crate::access::{AccessControl, Authenticator, Author, Identity, Payer, Permissions, Quotas};
 use crate::calls::{Router, Transport};
 use crate::executor::Executors;
 use crate::groups::{Group, Groups};
@@ -100,6 +100,12 @@ impl Store {
         let user = permissions.user().filter(|_| !SafetyRule::BudgetsByUser.is_disabled())?;
         let has_budgets = self.quotas().are_in_use() && self.groups().has_version(ClusterVersion::SECOND);
         has_budgets.then(|| Payer::named(user))
+    }
+
+    /// What to store with a setting that delivers data later. `None` for a caller that is no user.
+    pub fn author<'a>(&self, identity: &'a Identity) -> Option<&'a Author> {
+        let Identity::User(user) = identity else { return None };
+        self.groups().has_version(ClusterVersion::SECOND).then_some(&user.author)
     }
 
     pub fn names(&self) -> &NameSecret {

@@ -100,13 +100,16 @@ async fn all_buckets(service: &S3Service, worker: &Worker) -> Vec<BucketSummary>
 async fn sweep_regularly(service: &S3Service, group: &Group) {
     let worker = &group.handle().worker("S3 sweep");
     let events = &group.handle().worker("S3 events");
+    let grants = &group.handle().worker("S3 grants");
     // Only the node that measures the buckets may report them.
     let measurements = &service.settings.statistics.buckets;
     let _clear = scopeguard::guard((), |()| measurements.lock().clear());
     loop {
         let began = Instant::now();
         let sweep = BucketSweep { service, worker, unavailable: Mutex::default() };
-        let measured: Vec<_> = stream::iter(all_buckets(service, worker).await)
+        let buckets = all_buckets(service, worker).await;
+        grants.record_round(check_authors(&buckets));
+        let measured: Vec<_> = stream::iter(buckets)
             .map(|bucket| sweep.visit_bucket(bucket))
             .buffer_unordered(CONCURRENT_BUCKETS)
             .filter_map(ready)
@@ -117,6 +120,16 @@ async fn sweep_regularly(service: &S3Service, group: &Group) {
         worker.end_round();
         pause_after_round(service, began).await;
     }
+}
+
+/// No request fails because of a revoked configuration, so `doctor` must report it.
+fn check_authors(buckets: &[BucketSummary]) -> Result<(), WorkerError> {
+    let Some(bucket) = buckets.iter().find(|bucket| bucket.are_events_revoked) else { return Ok(()) };
+    Err(WorkerError::permanent(format!(
+        "bucket {} drops events, because the user who configured them has lost a grant; put the notification \
+         configuration again, or remove it",
+        bucket.id
+    )))
 }
 
 fn check_event_delays(buckets: &[(String, BucketMeasurement)]) -> Result<(), WorkerError> {

@@ -2,7 +2,9 @@
 
 use std::num::NonZeroUsize;
 
-use elastickv_store::{Action, EntryName, Permissions, RequestNumber, Resource, ResourceKind, UNRESTRICTED};
+use elastickv_store::{
+    Action, Author, EntryName, Permissions, RequestNumber, Resource, ResourceKind, UNRESTRICTED,
+};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 
@@ -25,6 +27,8 @@ const MAX_MOVE_RATE: i64 = 500;
 pub struct Administration<'a> {
     pub service: &'a SqsService,
     pub permissions: &'a Permissions,
+    /// Stored with the redrive policies and move tasks of this caller.
+    pub author: Option<&'a Author>,
 }
 
 #[derive(derive_more::Debug)]
@@ -149,6 +153,7 @@ impl Administration<'_> {
             failure: None,
             moved: 0,
             to_move: depth.messages(),
+            author: self.author.cloned(),
         };
         calls.run(StartMove(task.clone()), self.write_mode()).await?;
         Ok(task)

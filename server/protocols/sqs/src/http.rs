@@ -148,7 +148,11 @@ impl Exchange<'_> {
         let is_secure =
             service.settings.uses_tls || aws::header(request, "x-forwarded-proto") == Some("https");
         let client = Client {
-            admin: Administration { service, permissions: identity.permissions() },
+            admin: Administration {
+                service,
+                permissions: identity.permissions(),
+                author: store.author(&identity),
+            },
             connection,
             interruption,
             scheme: if is_secure { "https" } else { "http" },

@@ -27,7 +27,7 @@ use crate::error::{Code, Error, Result};
 use crate::service::{QueueMeasurement, SqsService};
 use crate::storage::{
     DeleteGarbage, Depth, EndMove, FindWork, Garbage, ListQueues, MoveStatus, MoveStep, MoveTask, QueueId,
-    SHARDS, Tidy,
+    QueueSummary, SHARDS, Tidy,
 };
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
@@ -56,10 +56,11 @@ async fn work_while_serving(service: Arc<SqsService>, group: Arc<Group>) {
         let moves = group.handle().worker("SQS moves");
         let cleanup = group.handle().worker("SQS cleanup");
         let sweep = group.handle().worker("SQS sweep");
+        let grants = group.handle().worker("SQS grants");
         tokio::join!(
             follow_directory(calls, &moves, || run_moves(calls, &moves)),
             follow_directory(calls, &cleanup, || run_cleanup(calls, &cleanup)),
-            sweep_regularly(&service, &sweep),
+            sweep_regularly(&service, &sweep, &grants),
         );
     };
     group.while_serving(SQS_DIRECTORY, work).await;
@@ -155,13 +156,13 @@ async fn delete_garbage(calls: &Calls, garbage: Garbage) -> Result<()> {
     Ok(())
 }
 
-async fn sweep_regularly(service: &SqsService, worker: &Worker) {
+async fn sweep_regularly(service: &SqsService, worker: &Worker, grants: &Worker) {
     // Only the node that measures the queues may report them.
     let measurements = &service.settings.measurements;
     let _clear = scopeguard::guard((), |()| measurements.lock().clear());
     loop {
         let began = Instant::now();
-        let sweep = QueueSweep { calls: &service.calls, worker, unavailable: Mutex::default() };
+        let sweep = QueueSweep { calls: &service.calls, worker, grants, unavailable: Mutex::default() };
         match worker.record_round(sweep.run().await) {
             Some(measured) => *measurements.lock() = measured,
             None => measurements.lock().clear(),
@@ -170,10 +171,21 @@ async fn sweep_regularly(service: &SqsService, worker: &Worker) {
     }
 }
 
+/// No request fails because of a revoked policy, so `doctor` must report it.
+fn check_authors(queues: &[QueueSummary]) -> Result<(), WorkerError> {
+    let Some(queue) = queues.iter().find(|queue| queue.is_redrive_revoked) else { return Ok(()) };
+    Err(WorkerError::permanent(format!(
+        "queue {} moves no dead letters, because the user who set its redrive policy has lost a grant; set the policy \
+         again, or remove it",
+        queue.name.id
+    )))
+}
+
 /// One round of the sweep.
 struct QueueSweep<'a> {
     calls: &'a Calls,
     worker: &'a Worker,
+    grants: &'a Worker,
     /// The rest of the round skips these groups, because each call would wait for its timeout.
     unavailable: Mutex<HashSet<GroupId>>,
 }
@@ -190,6 +202,7 @@ impl QueueSweep<'_> {
             let Some(after) = last_of_full_page else { break };
             request.after = after;
         }
+        self.grants.record_round(check_authors(&queues));
         let dead_letter_queues: HashSet<_> =
             queues.iter().filter_map(|queue| queue.dead_letter_queue.clone()).collect();
         let measured = stream::iter(queues).map(|queue| {

@@ -10,6 +10,7 @@ use elastickv_types::Timestamp;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use super::author::Author;
 use super::grants::Permissions;
 use super::identity::{AccessKey, ActiveUser, Identity};
 use super::sharing::SharingRules;
@@ -52,6 +53,18 @@ impl UserTable {
         self.by_name.values().map(|(user, _)| user)
     }
 
+    /// The current grants of an author. `None` if this table is too old or too damaged to know them.
+    pub fn permissions_of(&self, author: &Author) -> Option<Permissions> {
+        if self.version < Some(author.users_version) {
+            return None;
+        }
+        match self.by_name.get(&author.name) {
+            Some((user, active)) if user.id == author.id => Some(active.permissions.clone()),
+            None if self.has_damaged_row => None,
+            _ => Some(Permissions::default()),
+        }
+    }
+
     /// Fails if a user is missing because its row cannot be decoded.
     pub fn check_complete(&self) -> Result<(), StoreError> {
         if self.has_damaged_row { Err(StoreError::undecodable("a user")) } else { Ok(()) }
@@ -85,6 +98,11 @@ impl UserTable {
             name: user.name.clone(),
             roles: user.roles.clone(),
             permissions: Permissions::of_user(user.name.clone(), user.grants.clone()),
+            author: Author {
+                id: user.id,
+                name: user.name.clone(),
+                users_version: self.version.unwrap_or_default(),
+            },
             limits: user.limits,
             usage: same.map(|(_, active)| active.usage.clone()).unwrap_or_default(),
         });
@@ -162,6 +180,28 @@ mod tests {
     use super::*;
     use crate::access::user::tests::shop;
     use crate::error::ErrorKind;
+
+    #[test]
+    fn an_author_loses_its_grants_only_by_evidence() {
+        let table = |version, row: &[u8]| {
+            let mut table = UserTable::new(Timestamp::from_u64(version));
+            table.add_row(row, &UserTable::default());
+            table
+        };
+        let first = table(5, &record::encode(&shop()));
+        let (_, active) = &first.by_name["shop"];
+        let author = &active.author;
+        assert_eq!(first.permissions_of(author).as_ref(), Some(&active.permissions));
+
+        let nothing = Some(Permissions::default());
+        let namesake = record::encode(&User { id: [1; 16], ..shop() });
+        assert_eq!(table(6, &namesake).permissions_of(author), nothing);
+        assert_eq!(UserTable::new(Timestamp::from_u64(6)).permissions_of(author), nothing);
+
+        assert_eq!(UserTable::default().permissions_of(author), None);
+        assert_eq!(table(4, &namesake).permissions_of(author), None);
+        assert_eq!(table(6, b"damaged").permissions_of(author), None);
+    }
 
     #[test]
     fn a_damaged_row_is_an_error_but_other_users_are_loaded() {

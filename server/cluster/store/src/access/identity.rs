@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::author::Author;
 use super::grants::{NO_PERMISSIONS, Permissions, UNRESTRICTED};
 use super::user::UserLimits;
 use crate::error::StoreError;
@@ -54,6 +55,7 @@ pub struct ActiveUser {
     pub name: String,
     pub(crate) roles: Roles,
     pub(crate) permissions: Permissions,
+    pub(crate) author: Author,
     pub(super) limits: UserLimits,
     pub(super) usage: Arc<UserUsage>,
 }

@@ -76,6 +76,7 @@ mod tests {
             requests_per_second: NonZeroU32::new(rate),
         };
         Identity::User(Arc::new(ActiveUser {
+            author: Default::default(),
             name: "shop".into(),
             roles: Default::default(),
             permissions: Default::default(),

@@ -11,6 +11,7 @@
 
 mod audit;
 mod authenticator;
+mod author;
 mod backlog;
 mod directory;
 mod grants;
@@ -34,6 +35,7 @@ use crate::privilege::Role;
 
 pub use audit::{AUDIT_TARGET, AuditLine, AuditedCall};
 pub use authenticator::{AuthenticationError, Authenticator, Credentials};
+pub use author::Author;
 pub use backlog::{Backlog, OpenEntry};
 pub(crate) use backlog::{Draft, DraftKind, IntentState};
 pub(crate) use directory::UserTable;

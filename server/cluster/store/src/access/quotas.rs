@@ -57,6 +57,10 @@ impl Quotas {
         Arc::new(Self { authenticator, node, state: Mutex::default(), budgets })
     }
 
+    pub(crate) fn authenticator(&self) -> &dyn Authenticator {
+        &*self.authenticator
+    }
+
     pub fn are_in_use(&self) -> bool {
         !self.authenticator.users().rules().quotas.is_empty()
     }

@@ -220,8 +220,12 @@ pub(crate) async fn put_notifications(request: &mut S3Request<'_>) -> Result<S3R
     let document = read_setting(request, Setting::Notifications).await?;
     let mut queues =
         BTreeSet::from_iter(NotificationRule::all_of(&document)?.into_iter().map(|rule| rule.queue));
-    let change = BucketChange::Document(Setting::Notifications, (!queues.is_empty()).then_some(document));
     let caller = request.caller()?;
+    let change = match request.store().author(&caller.identity) {
+        _ if queues.is_empty() => BucketChange::Document(Setting::Notifications, None),
+        Some(author) => BucketChange::NotificationsOfUser(document, author.clone()),
+        None => BucketChange::Document(Setting::Notifications, Some(document)),
+    };
     for queue in &queues {
         // Events reveal the names of objects.
         caller.check(Action::Read, &request.bucket)?;

@@ -97,6 +97,9 @@ impl Deliveries {
             self.commands.run_after(Timestamp::ZERO, ReadEvents(backlog.clone()), Mode::Read).await?;
         let Some(EventPage { messages, is_wanted, removal }) = page else { return Ok(false) };
         let send = async {
+            if messages.is_empty() {
+                return Ok(read_at);
+            }
             if let Some(bucket) = messages.first().and_then(|(_, message)| bucket_of(message)) {
                 self.queues.check_sender(&backlog.queue, &bucket).await?;
             }

@@ -88,7 +88,7 @@ impl ObjectEvent<'_> {
 }
 
 /// The bucket that the message of an event names.
-pub(super) fn bucket_of(message: &str) -> Option<String> {
+pub fn bucket_of(message: &str) -> Option<String> {
     let message: Json = serde_json::from_str(message).ok()?;
     Some(message.pointer("/Records/0/s3/bucket/name")?.as_str()?.to_owned())
 }

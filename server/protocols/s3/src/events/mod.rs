@@ -6,4 +6,4 @@ mod delivery;
 mod message;
 
 pub use delivery::Deliveries;
-pub use message::{EventOrigin, ObjectEvent, test_message};
+pub use message::{EventOrigin, ObjectEvent, bucket_of, test_message};

@@ -9,13 +9,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use elastickv_store::{Permissions, Resource, ResourceKind, Row, Transaction, record};
+use elastickv_store::{Author, Permissions, Resource, ResourceKind, Row, Transaction, record};
 use serde::{Deserialize, Serialize};
 
 use super::LeaderCommand;
 use super::garbage::Garbage;
 use super::layout::{BucketId, ShardId, Tag, definitions, directory, first, get, put, scan};
-use super::outbox::{Notifications, Outbox};
+use super::outbox::{Notifications, Outbox, may_send};
 use super::shard::{BucketSettings, BucketUsage, ExpiryRules, Shard};
 use crate::error::{Code, Error, Result};
 use crate::settings::{DefaultRetention, LifecycleRule, NotificationRule, Policy, Setting};
@@ -51,6 +51,9 @@ pub struct Bucket {
     pub is_listable: bool,
     pub policy: Option<Policy>,
     pub documents: BTreeMap<Setting, Element>,
+    /// The user who has configured the notifications.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events_author: Option<Author>,
 }
 
 #[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
@@ -67,6 +70,9 @@ pub struct BucketSummary {
     pub honors_acls: bool,
     pub has_lifecycle: bool,
     pub has_object_lock: bool,
+    /// The author of the notifications has lost a grant for one of their queues.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub are_events_revoked: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -96,6 +102,7 @@ pub enum BucketChange {
     Listable(bool),
     Policy(Option<Policy>),
     Document(Setting, Option<Element>),
+    NotificationsOfUser(Element, Author),
     Delete,
 }
 
@@ -120,6 +127,17 @@ impl Bucket {
         if self.location.is_empty() { "us-east-1" } else { &self.location }
     }
 
+    pub(super) fn notification_rules(&self) -> Result<Vec<NotificationRule>> {
+        self.documents.get(&Setting::Notifications).map_or(Ok(Vec::new()), NotificationRule::all_of)
+    }
+
+    fn are_events_revoked(&self, rows: &Transaction) -> bool {
+        let Some(author) = &self.events_author else { return false };
+        let is_revoked =
+            |rule: &NotificationRule| may_send(rows, Some(author), &self.name, &rule.queue) == Some(false);
+        self.notification_rules().is_ok_and(|rules| rules.iter().any(is_revoked))
+    }
+
     /// The copies of the settings in all shards. `None` means that the row must not exist.
     pub(super) fn shard_rows(&self) -> Result<BTreeMap<Bytes, Option<Row>>> {
         let document = |setting| self.documents.get(&setting);
@@ -128,7 +146,8 @@ impl Bucket {
         let notifications = Notifications {
             bucket: self.name.clone(),
             region: self.region().to_owned(),
-            rules: document(Setting::Notifications).map_or(Ok(Vec::new()), NotificationRule::all_of)?,
+            rules: self.notification_rules()?,
+            author: self.events_author.clone(),
         };
         let settings = BucketSettings {
             generation: self.generation,
@@ -283,6 +302,9 @@ impl LeaderCommand<Error> for ChangeBucket {
         let Self { id, revision, change } = self;
         let earlier = GetBucket(id).run(rows)?;
         let mut bucket = Bucket { revision, ..earlier.clone() };
+        if matches!(change, BucketChange::Document(Setting::Notifications, _)) {
+            bucket.events_author = None;
+        }
         match change {
             BucketChange::Versioning(Versioning::Off | Versioning::Suspended) if bucket.has_object_lock() => {
                 return Err(Code::InvalidBucketState.into());
@@ -309,6 +331,10 @@ impl LeaderCommand<Error> for ChangeBucket {
             }
             BucketChange::Document(setting, None) => {
                 bucket.documents.remove(&setting);
+            }
+            BucketChange::NotificationsOfUser(document, author) => {
+                bucket.documents.insert(Setting::Notifications, document);
+                bucket.events_author = Some(author);
             }
             BucketChange::Delete => {
                 let versions = id.shards().map(|shard| Ok(BucketUsage::of(rows, shard)?.versions));
@@ -352,6 +378,7 @@ impl LeaderCommand<Error> for ListBuckets {
                     honors_acls: bucket.honors_acls(),
                     has_object_lock: bucket.has_object_lock(),
                     has_lifecycle: bucket.documents.contains_key(&Setting::Lifecycle),
+                    are_events_revoked: bucket.are_events_revoked(rows),
                 };
                 first.insert(bucket.name, summary);
             }
@@ -416,6 +443,7 @@ mod tests {
             is_listable: true,
             policy: Some(policy),
             documents: [(Setting::Tags, element("A").with("B", "text"))].into(),
+            events_author: None,
         };
         record::assert_format(
             &bucket,

@@ -2,11 +2,13 @@
 //!
 //! The transaction that changes an object also appends its event to the *outbox* of the shard. The outbox has one
 //! *backlog* for each queue, so a queue that fails does not delay the others.
+//!
+//! An event needs the grants of the user who has configured it, both when it is stored and when it is delivered.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use elastickv_store::Transaction;
+use elastickv_store::{Action, Author, Resource, ResourceKind, Transaction};
 use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +16,7 @@ use super::LeaderCommand;
 use super::layout::{ShardId, Tag, get, put, scan};
 use super::shard::Shard;
 use crate::error::{Code, Error, Result};
-use crate::events::ObjectEvent;
+use crate::events::{ObjectEvent, bucket_of};
 use crate::settings::NotificationRule;
 
 /// For all backlogs of a shard together.
@@ -28,6 +30,8 @@ pub struct Notifications {
     pub bucket: String,
     pub region: String,
     pub rules: Vec<NotificationRule>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<Author>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -56,6 +60,9 @@ pub struct BacklogId {
 struct StoredEvent {
     sequence: u64,
     message: String,
+    /// An event can outlive its configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    author: Option<Author>,
 }
 
 /// Returns the oldest events of a backlog, or `None` if it is empty.
@@ -65,6 +72,7 @@ pub struct ReadEvents(pub BacklogId);
 #[derive(derive_more::Debug, Serialize, Deserialize)]
 #[debug("EventPage({removal:?})")]
 pub struct EventPage {
+    /// Omits the events whose author has lost a grant. The removal includes them.
     pub messages: Vec<(u64, String)>,
     /// A rule of the bucket still names the queue.
     pub is_wanted: bool,
@@ -77,6 +85,18 @@ pub struct RemoveEvents {
     backlog: BacklogId,
     start: u64,
     sequences: Vec<u64>,
+}
+
+/// Whether an author may still send the events of a bucket to a queue. `None` while this node cannot know that.
+pub(super) fn may_send(
+    rows: &Transaction,
+    author: Option<&Author>,
+    bucket: &str,
+    queue: &str,
+) -> Option<bool> {
+    let grants = rows.permissions_of(author)?;
+    let may_read = grants.allows(Action::Read, Resource::named(ResourceKind::Bucket, bucket.as_bytes()));
+    Some(may_read && grants.allows(Action::Append, Resource::named(ResourceKind::Queue, queue.as_bytes())))
 }
 
 impl Outbox {
@@ -115,6 +135,9 @@ impl Shard<'_> {
         let Some(rule) = notifications.rules.iter().find(|rule| rule.matches(event.kind, event.key)) else {
             return Ok(None);
         };
+        if may_send(rows, notifications.author.as_ref(), &notifications.bucket, &rule.queue) == Some(false) {
+            return Ok(None);
+        }
         let mut outbox = Outbox::of(rows, self.id)?;
         if outbox.backlogs.values().map(|backlog| backlog.events).sum::<u64>() >= MAX_EVENTS {
             return Err(Code::SlowDown.with(
@@ -129,7 +152,8 @@ impl Shard<'_> {
         outbox.save(rows, self.id)?;
         let backlog = BacklogId { shard: self.id, queue: rule.queue.clone() };
         let message = event.message(&notifications, &rule.id, sequence, rows.now_ms());
-        put(rows, backlog.key(rows, &sequence.to_be_bytes()), &StoredEvent { sequence, message })?;
+        let stored = StoredEvent { sequence, message, author: notifications.author };
+        put(rows, backlog.key(rows, &sequence.to_be_bytes()), &stored)?;
         Ok(Some(backlog))
     }
 }
@@ -149,18 +173,22 @@ impl LeaderCommand<Error> for ReadEvents {
         else {
             return Ok(None);
         };
-        let mut messages = Vec::new();
+        let mut page = Vec::new();
         scan(rows, &backlog.key(rows, &[]), &start.to_be_bytes(), |_, event: StoredEvent| {
-            messages.push((event.sequence, event.message));
-            Ok((messages.len() as u64) < events.min(EVENTS_PER_PAGE))
+            page.push(event);
+            Ok((page.len() as u64) < events.min(EVENTS_PER_PAGE))
         })?;
-        if messages.is_empty() {
-            return Err(Code::InternalError.into());
+        let bucket = page.first().and_then(|event| bucket_of(&event.message)).ok_or(Code::InternalError)?;
+        let sequences = page.iter().map(|event| event.sequence).collect();
+        let mut messages = Vec::new();
+        for StoredEvent { sequence, message, author } in page {
+            if may_send(rows, author.as_ref(), &bucket, &backlog.queue).ok_or(Code::ServiceUnavailable)? {
+                messages.push((sequence, message));
+            }
         }
         let notifications = get::<Notifications>(rows, &backlog.shard.key(Tag::Notifications, &[]))?;
         let is_wanted =
             notifications.is_some_and(|all| all.rules.iter().any(|rule| rule.queue == backlog.queue));
-        let sequences = messages.iter().map(|(sequence, _)| *sequence).collect();
         Ok(Some(EventPage { messages, is_wanted, removal: RemoveEvents { backlog, start, sequences } }))
     }
 }
@@ -203,9 +231,9 @@ mod tests {
     fn the_records_of_events_keep_their_format() {
         let backlogs = [("q".to_owned(), Backlog { events: 2, start: 3 })].into();
         assert_format(&Outbox { last_sequence: 1, backlogs }, b"\x92\x01\x81\xa1q\x92\x02\x03");
-        assert_format(&StoredEvent { sequence: 1, message: "{}".into() }, b"\x92\x01\xa2{}");
+        assert_format(&StoredEvent { sequence: 1, message: "{}".into(), author: None }, b"\x92\x01\xa2{}");
         assert_format(
-            &Notifications { bucket: "b".into(), region: "r".into(), rules: Vec::new() },
+            &Notifications { bucket: "b".into(), region: "r".into(), rules: Vec::new(), author: None },
             b"\x93\xa1b\xa1r\x90",
         );
     }

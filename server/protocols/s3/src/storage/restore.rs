@@ -20,7 +20,6 @@ use super::layout::{Tag, decode, definitions};
 use super::shard::Version;
 use super::{Bucket, BucketId, ObjectKey};
 use crate::request::is_bucket_name;
-use crate::settings::NotificationRule;
 use crate::settings::Setting;
 
 const BUCKET: &str = "bucket";
@@ -79,8 +78,7 @@ pub fn keys_of(hasher: &NameHasher, name: &str) -> SpanSet {
 /// The queues that have received the events of a bucket.
 pub async fn copies(source: &dyn RowSource, hasher: &NameHasher, name: &str) -> SelectResult<Vec<String>> {
     let bucket = find(source, BucketId::new(|name| hasher.hash(name), name)).await?;
-    let document = bucket.as_ref().and_then(|bucket| bucket.documents.get(&Setting::Notifications));
-    let rules = document.map_or(Ok(Vec::new()), NotificationRule::all_of);
+    let rules = bucket.as_ref().map_or(Ok(Vec::new()), Bucket::notification_rules);
     let rules = rules.map_err(|_| SelectError::Undecodable(BUCKET))?;
     let queues = BTreeSet::from_iter(rules.into_iter().map(|rule| rule.queue));
     Ok(queues
@@ -145,6 +143,7 @@ pub async fn select(
 /// For a bucket that comes back without its queues. Their names may have other owners now.
 fn stop_notifications(selection: &mut RestoreSelection, bucket: &mut Bucket) -> SelectResult<()> {
     if bucket.documents.remove(&Setting::Notifications).is_some() {
+        bucket.events_author = None;
         selection.rows.extend(bucket.shard_rows().map_err(|_| SelectError::Undecodable(BUCKET))?);
         selection
             .effects
@@ -219,6 +218,7 @@ fn replace(
             let was_opened = current.may_publish_more_than(&bucket);
             bucket.policy.clone_from(&current.policy);
             bucket.is_listable = current.is_listable;
+            bucket.events_author.clone_from(&current.events_author);
             for setting in kept_settings() {
                 bucket.documents.remove(&setting);
                 bucket.documents.extend(current.documents.get(&setting).map(|kept| (setting, kept.clone())));

@@ -122,6 +122,7 @@ pub(crate) async fn create(client: Client<'_>, parameters: SqsParameters) -> Res
         generation: client.admin.service.port.random.u64(),
         attributes: client.parse_attributes(&name, given).await?,
         tags,
+        author: client.admin.author.cloned(),
     };
     client.calls().run(request, client.write_mode()).await?;
     Ok(json!({"QueueUrl": client.url(&name)}))
@@ -178,7 +179,11 @@ pub(crate) async fn set_attributes(client: Client<'_>, mut parameters: SqsParame
         return Err(Error::missing("Attribute.Name"));
     }
     let change = client.parse_attributes(parameters.queue()?, given).await?;
-    client.change(&parameters, Action::Manage, QueueChange::Attributes(change)).await
+    let change = match client.admin.author {
+        Some(author) => QueueChange::AttributesOfUser(change, author.clone()),
+        None => QueueChange::Attributes(change),
+    };
+    client.change(&parameters, Action::Manage, change).await
 }
 
 pub(crate) async fn list(client: Client<'_>, parameters: SqsParameters) -> Result<Json> {

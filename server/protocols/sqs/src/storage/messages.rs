@@ -16,6 +16,7 @@ use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{Position, QueueRow, get, home_shard};
+use super::redrive::may_write;
 use super::shard::{Delivery, OpenQueue, ReadySearch, Shard, Visibility, millis};
 use super::{LeaderCommand, QueueId, QueueName, SHARDS};
 use crate::attributes::MAX_VISIBILITY_SECONDS;
@@ -371,7 +372,7 @@ impl Receive {
     }
 
     /// Moves a message that was received too often, or postpones that. Returns false if the message may be received
-    /// again, or if its dead-letter queue no longer exists.
+    /// again, if its dead-letter queue no longer exists, or if the author of the policy has lost a grant.
     fn move_dead_letter(
         &self,
         rows: &Transaction,
@@ -384,7 +385,14 @@ impl Receive {
         else {
             return Ok(false);
         };
-        if self.postpones_dead_letters
+        let is_allowed = rows
+            .permissions_of(queue.settings.redrive_author.as_ref())
+            .map(|grants| may_write(&grants, &self.queue.name) && may_write(&grants, &policy.queue));
+        if is_allowed == Some(false) {
+            return Ok(false);
+        }
+        if is_allowed.is_none()
+            || self.postpones_dead_letters
             || rows.quotas().admit(format_args!("queue:{}", policy.queue), 0).is_err()
         {
             let new = Delivery {

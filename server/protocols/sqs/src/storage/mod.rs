@@ -28,7 +28,7 @@ pub use messages::{
     LoadMessages, MessageClaim, MessageUpdate, NewMessage, PeekMessages, Receive, Received, Send,
     SentMessage, StoredMessage, UpdateMessages,
 };
-pub use queues::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange};
+pub use queues::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange, QueueSummary};
 pub use redrive::{EndMove, ListMoves, MoveStatus, MoveStep, MoveTask, StartMove};
 pub use relay::Relay;
 pub use upkeep::{DeleteGarbage, Depth, FindWork, Garbage, Tidy};

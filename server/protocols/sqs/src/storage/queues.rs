@@ -9,15 +9,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use elastickv_store::{Permissions, Resource, ResourceKind, Transaction};
+use elastickv_store::{Author, Permissions, Resource, ResourceKind, Transaction};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::layout::{DirectoryRow, directory, get, put, scan_records};
+use super::redrive::may_write;
 use super::shard::QueueSettings;
 use super::{Garbage, LeaderCommand, QueueId, QueueName, SHARDS};
 use crate::Json;
-use crate::attributes::{self, POLICY, QueueAttributes, is_fifo};
+use crate::attributes::{self, POLICY, QueueAttributes, REDRIVE, is_fifo};
 use crate::error::{Code, Error, Result};
 
 const MAX_TAGS: usize = 50;
@@ -37,6 +38,9 @@ pub struct Queue {
     pub tags: BTreeMap<String, String>,
     /// The queue that a restore has copied. The hashes of ids in the rows still depend on it.
     pub(super) original: Option<QueueId>,
+    /// The user who has set the redrive policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) redrive_author: Option<Author>,
 }
 
 /// If the queue exists with the same attributes, the command succeeds and changes nothing.
@@ -47,6 +51,8 @@ pub struct CreateQueue {
     pub generation: u64,
     pub attributes: QueueAttributes,
     pub tags: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<Author>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,6 +65,7 @@ pub struct ChangeQueue(pub QueueId, pub QueueChange);
 #[derive(Serialize, Deserialize)]
 pub enum QueueChange {
     Attributes(QueueAttributes),
+    AttributesOfUser(QueueAttributes, Author),
     Tag(BTreeMap<String, String>),
     Untag(Vec<String>),
     /// The statement is JSON.
@@ -95,6 +102,9 @@ pub struct ListQueues {
 pub struct QueueSummary {
     pub name: QueueName,
     pub dead_letter_queue: Option<String>,
+    /// The author of the redrive policy has lost a grant for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_redrive_revoked: bool,
 }
 
 impl Queue {
@@ -118,6 +128,7 @@ impl Queue {
             // AWS accepts a queue as its own dead-letter queue.
             redrive: values.redrive_policy()?.filter(|policy| policy.queue != self.name.name),
             original: self.original,
+            redrive_author: self.redrive_author.clone(),
         })
     }
 
@@ -137,8 +148,17 @@ impl Queue {
         put(rows, id.record(DirectoryRow::Queue, &[]), self)
     }
 
-    fn change_attributes(&mut self, rows: &Transaction, change: &QueueAttributes) -> Result<()> {
+    fn change_attributes(
+        &mut self,
+        rows: &Transaction,
+        change: &QueueAttributes,
+        author: Option<Author>,
+    ) -> Result<()> {
+        if change.0.contains_key(REDRIVE) {
+            self.redrive_author = None;
+        }
         if let Some(policy) = change.redrive_policy()? {
+            self.redrive_author = author;
             let target = Self::find(rows, QueueName::of(rows, &policy.queue).id)?;
             let target =
                 target.ok_or_else(|| change.refuse_redrive_policy("Dead letter target does not exist."))?;
@@ -209,7 +229,7 @@ impl LeaderCommand<Error> for CreateQueue {
     }
 
     fn run(self, rows: &Transaction) -> Result<()> {
-        let Self { name, generation, attributes: given, tags } = self;
+        let Self { name, generation, attributes: given, tags, author } = self;
         if let Some(Queue { attributes: current, .. }) = Queue::find(rows, name.id)? {
             let mut changed = current.clone();
             changed.apply(&given)?;
@@ -235,8 +255,9 @@ impl LeaderCommand<Error> for CreateQueue {
             attributes,
             tags,
             original: None,
+            redrive_author: None,
         };
-        queue.change_attributes(rows, &given)?;
+        queue.change_attributes(rows, &given, author)?;
         queue.save(rows, None)
     }
 }
@@ -267,7 +288,10 @@ impl LeaderCommand<Error> for ChangeQueue {
         let mut queue = GetQueue(id).run(rows)?;
         let earlier = queue.settings()?;
         match change {
-            QueueChange::Attributes(change) => queue.change_attributes(rows, &change)?,
+            QueueChange::Attributes(change) => queue.change_attributes(rows, &change, None)?,
+            QueueChange::AttributesOfUser(change, author) => {
+                queue.change_attributes(rows, &change, Some(author))?
+            }
             QueueChange::Tag(tags) => queue.tags.extend(tags),
             QueueChange::Untag(keys) => queue.tags.retain(|key, _| !keys.contains(key)),
             QueueChange::AddPermission { label, statement, arn } => {
@@ -299,14 +323,18 @@ impl LeaderCommand<Error> for ListQueues {
     /// The rows are ordered by the hashes of the names, so each page visits all of them.
     fn run(self, rows: &Transaction) -> Result<Vec<QueueSummary>> {
         let mut first = BTreeMap::new();
-        scan_records(rows, DirectoryRow::Queue, |Queue { name, attributes, .. }| {
+        scan_records(rows, DirectoryRow::Queue, |Queue { name, attributes, redrive_author, .. }| {
             let dead_letter_queue = attributes.redrive_policy()?.map(|policy| policy.queue);
             if name.name > self.after
                 && name.name.starts_with(&self.prefix)
                 && (self.sources_of.is_none() || self.sources_of == dead_letter_queue)
                 && self.permissions.shows(Resource::named(ResourceKind::Queue, name.name.as_bytes()))
             {
-                first.insert(name.name.clone(), QueueSummary { name, dead_letter_queue });
+                let grants = dead_letter_queue.as_ref().zip(rows.permissions_of(redrive_author.as_ref()));
+                let is_redrive_revoked = grants.is_some_and(|(target, grants)| {
+                    !may_write(&grants, &name.name) || !may_write(&grants, target)
+                });
+                first.insert(name.name.clone(), QueueSummary { name, dead_letter_queue, is_redrive_revoked });
             }
             if first.len() > self.limit {
                 first.pop_last();
@@ -334,6 +362,7 @@ mod tests {
             attributes,
             tags: [("team".into(), "web".into())].into(),
             original: None,
+            redrive_author: None,
         }
     }
 

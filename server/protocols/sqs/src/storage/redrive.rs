@@ -2,7 +2,7 @@
 //! transaction, so a task continues on a new leader without a loss or a duplicate.
 
 use bytes::Bytes;
-use elastickv_store::{Action, Permissions, Resource, ResourceKind, Transaction};
+use elastickv_store::{Action, Author, Permissions, Resource, ResourceKind, Transaction};
 use serde::{Deserialize, Serialize};
 
 use super::layout::{DirectoryRow, directory, get, home_shard, put};
@@ -36,7 +36,7 @@ pub struct MoveTask {
     pub destination: Option<String>,
     /// Messages per second.
     pub rate: Option<u32>,
-    /// The grants of the client that has started the task.
+    /// The grants that the client had when it started the task.
     pub(crate) permissions: Permissions,
     pub started_ms: u64,
     pub status: MoveStatus,
@@ -44,6 +44,9 @@ pub struct MoveTask {
     pub moved: u64,
     /// The task moves no more than this, because failing consumers may refill the queue.
     pub to_move: u64,
+    /// The task also needs the current grants of this user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) author: Option<Author>,
 }
 
 /// The latest tasks of one source queue, newest first. Only the first one can be running.
@@ -71,6 +74,10 @@ pub struct MoveStep {
     pub task: [u8; 16],
     pub shards: Vec<u8>,
     pub max_messages: u64,
+}
+
+pub(super) fn may_write(grants: &Permissions, queue: &str) -> bool {
+    grants.allows(Action::Write, Resource::named(ResourceKind::Queue, queue.as_bytes()))
 }
 
 fn load_tasks(rows: &Transaction, queue: QueueId) -> Result<Vec<MoveTask>> {
@@ -227,7 +234,10 @@ impl MoveTask {
         let Some(name) = self.destination.clone().or(message.source_queue.take()) else {
             return Ok(Err("CouldNotDetermineMessageSource"));
         };
-        if !self.permissions.allows(Action::Write, Resource::named(ResourceKind::Queue, name.as_bytes())) {
+        let unknown = || Code::ServiceUnavailable.with("The leader does not know the current users yet.");
+        let grants = rows.permissions_of(self.author.as_ref()).ok_or_else(unknown)?;
+        let is_allowed = may_write(&grants, &self.source.name) && may_write(&grants, &name);
+        if !is_allowed || !may_write(&self.permissions, &name) {
             return Ok(Err("AccessDenied"));
         }
         if rows.quotas().admit(format_args!("queue:{name}"), message.size()).is_err() {
@@ -268,6 +278,7 @@ mod tests {
             failure: Some("why".into()),
             moved: 3,
             to_move: 4,
+            author: None,
         };
         let pinned: &[u8] =
             b"\x9a\xc4\x100123456789abcdef\x92\xc4\x08QUEUE_ID\xa4jobs\xa2to\x01\xaaEverything\x02\xa6Failed\

@@ -110,7 +110,8 @@ fn select_copy(source: Queue, name: QueueName) -> SelectResult<RestoreSelection>
     let mut selection = RestoreSelection::renaming((0..SHARDS).map(rename).collect());
     selection.replaced = spans(id);
     selection.effects.push(format!("queue {} is created without a policy or a dead-letter queue", name.name));
-    let mut queue = Queue { original: source.original.or(Some(source.name.id)), name, ..source };
+    let mut queue =
+        Queue { original: source.original.or(Some(source.name.id)), name, redrive_author: None, ..source };
     queue.attributes.0.retain(|name, _| name != POLICY && name != REDRIVE);
     let settings = record::encode(&queue.settings().map_err(|_| SelectError::Undecodable(QUEUE))?);
     for shard in 0..SHARDS {

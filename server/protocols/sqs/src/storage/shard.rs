@@ -15,7 +15,7 @@ use std::collections::btree_map::Entry;
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
-use elastickv_store::{NameHash, RowPage, Transaction};
+use elastickv_store::{Author, NameHash, RowPage, Transaction};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::Span;
 use serde::de::DeserializeOwned;
@@ -44,6 +44,8 @@ pub struct QueueSettings {
     pub deduplicates_per_group: bool,
     pub redrive: Option<RedrivePolicy>,
     pub original: Option<QueueId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redrive_author: Option<Author>,
 }
 
 /// The size and the start of one index.
@@ -489,6 +491,7 @@ mod tests {
             deduplicates_per_group: true,
             redrive: Some(RedrivePolicy { queue: "dead".into(), max_receives: 8 }),
             original: None,
+            redrive_author: None,
         };
         assert_format(&settings, b"\x9c\x01\x02\xc3\x03\x04\x05\x06\x07\xc2\xc3\x92\xa4dead\x08\xc0");
     }

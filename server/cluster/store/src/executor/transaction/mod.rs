@@ -30,7 +30,7 @@ use elastickv_txn::{LimitError, Limits, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::key_spaces::DYNAMODB_DATASETS;
 use elastickv_types::{GroupId, KeySpan, Span, Timestamp};
 
-use crate::access::{Payer, Quotas};
+use crate::access::{Author, Payer, Permissions, Quotas, UNRESTRICTED};
 use crate::calls::Router;
 use crate::entries::entry_of;
 use crate::error::StoreError;
@@ -232,6 +232,18 @@ impl Transaction {
 
     pub fn quotas(&self) -> &Quotas {
         &self.quotas
+    }
+
+    /// What the author of a stored setting may do now. `None` while this node cannot know that. A setting without an
+    /// author is not restricted.
+    pub fn permissions_of(&self, author: Option<&Author>) -> Option<Permissions> {
+        let authenticator = self.quotas.authenticator();
+        match author {
+            Some(author) if authenticator.is_required() && !SafetyRule::DeliveryGrants.is_disabled() => {
+                authenticator.users().table().permissions_of(author)
+            }
+            _ => Some(UNRESTRICTED.clone()),
+        }
     }
 
     pub fn meter(&self) -> &Meter {
