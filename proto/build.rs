@@ -14,6 +14,7 @@ const FILES: [&str; 23] = [
     "elastickv/v1/activity.proto",
     "elastickv/v1/audit.proto",
     "elastickv/v1/backup.proto",
+    "elastickv/v1/certificates.proto",
     "elastickv/v1/cluster.proto",
     "elastickv/v1/data.proto",
     "elastickv/v1/dynamodb.proto",

@@ -223,6 +223,9 @@ impl AdminCommand {
             AdminCommand::Sqs(command) => command.safety(),
             AdminCommand::Encryption(command) => command.safety(),
             AdminCommand::Backup(command) => command.safety(),
+            AdminCommand::Certs(CertsCommand::Renew(args)) if !args.local => {
+                Some(SafetyOptions::of_many(&args.expect))
+            }
             _ => None,
         }
     }
@@ -267,6 +270,7 @@ impl AdminCommand {
             }
             AdminCommand::Backup(command) => command.reaches_a_cluster(),
             AdminCommand::Context(command) => command.reaches_a_cluster(),
+            AdminCommand::Certs(CertsCommand::Renew(args)) => !args.local,
             AdminCommand::Doctor(args) => args.data_dir.is_none(),
             _ => false,
         }

@@ -85,6 +85,12 @@ pub fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
+/// Whether two paths lead to the same existing file.
+pub fn is_same(first: &Path, second: &Path) -> bool {
+    std::fs::canonicalize(first)
+        .is_ok_and(|first| std::fs::canonicalize(second).is_ok_and(|second| first == second))
+}
+
 /// Replaces a small file atomically. If the path is a symbolic link, this function replaces the target of the link.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_with_mode(path, bytes, 0o600)

@@ -198,7 +198,7 @@ fn steps_to_remove_encryption() {
 fn doctor(survey: &Survey, replies: &MemberReply, gate: &v1::Judgement) -> DoctorReport {
     let mut examination = Examination::default();
     examination.clients = Some(ServiceView::of(&survey.health()));
-    examination.examined("members, leader, disks", of_survey(survey, samples::NOW));
+    examination.examined("members, leader, disks", of_survey(survey));
     examination
         .examined("DEKs and their limits, sidecars, stage", of_encryption(&encryption(survey, replies)));
     examination.examined("KEKs, with a test on each member", of_gate(&JudgementView::from(gate)));

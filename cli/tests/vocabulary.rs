@@ -14,8 +14,18 @@ const READS: &str = "activity attached can check completions demo digest disable
     hot-keys list list-schemes man policy probe-node-id report resolve scan schema show status support-bundle test ui verify \
     version wait watch";
 /// These change no data or setting of a running cluster, so a protected context does not restrict them.
-const UNPROTECTED: [&str; 6] =
-    ["backup create", "certs", "cluster init", "context", "encryption resync-sidecar", "kms"];
+const UNPROTECTED: [&str; 10] = [
+    "backup create",
+    "certs access-key",
+    "certs ca",
+    "certs client",
+    "certs node",
+    "certs token",
+    "cluster init",
+    "context",
+    "encryption resync-sidecar",
+    "kms",
+];
 
 /// All commands that can run, including the hidden ones.
 fn commands(parent: &Command, path: &str) -> BTreeMap<String, Command> {

@@ -104,13 +104,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires in less than 30 days"
-          action: "If it is client-tls-cert, get a new one from its CA. Otherwise, renew it, and copy it to the node: elastickv-admin certs renew --dir DIR"
+          action: "If it is client-tls-cert, get a new one from its CA. Otherwise: elastickv-admin certs renew --dir DIR"
       - alert: ElastickvCertificateExpires
         expr: (elastickv_certificate_expires_unix_seconds > 0) - time() < 3 * 86400
         labels: {severity: critical}
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires in less than 3 days; then no client or member can connect"
-          action: "If it is client-tls-cert, get a new one from its CA. Otherwise, renew it, and copy it to the node: elastickv-admin certs renew --dir DIR"
+          action: "If it is client-tls-cert, get a new one from its CA. Otherwise: elastickv-admin certs renew --dir DIR"
+      - alert: ElastickvClientCertificateExpiresSoon
+        expr: max without (instance) (elastickv_client_certificate_expires_unix_seconds) - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificate of the client {{ $labels.client }} expires in less than 30 days"
+          action: "Renew it, and give it to the client. The alert ends when the client has used it: elastickv-admin certs renew --dir DIR"
+      - alert: ElastickvAuthorityExpiresSoon
+        expr: (elastickv_ca_expires_unix_seconds > 0) - time() < 90 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "a CA that {{ $labels.instance }} trusts expires in less than 90 days"
+          action: "Add a new CA to tls-ca on all nodes and clients, replace all certificates, then remove the old CA"
       - alert: ElastickvAccessFilesRefused
         expr: elastickv_access_file_refused == 1 or elastickv_certificates_refused == 1
         for: 5m

@@ -38,6 +38,8 @@ pub struct CertificateSpec {
 }
 
 const HOUR: i64 = 3600;
+/// For the CA and the owner, so that `doctor` does not warn about them.
+const LONG_VALIDITY: Range<i64> = -HOUR..1000 * 24 * HOUR;
 
 impl CertificateSpec {
     pub fn node(name: &str) -> Self {
@@ -65,14 +67,14 @@ impl TestCa {
     pub fn new(dir: &Path) -> Result<Self> {
         fs::create_dir_all(dir)?;
         let key = KeyPair::generate()?;
-        let mut params = params(&CertificateSpec::client("authority"));
+        let mut params = params(&CertificateSpec::client("authority").valid(LONG_VALIDITY));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let certificate = params.self_signed(&key)?;
         fs::write(dir.join("ca.crt"), certificate.pem())?;
         let owner = CertificateFiles { certificate: dir.join("owner.crt"), key: dir.join("owner.key") };
         let authority = Self { dir: dir.to_owned(), issuer: Issuer::new(params, key), owner };
-        authority.issue(OWNER, &CertificateSpec::client(OWNER))?;
+        authority.issue(OWNER, &CertificateSpec::client(OWNER).valid(LONG_VALIDITY))?;
         authority.allow("")?;
         Ok(authority)
     }

@@ -5,6 +5,7 @@ use elastickv_proto::raft_admin_client::RaftAdminClient;
 use elastickv_proto::raw_kv_client::RawKvClient;
 use elastickv_proto::v1::audit_client::AuditClient;
 use elastickv_proto::v1::backup_client::BackupClient;
+use elastickv_proto::v1::certificates_client::CertificatesClient;
 use elastickv_proto::v1::cluster_client::ClusterClient;
 use elastickv_proto::v1::data_client::DataClient;
 use elastickv_proto::v1::dynamodb_client::DynamodbClient;
@@ -58,6 +59,8 @@ calls! {
     delete_lost_rows: ClusterClient(v1::DeleteLostRowsRequest) -> v1::DeleteLostRowsResponse;
     raise_version: ClusterClient(v1::RaiseVersionRequest) -> v1::RaiseVersionResponse;
     inspect: ClusterClient(v1::InspectRequest) -> v1::InspectResponse;
+    get_certificate: CertificatesClient(v1::GetCertificateRequest) -> v1::GetCertificateResponse;
+    install_certificate: CertificatesClient(v1::InstallCertificateRequest) -> v1::InstallCertificateResponse;
     get_activity: MonitoringClient(v1::GetActivityRequest) -> v1::NodeActivity;
     recover: RecoveryClient(v1::RecoverRequest) -> v1::RecoverResponse;
     list_tables: DynamodbClient(v1::ListTablesRequest) -> v1::ListTablesResponse;

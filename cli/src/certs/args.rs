@@ -1,11 +1,12 @@
 //! `elastickv-admin certs …`
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueHint};
 use elastickv_types::{ClusterName, NodeName};
 
-use crate::args::ConsentArgs;
+use crate::args::{ConsentArgs, ExpectArgs, duration};
 
 const LEGEND: &str = "\
 These commands create a certificate authority (CA) and certificates for tests
@@ -69,15 +70,19 @@ Examples:
   elastickv-admin certs access-key orders --dir certs")]
     AccessKey(TokenArgs),
 
-    /// Replace all certificates in the directory of a CA, with the same names and keys
+    /// Renew the certificates of the running nodes, your own, and those in the directory of the CA
     #[command(after_help = "\
-The command also renews the certificates in the node directories of `cluster
-init`. The old certificates stay valid until they expire. To replace a key,
+The names and the keys stay the same, and no private key is sent. The nodes need
+no restart. The old certificates stay valid until they expire. To replace a key,
 create a new certificate instead.
+
+The command needs the role admin. It also works if your own certificate has
+expired. If a node is down, or if its certificate has expired, copy the renewed
+file to it.
 
 Examples:
   elastickv-admin certs renew --dir prod
-  elastickv-admin certs renew --dir certs --days 90")]
+  elastickv-admin certs renew --dir certs --days 90 --local")]
     Renew(RenewArgs),
 }
 
@@ -89,8 +94,14 @@ pub struct RenewArgs {
     /// Days until the new certificates expire
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub days: u32,
+    /// Time until the new certificates expire, such as 12h, in place of --days
+    #[arg(long, value_name = "TIME", value_parser = lifetime, conflicts_with = "days")]
+    pub valid_for: Option<Duration>,
+    /// Renew only the files in the directory, and contact no node
+    #[arg(long)]
+    pub local: bool,
     #[command(flatten)]
-    pub consent: ConsentArgs,
+    pub expect: ExpectArgs,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -161,4 +172,10 @@ pub struct TokenArgs {
     pub dir: PathBuf,
     #[command(flatten)]
     pub consent: ConsentArgs,
+}
+
+fn lifetime(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_secs(10)..=Duration::from_hours(36_500 * 24);
+    let time = duration(text)?;
+    allowed.contains(&time).then_some(time).ok_or_else(|| "it must be between 10s and 36500d".to_owned())
 }

@@ -8,7 +8,7 @@ use elastickv_sys::random::SystemRandom;
 use elastickv_tls::NodeUri;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
+    KeyPair, KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
 };
 
 use super::args::{CaArgs, ClientCertificateArgs, NodeCertificateArgs};
@@ -18,12 +18,12 @@ use crate::error::{CliError, Code};
 use crate::output::amounts::utc;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
-const DAY: Duration = Duration::from_secs(86_400);
+pub(super) const DAY: Duration = Duration::from_secs(86_400);
 /// A certificate becomes valid this long before its creation, because the clocks of other machines may be behind.
 const BACKDATING: Duration = Duration::from_secs(3600);
 
 pub fn authority(args: &CaArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
-    let mut params = params(&args.name, args.days, now_ms);
+    let mut params = params(&args.name, DAY * args.days, now_ms);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate().map_err(creation_error)?;
@@ -39,7 +39,7 @@ pub fn node(
     now_ms: u64,
 ) -> Result<CredentialReport, CliError> {
     let uri = NodeUri { cluster: args.cluster_name.clone(), name: args.name.clone() };
-    let params = node_params(&uri, &args.host, args.days, now_ms)?;
+    let params = node_params(&uri, &args.host, DAY * args.days, now_ms)?;
     let files = Authority::load(&args.dir)?.issue(params, dir, name)?;
     Ok(issued(Credential::Node, args.name.as_str(), files, args.days, now_ms))
 }
@@ -47,10 +47,10 @@ pub fn node(
 pub(super) fn node_params(
     uri: &NodeUri,
     hosts: &[String],
-    days: u32,
+    lifetime: Duration,
     now_ms: u64,
 ) -> Result<CertificateParams, CliError> {
-    let mut params = params(uri.name.as_str(), days, now_ms);
+    let mut params = params(uri.name.as_str(), lifetime, now_ms);
     let text = |text: &str| text.try_into().map_err(creation_error);
     params.subject_alt_names = vec![SanType::URI(text(&uri.to_string())?)];
     for host in hosts {
@@ -64,15 +64,15 @@ pub(super) fn node_params(
     Ok(params)
 }
 
-pub(super) fn client_params(name: &str, days: u32, now_ms: u64) -> CertificateParams {
-    let mut params = params(name, days, now_ms);
+pub(super) fn client_params(name: &str, lifetime: Duration, now_ms: u64) -> CertificateParams {
+    let mut params = params(name, lifetime, now_ms);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     params
 }
 
 pub fn client(args: &ClientCertificateArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
     check_name(&args.name)?;
-    let params = client_params(&args.name, args.days, now_ms);
+    let params = client_params(&args.name, DAY * args.days, now_ms);
     let files = Authority::load(&args.dir)?.issue(params, &args.dir, &args.name)?;
     Ok(CredentialReport {
         access_list: Some("certificates"),
@@ -92,23 +92,23 @@ fn host_name(host: &str) -> Result<&str, CliError> {
     }
 }
 
-fn params(common_name: &str, days: u32, now_ms: u64) -> CertificateParams {
+fn params(common_name: &str, lifetime: Duration, now_ms: u64) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(now_ms);
     params.not_before = now - BACKDATING;
-    params.not_after = now + DAY * days;
+    params.not_after = now + lifetime;
     params.use_authority_key_identifier_extension = true;
     params
 }
 
-pub(super) fn valid_until(days: u32, now_ms: u64) -> u64 {
-    now_ms.saturating_add(elastickv_types::millis(DAY * days))
+pub(super) fn valid_until(lifetime: Duration, now_ms: u64) -> u64 {
+    now_ms.saturating_add(elastickv_types::millis(lifetime))
 }
 
 fn issued(kind: Credential, name: &str, files: Vec<String>, days: u32, now_ms: u64) -> CredentialReport {
-    CredentialReport { valid_until: Some(utc(valid_until(days, now_ms))), ..report(kind, name, files) }
+    CredentialReport { valid_until: Some(utc(valid_until(DAY * days, now_ms))), ..report(kind, name, files) }
 }
 
 pub(super) fn unusable(path: &Path, cause: impl std::fmt::Display) -> CliError {
@@ -120,7 +120,7 @@ pub(super) fn read_text(path: &Path, others: OthersAccess) -> Result<String, Cli
     String::from_utf8(bytes).map_err(|error| unusable(path, error))
 }
 
-pub(super) fn read_key(path: &Path) -> Result<KeyPair, CliError> {
+fn read_key(path: &Path) -> Result<KeyPair, CliError> {
     KeyPair::from_pem(&read_text(path, OthersAccess::Nothing)?).map_err(|error| unusable(path, error))
 }
 
@@ -139,7 +139,7 @@ impl Authority {
     }
 
     /// Returns the certificate as PEM.
-    pub fn sign(&self, mut params: CertificateParams, key: &KeyPair) -> Result<String, CliError> {
+    pub fn sign(&self, mut params: CertificateParams, key: &impl PublicKeyData) -> Result<String, CliError> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // By default, the serial number depends only on the key, so a renewal would repeat it.
         params.serial_number = Some(SystemRandom::shared().bytes16().to_vec().into());

@@ -3,6 +3,7 @@
 pub mod args;
 pub(crate) mod issue;
 mod renew;
+mod renewer;
 pub mod reports;
 
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &CertsCommand) -> Ex
         runner.show(work).await
     };
     match command {
-        CertsCommand::Renew(args) => runner.show(async { renew::run(runner.session, args) }).await,
+        CertsCommand::Renew(args) => runner.show(renew::run(runner, args)).await,
         CertsCommand::Ca(args) => created("CA", &args.dir, &|| issue::authority(args, now_ms)).await,
         CertsCommand::Node(args) => {
             created("certificate", &args.dir, &|| issue::node(args, (&args.dir, args.name.as_str()), now_ms))

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::error::{Blocker, CliError, Code};
 use crate::output::amounts::counted;
 use crate::output::{Cell, Table, Tone};
 use crate::report::Report;
@@ -63,18 +64,53 @@ impl Report for CredentialReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct RenewReport {
     pub valid_until: String,
-    /// The certificates that were replaced.
+    /// The certificate files that were replaced on this machine.
     pub files: Vec<String>,
+    /// Empty if no node was reached.
+    pub nodes: Vec<NodeRenewal>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct NodeRenewal {
+    pub name: String,
+    /// Null if the node uses its new certificate.
+    pub error: Option<String>,
+}
+
+impl RenewReport {
+    /// The error if some nodes keep their certificates.
+    pub fn problem(&self) -> Option<CliError> {
+        let blocker = |node: &NodeRenewal| Some(Blocker::new(&node.name, node.error.as_ref()?));
+        let blockers = Vec::from_iter(self.nodes.iter().filter_map(blocker));
+        let names = Vec::from_iter(blockers.iter().map(|blocker| blocker.member.as_str())).join(", ");
+        let error = CliError::new(
+            Code::CertificateNotInstalled,
+            format!("no new certificate was installed on {names}"),
+        );
+        (!blockers.is_empty()).then(|| error.blocked_by(blockers))
+    }
 }
 
 impl Report for RenewReport {
     const KIND: &'static str = "RenewedCertificates";
 
     fn table(&self) -> Table {
-        Table::new()
-            .line(format!("Renewed {} until {}:", counted(self.files.len() as u64, "certificate"), self.valid_until))
-            .lines(self.files.iter().map(|file| format!("  {file}")))
-            .line("Copy each file to the machine that uses it. The keys are unchanged. A node loads its new certificate without a restart.")
+        let files = counted(self.files.len() as u64, "file");
+        let table = Table::new()
+            .line(format!(
+                "The new certificates are valid until {}. The keys are unchanged.",
+                self.valid_until
+            ))
+            .lines((!self.files.is_empty()).then(|| format!("Replaced {files}:")))
+            .lines(self.files.iter().map(|file| format!("  {file}")));
+        if self.nodes.is_empty() {
+            return table
+                .line("Copy each file to the machine that uses it. A node loads it without a restart.");
+        }
+        table.lines(self.nodes.iter().map(|NodeRenewal { name, error }| match error {
+            None => Cell::new(Tone::Plain, format!("{name} uses its new certificate.")),
+            Some(error) => Cell::new(Tone::Bad, format!("{name}: {error}")),
+        }))
     }
 
     fn short(&self) -> String {

@@ -7,8 +7,9 @@ use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_tls::{Dialer, TlsError};
 use elastickv_types::PeerAddress;
 
-use crate::args::credentials::CredentialArgs;
+use crate::args::credentials::{CredentialArgs, quoted};
 use crate::error::{CliError, Code};
+use crate::local_files;
 
 const MAX_TOKEN_BYTES: u64 = 4096;
 
@@ -16,6 +17,7 @@ const MAX_TOKEN_BYTES: u64 = 4096;
 pub struct ClientCredentials {
     pub loaded: Credentials,
     certificate: Option<PathBuf>,
+    authority: Option<PathBuf>,
 }
 
 impl ClientCredentials {
@@ -53,15 +55,32 @@ impl ClientCredentials {
         let loaded = Credentials::new(dialer, token.as_deref()).map_err(|_| {
             invalid(path.unwrap_or(authority), "it does not contain a valid token".to_owned())
         })?;
-        Ok(Self { loaded, certificate: args.tls_cert.clone() })
+        Ok(Self { loaded, certificate: args.tls_cert.clone(), authority: Some(authority.clone()) })
+    }
+
+    pub fn certificate(&self) -> Option<&Path> {
+        self.certificate.as_deref()
+    }
+
+    /// When the client certificate expires, in Unix milliseconds.
+    pub fn expiry_ms(&self) -> Option<u64> {
+        self.loaded.dialer()?.not_after_ms()
+    }
+
+    /// The advice for a certificate that expires. It names the directory of the CA if the key of the CA is there.
+    pub fn renewal_hint(&self) -> String {
+        let dir = self.authority.as_deref().and_then(Path::parent);
+        match dir.filter(|dir| dir.is_absolute() && local_files::exists(&dir.join("ca.key"))) {
+            Some(dir) => format!("{{cli}} certs renew --dir {}", quoted(&dir.to_string_lossy())),
+            None => Code::CertificateEnds.entry().hint.to_owned(),
+        }
     }
 
     /// Builds the error for an expired client certificate.
     pub fn expired(&self, server: &PeerAddress) -> CliError {
         let file = self.certificate.as_deref().unwrap_or(Path::new("the certificate"));
         let text = format!("{server}: the server refused {}, because it has expired", file.display());
-        CliError::new(Code::TlsFailed, text)
-            .hint("elastickv-admin certs client NAME --dir DIR   # creates a new one; first move the old files away")
+        CliError::new(Code::TlsFailed, text).hint(self.renewal_hint())
     }
 
     pub fn redact_token(&self, text: &str) -> String {

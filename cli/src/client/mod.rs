@@ -152,6 +152,12 @@ impl Session {
         Self { consent, ..self }
     }
 
+    /// A session for the same command, with new connections.
+    pub fn with_credentials(&self, credentials: ClientCredentials) -> Self {
+        let access = ClusterAccess { credentials, ..self.access.clone() };
+        Self::new(access, self.deadlines, None).with_consent(self.consent).with_reason(self.reason.clone())
+    }
+
     pub fn is_dry_run(&self) -> bool {
         self.consent.dry_run
     }

@@ -33,7 +33,14 @@ pub(crate) async fn run(session: &Session, cli: &str) -> CommandResult<DoctorRep
     let mut examination = Examination::default();
     examination.clients = Some(ServiceView::of(&survey.health()));
     let members = "members, leader, majority, lag, disks, clocks, certificates, builds";
-    let findings = reports::of_survey(&survey, session.unix_ms());
+    let mut findings = reports::of_survey(&survey);
+    let own = session.credentials();
+    findings.extend(reports::of_certificates(
+        &survey,
+        own.expiry_ms(),
+        &own.renewal_hint(),
+        session.unix_ms(),
+    ));
     examination
         .examined(members, findings.into_iter().map(|finding| with_addresses(session, &survey, finding)));
     examine_scrub(&survey, &mut examination);

@@ -20,6 +20,7 @@ impl From<ErrorReason> for Code {
             ReservedKey => Code::ReservedKey,
             UnknownGroup => Code::UnknownGroup,
             BadLogLevel => Code::BadLogLevel,
+            CertificateRefused => Code::CertificateNotInstalled,
             BadPolicy => Code::Usage,
             NotReady | KeyNotUnwrapped => Code::NotReady,
             MembershipConflict | ChangeRefused | MembershipChanged => Code::MembershipConflict,

@@ -93,6 +93,9 @@ impl Listener {
         };
         match result {
             Some(Ok((stream, info))) => {
+                if let Some((files, presented)) = self.certificates.as_ref().zip(info.certificate.as_ref()) {
+                    files.client_expiries().record(&presented.names);
+                }
                 let permit = match info.certificate {
                     Some(_) => self.limit.acquire()?,
                     None => self.limit.acquire_without_certificate()?,

@@ -89,6 +89,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("elastickv.v1.Cluster", AccessClass::Read, "Digest"),
     ("elastickv.v1.Cluster", AccessClass::Operate, "Snapshot Drain Undrain SetLogLevel Inspect"),
     ("elastickv.v1.Cluster", AccessClass::Admin, "RaiseVersion AcceptClocks DeleteLostRows"),
+    ("elastickv.v1.Certificates", AccessClass::Admin, "GetCertificate InstallCertificate"),
     (
         "elastickv.v1.Peer",
         AccessClass::Peer,
@@ -152,6 +153,7 @@ const JOURNALED: &[(&str, &str)] = &[
     ("elastickv.v1.Users", "ChangeUser"),
     ("elastickv.v1.Sharing", "ChangeSharing"),
     ("elastickv.v1.Audit", "ConfigureJournal"),
+    ("elastickv.v1.Certificates", "InstallCertificate"),
 ];
 
 /// What the journal has of the accepted calls of an RPC. It summarizes the refusals of all RPCs.

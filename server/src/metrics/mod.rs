@@ -31,6 +31,7 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
         MetricsPage { registry: Registry::with_prefix("elastickv"), group, by_group, counters_by_group };
     page.read_node(node);
     node.hosting.replicas().iter().for_each(|replica| page.read_group(&replica.group));
+    page.read_certificates(node);
     page.read_health(node);
     page.read_memory(node);
     page.read_workers(node);
@@ -181,6 +182,25 @@ impl MetricsPage {
             "balancer_failures",
             "Failed attempts of the balancer since the start",
             balancer.failed_tasks,
+        );
+    }
+
+    fn read_certificates(&mut self, node: &Node) {
+        let certificates = node.authorizer.certificates();
+        let authority_ms = certificates.as_ref().and_then(|files| files.expiries().authority_ms);
+        let help = "When the first CA of this node expires, in Unix seconds; 0 without a certificate";
+        self.gauge("ca_expires_unix_seconds", help, authority_ms.unwrap_or(0) / 1000);
+
+        let mut clients = certificates.map(|files| files.client_expiries().all()).unwrap_or_default();
+        let authorizer = &node.authorizer;
+        clients.retain(|name, _| {
+            authorizer.file_lists(name) || authorizer.users().by_certificate(name).is_some()
+        });
+        self.family(
+            "client_certificate_expires_unix_seconds",
+            "When the newest certificate expires that a client has presented to this node, in Unix seconds",
+            "client",
+            clients.into_iter().map(|(name, ms)| (name, ms / 1000)),
         );
     }
 

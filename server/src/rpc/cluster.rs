@@ -12,6 +12,7 @@ use elastickv_proto::v1::cluster_server::Cluster;
 use elastickv_store::CallEffect;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerStatus;
+use elastickv_tls::Expiries;
 use elastickv_txn::DigestPosition;
 use elastickv_types::{ErrorReason, GroupId, LogIndex, Timestamp};
 use futures_util::future::join_all;
@@ -215,7 +216,12 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
         failed_replicas: node.hosting.problems().into_iter().map(failed_replica).collect(),
         founding: None,
         removed_node_ids: removed_nodes(node.control_group()),
+        certificate_expiries: node.authorizer.certificates().map(|files| expiries(files.expiries())),
     }
+}
+
+fn expiries(Expiries { node_ms, client_ports_ms, authority_ms }: Expiries) -> v1::CertificateExpiries {
+    v1::CertificateExpiries { node_ms, client_ports_ms, authority_ms }
 }
 
 fn failed_replica(ReplicaProblem { group, reason, .. }: ReplicaProblem) -> v1::FailedReplica {

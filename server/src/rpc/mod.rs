@@ -3,6 +3,7 @@
 mod admin;
 mod audit;
 mod backup;
+mod certificates;
 mod changes;
 mod cluster;
 pub mod data;
@@ -48,6 +49,7 @@ use elastickv_proto::raw_kv_server::RawKvServer;
 use elastickv_proto::transactional_kv_server::TransactionalKvServer;
 use elastickv_proto::v1::audit_server::AuditServer;
 use elastickv_proto::v1::backup_server::BackupServer;
+use elastickv_proto::v1::certificates_server::CertificatesServer;
 use elastickv_proto::v1::cluster_server::ClusterServer;
 use elastickv_proto::v1::encryption_server::EncryptionServer;
 use elastickv_proto::v1::jobs_server::JobsServer;
@@ -112,6 +114,7 @@ pub fn start_services(
         .with(large!(UsersServer::from_arc(node.clone())))
         .with(large!(AuditServer::new(audit::AuditService::start(node))))
         .with(AdminServer::from_arc(node.clone()))
+        .with(CertificatesServer::from_arc(node.clone()))
         .with(MonitoringServer::from_arc(node.clone()))
         .with(DistributionServer::from_arc(node.clone()))
         .with(large!(RangesServer::from_arc(node.clone())))

@@ -1,6 +1,4 @@
-//! Findings about members: missing answers, lag, disk space, clocks, certificates and background workers.
-
-use std::time::Duration;
+//! Findings about members: missing answers, lag, disk space, clocks and background workers.
 
 use elastickv_health::Health;
 
@@ -9,14 +7,12 @@ use crate::client::outage::{advice_for_silent, control_outage, failing_groups};
 use crate::client::{FailingWorker, Survey, SurveyedMember, no_leader};
 use crate::cluster::reports::{clock_warnings, status_warnings};
 use crate::error::Code;
-use crate::output::amounts::{counted, duration_text};
+use crate::output::amounts::counted;
 
 /// Beyond this clock difference, the preflight checks fail.
 const FAULT_SKEW_MS: u64 = 10_000;
-/// Certificates that expire within this time should be replaced.
-const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 
-pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
+pub fn of_survey(survey: &Survey) -> Vec<Finding> {
     let health = survey.health();
     // The check of the backups has better advice about a restore or a recovery.
     let findings = status_warnings(survey)
@@ -32,7 +28,6 @@ pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
     found.extend(survey.members.iter().filter_map(differing_replicas));
     found.extend(survey.members.iter().filter_map(lost_log_lines));
     found.extend(health.critical_zone.clone().map(critical_zone));
-    found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
     found.extend(survey.members.iter().flat_map(failing_workers));
     found.extend(spare_voters(survey, &health));
     found
@@ -143,22 +138,6 @@ fn with_advice(survey: &Survey, health: &Health, finding: Finding) -> Finding {
     }
 }
 
-fn certificate(member: &SurveyedMember, now_ms: u64) -> Option<Finding> {
-    let name = &member.entry.name;
-    let ends = member.facts()?.certificate_ends_ms?;
-    let left = Duration::from_millis(ends.saturating_sub(now_ms));
-    if left > CERTIFICATE_WARNING_PERIOD {
-        return None;
-    }
-    let (text, severity) = match left.is_zero() {
-        true => (format!("{name}'s certificate has expired"), Severity::Fault),
-        false => (format!("{name}'s certificate expires in {}", duration_text(left)), Severity::Warning),
-    };
-    let issue =
-        format!("{{cli}} certs node {name} --help   # replace the file in tls-cert or client-tls-cert");
-    Some(Finding::new(Code::CertificateEnds, name, text).with_severity(severity).with_try(issue))
-}
-
 /// Warns if the loss of one more voter would stop all writes.
 fn spare_voters(survey: &Survey, health: &Health) -> Option<Finding> {
     let (answering, voters) = (survey.voters_answering(), survey.voters());
@@ -203,7 +182,6 @@ mod tests {
     use crate::client::{NodeDescription, NodeReply, RpcFailure};
 
     const NOW: u64 = 1_800_000_000_000;
-    const DAY: u64 = 86_400_000;
 
     /// The findings in a cluster of three healthy members, after `change` has modified n3.
     fn found(change: impl FnOnce(&mut NodeDescription)) -> Vec<(Severity, Code)> {
@@ -212,7 +190,7 @@ mod tests {
         // The operator's own clock is an hour behind.
         let received_ms = NOW - 3_600_000;
         let answer = |(node, n)| NodeReply { received_ms, ..reply(&format!("10.0.0.1{n}:50051"), node) };
-        let findings = of_survey(&Survey::of(nodes.into_iter().zip(1..=3).map(answer).collect()), NOW);
+        let findings = of_survey(&Survey::of(nodes.into_iter().zip(1..=3).map(answer).collect()));
         let is_expected = |it: &Finding| it.subject == "n3" || it.code == Code::ClusterTimeWrong;
         assert!(findings.iter().all(is_expected), "{findings:?}");
         findings.iter().map(|finding| (finding.severity, finding.code)).collect()
@@ -227,7 +205,7 @@ mod tests {
             let silent = |at| NodeReply { answer: Err(failure(at)), ..reply(at, None) };
             let replies =
                 vec![silent("10.0.0.11:50051"), silent("10.0.0.12:50051"), reply("10.0.0.13:50051", n3)];
-            let findings = of_survey(&Survey::of(replies), NOW);
+            let findings = of_survey(&Survey::of(replies));
             let names_recovery = findings.iter().any(|finding| finding.r#try.contains("recover"));
             assert_eq!(names_recovery, !hears_leader, "{findings:?}");
             findings[0].code
@@ -261,11 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_expiring_certificates_rejected_files_and_drained_members() {
-        let ends = |at| found(|n3| n3.certificate_ends_ms = Some(at));
-        assert!(ends(NOW + 15 * DAY).is_empty());
-        assert_eq!(ends(NOW + DAY), [(Warning, Code::CertificateEnds)]);
-        assert_eq!(ends(NOW - 1), [(Fault, Code::CertificateEnds)]);
+    fn reports_rejected_files_and_drained_members() {
         assert_eq!(found(|n3| n3.rejected_files = vec!["access file"]), [(Fault, Code::FilesRejected)]);
         assert_eq!(found(|n3| (n3.draining, n3.ready) = (true, false)), [(Note, Code::MemberNotReady)]);
     }

@@ -5,6 +5,7 @@
 //! different: skipping them causes no warning.
 
 mod causes;
+mod certificates;
 mod disks;
 mod finding;
 mod jobs;
@@ -25,6 +26,7 @@ use crate::output::{Cell, Table, Tone};
 use crate::report::Report;
 use crate::report::service::ServiceView;
 
+pub use certificates::of_certificates;
 pub use jobs::{of_backups, of_goal, of_job, of_operation};
 pub use keys::{of_encryption, of_gate};
 pub use members::of_survey;

@@ -117,4 +117,14 @@ super::entries! {
                 since its election serves no reads either. Start the missing voter, or free disk space. The group \
                 then continues by itself. `cluster remove` and `cluster recover` do not help.",
     }
+    CertificateNotInstalled 1016 Partial {
+        title: "some nodes keep their old certificate",
+        state: "the listed files and the other nodes have new certificates",
+        hint: "if another tool manages the certificate of a node, renew it there; otherwise, remove the cause and run the command again",
+        story: "A node does not replace a certificate file that is a symbolic link, is read-only, or belongs to another \
+                user. Such a file usually belongs to a tool like cert-manager, which would overwrite it again. The \
+                command also skips a certificate from another CA. A node that is down, or whose certificate has \
+                expired, needs the file: copy the renewed nodes/NAME/node.crt or NAME.crt to the path in its setting \
+                tls-cert. A running node loads it within three seconds.",
+    }
 }

@@ -54,11 +54,12 @@ super::entries! {
                 preflight checks of encryption operations fail.",
     }
     CertificateEnds 2012 Warnings {
-        title: "the certificate of a node expires soon",
+        title: "a certificate expires soon",
         state: "once the certificate has expired, clients and members reject the node",
-        hint: "create a new certificate and move it to the path of the old one; no restart is needed",
-        story: "Nodes check their certificate files every second, and load new certificates without a restart. \
-                If the client ports have their own certificate, this finding is about the one that expires first.",
+        hint: "{cli} certs renew --dir DIR   # the directory of the CA",
+        story: "`doctor` checks the certificates of the nodes and of their client ports, your own certificate, and the \
+                CAs. `certs renew` renews those of the nodes and your own, without a restart. If another tool issues \
+                a certificate, renew it there. The nodes load changed files within three seconds.",
     }
     JobStands 2013 Warnings {
         title: "a job, such as a rewrite, is paused or waiting",

@@ -75,7 +75,7 @@ codes! {
     }
     connecting {
         CannotConnect NoLeader NoQuorum NotReady NotElastickv NoAnswer OutcomeUnknown Busy LeaderMoved
-        MemberUnreachable Partial ServerFault TlsFailed NoCommit
+        MemberUnreachable Partial ServerFault TlsFailed NoCommit CertificateNotInstalled
     }
     permission {
         Unauthenticated NotPermitted BadCredentials CredentialExists UnknownUser UserExists BadGrant LastAdministrator

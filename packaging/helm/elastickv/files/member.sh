@@ -45,7 +45,8 @@ choose_name() {
     touch $node/is-new
 }
 
-copy_if_changed() { cmp -s "$1" "$2" || { cp "$1" "$2.new" && mv -f "$2.new" "$2"; }; }
+# The copies are read-only, so that the server does not install a certificate that this script would overwrite.
+copy_if_changed() { cmp -s "$1" "$2" || { cp -f "$1" "$2.new" && chmod a-w "$2.new" && mv -f "$2.new" "$2"; }; }
 
 copy_certificates() {
     copy_if_changed "/certificates/$name.crt" $node/node.crt &&

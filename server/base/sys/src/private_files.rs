@@ -1,14 +1,13 @@
 //! Reads and creates files with secrets or other sensitive content.
 //!
-//! Before a file is read, its type, owner and mode are checked. A new file is created atomically, and never replaces an
-//! existing file.
+//! Before a file is read, its type, owner and mode are checked. A file is created or replaced atomically.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-use rustix::fs::{CWD, OFlags, RenameFlags};
+use rustix::fs::{Access, CWD, OFlags, RenameFlags};
 
 use crate::random::SystemRandom;
 
@@ -114,6 +113,7 @@ const GROUP_AND_OTHERS: u32 = 0o077;
 /// the group to pass secrets to non-root processes.
 const FORBIDDEN_FOR_ROOT_FILES: u32 = 0o027;
 const WRITABLE_BY_OTHERS: u32 = 0o022;
+const WRITABLE_BY_OWNER: u32 = 0o200;
 const ROOT: u32 = 0;
 
 /// Reads a small file. Fails if another user could have modified the file. For a secret, this function also fails if
@@ -167,19 +167,49 @@ pub fn create_for(path: &Path, others: OthersAccess, bytes: &[u8]) -> io::Result
         OthersAccess::Nothing => 0o600,
         OthersAccess::Read | OthersAccess::ReadAnyOwner => 0o644,
     };
-    let dir = path.parent().ok_or_else(|| io::Error::other("the path has no parent directory"))?;
+    write_atomically(path, mode, bytes, RenameFlags::NOREPLACE)
+}
+
+/// Fails if a file seems to belong to another tool, or if this process cannot replace it. The error says why.
+pub fn check_replaceable(path: &Path) -> io::Result<()> {
+    let metadata = fs::symlink_metadata(path)?;
+    let obstacle = if metadata.is_symlink() {
+        "it is a symbolic link"
+    } else if metadata.uid() != effective_user() {
+        "it belongs to another user"
+    } else if metadata.mode() & WRITABLE_BY_OWNER == 0 {
+        "it is read-only"
+    } else if rustix::fs::access(directory_of(path), Access::WRITE_OK).is_err() {
+        "its directory is read-only"
+    } else {
+        return Ok(());
+    };
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, obstacle))
+}
+
+/// Replaces a file that passes [`check_replaceable`]. After a crash, the file has either its old or its new content.
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    check_replaceable(path)?;
+    write_atomically(path, fs::metadata(path)?.mode() & 0o777, bytes, RenameFlags::empty())
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn write_atomically(path: &Path, mode: u32, bytes: &[u8], flags: RenameFlags) -> io::Result<()> {
     let temporary =
         path.with_added_extension(format!("{}.tmp", hex::encode(SystemRandom::shared().bytes16())));
     let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
     let created = file
         .write_all_at(bytes, 0)
         .and_then(|()| file.sync_all())
-        .and_then(|()| Ok(rustix::fs::renameat_with(CWD, &temporary, CWD, path, RenameFlags::NOREPLACE)?));
+        .and_then(|()| Ok(rustix::fs::renameat_with(CWD, &temporary, CWD, path, flags)?));
     if created.is_err() {
         let _ = fs::remove_file(&temporary);
     }
     created?;
-    fs::File::open(dir)?.sync_all()
+    fs::File::open(directory_of(path))?.sync_all()
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::names::first_expiry_ms;
 use crate::{ReloadingCertificates, TlsError, pem_files};
 
 /// The reason why the server rejected this client. It is empty if there was no rejection.
@@ -161,6 +162,7 @@ pub struct Dialer {
     config: Arc<ClientConfig>,
     /// The name that the server's certificate must contain. `None` means the host name.
     server_name: Option<ServerName<'static>>,
+    not_after_ms: Option<u64>,
 }
 
 impl Dialer {
@@ -174,11 +176,13 @@ impl Dialer {
             .with_safe_default_protocol_versions()
             .map_err(TlsError::setup)?
             .with_root_certificates(roots);
+        let mut not_after_ms = None;
         let mut config = match own {
             None => builder.with_no_client_auth(),
             Some((certificate, key)) => {
                 let chain =
                     pem_files::certificates(certificate, &pem_files::read(certificate, OthersAccess::Read)?)?;
+                not_after_ms = first_expiry_ms(chain.iter());
                 let private = zeroize::Zeroizing::new(pem_files::read(key, OthersAccess::Nothing)?);
                 let private = pem_files::key(key, &private)?;
                 let config = builder.with_client_auth_cert(chain, private);
@@ -188,7 +192,12 @@ impl Dialer {
         config.alpn_protocols = vec![b"h2".to_vec()];
         config.resumption = Resumption::disabled();
         let server_name = server_name.map(parse_server_name).transpose()?;
-        Ok(Self { config: Arc::new(config), server_name })
+        Ok(Self { config: Arc::new(config), server_name, not_after_ms })
+    }
+
+    /// When the client certificate expires, in Unix milliseconds.
+    pub fn not_after_ms(&self) -> Option<u64> {
+        self.not_after_ms
     }
 
     /// Connects to the host and port of a URI.

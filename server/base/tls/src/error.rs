@@ -13,6 +13,10 @@ pub enum TlsError {
     Certificate { path: PathBuf, reason: String },
     #[error("{} and {} do not match: {reason}", certificate.display(), key.display())]
     KeyMismatch { certificate: PathBuf, key: PathBuf, reason: String },
+    #[error("cannot replace {}, which may belong to another tool: {cause}", path.display())]
+    NotReplaceable { path: PathBuf, cause: io::Error },
+    #[error("the other TLS files of the node have changed, and it has not loaded them")]
+    FilesChanged,
     #[error("{name:?} is not a valid server name")]
     ServerName { name: String },
     #[error("cannot set up TLS: {0}")]

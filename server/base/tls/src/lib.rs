@@ -11,6 +11,7 @@
 //!
 //! This crate only authenticates. Roles and permissions are checked elsewhere.
 
+mod client_expiries;
 mod connect;
 mod error;
 mod names;
@@ -19,6 +20,7 @@ mod pem_files;
 mod presented_certificate;
 mod reload;
 
+pub use client_expiries::ClientExpiries;
 pub use connect::{
     Dialer, HandshakeRejection, NodeDialer, RejectionAwareStream, TLS_REQUIRED, dial_plaintext,
     is_handshake_error,
@@ -27,5 +29,5 @@ pub use error::TlsError;
 pub use names::{CertificateNames, NodeUri};
 pub use pem_files::CertificatePaths;
 pub use presented_certificate::PresentedCertificate;
-pub use reload::{ReloadResult, ReloadingCertificates};
+pub use reload::{Expiries, ReloadResult, ReloadingCertificates};
 pub use rustls::ServerConfig;

@@ -2,6 +2,7 @@
 
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{ClusterName, NodeName};
+use rustls::pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -45,13 +46,22 @@ impl CertificateNames {
     /// Parses a certificate. Ambiguous names are an error.
     pub fn read(der: &[u8]) -> Result<Self, String> {
         let (_, certificate) = X509Certificate::from_der(der).map_err(|error| error.to_string())?;
-        let not_after = certificate.validity().not_after.timestamp();
         Ok(Self {
             node: node(&certificate)?,
             common: common(&certificate)?,
-            not_after_ms: u64::try_from(not_after).unwrap_or(0).saturating_mul(1000),
+            not_after_ms: not_after_ms(&certificate),
         })
     }
+}
+
+/// When the first of some certificates expires. Ignores those that cannot be parsed.
+pub(crate) fn first_expiry_ms<'a>(certificates: impl Iterator<Item = &'a CertificateDer<'a>>) -> Option<u64> {
+    let parsed = certificates.filter_map(|der| X509Certificate::from_der(der).ok());
+    parsed.map(|(_, certificate)| not_after_ms(&certificate)).min()
+}
+
+fn not_after_ms(certificate: &X509Certificate<'_>) -> u64 {
+    u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0).saturating_mul(1000)
 }
 
 fn node(certificate: &X509Certificate<'_>) -> Result<Option<NodeUri>, String> {

@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 
 use crate::TlsError;
 
-const MAX_FILE_BYTES: u64 = 1 << 20;
+pub(crate) const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The paths of the PEM files. If the certificate file contains a chain, the node's own certificate must come first.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,12 +7,15 @@
 //!
 //! A partly written file, such as a truncated list of authorities, may look valid. Therefore new files are used only
 //! after two consecutive checks have found the same content.
+//!
+//! The node can also install a renewed certificate itself (ADR 120). It keeps its key, so one rename is the whole change.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use elastickv_sys::private_files;
 use elastickv_types::{ClusterName, NodeName};
 use parking_lot::Mutex;
 use rustls::client::Resumption;
@@ -23,9 +26,10 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+use crate::names::first_expiry_ms;
 use crate::node_verifier::NodeVerifier;
 use crate::pem_files::{self, PemContents};
-use crate::{CertificateNames, CertificatePaths, NodeUri, TlsError};
+use crate::{CertificateNames, CertificatePaths, ClientExpiries, NodeUri, TlsError};
 
 /// The result of checking the files for changes.
 #[derive(Debug)]
@@ -34,6 +38,16 @@ pub enum ReloadResult {
     Replaced,
     /// The new files are invalid, and the old ones stay in use. Reported once per change.
     Rejected(TlsError),
+}
+
+/// When the certificates in use expire, in Unix milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Expiries {
+    pub node_ms: u64,
+    /// `None` if the client ports present the certificate of the node.
+    pub client_ports_ms: Option<u64>,
+    /// The first of the trusted authorities and of the node's intermediates.
+    pub authority_ms: Option<u64>,
 }
 
 /// Everything derived from one version of the files.
@@ -51,6 +65,7 @@ struct LoadedFiles {
     not_after_ms: u64,
     /// Equals `not_after_ms` unless the client ports have their own certificate.
     client_ports_not_after_ms: u64,
+    authority_not_after_ms: Option<u64>,
     /// Increases with each replacement.
     generation: u64,
 }
@@ -65,6 +80,9 @@ pub struct ReloadingCertificates {
     rejected: Mutex<Option<Option<PemContents>>>,
     /// New content that has been seen once. It is used only if the next check finds it again.
     candidate: Mutex<Option<PemContents>>,
+    /// Held while the files are checked or changed, so that older content never replaces newer content.
+    changing: Mutex<()>,
+    clients: ClientExpiries,
 }
 
 impl ReloadingCertificates {
@@ -75,7 +93,16 @@ impl ReloadingCertificates {
         let me = NodeUri { cluster: cluster_of(&paths.certificate, &contents.certificate)?, name: me };
         let loaded = LoadedFiles::validate(contents, &paths, &me, &provider, now_ms, 0)?;
         let loaded = ArcSwap::from_pointee(loaded);
-        Ok(Self { paths, me, provider, loaded, rejected: Mutex::default(), candidate: Mutex::default() })
+        Ok(Self {
+            paths,
+            me,
+            provider,
+            loaded,
+            rejected: Mutex::default(),
+            candidate: Mutex::default(),
+            changing: Mutex::default(),
+            clients: ClientExpiries::default(),
+        })
     }
 
     /// The URI in the certificate of this node.
@@ -85,6 +112,7 @@ impl ReloadingCertificates {
 
     /// Checks the files for changes.
     pub fn reload(&self, now_ms: u64) -> ReloadResult {
+        let _changing = self.changing.lock();
         let current = self.loaded.load_full();
         let (contents, validated) = match PemContents::read(&self.paths) {
             Ok(contents) if contents == current.contents => {
@@ -123,6 +151,47 @@ impl ReloadingCertificates {
         }
     }
 
+    /// The certificate of this node in DER format, without its intermediates.
+    pub fn own_certificate(&self) -> Vec<u8> {
+        self.loaded.load().chain.first().map(|own| own.to_vec()).unwrap_or_default()
+    }
+
+    /// Fails if the certificate file belongs to another tool. Blocks the thread.
+    pub fn check_replaceable(&self) -> Result<(), TlsError> {
+        private_files::check_replaceable(&self.paths.certificate).map_err(|cause| self.not_replaceable(cause))
+    }
+
+    fn not_replaceable(&self, cause: std::io::Error) -> TlsError {
+        TlsError::NotReplaceable { path: self.paths.certificate.clone(), cause }
+    }
+
+    /// Replaces the certificate file, and uses it at once. The certificate must pass all checks of a reload, with the
+    /// current key and authorities. Blocks the thread.
+    pub fn install(&self, pem: Vec<u8>, now_ms: u64) -> Result<(), TlsError> {
+        let Self { paths, me, provider, .. } = self;
+        if pem.len() as u64 > pem_files::MAX_FILE_BYTES {
+            return Err(TlsError::certificate(&paths.certificate, "it is too long"));
+        }
+        let _changing = self.changing.lock();
+        let current = self.loaded.load_full();
+        let contents = PemContents { certificate: pem, ..current.contents.clone() };
+        let loaded = LoadedFiles::validate(contents, paths, me, provider, now_ms, current.generation + 1)?;
+        // The next start uses the files on disk, so they must be the ones that were validated.
+        let mut on_disk = PemContents::read(paths)?;
+        let old = std::mem::replace(&mut on_disk.certificate, loaded.contents.certificate.clone());
+        if on_disk != loaded.contents {
+            return Err(TlsError::FilesChanged);
+        }
+        // The command may have written the file already, if it shares a directory with the node.
+        if old != on_disk.certificate {
+            private_files::replace(&paths.certificate, &on_disk.certificate)
+                .map_err(|cause| self.not_replaceable(cause))?;
+        }
+        self.loaded.store(Arc::new(loaded));
+        *self.rejected.lock() = None;
+        Ok(())
+    }
+
     /// Whether the files on disk are invalid and differ from the files in use.
     pub fn has_rejected_files(&self) -> bool {
         self.rejected.lock().is_some()
@@ -143,6 +212,19 @@ impl ReloadingCertificates {
     pub fn not_after_ms(&self) -> u64 {
         let loaded = self.loaded.load();
         loaded.not_after_ms.min(loaded.client_ports_not_after_ms)
+    }
+
+    pub fn expiries(&self) -> Expiries {
+        let loaded = self.loaded.load();
+        Expiries {
+            node_ms: loaded.not_after_ms,
+            client_ports_ms: self.paths.client_ports.is_some().then_some(loaded.client_ports_not_after_ms),
+            authority_ms: loaded.authority_not_after_ms,
+        }
+    }
+
+    pub fn client_expiries(&self) -> &ClientExpiries {
+        &self.clients
     }
 
     /// The version of the files in use. Existing connections may have been made with an earlier version.
@@ -237,7 +319,9 @@ impl LoadedFiles {
             }
             None => node.clone(),
         };
+        let authorities = pem_files::certificates(&paths.authority, &contents.authority)?;
         Ok(Self {
+            authority_not_after_ms: first_expiry_ms(authorities.iter().chain(intermediates)),
             grpc: node.config(clients.clone(), &[b"h2"])?,
             http: node.config(clients.clone(), &[b"http/1.1"])?,
             redis: client_ports.config(clients.clone(), &[])?,

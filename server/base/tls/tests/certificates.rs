@@ -47,11 +47,19 @@ fn authority() -> Authority {
 
 /// Issues a certificate with these URIs and key usages.
 fn issue(authority: &Authority, uris: &[&str], uses: &[ExtendedKeyUsagePurpose]) -> (String, String) {
-    let key = KeyPair::generate().unwrap();
+    issue_for(&KeyPair::generate().unwrap(), authority, uris, uses)
+}
+
+fn issue_for(
+    key: &KeyPair,
+    authority: &Authority,
+    uris: &[&str],
+    uses: &[ExtendedKeyUsagePurpose],
+) -> (String, String) {
     let mut params = params("some one");
     params.subject_alt_names = uris.iter().map(|uri| SanType::URI((*uri).try_into().unwrap())).collect();
     params.extended_key_usages = uses.to_vec();
-    (params.signed_by(&key, &authority.issuer).unwrap().pem(), key.serialize_pem())
+    (params.signed_by(key, &authority.issuer).unwrap().pem(), key.serialize_pem())
 }
 
 const BOTH: [ExtendedKeyUsagePurpose; 2] =
@@ -200,6 +208,65 @@ fn presented_certificates_are_refused_once_their_authority_is_removed() {
     assert!(matches!(replace(&files.authority, &other.pem), ReloadResult::Replaced));
     assert!(!before.is_accepted_by(&certificates, NOW * 1000), "its authority was removed");
     assert!(after.is_accepted_by(&certificates, NOW * 1000));
+}
+
+#[test]
+fn a_node_installs_only_a_certificate_for_its_name_key_and_authority() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ours, theirs) = (authority(), authority());
+    let first = node(&ours, "n1");
+    let files = sources(dir.path(), &ours, &first);
+    let certificates = load(files.clone(), NOW).unwrap();
+    let key = KeyPair::from_pem(&first.1).unwrap();
+    let renew = |authority, name| issue_for(&key, authority, &[&format!("elastickv:node:{name}")], &BOTH).0;
+    let install = |pem: &str| certificates.install(pem.into(), NOW * 1000);
+    let renewed = renew(&ours, "demo/n1");
+    for refused in [
+        renew(&theirs, "demo/n1"),
+        renew(&ours, "demo/n2"),
+        renew(&ours, "other/n1"),
+        node(&ours, "n1").0,
+        renewed.clone() + &"\n".repeat(1 << 20),
+        String::new(),
+    ] {
+        assert!(install(&refused).is_err());
+    }
+    assert!(certificates.install(renewed.clone().into(), (NOW + HOUR + 1) * 1000).is_err());
+
+    // An operator has begun to replace the key. The renewed certificate would not match it at the next start.
+    put(&files.key, &node(&ours, "n1").1);
+    assert!(matches!(install(&renewed), Err(TlsError::FilesChanged)));
+    put(&files.key, &first.1);
+    assert_eq!(fs::read_to_string(&files.certificate).unwrap(), first.0);
+    assert_eq!(certificates.generation(), 0);
+
+    install(&renewed).unwrap();
+    assert_eq!(certificates.generation(), 1);
+    assert_eq!(fs::read_to_string(&files.key).unwrap(), first.1);
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 3);
+    let expected = CertificateDer::from_pem_slice(renewed.as_bytes()).unwrap().to_vec();
+    assert_eq!(certificates.own_certificate(), expected);
+    assert_eq!(load(files, NOW).unwrap().own_certificate(), expected);
+}
+
+#[test]
+fn a_node_leaves_the_files_of_other_tools_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let ours = authority();
+    let first = node(&ours, "n1");
+    let files = sources(dir.path(), &ours, &first);
+    let certificates = load(files.clone(), NOW).unwrap();
+    let (renewed, _) =
+        issue_for(&KeyPair::from_pem(&first.1).unwrap(), &ours, &["elastickv:node:demo/n1"], &BOTH);
+    let refusal = || certificates.install(renewed.clone().into(), NOW * 1000).unwrap_err().to_string();
+
+    fs::set_permissions(&files.certificate, fs::Permissions::from_mode(0o400)).unwrap();
+    assert!(refusal().ends_with("it is read-only"));
+    let mounted = dir.path().join("mounted.crt");
+    fs::rename(&files.certificate, &mounted).unwrap();
+    std::os::unix::fs::symlink(&mounted, &files.certificate).unwrap();
+    assert!(refusal().ends_with("it is a symbolic link"));
+    assert_eq!(fs::read_to_string(&files.certificate).unwrap(), first.0);
 }
 
 #[test]

@@ -47,6 +47,7 @@ reasons! {
     BootstrappedOtherwise,
     Busy,
     CatalogChanged,
+    CertificateRefused,
     ChangeInProgress,
     ChangeRefused,
     ClockStepRefused,

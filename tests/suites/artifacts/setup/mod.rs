@@ -3,6 +3,7 @@
 mod account;
 mod clients;
 mod prometheus;
+mod renewal;
 mod users;
 
 use std::ffi::OsString;
@@ -203,7 +204,7 @@ async fn a_new_cluster_gets_users_nodes_and_new_certificates() -> Result<()> {
     trial.operator.record(&format!("{line} --timeout 60s"), 0)?;
 
     trial.operator.record("certs renew --dir trial --days 400", 0)?;
-    let has_reloaded = |node: &Process| node.log().contains("loaded new certificates");
+    let has_reloaded = |node: &Process| node.log().contains("installed a new certificate");
     wait::until_true("the new certificates", TIMEOUT, async || trial.nodes.iter().all(has_reloaded)).await?;
     trial.operator.run_successfully("kv put colour blue")?;
     trial.operator.compare_with_golden()?;

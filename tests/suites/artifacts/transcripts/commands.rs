@@ -218,7 +218,6 @@ async fn rewrite_commands(operator: &mut Operator) -> Result<()> {
 
 fn diagnostic_commands(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-2012", "doctor", 0)?;
-    operator.advice("EK-2012").shows("--host");
     operator.record("cluster log-level", 0)?;
     // The text depends on the timing. cli/tests/golden has an example.
     operator.record_json("cluster activity", 0)?;

@@ -146,10 +146,8 @@ fn expired_certificate(operator: &mut Operator, cluster: &Cluster, expired: &Cer
     fs::copy(&expired.certificate, &pair.certificate)?;
     fs::copy(&expired.key, &pair.key)?;
     let line = format!("{} --deadline 3s cluster status", tls_flags(cluster.authority()?, &pair));
-    let advice = operator.advice("EK-1014").printed_by(&line);
-    fs::remove_file(&pair.certificate)?;
-    fs::remove_file(&pair.key)?;
-    advice.with("NAME", "owner").with("DIR", "renewed").resolves();
+    // The later transcripts show the short certificates of the nodes.
+    operator.advice("EK-1014").printed_by(&line).with("DIR", "renewed --local").resolves();
     Ok(())
 }
 
