@@ -144,6 +144,8 @@ kinds! {
     tools::reports::SchemasReport,
     encryption::reports::ResyncReport,
     support_bundle::reports::SupportReport,
+    users::issuers::reports::IssuerChangeReport,
+    users::issuers::reports::IssuersReport,
     users::reports::UserReport,
     users::reports::UserChangeReport,
     users::reports::UsersReport,

@@ -123,6 +123,12 @@ groups:
         annotations:
           summary: "a CA that {{ $labels.instance }} trusts expires in less than 90 days"
           action: "Add a new CA to tls-ca on all nodes and clients, replace all certificates, then remove the old CA"
+      - alert: ElastickvCredentialExpiresSoon
+        expr: (elastickv_credential_expires_unix_seconds > 0) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "a token or an access key that {{ $labels.instance }} accepts expires in less than 14 days"
+          action: "See which one, with the role admin: elastickv-admin doctor"
       - alert: ElastickvAccessFilesRefused
         expr: elastickv_access_file_refused == 1 or elastickv_certificates_refused == 1
         for: 5m

@@ -34,6 +34,7 @@ mod peers;
 mod keys;
 
 mod hosting;
+mod issuer_keys;
 mod lost_rows;
 mod quotas;
 

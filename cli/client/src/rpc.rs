@@ -81,6 +81,9 @@ calls! {
     verify_journal: AuditClient(v1::VerifyJournalRequest) -> Streaming<v1::JournalVerification>;
     get_journal_status: AuditClient(v1::GetJournalStatusRequest) -> v1::JournalStatus;
     configure_journal: AuditClient(v1::ConfigureJournalRequest) -> v1::ConfigureJournalResponse;
+    list_expiries: UsersClient(v1::ListExpiriesRequest) -> v1::ListExpiriesResponse;
+    list_issuers: UsersClient(v1::ListIssuersRequest) -> v1::ListIssuersResponse;
+    change_issuer: UsersClient(v1::ChangeIssuerRequest) -> v1::ChangeIssuerResponse;
     list_quotas: SharingClient(v1::ListQuotasRequest) -> v1::ListQuotasResponse;
     change_sharing: SharingClient(v1::ChangeSharingRequest) -> v1::ChangeSharingResponse;
     resolve_resource: SharingClient(v1::ResolveResourceRequest) -> v1::ResolveResourceResponse;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_proto::v1;
 use elastickv_sys::backoff::Backoff;
-use elastickv_types::Timestamp;
+use elastickv_types::{ErrorReason, Timestamp};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use tokio::time::Instant;
@@ -114,6 +114,8 @@ impl Watch {
         let mut failure = match self.open.take() {
             Some(open) => match self.read(open).await {
                 Ok(response) => return Ok(response),
+                // The stream has ended with its token, but the client may have a newer one.
+                Err(failure) if failure.reason() == Some(ErrorReason::Unauthenticated) => None,
                 Err(failure) => Some(failure),
             },
             None => None,

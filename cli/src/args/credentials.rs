@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
 
-/// Secrets are read only from files, because other users can see the command line and the environment.
+/// Secrets are read only from files and commands, because other users can see the command line and the environment.
 #[derive(Args, Debug, Clone, Default)]
 pub struct CredentialArgs {
     /// Certificates of the CAs that you trust (PEM); enables TLS
@@ -26,6 +26,10 @@ pub struct CredentialArgs {
     /// File with your token; it must be readable only by you
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = "Connection")]
     pub token_file: Option<PathBuf>,
+
+    /// Shell command that prints your token, such as that of an OpenID Connect login
+    #[arg(long, global = true, value_name = "COMMAND", value_hint = ValueHint::CommandString, help_heading = "Connection")]
+    pub token_command: Option<String>,
 }
 
 impl CredentialArgs {
@@ -40,7 +44,8 @@ impl CredentialArgs {
         let given =
             files.iter().filter_map(|(flag, file)| Some((*flag, file.as_ref()?.display().to_string())));
         let name = self.tls_server_name.iter().map(|name| ("--tls-server-name", name.clone()));
-        given.chain(name).map(|(flag, value)| format!(" {flag} {}", quoted(&value))).collect()
+        let command = self.token_command.iter().map(|line| ("--token-command", line.clone()));
+        given.chain(name).chain(command).map(|(flag, value)| format!(" {flag} {}", quoted(&value))).collect()
     }
 }
 

@@ -3,21 +3,20 @@
 use std::path::{Path, PathBuf};
 
 use elastickv_client::Credentials;
-use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_tls::{Dialer, TlsError};
 use elastickv_types::PeerAddress;
 
+use super::token::{TokenRenewal, TokenSource};
 use crate::args::credentials::{CredentialArgs, quoted};
 use crate::error::{CliError, Code};
 use crate::local_files;
-
-const MAX_TOKEN_BYTES: u64 = 4096;
 
 #[derive(Clone, Debug, Default)]
 pub struct ClientCredentials {
     pub loaded: Credentials,
     certificate: Option<PathBuf>,
     authority: Option<PathBuf>,
+    _renewal: Option<TokenRenewal>,
 }
 
 impl ClientCredentials {
@@ -29,6 +28,7 @@ impl ClientCredentials {
                 ("--tls-key", args.tls_key.is_some()),
                 ("--tls-server-name", args.tls_server_name.is_some()),
                 ("--token-file", args.token_file.is_some()),
+                ("--token-command", args.token_command.is_some()),
             ];
             let Some((flag, _)) = others.into_iter().find(|(_, given)| *given) else {
                 return Ok(Self::default());
@@ -47,15 +47,18 @@ impl ClientCredentials {
                     _ => CliError::new(Code::BadCredentials, error.to_string()),
                 },
             )?;
-        let invalid = |path: &Path, cause: String| {
-            CliError::new(Code::BadCredentials, format!("{}: {cause}", path.display()))
+        let source = match (&args.token_file, &args.token_command) {
+            (Some(_), Some(_)) => return Err(usage("use either --token-file or --token-command".to_owned())),
+            (Some(path), None) => Some(TokenSource::File(path.clone())),
+            (None, line) => line.clone().map(TokenSource::Command),
         };
-        let path = args.token_file.as_deref();
-        let token = path.map(|path| read_token(path).map_err(|cause| invalid(path, cause))).transpose()?;
-        let loaded = Credentials::new(dialer, token.as_deref()).map_err(|_| {
-            invalid(path.unwrap_or(authority), "it does not contain a valid token".to_owned())
+        let token = source.as_ref().map(TokenSource::read).transpose()?;
+        let loaded = Credentials::new(dialer, token.as_deref()).map_err(|error| match &source {
+            Some(source) => source.error("it does not contain a valid token"),
+            None => usage(error.to_string()),
         })?;
-        Ok(Self { loaded, certificate: args.tls_cert.clone(), authority: Some(authority.clone()) })
+        let _renewal = source.and_then(|source| source.keep_renewed(loaded.clone()));
+        Ok(Self { loaded, certificate: args.tls_cert.clone(), authority: Some(authority.clone()), _renewal })
     }
 
     pub fn certificate(&self) -> Option<&Path> {
@@ -85,18 +88,8 @@ impl ClientCredentials {
 
     pub fn redact_token(&self, text: &str) -> String {
         match self.loaded.bearer_token() {
-            Some(token) => text.replace(token, "[left out]"),
+            Some(token) => text.replace(&token, "[left out]"),
             None => text.to_owned(),
         }
     }
-}
-
-fn read_token(path: &Path) -> Result<String, String> {
-    let bytes = private_files::read(path, OthersAccess::Nothing, MAX_TOKEN_BYTES)
-        .map_err(|error| error.to_string())?;
-    let text = String::from_utf8(bytes).map_err(|_| "it is not a text file")?;
-    if text.split_whitespace().count() != 1 {
-        return Err("it contains no token, or more than one".to_owned());
-    }
-    Ok(text)
 }

@@ -10,6 +10,7 @@ mod failover;
 pub mod outage;
 mod resolve;
 pub mod survey;
+mod token;
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

@@ -157,6 +157,10 @@ fn query_cluster<T>(query: impl AsyncFnOnce(&Session) -> Result<T, CliError>) ->
     let words: Vec<_> = std::env::args_os().skip_while(|word| word != "--").skip(1).collect();
     let global = global_args(TypedLine::of(&words).map_or(words, |line| line.words))?;
     let settings = ContextSettings::resolve(&global, &Environment::of_process(), None).ok()?;
+    // The command may be slow, or may ask for a login.
+    if settings.token_command.value.is_some() {
+        return None;
+    }
     let cluster_access = invocation::cluster_access(&settings).ok()?;
     let deadlines = Deadlines { call: Some(CALL_TIME_LIMIT), command: TIME_LIMIT, all_data: TIME_LIMIT };
     let session = Session::new(cluster_access, deadlines, None);

@@ -67,9 +67,11 @@ fn merge(
 ) -> ContextEntry {
     // Environment variables are meant for a single shell, so they are not saved.
     let typed = settings.endpoints.source == SettingSource::CommandLine;
+    let keeps_token = given.tls_cert.is_none() && given.token_file.is_none() && given.token_command.is_none();
     ContextEntry {
         endpoints: if typed { given.endpoints } else { saved.endpoints },
-        token_file: given.token_file.or(saved.token_file.filter(|_| given.tls_cert.is_none())),
+        token_file: given.token_file.or(saved.token_file.filter(|_| keeps_token)),
+        token_command: given.token_command.or(saved.token_command.filter(|_| keeps_token)),
         tls_ca: given.tls_ca.or(saved.tls_ca),
         tls_cert: given.tls_cert.or(saved.tls_cert),
         tls_key: given.tls_key.or(saved.tls_key),
@@ -98,6 +100,7 @@ fn entry(
         tls_key: absolute_path(&settings.tls_key.value)?,
         tls_server_name: settings.tls_server_name.value.clone(),
         token_file: absolute_path(&settings.token_file.value)?,
+        token_command: settings.token_command.value.clone(),
         cluster_id,
         protected: args.protected,
         rewrite_rate: args.rewrite_rate,

@@ -33,13 +33,14 @@ pub enum ContextCommand {
     Use(ContextArgs),
     /// Create a context with the given endpoints and credentials
     #[command(after_help = "\
-The context stores the values of --endpoint, --tls-* and --token-file. For
+The context stores the values of --endpoint, --tls-* and --token-*. For
 files, only the absolute path is stored. With --pin, the context also stores the
 id of the cluster. Commands then refuse to use any other cluster.
 
 Examples:
   elastickv-admin context add staging --endpoint 10.1.0.11:50051,10.1.0.12:50051
   elastickv-admin context add prod --endpoint 10.0.0.11:50051 --tls-ca ca.crt --token-file token --pin --protected
+  elastickv-admin context add prod --token-command 'kubectl create token dba --audience elastickv' --replace
   elastickv-admin context add prod --endpoint 10.0.0.12:50051 --pin --replace")]
     Add(AddArgs),
     /// Delete a context; the cluster is not affected

@@ -101,6 +101,7 @@ impl SettingView {
             Self::of("tls-key", &settings.tls_key, path),
             Self::of("tls-server-name", &settings.tls_server_name, String::clone),
             Self::of("token-file", &settings.token_file, path),
+            Self::of("token-command", &settings.token_command, String::clone),
             Self::of("cluster-id", &settings.cluster_id, ToString::to_string),
             required("protected", settings.protected.value.to_string(), &settings.protected.source),
             Self::of("rewrite-rate", &settings.rewrite_rate, ToString::to_string),

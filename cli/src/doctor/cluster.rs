@@ -4,13 +4,13 @@ use std::net::IpAddr;
 
 use elastickv_proto::v1;
 use futures_util::TryFutureExt;
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{OptionFuture, join, join_all};
 
 use super::reports::{self, DoctorReport, Examination, Finding};
 use crate::args::PROGRAM;
 use crate::backup;
 use crate::backup::reports::BackupsReport;
-use crate::client::{NodeReply, Session, Survey, SurveyedMember};
+use crate::client::{NodeReply, Session, Survey, SurveyedMember, TimeLimit, rpc};
 use crate::cluster::placement;
 use crate::encryption::args::KeyPurpose;
 use crate::encryption::operation::{EncryptionStep, run_preflight_checks};
@@ -24,6 +24,7 @@ use crate::runner::{CommandResult, warn_all};
 
 const KEK_CHECK: &str = "KEKs, with a test on each member";
 const BACKUP_CHECK: &str = "backups";
+const CREDENTIAL_CHECK: &str = "ends of tokens and access keys";
 const FILE_CHECK: &str = "stored files";
 const JOB_CHECK: &str = "jobs";
 const RANGE_CHECK: &str = "ranges, replicas, moves";
@@ -44,6 +45,7 @@ pub(crate) async fn run(session: &Session, cli: &str) -> CommandResult<DoctorRep
     examination
         .examined(members, findings.into_iter().map(|finding| with_addresses(session, &survey, finding)));
     examine_scrub(&survey, &mut examination);
+    examine_credentials(session, &survey, &mut examination).await;
     match placement::query(session, &survey).await {
         Some(Ok(status)) => examination.examined(RANGE_CHECK, reports::of_placement(&survey, &status)),
         Some(Err(error)) => examination.not_examined(RANGE_CHECK, error),
@@ -104,6 +106,33 @@ fn examine_scrub(survey: &Survey, examination: &mut Examination) {
             examination.not_named(FILE_CHECK, format!("{} has not finished its first scrub", node.name))
         }
         None => examination.examined(FILE_CHECK, []),
+    }
+}
+
+/// Asks each member, because each has its own access file. Before cluster version 2, a member may not know the call.
+async fn examine_credentials(session: &Session, survey: &Survey, examination: &mut Examination) {
+    let has_tls =
+        |member: &&SurveyedMember| member.facts().is_some_and(|node| node.certificate_ends_ms.is_some());
+    let ask = async |address| {
+        session.ask(&address, TimeLimit::Probe, &v1::ListExpiriesRequest {}, rpc::list_expiries).await
+    };
+    let addresses = survey.members.iter().filter(has_tls).filter_map(SurveyedMember::address);
+    let results = join_all(addresses.map(ask)).await;
+    let answers = Vec::from_iter(results.iter().flatten().map(|response| &response.message));
+    if let Some(failure) = results.iter().find_map(|result| result.as_ref().err()) {
+        if survey.cluster_version() >= Some(2) {
+            examination.not_examined(CREDENTIAL_CHECK, failure.to_string());
+        } else {
+            examination.not_named(CREDENTIAL_CHECK, failure.to_string());
+        }
+    }
+    if answers.iter().any(|answer| !answer.lists_all) {
+        examination.not_named("the ends of other tokens and access keys", "this needs the role admin");
+    }
+    if answers.iter().any(|answer| answer.own.is_some() || !answer.all.is_empty()) {
+        let findings =
+            answers.iter().flat_map(|answer| reports::of_expiries(answer, session.cluster_unix_ms()));
+        examination.examined(CREDENTIAL_CHECK, findings);
     }
 }
 

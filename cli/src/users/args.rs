@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::issuers;
+use super::issuers::args::IssuerCommand;
 use crate::args::{ExpectArgs, SafetyOptions, duration};
 
 const LEGEND: &str = "\
@@ -40,6 +42,7 @@ pub enum UserCommand {
 Examples:
   elastickv-admin user add shop 'write=redis:shop:*' 'all=table:shop-*' --access-key
   elastickv-admin user add prometheus monitor -o short > prometheus.token
+  elastickv-admin user add contractor 'read=*' --valid-for 30d
   elastickv-admin user add alice operate admin --certificate")]
     Add(AddUserArgs),
 
@@ -100,6 +103,10 @@ Examples:
   elastickv-admin user can shop write redis/0:shop:cart
   elastickv-admin user can shop drop table:orders")]
     Can(CanArgs),
+
+    /// Let pods, CI jobs and people log in with OpenID Connect
+    #[command(subcommand, after_help = issuers::args::LEGEND)]
+    Issuer(IssuerCommand),
 }
 
 impl UserCommand {
@@ -111,6 +118,7 @@ impl UserCommand {
             | Self::Revoke(PrivilegeArgs { user, .. })
             | Self::Rotate(RotateUserArgs { user, .. })
             | Self::Limit(LimitUserArgs { user, .. }) => user,
+            Self::Issuer(command) => return Some(SafetyOptions::of_many(&command.changed()?.expect)),
             Self::List | Self::Show(_) | Self::Can(_) => return None,
         };
         Some(SafetyOptions::of_many(&changed.expect))
@@ -145,6 +153,9 @@ pub struct AddUserArgs {
     /// Also accept a client certificate with the name of the user; `certs client` creates one
     #[arg(long)]
     pub certificate: bool,
+    /// Let the token and the access key expire after this time, such as 90d
+    #[arg(long, value_name = "TIME", value_parser = lifetime, default_value = "forever")]
+    pub valid_for: Duration,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -166,6 +177,9 @@ pub struct RotateUserArgs {
     /// Create an access key if the user has none
     #[arg(long)]
     pub access_key: bool,
+    /// Let the new secrets expire after this time, or use `forever` (default: the lifetime of the old ones)
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    pub valid_for: Option<Duration>,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -189,4 +203,13 @@ pub struct CanArgs {
     pub action: String,
     /// A resource as in a grant, such as kv:prices/tea, redis/0:shop:cart or table:orders
     pub resource: String,
+}
+
+/// Zero stands for no end.
+fn lifetime(text: &str) -> Result<Duration, String> {
+    match duration(text) {
+        _ if text == "forever" => Ok(Duration::ZERO),
+        Ok(time) if time >= Duration::from_secs(1) => Ok(time),
+        _ => Err(format!("{text:?} is not a lifetime, such as 12h, 90d or forever")),
+    }
 }

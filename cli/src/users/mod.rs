@@ -1,6 +1,7 @@
 //! `user …`
 
 pub mod args;
+pub mod issuers;
 pub mod reports;
 
 use elastickv_proto::v1;
@@ -9,7 +10,7 @@ use elastickv_types::millis;
 
 use self::args::{CanArgs, ChangedUserArgs, PrivilegeArgs, UserCommand};
 use self::reports::{AccessReport, UserChangeReport, UserReport, UserStep, UsersReport};
-use crate::client::{CallPlan, Session, rpc};
+use crate::client::{CallPlan, Session, Survey, rpc};
 use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::output::amounts::{Millis, non_empty};
 use crate::report::CommandOutput;
@@ -23,16 +24,25 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &UserCommand) -> Exi
         UserCommand::List => return runner.show(list(session, "")).await,
         UserCommand::Show(args) => return runner.show(show(session, &args.user)).await,
         UserCommand::Can(args) => return runner.show(can(session, args)).await,
+        UserCommand::Issuer(command) => return issuers::run(runner, command).await,
         UserCommand::Add(args) => {
-            let (privileges, certificate, access_key) =
-                (args.privileges.clone(), args.certificate, args.access_key);
-            (&args.user, UserStep::Add, Change::Add(Add { privileges, certificate, access_key }))
+            let add = Add {
+                privileges: args.privileges.clone(),
+                certificate: args.certificate,
+                access_key: args.access_key,
+                lifetime_ms: millis(args.valid_for),
+            };
+            (&args.user, UserStep::Add, Change::Add(add))
         }
         UserCommand::Remove(user) => (user, UserStep::Remove, Change::Remove(Remove {})),
         UserCommand::Grant(args) => (&args.user, UserStep::Grant, Change::Grant(privileges(args))),
         UserCommand::Revoke(args) => (&args.user, UserStep::Revoke, Change::Revoke(privileges(args))),
         UserCommand::Rotate(args) => {
-            let rotate = Rotate { access_key: args.access_key, keep_old_ms: args.keep_old.map_or(0, millis) };
+            let rotate = Rotate {
+                access_key: args.access_key,
+                keep_old_ms: args.keep_old.map_or(0, millis),
+                lifetime_ms: args.valid_for.map(millis),
+            };
             (&args.user, UserStep::Rotate, Change::Rotate(rotate))
         }
         UserCommand::Limit(args) => {
@@ -90,8 +100,13 @@ async fn change(
 ) -> CommandResult<UserChangeReport> {
     let name = args.name.user.clone();
     let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
+    let lifetime = new_lifetime(&change);
+    if lifetime.is_some() {
+        require_second_version(&survey, "--valid-for")?;
+    }
     if session.is_dry_run() {
-        session.preview(effects(session, &name, &change).await?)?;
+        let expiry = lifetime.map(|lifetime| format!("the new secrets expire after {lifetime}"));
+        session.preview(effects(session, &name, &change).await?.into_iter().chain(expiry))?;
     }
     session.set_unknown_outcome_hint(format!(
         "{{cli}} user show {name}   # if new secrets were lost, use `user rotate`"
@@ -102,14 +117,8 @@ async fn change(
     let done = session.call(CallPlan::write(leader_target(&survey)), &request, rpc::change_user).await;
     let done = done.map_err(name_user)?.message;
     warn_of_unconfirmed(session, &done.unconfirmed_members);
-    if !done.authenticates {
-        let text = "the nodes have no TLS, so they identify no client and enforce no grant";
-        session.warn(Warning::new(Code::UsersUnprotected, text));
-    }
-    if !done.encrypted && !done.secret_access_key.is_empty() {
-        let text = "the cluster is not encrypted, so its disks and backups contain the secret access key as plaintext";
-        session.warn(Warning::new(Code::UsersUnprotected, text));
-    }
+    let is_plaintext = !done.encrypted && !done.secret_access_key.is_empty();
+    warn_if_unprotected(session, done.authenticates, is_plaintext.then_some("the secret access key"));
     let report = UserChangeReport {
         cluster_name: survey.cluster_name,
         name,
@@ -120,6 +129,38 @@ async fn change(
         secret_access_key: non_empty(&done.secret_access_key),
     };
     Ok(CommandOutput::changed(report, done.changed))
+}
+
+fn new_lifetime(change: &Change) -> Option<Millis> {
+    match change {
+        Change::Add(Add { lifetime_ms, .. })
+        | Change::Rotate(Rotate { lifetime_ms: Some(lifetime_ms), .. }) => {
+            (*lifetime_ms > 0).then_some(Millis(*lifetime_ms))
+        }
+        _ => None,
+    }
+}
+
+/// A node of 0.1.0 would ignore a new field of a request.
+fn require_second_version(survey: &Survey, what: &str) -> Result<(), CliError> {
+    if survey.cluster_version() >= Some(2) {
+        return Ok(());
+    }
+    Err(CliError::new(Code::VersionUnsupported, format!("{what} requires cluster version 2"))
+        .hint("{cli} cluster finalize-upgrade   # then run this command again"))
+}
+
+/// `plaintext` names a new secret that the cluster does not encrypt.
+fn warn_if_unprotected(session: &Session, authenticates: bool, plaintext: Option<&str>) {
+    if !authenticates {
+        let text = "the nodes have no TLS, so they identify no client and enforce no grant";
+        session.warn(Warning::new(Code::UsersUnprotected, text));
+    }
+    if let Some(secret) = plaintext {
+        let text =
+            format!("the cluster is not encrypted, so its disks and backups contain {secret} as plaintext");
+        session.warn(Warning::new(Code::UsersUnprotected, text));
+    }
 }
 
 async fn effects(session: &Session, name: &str, change: &Change) -> Result<Vec<String>, CliError> {

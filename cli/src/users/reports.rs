@@ -23,6 +23,8 @@ pub struct UserView {
     pub max_requests_per_second: Option<u32>,
     pub created_at: String,
     pub secrets_created_at: String,
+    /// The end of the token and of the access key. Null if they have none.
+    pub secrets_expire_at: Option<String>,
     /// Null unless the secrets from before the last rotation are still valid.
     pub old_secrets_valid_until: Option<String>,
     /// A script of the user could not be stopped. A new grant for scripts ends the suspension.
@@ -95,17 +97,18 @@ impl From<v1::User> for UserView {
             created_at: utc(user.created_ms),
             scripts_suspended: user.scripts_suspended,
             secrets_created_at: utc(user.secrets_created_ms),
+            secrets_expire_at: (user.secrets_expire_ms > 0).then(|| utc(user.secrets_expire_ms)),
             old_secrets_valid_until: (user.old_secrets_until_ms > 0).then(|| utc(user.old_secrets_until_ms)),
         }
     }
 }
 
-fn field(title: &str, value: impl std::fmt::Display) -> String {
+pub(super) fn field(title: &str, value: impl std::fmt::Display) -> String {
     format!("{title:<18} {value}")
 }
 
 /// One line for each value. Only the first line has the title.
-fn fields<'a>(title: &str, values: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+pub(super) fn fields<'a>(title: &str, values: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let titles = std::iter::once(title).chain(std::iter::repeat(""));
     let lines: Vec<_> = titles.zip(values).map(|(title, value)| field(title, value)).collect();
     if lines.is_empty() { vec![field(title, "none")] } else { lines }
@@ -137,6 +140,9 @@ impl UserView {
         lines.extend(
             self.max_requests_per_second
                 .map(|limit| field("Requests", format!("at most {limit} per second and node"))),
+        );
+        lines.extend(
+            self.secrets_expire_at.as_ref().map(|end| field("Secrets", format!("valid until {end}"))),
         );
         lines.extend(
             self.old_secrets_valid_until

@@ -13,7 +13,7 @@ use elastickv_lifecycle::exposure::{
     BackupEvidence, CredentialKind, Exposure, ExposureEvidence, KekCustody, MemberCredential, MemberSecrets,
     SecretPlace, StoredSecrets, keks_beside_data,
 };
-use elastickv_store::{Call, Consistency, Procedure, ReadAt, Requester, StoreError};
+use elastickv_store::{Call, Consistency, Issuer, Procedure, ReadAt, Requester, StoreError};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerError;
 use elastickv_sys::{devices, task};
@@ -119,7 +119,13 @@ async fn stored_secrets(node: &Node) -> Result<StoredSecrets, StoreError> {
         .get(Requester::INTERNAL, &key, ReadAt::Newest, Consistency::Linearizable)
         .await?
         .found;
-    Ok(StoredSecrets { access_keys, name_secret: row.map(|row| UnixMillis::new(row.commit_ts.unix_ms())) })
+    let created = |issuer: Issuer| (issuer.name, UnixMillis::new(issuer.session_secret.created_ms));
+    let session_secrets = node.store.users().issuers().into_iter().map(created).collect();
+    Ok(StoredSecrets {
+        access_keys,
+        session_secrets,
+        name_secret: row.map(|row| UnixMillis::new(row.commit_ts.unix_ms())),
+    })
 }
 
 /// Identifies a secret that is too long to be guessed.

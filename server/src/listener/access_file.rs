@@ -4,7 +4,7 @@
 //! certificates:
 //!   - { name: alice, roles: [read, write] }
 //! tokens:
-//!   - { name: backup, sha256: "…64 hex digits…", roles: [operate, admin] }
+//!   - { name: backup, sha256: "…64 hex digits…", roles: [operate, admin], expires: 2030-01-01T00:00:00Z }
 //! access_keys:
 //!   - { name: orders, secret_file: orders.secret, roles: [read, write] }
 //! refused_nodes: [n7]
@@ -24,6 +24,7 @@ use std::sync::Arc;
 use elastickv_store::{AccessKey, Identity, Roles};
 use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_types::NodeName;
+use jiff::Timestamp;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -70,6 +71,7 @@ struct TokenEntry {
     name: String,
     sha256: TokenHash,
     roles: Roles,
+    expires: Option<Timestamp>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -80,12 +82,13 @@ struct AccessKeyEntry {
     /// A relative path starts at the directory of the access file.
     secret_file: PathBuf,
     roles: Roles,
+    expires: Option<Timestamp>,
 }
 
 impl AccessKeyEntry {
     /// Errors do not show the path, because the operator may have written the secret in its place.
     fn load(&self, dir: &Path) -> Result<AccessKey, String> {
-        let Self { name, secret_file, roles } = self;
+        let Self { name, secret_file, roles, .. } = self;
         if name.contains(' ') {
             return Err(format!("the name of the access key {name:?} must not contain spaces"));
         }
@@ -163,6 +166,20 @@ impl AccessFile {
         self.file.entries()
     }
 
+    /// The name of each token and access key that has an end, and that end in Unix milliseconds.
+    pub fn expiries(&self) -> impl Iterator<Item = (&str, u64)> {
+        let tokens = self.file.tokens.iter().map(|entry| (entry.name.as_str(), entry.expires));
+        let keys = self.file.access_keys.iter().map(|entry| (entry.name.as_str(), entry.expires));
+        tokens
+            .chain(keys)
+            .filter_map(|(name, end)| Some((name, end?.as_millisecond().try_into().unwrap_or(0))))
+    }
+
+    /// The highest time stands for no end.
+    pub fn end_of(&self, name: &str) -> u64 {
+        self.expiries().find(|(listed, _)| *listed == name).map_or(u64::MAX, |(_, end_ms)| end_ms)
+    }
+
     /// The secret of each access key, with its file.
     pub fn secrets(&self) -> impl Iterator<Item = (&PathBuf, &[u8])> {
         self.file
@@ -220,7 +237,7 @@ fn describe_yaml_error(error: &serde_yaml::Error) -> String {
     format!(
         "{at}invalid content; expected `certificates`, `tokens` and `access_keys`, which are lists of \
          {{ name, roles }}, and `refused_nodes`, a list of names; each token also needs `sha256` with \
-         64 hexadecimal digits, and each access key needs `secret_file`; \
+         64 hexadecimal digits, and each access key needs `secret_file`; both can have `expires`, such as 2030-01-01T00:00:00Z; \
          the roles are read, write, monitor, operate and admin; no key may be repeated"
     )
 }
@@ -265,6 +282,16 @@ mod tests {
         for wrong in ["", "Secret", &hash("secret")] {
             assert!(access_file.token(wrong).is_none(), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn a_token_can_have_an_end() {
+        let entry = |end: &str| {
+            format!("tokens: [{{name: ci, sha256: {}, roles: [read], expires: {end}}}]", hash("a"))
+        };
+        let access_file = parse(&entry("1970-01-01T01:00:05+01:00")).unwrap();
+        assert_eq!([access_file.end_of("ci"), access_file.end_of("other")], [5000, u64::MAX]);
+        assert!(parse(&entry("tomorrow")).unwrap_err().contains("`expires`"));
     }
 
     #[test]

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use elastickv_store::{
-    AUDIT_TARGET, AccessKey, AuthenticationError, Authenticator, Backlog, Identity, Role, Users,
+    AUDIT_TARGET, AccessKey, AccessKeyError, AuthenticationError, Authenticator, Backlog, FETCHING_KEYS,
+    Identity, Role, UNKNOWN_ISSUER, Users,
 };
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -69,6 +70,15 @@ impl<'a> AuthorizationRequest<'a> {
     }
 }
 
+/// The end of a token or an access key.
+#[derive(Debug)]
+pub struct CredentialExpiry {
+    /// A user, or an entry of the access file.
+    pub name: String,
+    pub in_access_file: bool,
+    pub expires_ms: u64,
+}
+
 /// The certificates and the access file of a node with authentication.
 #[derive(Debug)]
 pub struct Authentication {
@@ -121,6 +131,28 @@ impl Authorizer {
         (files.access_file_invalid.load(Ordering::Relaxed), files.certificates.has_rejected_files())
     }
 
+    /// The earliest comes first.
+    pub fn expiries(&self) -> Vec<CredentialExpiry> {
+        let of_user = |(name, expires_ms)| CredentialExpiry { name, in_access_file: false, expires_ms };
+        let mut all = Vec::from_iter(self.users.expiries().into_iter().map(of_user));
+        if let Some(authentication) = &self.authentication {
+            for (name, expires_ms) in authentication.access.load().expiries() {
+                all.push(CredentialExpiry { name: name.to_owned(), in_access_file: true, expires_ms });
+            }
+        }
+        all.sort_by_key(|expiry| expiry.expires_ms);
+        all
+    }
+
+    /// The end of the token of a call. The token of an issuer does not count, because its client renews it.
+    pub fn own_expiry(&self, headers: &HeaderMap) -> Option<CredentialExpiry> {
+        let token = bearer(headers.get(header::AUTHORIZATION)?.to_str().ok()?)?;
+        let (identity, expires_ms) = self.authentication.as_ref()?.stored_token(&self.users, token)?;
+        let in_access_file = !matches!(identity, Identity::User(_));
+        let name = identity.name()?.to_owned();
+        (expires_ms < u64::MAX).then_some(CredentialExpiry { name, in_access_file, expires_ms })
+    }
+
     pub fn authorize(&self, call: &AuthorizationRequest<'_>) -> Result<Identity, ErrorResponse> {
         let Some(authentication) = &self.authentication else { return Ok(Identity::Anonymous) };
         if call.class == AccessClass::Open {
@@ -132,12 +164,16 @@ impl Authorizer {
         let actor = match authentication.identify(&self.users, certificate, token, self.clock.unix_ms()) {
             // The caller may be a user. `Unauthenticated` would make it give up, instead of calling another node.
             Err(error)
-                if matches!(error.why, "UnknownToken" | "UnknownCertificate") && !self.users.is_loaded() =>
+                if matches!(error.why, "UnknownToken" | "UnknownCertificate" | UNKNOWN_ISSUER)
+                    && !self.users.is_loaded() =>
             {
                 return Err(ErrorResponse::not_ready(
                     USERS_NOT_LOADED,
                     "this node does not know the users yet",
                 ));
+            }
+            Err(error) if error.why == FETCHING_KEYS => {
+                return Err(ErrorResponse::not_ready(USERS_NOT_LOADED, error.message));
             }
             result => result?,
         };
@@ -171,9 +207,14 @@ impl Authenticator for Authorizer {
         authentication.identify(&self.users, certificate, token, self.clock.unix_ms())
     }
 
-    fn access_key(&self, id: &str) -> Option<AccessKey> {
-        let in_file = self.authentication.as_ref()?.access.load().access_key(id).cloned();
-        in_file.or_else(|| self.users.by_access_key(id, self.clock.unix_ms()))
+    fn access_key(&self, id: &str, session_token: Option<&str>) -> Result<AccessKey, AccessKeyError> {
+        let access = self.authentication.as_ref().ok_or(AccessKeyError::Unknown)?.access.load();
+        let now_ms = self.clock.unix_ms();
+        let in_file = access.access_key(id).filter(|_| now_ms < access.end_of(id)).cloned();
+        match in_file.or_else(|| self.users.by_access_key(id, now_ms)) {
+            Some(key) => Ok(key),
+            None => self.users.by_session(id, session_token.ok_or(AccessKeyError::Unknown)?, now_ms),
+        }
     }
 
     fn users(&self) -> &Users {
@@ -189,9 +230,10 @@ impl Authenticator for Authorizer {
     }
 
     fn file_has_administrator(&self) -> bool {
-        self.authentication
-            .iter()
-            .any(|it| it.access.load().entries().any(|(_, roles)| roles.contains(&Role::Admin)))
+        let Some(authentication) = &self.authentication else { return false };
+        let access = authentication.access.load();
+        let is_valid = |name: &str| self.clock.unix_ms() < access.end_of(name);
+        access.entries().any(|(name, roles)| roles.contains(&Role::Admin) && is_valid(name))
     }
 
     fn changes(&self) -> Option<watch::Receiver<()>> {
@@ -234,6 +276,15 @@ impl Authentication {
         })
     }
 
+    /// The owner and the end of a token that belongs to a user or to the access file.
+    fn stored_token(&self, users: &Users, token: &str) -> Option<(Identity, u64)> {
+        users.by_token(token).or_else(|| {
+            let access = self.access.load();
+            let (name, roles) = access.token(token)?;
+            Some((Identity::Token(name.into(), roles.clone()), access.end_of(name)))
+        })
+    }
+
     /// Identifies the caller. A token takes precedence over the certificate of the connection.
     fn identify(
         &self,
@@ -242,12 +293,17 @@ impl Authentication {
         token: Option<&str>,
         now_ms: u64,
     ) -> Result<Identity, AuthenticationError> {
-        let access = self.access.load();
         if let Some(token) = token {
-            let in_file =
-                || access.token(token).map(|(name, roles)| Identity::Token(name.into(), roles.clone()));
-            return users.by_token(token, now_ms).or_else(in_file).ok_or_else(unknown_token);
+            return match self.stored_token(users, token) {
+                Some((identity, end_ms)) if now_ms < end_ms => Ok(identity),
+                Some((identity, _)) => Err(AuthenticationError {
+                    actor: Some(identity.to_string()),
+                    ..AuthenticationError::token_expired()
+                }),
+                None => users.by_issuer_token(token, now_ms).unwrap_or_else(|| Err(unknown_token())),
+            };
         }
+        let access = self.access.load();
         let Some(certificate) = certificate else {
             return Err(unauthenticated("NoCredentials", "a client certificate or a token is required"));
         };

@@ -22,7 +22,9 @@ mod reload;
 mod throttle;
 
 pub use accept::Listener;
-pub use authorize::{AuthorizationRequest, Authorizer, USERS_NOT_LOADED, check_is_node, not_a_member};
+pub use authorize::{
+    AuthorizationRequest, Authorizer, CredentialExpiry, USERS_NOT_LOADED, check_is_node, not_a_member,
+};
 pub use bounded_body::{charge_responses, is_refused_response};
 pub use call_memory::CallMemory;
 pub use caller::Caller;

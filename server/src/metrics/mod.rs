@@ -212,6 +212,10 @@ impl MetricsPage {
         self.registry.register("build_info", "1, with the version of this node as labels", build);
         self.gauge("members", "Number of members of the cluster", node.store.members().len());
         self.gauge("users", "Number of users that this node knows", node.authorizer.users().count());
+        let help = "When the next token or access key expires, in Unix seconds; 0 if none will";
+        let mut ends = node.authorizer.expiries().into_iter().map(|expiry| expiry.expires_ms);
+        let next_ms = ends.find(|end_ms| *end_ms > node.clock.unix_ms()).unwrap_or(0);
+        self.gauge("credential_expires_unix_seconds", help, next_ms / 1000);
         self.gauge(
             "disk_size_bytes",
             "Size of the file system of the data directory",

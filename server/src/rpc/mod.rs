@@ -12,6 +12,7 @@ mod dynamodb;
 mod encryption;
 mod encryption_admin;
 mod health;
+mod issuers;
 mod jobs;
 mod key_upkeep;
 mod middleware;
@@ -98,6 +99,7 @@ pub fn start_services(
     let runner = OperationRunner { node: node.clone(), operations: operations.clone() };
     let backups = backup::start(node);
     upkeep::start(node, &operations);
+    crate::issuer_keys::start(&node.store);
     let driver = lifecycle::driver::KeyDriver::start(node, &operations, &backups, protocols);
     let router = Router::default()
         .with(large!(RawKvServer::from_arc(node.clone())))

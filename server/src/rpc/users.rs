@@ -7,30 +7,37 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::change_user_request::Change;
 use elastickv_proto::v1::users_server::Users;
 use elastickv_store::{
-    Action, CallEffect, ChangedUser, Privileges, Resource, Subject, User, UserChange, UserError,
+    Action, CallEffect, ChangedUser, Privileges, Resource, Role, Subject, User, UserChange, UserError,
 };
 use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
 use crate::error_response::ErrorResponse;
-use crate::listener::Caller;
+use crate::listener::{Caller, CredentialExpiry};
 use crate::node::Node;
 
 const PAGE_USERS: usize = 500;
+/// Of past ends, and of future ends.
+const LISTED_EXPIRIES: usize = 100;
 
-fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
+pub(super) fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
 }
 
 /// Also returns the words for the audit log.
 fn parse_change(change: Change) -> Result<(UserChange, &'static str, Vec<String>), UserError> {
     Ok(match change {
-        Change::Add(v1::change_user_request::Add { privileges: given, certificate, access_key }) => (
-            UserChange::Add { privileges: Privileges::parse(&given)?, certificate, access_key },
-            "add",
-            given,
-        ),
+        Change::Add(v1::change_user_request::Add {
+            privileges: given,
+            certificate,
+            access_key,
+            lifetime_ms,
+        }) => {
+            let privileges = Privileges::parse(&given)?;
+            let lifetime = Duration::from_millis(lifetime_ms);
+            (UserChange::Add { privileges, certificate, access_key, lifetime }, "add", given)
+        }
         Change::Remove(_) => (UserChange::Remove, "remove", Vec::new()),
         Change::Grant(it) => (UserChange::Grant(Privileges::parse(&it.privileges)?), "grant", it.privileges),
         Change::Revoke(it) => {
@@ -38,7 +45,8 @@ fn parse_change(change: Change) -> Result<(UserChange, &'static str, Vec<String>
         }
         Change::Rotate(it) => {
             let keep_old = Duration::from_millis(it.keep_old_ms);
-            (UserChange::Rotate { access_key: it.access_key, keep_old }, "rotate", Vec::new())
+            let lifetime = it.lifetime_ms.map(Duration::from_millis);
+            (UserChange::Rotate { access_key: it.access_key, keep_old, lifetime }, "rotate", Vec::new())
         }
         Change::Limit(it) => {
             let (connections, requests_per_second) = (it.max_connections, it.max_requests_per_second);
@@ -47,8 +55,17 @@ fn parse_change(change: Change) -> Result<(UserChange, &'static str, Vec<String>
     })
 }
 
+fn expiry_message(expiry: &CredentialExpiry) -> v1::list_expiries_response::Expiry {
+    let CredentialExpiry { name, in_access_file, expires_ms } = expiry;
+    v1::list_expiries_response::Expiry {
+        name: name.clone(),
+        in_access_file: *in_access_file,
+        expires_ms: *expires_ms,
+    }
+}
+
 impl Node {
-    fn user_refusal(&self, error: UserError) -> Status {
+    pub(super) fn user_refusal(&self, error: UserError) -> Status {
         let text = error.to_string();
         match error {
             UserError::Unknown(_) => {
@@ -60,6 +77,13 @@ impl Node {
             UserError::Invalid(_) => ErrorResponse::bad_request(ErrorReason::BadGrant, text).into(),
             UserError::LastAdministrator(_) => {
                 ErrorResponse::precondition(ErrorReason::LastAdministrator, text).into()
+            }
+            UserError::UnknownIssuer(_) => {
+                ErrorResponse::new(Code::NotFound, ErrorReason::UnknownIssuer, text).into()
+            }
+            UserError::InvalidIssuer(_) => ErrorResponse::bad_request(ErrorReason::BadIssuer, text).into(),
+            UserError::OldVersion(_) => {
+                ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, text).into()
             }
             UserError::Store(error) => self.refusal(error),
         }
@@ -78,6 +102,7 @@ impl Node {
             created_ms: user.created_ms,
             scripts_suspended: user.are_scripts_suspended,
             secrets_created_ms: user.secrets.created_ms,
+            secrets_expire_ms: user.secrets.expires_ms.unwrap_or(0),
             old_secrets_until_ms: old_until.filter(|until| *until > self.clock.unix_ms()).unwrap_or(0),
         }
     }
@@ -124,6 +149,32 @@ impl Users for Node {
             encrypted: self.store.encrypts_new_data(),
             authenticates: self.store.access().requires_authentication(),
         }))
+    }
+
+    async fn list_expiries(
+        &self,
+        request: Request<v1::ListExpiriesRequest>,
+    ) -> RpcResult<v1::ListExpiriesResponse> {
+        let own = self.authorizer.own_expiry(request.metadata().as_ref());
+        let (caller, _) = Caller::with_message(request);
+        let lists_all = caller.actor.has(Role::Admin);
+        let expiries = if lists_all { self.authorizer.expiries() } else { Vec::new() };
+        let past = expiries.partition_point(|expiry| expiry.expires_ms <= self.clock.unix_ms());
+        let first = past.saturating_sub(LISTED_EXPIRIES);
+        let all = expiries.iter().take(past + LISTED_EXPIRIES).skip(first).map(expiry_message).collect();
+        Ok(Response::new(v1::ListExpiriesResponse { own: own.as_ref().map(expiry_message), all, lists_all }))
+    }
+
+    async fn list_issuers(&self, _: Request<v1::ListIssuersRequest>) -> RpcResult<v1::ListIssuersResponse> {
+        Ok(Response::new(v1::ListIssuersResponse { issuers: super::issuers::list(self).await? }))
+    }
+
+    async fn change_issuer(
+        &self,
+        request: Request<v1::ChangeIssuerRequest>,
+    ) -> RpcResult<v1::ChangeIssuerResponse> {
+        let (caller, request) = Caller::with_message(request);
+        super::issuers::change(self, &caller, request).await.map(Response::new)
     }
 
     async fn check_access(

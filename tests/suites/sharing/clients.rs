@@ -158,17 +158,21 @@ async fn chromium_and_other_s3_clients_upload_their_files() -> Result<()> {
 }
 
 /// Starts scripts with the access key of a user, and with the CA of the client ports.
-struct Launcher<'a> {
+pub(super) struct Launcher<'a> {
     directory: &'a Path,
     environment: Vec<(String, OsString)>,
 }
 
 impl<'a> Launcher<'a> {
     fn new(user: &Tenant<'a>, node: &NodeJs) -> Self {
-        let cluster = user.cluster;
-        let mut launcher = Self { directory: cluster.trial.operator.home(), environment: node.environment() };
+        let mut launcher = Self::without_user(user.cluster, node);
         launcher.set("AWS_ACCESS_KEY_ID", &user.access_key.access_key_id);
         launcher.set("AWS_SECRET_ACCESS_KEY", &user.access_key.secret_access_key);
+        launcher
+    }
+
+    pub(super) fn without_user(cluster: &'a SharedCluster, node: &NodeJs) -> Self {
+        let mut launcher = Self { directory: cluster.trial.operator.home(), environment: node.environment() };
         launcher.set("AWS_REGION", "us-east-1");
         for variable in ["SSL_CERT_FILE", "AWS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"] {
             launcher.set(variable, cluster.public_ca.certificate());
@@ -179,11 +183,17 @@ impl<'a> Launcher<'a> {
         launcher
     }
 
-    fn set(&mut self, variable: &str, value: impl Into<OsString>) {
+    pub(super) fn set(&mut self, variable: &str, value: impl Into<OsString>) {
         self.environment.push((variable.to_owned(), value.into()));
     }
 
-    fn start(&self, name: &str, interpreter: &Path, script: &str, arguments: &[&str]) -> Result<Process> {
+    pub(super) fn start(
+        &self,
+        name: &str,
+        interpreter: &Path,
+        script: &str,
+        arguments: &[&str],
+    ) -> Result<Process> {
         let script = workspace::root().join("tests").join(script).into_os_string();
         let process = Process::new(ProcessConfig {
             name: name.to_owned(),
@@ -212,7 +222,11 @@ async fn wait_for_round(process: &Process, application: &str) -> Result<()> {
     wait_for_log(process, application, |log| log.contains(&line)).await
 }
 
-async fn wait_for_log(process: &Process, what: &str, condition: impl Fn(&str) -> bool) -> Result<()> {
+pub(super) async fn wait_for_log(
+    process: &Process,
+    what: &str,
+    condition: impl Fn(&str) -> bool,
+) -> Result<()> {
     let waiting = wait::until(what, TIMEOUT * 3, || async {
         if process.ended().is_some() {
             return Err(PermanentError("the program has ended".to_owned()).into());

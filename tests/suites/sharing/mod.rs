@@ -5,6 +5,7 @@ mod audit;
 mod clients;
 mod deliveries;
 mod full_user;
+mod identities;
 mod journal;
 mod ports;
 mod previews;
@@ -69,8 +70,14 @@ impl SharedCluster {
     /// Restarts all nodes with another flag.
     async fn restart_with(&self, flag: &str) -> Result<()> {
         for node in &self.trial.nodes {
-            node.kill()?;
             node.change(|config| config.arguments.push(flag.into()));
+        }
+        self.restart().await
+    }
+
+    async fn restart(&self) -> Result<()> {
+        for node in &self.trial.nodes {
+            node.kill()?;
             node.start()?;
         }
         self.wait_until_ready().await

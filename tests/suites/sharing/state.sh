@@ -18,5 +18,6 @@ show '/data/ranges/*/{range_id,group_id}' range list
 show /data/allows_public_data s3 list
 show '/data/messages/*/body' sqs show jobs
 show /data user list
+show /data user issuer list
 ls . trial trial/nodes
 cat trial/*.crt

@@ -53,6 +53,8 @@ pub struct ContextEntry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_command: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(serialize_with = "as_text", deserialize_with = "cluster_id")]
     pub cluster_id: Option<ClusterId>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

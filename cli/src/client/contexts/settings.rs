@@ -95,6 +95,7 @@ pub struct ContextSettings {
     pub tls_key: Setting<Option<PathBuf>>,
     pub tls_server_name: Setting<Option<String>>,
     pub token_file: Setting<Option<PathBuf>>,
+    pub token_command: Setting<Option<String>>,
     pub cluster_id: Setting<Option<ClusterId>>,
     pub protected: Setting<bool>,
     pub rewrite_rate: Setting<Option<RateLimit>>,
@@ -144,15 +145,19 @@ impl ContextSettings {
         let origin = context.value.clone().map_or(SettingSource::Usual, SettingSource::Context);
         let credential_args = &global.credential_args;
         // A server ignores the certificate if it also receives a token. So do not send the context's token if the user
-        // passes `--tls-cert`.
-        let token_file = entry.token_file.clone().filter(|_| credential_args.tls_cert.is_none());
+        // passes `--tls-cert`, or another token.
+        let CredentialArgs { tls_cert, token_file, token_command, .. } = credential_args;
+        let uses_saved = tls_cert.is_none() && token_file.is_none() && token_command.is_none();
+        let saved_file = entry.token_file.clone().filter(|_| uses_saved);
+        let saved_command = entry.token_command.clone().filter(|_| uses_saved);
         Ok(Self {
             endpoints: endpoints(&global.endpoint, environment.endpoint.as_deref(), entry, &origin)?,
             tls_ca: setting(&credential_args.tls_ca, &entry.tls_ca, &origin),
             tls_cert: setting(&credential_args.tls_cert, &entry.tls_cert, &origin),
             tls_key: setting(&credential_args.tls_key, &entry.tls_key, &origin),
             tls_server_name: setting(&credential_args.tls_server_name, &entry.tls_server_name, &origin),
-            token_file: setting(&credential_args.token_file, &token_file, &origin),
+            token_file: setting(token_file, &saved_file, &origin),
+            token_command: setting(token_command, &saved_command, &origin),
             cluster_id: setting(&None, &entry.cluster_id, &origin),
             protected: Setting {
                 value: entry.protected,
@@ -170,6 +175,7 @@ impl ContextSettings {
             tls_key: self.tls_key.value.clone(),
             tls_server_name: self.tls_server_name.value.clone(),
             token_file: self.token_file.value.clone(),
+            token_command: self.token_command.value.clone(),
         }
     }
 
@@ -297,6 +303,8 @@ contexts:
         assert_eq!(settings.token_file.value, Some("/prod/token".into()));
         let as_other = resolve(&given, "--tls-cert admin.crt --tls-key admin.key").unwrap();
         assert_eq!(as_other.token_file.value, None, "the given certificate replaces the token");
+        let by_command = resolve(&given, "--token-command login").unwrap().credential_args();
+        assert_eq!((by_command.token_file, by_command.token_command), (None, Some("login".into())));
         assert!(settings.protected.value && settings.cluster_id.value.is_some());
         assert_eq!(settings.rewrite_rate.value, Some(RateLimit(Some(5 << 20))));
     }

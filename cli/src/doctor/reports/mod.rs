@@ -6,6 +6,7 @@
 
 mod causes;
 mod certificates;
+mod credentials;
 mod disks;
 mod finding;
 mod jobs;
@@ -27,6 +28,7 @@ use crate::report::Report;
 use crate::report::service::ServiceView;
 
 pub use certificates::of_certificates;
+pub use credentials::of_expiries;
 pub use jobs::{of_backups, of_goal, of_job, of_operation};
 pub use keys::{of_encryption, of_gate};
 pub use members::of_survey;

@@ -80,6 +80,7 @@ codes! {
     permission {
         Unauthenticated NotPermitted BadCredentials CredentialExists UnknownUser UserExists BadGrant LastAdministrator
         NotGranted UsersUnprotected QuotaExceeded BadResource
+        UnknownIssuer BadIssuer IssuerUnreachable TokenCommandFailed CredentialEnds
         JournalFull NoJournal
     }
     refusals {

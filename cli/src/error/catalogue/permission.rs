@@ -104,6 +104,43 @@ super::entries! {
             from the audit log can be resolved only by its own cluster, or by one that was restored from it.",
     }
 
+    UnknownIssuer 1113 Usage {
+        title: "there is no such issuer",
+        state: "nothing was changed",
+        hint: "{cli} user issuer list",
+        story: "The cluster trusts no OpenID Connect issuer with this name. `user issuer set` adds one.",
+    }
+    BadIssuer 1114 Usage {
+        title: "the issuer or the mapping is not valid",
+        state: "nothing was changed",
+        hint: "the --help of the command explains its arguments",
+        story: "An issuer has one HTTPS URL, which cannot change. A mapping needs an audience and at least one claim. \
+            To remove a mapping, give exactly its audience and its claims. A cluster can trust 16 issuers, with 500 \
+            mappings each.",
+    }
+    IssuerUnreachable 1115 Refused {
+        title: "the cluster cannot get the keys of the issuer",
+        state: "nothing was changed",
+        hint: "check the URL and --ca-file, and that the nodes can reach the issuer without credentials",
+        story: "A node reads URL/.well-known/openid-configuration, and then the keys at its `jwks_uri`. Both need \
+            HTTPS. The first document must name exactly the given URL. A Kubernetes API server answers with 401 or \
+            403 until the role system:service-account-issuer-discovery is bound to system:unauthenticated.",
+    }
+    TokenCommandFailed 1116 Usage {
+        title: "the token command has given no token",
+        state: "nothing was sent",
+        hint: "run the command of --token-command or of the context in a shell, and check its output",
+        story: "The command runs with `sh -c`, and gets no input. It must print one token, or an ExecCredential as \
+            the plugins of kubectl do, and exit with 0.",
+    }
+    CredentialEnds 1117 Warnings {
+        title: "a token or an access key expires soon",
+        state: "after its end, the nodes reject it, even on open connections",
+        hint: "{cli} user rotate NAME --keep-old 1d --valid-for 90d",
+        story: "`doctor` warns 14 days before the end. It checks your own token. With the role admin, it also checks \
+            all users, and the access file of each member that answers. New secrets get the same lifetime as the old \
+            ones, unless you use --valid-for. If the end is intended, remove the user afterwards.",
+    }
     JournalFull 1120 Refused {
         title: "the journal has no room for further calls of this user",
         state: "the call had no effect",

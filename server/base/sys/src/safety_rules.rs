@@ -86,6 +86,10 @@ pub enum SafetyRule {
     EntryBeforeEffect,
     /// One user cannot fill the journal.
     JournalShares,
+    /// The token of an issuer needs the algorithm and the signature of its key, the right audience, and a future end.
+    IssuerTokens,
+    /// A leak of the KEK ends all temporary credentials.
+    LeakEndsSessions,
     /// The protocols of AWS refuse a setting that promises a protection which the cluster does not give.
     EffectiveSettings,
     /// On the ordinary Redis port, `PUBSUB` and `CLIENT` cover all nodes.

@@ -46,12 +46,13 @@ pub use elastickv_txn::{
 };
 
 pub use access::{
-    AUDIT_TARGET, AccessControl, AccessError, AccessKey, ActiveUser, AuditLine, AuditedCall,
+    AUDIT_TARGET, AccessControl, AccessError, AccessKey, AccessKeyError, ActiveUser, AuditLine, AuditedCall,
     AuthenticationError, Authenticator, Author, Backlog, BytesByResource, CallRecord, ConnectionSlot,
-    Credentials, Grant, Identity, JournalChange, JournalSettings, Marks, OldSecrets, OpenEntry, Payer,
-    Permissions, Quotas, REDIS_CODE_RESOURCE, Record, RecordKind, Requester, Resource, ResourceKeys,
-    ResourceKind, SharingChange, SharingRules, Subject, UNRESTRICTED, User, UserLimits, UserSecrets, Users,
-    redis_databases,
+    Credentials, FETCHING_KEYS, Grant, Identity, Issuer, IssuerKeys, IssuerSettings, JournalChange,
+    JournalSettings, Login, Marks, OldSecrets, OpenEntry, Payer, Permissions, Quotas, REDIS_CODE_RESOURCE,
+    Record, RecordKind, Requester, Resource, ResourceKeys, ResourceKind, SessionError, SessionRequest,
+    SharingChange, SharingRules, Subject, TemporaryCredentials, TokenPattern, UNKNOWN_ISSUER, UNMAPPED_TOKEN,
+    UNRESTRICTED, User, UserLimits, UserSecrets, Users, redis_databases,
 };
 pub use calls::{
     Call, CallKind, CallOrigin, EncodedCall, MemberInfo, Procedure, REPEAT_WINDOW, Router, Transport,
@@ -73,4 +74,7 @@ pub use names::{NameHash, NameHasher, NameSecret};
 pub use node::HostNode;
 pub use privilege::{Action, Role, Roles};
 pub use store::{Store, StoreParts};
-pub use users::{ChangedRules, ChangedUser, NewSecrets, Privileges, UserChange, UserError, UserRegistry};
+pub use users::{
+    ChangedRules, ChangedUser, IssuerChange, ListedIssuer, MappingTarget, NewSecrets, Privileges, UserChange,
+    UserError, UserRegistry,
+};

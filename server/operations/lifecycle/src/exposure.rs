@@ -89,6 +89,8 @@ pub struct MemberSecrets {
 pub struct StoredSecrets {
     /// The oldest valid access key of each user. The cluster stores only the hashes of tokens.
     pub access_keys: Vec<(String, UnixMillis)>,
+    /// The secret of the temporary credentials of each issuer.
+    pub session_secrets: Vec<(String, UnixMillis)>,
     pub name_secret: Option<UnixMillis>,
 }
 
@@ -406,6 +408,19 @@ impl ExposureEvidence<'_> {
                 Theft::EarlierCopy
                     .reveals(Revealed::SomeValues, "OldAccessKey", message)
                     .require("{cli} user rotate NAME"),
+            );
+        }
+        let old_issuers = stored.session_secrets.iter().filter(|(_, at)| is_old(*at));
+        if let Some(issuers) = listed(old_issuers.map(|(issuer, _)| issuer.as_str())) {
+            let issuers =
+                if self.may_name_users { &issuers } else { "(only an administrator sees the names)" };
+            let message = format!(
+                "temporary credentials can be forged, because these issuers have secrets from before {event}: {issuers}"
+            );
+            causes.push(
+                Theft::EarlierCopy
+                    .reveals(Revealed::SomeValues, "OldSessionSecret", message)
+                    .require("{cli} user issuer rotate NAME"),
             );
         }
         if stored.name_secret.is_some_and(is_old) {

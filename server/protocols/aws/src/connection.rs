@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{
-    AuthenticationError, ConnectionSlot, Identity, MEMORY_UNIT_BYTES, MemoryAccount, MemoryCharge, Payer,
-    RequestNumber, Store,
+    AccessKeyError, AuthenticationError, ConnectionSlot, Identity, MEMORY_UNIT_BYTES, MemoryAccount,
+    MemoryCharge, Payer, RequestNumber, Store,
 };
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::random::SharedRandom;
@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::{Protection, Refusal, RefusalKind, Signature};
+use crate::{KeyName, Protection, Refusal, RefusalKind, Signature};
 
 /// A new connection is closed unless it sends a request with a valid signature within this time.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -88,7 +88,7 @@ pub struct Port {
 #[derive(derive_more::Debug)]
 #[debug("HttpConnection({address})")]
 pub struct HttpConnection {
-    port: Arc<Port>,
+    pub(crate) port: Arc<Port>,
     pub address: SocketAddr,
     session: [u8; 16],
     /// The current request and the unsent responses.
@@ -271,14 +271,14 @@ impl HttpConnection {
             }
         }
         let verify = |secret: Option<&[u8]>, now_ms| signature.verify(secret, body, now_ms);
-        Ok(self.identify(&signature.key_id, call, verify)?.0)
+        Ok(self.identify(&signature.key, call, verify)?.0)
     }
 
     /// Like [`Self::authenticate`], but the caller must refuse browsers itself. `verify` gets the secret of the access
     /// key and the time. It is not called on a node without authentication.
     pub fn identify<T: Default>(
         &self,
-        key_id: &str,
+        name: &KeyName,
         call: &str,
         verify: impl Fn(Option<&[u8]>, u64) -> Result<T, Refusal>,
     ) -> Result<(Identity, T), Refusal> {
@@ -286,7 +286,9 @@ impl HttpConnection {
         if !store.access().requires_authentication() {
             return Ok((Identity::Anonymous, T::default()));
         }
-        let key = store.access().access_key(key_id);
+        let found = store.access().access_key(&name.id, name.session_token.as_deref());
+        let has_expired = matches!(found, Err(AccessKeyError::Expired));
+        let key = found.ok();
         let secret = key.as_ref().map(|key| key.secret.as_slice());
         let verified = verify(secret, clock.unix_ms()).or_else(|refusal| {
             // The system clock may be wrong. An expired URL of S3 has another kind of refusal, and stays expired.
@@ -297,6 +299,10 @@ impl HttpConnection {
         });
         let verified = match verified {
             Err(_) if key.is_some() && SafetyRule::Signatures.is_disabled() => Ok(T::default()),
+            Err(_) if has_expired => Err(Refusal::new(
+                RefusalKind::ExpiredToken,
+                "The security token included in the request is expired",
+            )),
             verified => verified,
         };
         self.state.lock().is_trusted = verified.is_ok();

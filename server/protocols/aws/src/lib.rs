@@ -8,6 +8,7 @@ mod connection;
 mod json;
 mod protection;
 mod signature;
+pub mod sts;
 
 pub use commands::{CommandEntry, CommandSet, Commands, LeaderCommand, Mode};
 pub use connection::{
@@ -16,7 +17,7 @@ pub use connection::{
 };
 pub use json::{ParseError, ParsedBody, parse_json};
 pub use protection::{IneffectiveSetting, Protection, admits_events};
-pub use signature::{ChunkVerifier, S3Signature, Service, Signature, header, query_parameters};
+pub use signature::{ChunkVerifier, KeyName, S3Signature, Service, Signature, header, query_parameters};
 
 /// The account in ARNs and URLs. A cluster has only one.
 pub const ACCOUNT: &str = "123456789012";
@@ -36,6 +37,8 @@ pub enum RefusalKind {
     /// The signature is too old, or from the future.
     WrongTime,
     UnrecognizedClient,
+    /// The temporary credentials have expired.
+    ExpiredToken,
     AccessDenied,
     /// The user has reached a limit. The SDKs retry after a pause.
     Throttled,

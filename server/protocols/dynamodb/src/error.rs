@@ -14,6 +14,7 @@ pub enum Exception {
     BackupNotFound,
     ConditionalCheckFailed,
     DuplicateItem,
+    ExpiredToken,
     IdempotentParameterMismatch,
     IncompleteSignature,
     InternalServerError,
@@ -63,6 +64,7 @@ impl Exception {
             Self::Validation => "com.amazon.coral.validate",
             Self::Throttling => "com.amazon.coral.availability",
             Self::AccessDenied
+            | Self::ExpiredToken
             | Self::IncompleteSignature
             | Self::InvalidSignature
             | Self::MissingAuthenticationToken

@@ -51,6 +51,7 @@ impl From<Refusal> for Error {
             RefusalKind::IncompleteSignature => Exception::IncompleteSignature,
             RefusalKind::InvalidSignature | RefusalKind::WrongTime => Exception::InvalidSignature,
             RefusalKind::UnrecognizedClient => Exception::UnrecognizedClient,
+            RefusalKind::ExpiredToken => Exception::ExpiredToken,
             RefusalKind::AccessDenied => Exception::AccessDenied,
             RefusalKind::Throttled => Exception::Throttling,
         };
@@ -71,6 +72,9 @@ impl HttpHandler for DynamodbService {
         request: Request<Incoming>,
     ) -> http::Result<http::Response<Full<Bytes>>> {
         let (request, body) = request.into_parts();
+        if aws::sts::may_be_call(&request) {
+            return Box::pin(aws::sts::read_and_respond(connection, &request, body)).await;
+        }
         let request_id = new_request_id();
         let response = http::Response::builder().header("x-amzn-requestid", &request_id);
         let target = aws::header(&request, "x-amz-target").unwrap_or_default();

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use elastickv_aws::{ChunkVerifier, Mode, S3Signature};
+use elastickv_aws::{ChunkVerifier, KeyName, Mode, S3Signature};
 use elastickv_store::{
     AccessKey, Action, AuditedCall, CallEffect, Identity, Resource, ResourceKind, Role, Store,
 };
@@ -53,15 +53,16 @@ pub enum PublicAccess {
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub identity: Identity,
-    /// The id of the access key, and the key at the start of the request. `None` without authentication.
-    key: Option<(String, AccessKey)>,
+    /// The name of the access key, and the key at the start of the request. `None` without authentication.
+    key: Option<(KeyName, AccessKey)>,
 }
 
 impl Caller {
-    /// A long transfer ends if its access key is replaced, or if its user loses a privilege.
+    /// A long transfer ends if its access key expires or is replaced, or if its user loses a privilege.
     pub fn check_still_allowed(&self, store: &Store) -> Result<()> {
-        let Some((id, earlier)) = &self.key else { return Ok(()) };
-        let current = store.access().access_key(id).ok_or(Code::AccessDenied)?;
+        let Some((name, earlier)) = &self.key else { return Ok(()) };
+        let current = store.access().access_key(&name.id, name.session_token.as_deref());
+        let current = current.map_err(|_| Code::AccessDenied)?;
         let has_lost = |role| earlier.identity.has(role) && !current.identity.has(role);
         let keeps_grants = current.identity.permissions().includes(earlier.identity.permissions());
         if current.secret != earlier.secret || !keeps_grants || has_lost(Role::Read) || has_lost(Role::Write)
@@ -96,11 +97,11 @@ impl S3Service {
 impl S3Request<'_> {
     /// Verifies the signature of the head. The returned verifier checks the signatures in a chunked body.
     pub fn authenticate(&self, signature: &S3Signature<'_>) -> Result<(Caller, Option<ChunkVerifier>)> {
-        let key =
-            self.store().access().access_key(&signature.key_id).map(|key| (signature.key_id.clone(), key));
+        let name = &signature.key;
+        let key = self.store().access().access_key(&name.id, name.session_token.as_deref());
+        let key = key.ok().map(|key| (name.clone(), key));
         let verify = |secret: Option<&[u8]>, now_ms| signature.verify(secret, now_ms);
-        let (identity, verifier) =
-            self.connection.identify(&signature.key_id, self.operation.name, verify)?;
+        let (identity, verifier) = self.connection.identify(name, self.operation.name, verify)?;
         Ok((Caller { identity, key }, verifier))
     }
 

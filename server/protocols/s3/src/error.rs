@@ -39,6 +39,7 @@ codes! {
     BucketNotEmpty 409 "The bucket you tried to delete is not empty"
     EntityTooLarge 400 "Your proposed upload exceeds the maximum allowed size"
     EntityTooSmall 400 "Your proposed upload is smaller than the minimum allowed object size."
+    ExpiredToken 400 "The provided token has expired."
     IllegalVersioningConfigurationException 400 "The Versioning element must be specified"
     IncompleteBody 400 "You did not provide the number of bytes specified by the Content-Length HTTP header."
     InternalError 500 "A row of the bucket is missing or damaged, or a newer release has written it."
@@ -178,6 +179,7 @@ impl From<Refusal> for Error {
             RefusalKind::InvalidSignature => Code::SignatureDoesNotMatch.with(message),
             RefusalKind::WrongTime => Code::RequestTimeTooSkewed.into(),
             RefusalKind::UnrecognizedClient => Code::InvalidAccessKeyId.into(),
+            RefusalKind::ExpiredToken => Code::ExpiredToken.into(),
             RefusalKind::Throttled => Code::SlowDown.with(message),
         }
     }

@@ -56,6 +56,10 @@ impl HttpHandler for S3Service {
     ) -> http::Result<Response<Self::Body>> {
         let began = self.port.clock.now();
         let (parts, body) = request.into_parts();
+        if aws::sts::may_be_call(&parts) {
+            let response = Box::pin(aws::sts::read_and_respond(connection, &parts, body)).await?;
+            return Ok(response.map(|body| body.map_err(|never| match never {}).boxed()));
+        }
         let length = body.size_hint().exact();
         let body = body.into_data_stream().map_err(|_| Code::IncompleteBody.into());
         let mut request = S3Request {

@@ -40,6 +40,7 @@ pub enum Code {
     ServiceUnavailable,
     SignatureDoesNotMatch,
     TooManyEntriesInBatchRequest,
+    ExpiredToken,
 }
 
 /// The message may contain names and values, so it must never be logged.
@@ -53,7 +54,10 @@ pub struct Error {
 impl Code {
     pub(crate) fn json_type(self) -> String {
         match self {
-            Self::AccessDenied | Self::IncompleteSignature | Self::InvalidParameterValue => {
+            Self::AccessDenied
+            | Self::ExpiredToken
+            | Self::IncompleteSignature
+            | Self::InvalidParameterValue => {
                 format!("com.amazon.coral.service#{self:?}Exception")
             }
             Self::MissingParameter => "com.amazon.coral.service#MissingRequiredParameterException".to_owned(),
@@ -81,6 +85,7 @@ impl Code {
     pub(crate) fn status(self) -> u16 {
         match self {
             Self::AccessDenied
+            | Self::ExpiredToken
             | Self::InvalidClientTokenId
             | Self::MissingAuthenticationToken
             | Self::OverLimit
@@ -158,6 +163,7 @@ impl From<Refusal> for Error {
             RefusalKind::IncompleteSignature => Code::IncompleteSignature,
             RefusalKind::InvalidSignature | RefusalKind::WrongTime => Code::SignatureDoesNotMatch,
             RefusalKind::UnrecognizedClient => Code::InvalidClientTokenId,
+            RefusalKind::ExpiredToken => Code::ExpiredToken,
             RefusalKind::AccessDenied => Code::AccessDenied,
             RefusalKind::Throttled => Code::RequestThrottled,
         };

@@ -61,6 +61,9 @@ impl HttpHandler for SqsService {
         };
         let body = connection.read_body(body).await.map_err(unreadable_body);
         let bytes = body.as_ref().map_or(&[][..], |body| &body.bytes);
+        if aws::sts::is_call(&request, bytes) {
+            return Box::pin(aws::sts::respond(connection, &request, bytes)).await;
+        }
         let action = match target {
             Some(target) => Some(target.strip_prefix("AmazonSQS.").unwrap_or(target)),
             None => query::action(exchange.forms(bytes)),

@@ -6,6 +6,7 @@ use elastickv_backup::{BackupState, RewrappedBackups};
 use elastickv_fsm::{KekGoal, KekLeak, KeyState, SecretFingerprints, UnixMillis, UpkeepChange};
 use elastickv_lifecycle::exposure::keks_beside_data;
 use elastickv_lifecycle::{ClusterView, KekStanding, Keks, Obstacle, rewrapped_at};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{ErrorReason, KekLabel, Purpose};
 use tonic::Code;
 
@@ -94,6 +95,10 @@ impl KeyDriver {
         }
         let is_contained = leak.contained_at.is_some();
         if recorded != Some(&leak) {
+            // The thief can forge temporary credentials now. Until the leak is contained, it can also read new secrets.
+            if recorded.is_none_or(|recorded| recorded.contained_at != leak.contained_at) {
+                self.end_sessions().await?;
+            }
             save_upkeep(&self.node, UpkeepChange::Leak(leak)).await?;
         }
         let active = leaked.iter().filter(|row| row.state == KeyState::Active);
@@ -102,6 +107,16 @@ impl KeyDriver {
             is_contained,
             has_schedule: backups.schedule.is_some(),
             backup_problem: backups.problems().next().map(ToString::to_string),
+        })
+    }
+
+    async fn end_sessions(&self) -> Result<(), ErrorResponse> {
+        if SafetyRule::LeakEndsSessions.is_disabled() {
+            return Ok(());
+        }
+        self.node.store.users().replace_session_secrets().await.map_err(|error| {
+            let text = format!("cannot replace the secrets of the temporary credentials: {error}");
+            ErrorResponse::new(Code::Unavailable, ErrorReason::Unreachable, text)
         })
     }
 

@@ -105,12 +105,12 @@ impl Trial {
         format!("file://{}", self.path("backups").display())
     }
 
-    fn new_kek(&self, name: &str) -> Result<String> {
+    pub fn new_kek(&self, name: &str) -> Result<String> {
         kek::create(&self.path(name))?;
         Ok(kek::uri(&self.path(name)))
     }
 
-    fn set_keks(&self, nodes: &[&str], new: &str, old: &str) -> Result<()> {
+    pub fn set_keks(&self, nodes: &[&str], new: &str, old: &str) -> Result<()> {
         nodes
             .iter()
             .try_for_each(|node| configure(&self.bundle(node), &[("kek", new), ("kek-previous", old)]))

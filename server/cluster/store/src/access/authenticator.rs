@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use super::backlog::Backlog;
 use super::directory::Users;
 use super::identity::{AccessKey, Identity};
+use super::issuers::AccessKeyError;
 
 /// What a client has presented. A token takes precedence over a certificate.
 #[derive(Clone, Default, derive_more::Debug)]
@@ -23,8 +24,16 @@ pub struct AuthenticationError {
     /// The stable name of the cause, such as "UnknownToken".
     pub why: &'static str,
     pub message: String,
-    /// The caller, if its certificate is valid but the access file does not admit it.
+    /// The caller, if its certificate or the signature of its token is valid.
     pub actor: Option<String>,
+}
+
+impl AuthenticationError {
+    pub const TOKEN_EXPIRED: &str = "TokenExpired";
+
+    pub fn token_expired() -> Self {
+        Self { why: Self::TOKEN_EXPIRED, message: "the token has expired".to_owned(), actor: None }
+    }
 }
 
 /// Identifies callers with the current certificates, access file and users.
@@ -37,7 +46,8 @@ pub trait Authenticator: Debug + Send + Sync {
         token: Option<&str>,
     ) -> Result<Identity, AuthenticationError>;
 
-    fn access_key(&self, id: &str) -> Option<AccessKey>;
+    /// Only temporary credentials need their session token.
+    fn access_key(&self, id: &str, session_token: Option<&str>) -> Result<AccessKey, AccessKeyError>;
 
     fn users(&self) -> &Users;
 

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::author::Author;
 use super::grants::Permissions;
 use super::identity::{AccessKey, ActiveUser, Identity};
+use super::issuers::{Issuer, KeyRequests, TrustedIssuer, VerifiedTokens};
 use super::sharing::SharingRules;
 use super::user::{StoredAccessKey, TOKEN_PREFIX, User, hash_token};
 use crate::error::StoreError;
@@ -24,6 +25,7 @@ pub struct Users {
     table: RwLock<Arc<UserTable>>,
 
     changes: watch::Sender<()>,
+    pub(crate) key_requests: KeyRequests,
 }
 
 /// All users at one version, with an index for each kind of credential.
@@ -32,11 +34,14 @@ pub(crate) struct UserTable {
     /// When the version row was written, or zero if it is missing. `None` until the users are loaded.
     pub version: Option<Timestamp>,
     by_name: BTreeMap<String, (User, Arc<ActiveUser>)>,
+    pub(super) by_id: HashMap<[u8; 16], Arc<ActiveUser>>,
     /// The values include the time of expiry.
     by_token: HashMap<[u8; 32], (Identity, u64)>,
     by_access_key: HashMap<String, (AccessKey, u64)>,
     has_damaged_row: bool,
     pub rules: Arc<SharingRules>,
+    pub(super) issuers: Vec<TrustedIssuer>,
+    pub(super) verified: VerifiedTokens,
 }
 
 impl UserTable {
@@ -81,6 +86,19 @@ impl UserTable {
         }
     }
 
+    pub fn issuers(&self) -> impl Iterator<Item = &Issuer> {
+        self.issuers.iter().map(|issuer| &issuer.record)
+    }
+
+    pub fn add_issuer_row(&mut self, row: &[u8]) {
+        match record::decode(row) {
+            Ok(issuer) => self.issuers.push(TrustedIssuer::new(issuer)),
+            Err(_) => tracing::error!(
+                "the row of an issuer is invalid; its tokens are rejected until you set it again"
+            ),
+        }
+    }
+
     /// If the row is damaged, the earlier rules stay in force until an operator changes them.
     pub fn set_rules(&mut self, row: &[u8], earlier: &Self) {
         self.rules = record::decode(row).map(Arc::new).unwrap_or_else(|_| {
@@ -96,6 +114,7 @@ impl UserTable {
         let same = earlier.by_name.get(&user.name).filter(|(known, _)| known.id == user.id);
         let active = Arc::new(ActiveUser {
             name: user.name.clone(),
+            login: None,
             roles: user.roles.clone(),
             permissions: Permissions::of_user(user.name.clone(), user.grants.clone()),
             author: Author {
@@ -106,8 +125,7 @@ impl UserTable {
             limits: user.limits,
             usage: same.map(|(_, active)| active.usage.clone()).unwrap_or_default(),
         });
-        let old = user.old_secrets.iter().map(|old| (&old.secrets, old.expires_ms));
-        for (secrets, until) in old.chain([(&user.secrets, u64::MAX)]) {
+        for (secrets, until) in user.secrets_with_ends() {
             let identity = Identity::User(active.clone());
             self.by_token.insert(secrets.token_hash, (identity.clone(), until));
             if let Some(StoredAccessKey { id, secret }) = &secrets.access_key {
@@ -115,6 +133,7 @@ impl UserTable {
                 self.by_access_key.insert(id.clone(), (AccessKey { identity, secret }, until));
             }
         }
+        self.by_id.insert(user.id, active.clone());
         self.by_name.insert(user.name.clone(), (user, active));
     }
 }
@@ -122,13 +141,13 @@ impl UserTable {
 impl Users {
     /// `changes` gets a signal after each change.
     pub fn new(changes: watch::Sender<()>) -> Self {
-        Self { table: RwLock::default(), changes }
+        Self { table: RwLock::default(), changes, key_requests: KeyRequests::default() }
     }
 
-    pub fn by_token(&self, token: &str, now_ms: u64) -> Option<Identity> {
+    /// Also returns the end of the token, which the caller must check.
+    pub fn by_token(&self, token: &str) -> Option<(Identity, u64)> {
         let hash = token.starts_with(TOKEN_PREFIX).then(|| hash_token(token))?;
-        let table = self.table.read();
-        table.by_token.get(&hash).filter(|(_, until)| now_ms < *until).map(|(identity, _)| identity.clone())
+        self.table.read().by_token.get(&hash).cloned()
     }
 
     pub fn by_access_key(&self, id: &str, now_ms: u64) -> Option<AccessKey> {
@@ -140,6 +159,11 @@ impl Users {
         let table = self.table.read();
         let (_, active) = table.by_name.get(common_name).filter(|(user, _)| user.accepts_certificate)?;
         Some(Identity::User(active.clone()))
+    }
+
+    /// The name of each user whose secrets have an end, and that end.
+    pub fn expiries(&self) -> Vec<(String, u64)> {
+        self.table().users().filter_map(|user| Some((user.name.clone(), user.secrets.expires_ms?))).collect()
     }
 
     pub(crate) fn rules(&self) -> Arc<SharingRules> {

@@ -3,6 +3,7 @@
 //! An identity is the result of one authentication, and never changes. A request that waits must authenticate again to
 //! notice a revocation.
 
+use std::fmt;
 use std::sync::Arc;
 
 use elastickv_sys::safety_rules::SafetyRule;
@@ -14,6 +15,7 @@ use zeroize::Zeroizing;
 
 use super::author::Author;
 use super::grants::{NO_PERMISSIONS, Permissions, UNRESTRICTED};
+use super::issuers::Login;
 use super::user::UserLimits;
 use crate::error::StoreError;
 use crate::privilege::{Action, Role, Roles};
@@ -37,8 +39,15 @@ pub enum Identity {
     #[display("access-key:{_0}")]
     AccessKey(Arc<str>, Roles),
     /// A user that the cluster stores. The three identities above come from the access file.
-    #[display("user:{}", _0.name)]
+    #[display("user:{_0}")]
     User(Arc<ActiveUser>),
+    /// The token of an issuer that is mapped only to roles. The text is the name of its [`Login`].
+    #[display("role:{} ({_0})", listed(_1))]
+    Role(Arc<str>, Roles),
+}
+
+fn listed(roles: &Roles) -> String {
+    Vec::from_iter(roles.iter().map(Role::to_string)).join(",")
 }
 
 /// A key with which the clients of the AWS protocols sign their requests.
@@ -50,14 +59,25 @@ pub struct AccessKey {
 }
 
 /// A user as the identity of a client. It contains no secrets.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ActiveUser {
     pub name: String,
+    /// `None` if the client has used a credential of the user itself.
+    pub login: Option<Login>,
     pub(crate) roles: Roles,
     pub(crate) permissions: Permissions,
     pub(crate) author: Author,
     pub(super) limits: UserLimits,
     pub(super) usage: Arc<UserUsage>,
+}
+
+impl fmt::Display for ActiveUser {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.login {
+            Some(login) => write!(f, "{} ({})", self.name, login.name),
+            None => f.write_str(&self.name),
+        }
+    }
 }
 
 /// What a user consumes on this node. It survives changes of the user.
@@ -75,9 +95,10 @@ impl Identity {
             Identity::Unidentified | Identity::Anonymous => None,
             Identity::Node(name) => Some(name.as_str()),
             Identity::User(user) => Some(&user.name),
-            Identity::Certificate(name, _) | Identity::Token(name, _) | Identity::AccessKey(name, _) => {
-                Some(name)
-            }
+            Identity::Certificate(name, _)
+            | Identity::Token(name, _)
+            | Identity::AccessKey(name, _)
+            | Identity::Role(name, _) => Some(name),
         }
     }
 
@@ -94,9 +115,10 @@ impl Identity {
                 Role::Write => user.permissions.allows_changes(),
                 _ => user.roles.contains(&role),
             },
-            Identity::Certificate(_, roles) | Identity::Token(_, roles) | Identity::AccessKey(_, roles) => {
-                roles.contains(&role)
-            }
+            Identity::Certificate(_, roles)
+            | Identity::Token(_, roles)
+            | Identity::AccessKey(_, roles)
+            | Identity::Role(_, roles) => roles.contains(&role),
         }
     }
 

@@ -78,6 +78,7 @@ mod tests {
         Identity::User(Arc::new(ActiveUser {
             author: Default::default(),
             name: "shop".into(),
+            login: None,
             roles: Default::default(),
             permissions: Default::default(),
             limits,

@@ -16,6 +16,7 @@ mod backlog;
 mod directory;
 mod grants;
 mod identity;
+mod issuers;
 mod journal_settings;
 mod limits;
 mod quotas;
@@ -29,6 +30,7 @@ use std::fmt::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use elastickv_sys::random::Random;
 use tokio::sync::watch;
 
 use crate::privilege::Role;
@@ -42,6 +44,12 @@ pub(crate) use directory::UserTable;
 pub use directory::Users;
 pub use grants::{Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
 pub use identity::{AccessKey, ActiveUser, Identity};
+pub(crate) use issuers::StoredTarget;
+pub use issuers::{
+    AccessKeyError, FETCHING_KEYS, Issuer, IssuerKeys, IssuerSettings, KeyRequests, Login, Mapping,
+    SessionError, SessionRequest, SessionSecret, TemporaryCredentials, TokenPattern, UNKNOWN_ISSUER,
+    UNMAPPED_TOKEN,
+};
 pub use journal_settings::{JournalChange, JournalSettings, Marks};
 pub use limits::ConnectionSlot;
 pub(crate) use quotas::wait_for_budget;
@@ -159,8 +167,23 @@ impl AccessControl {
     }
 
     /// The caller must check that the client knows the secret.
-    pub fn access_key(&self, id: &str) -> Option<AccessKey> {
-        self.authenticator.access_key(id)
+    pub fn access_key(&self, id: &str, session_token: Option<&str>) -> Result<AccessKey, AccessKeyError> {
+        self.authenticator.access_key(id, session_token)
+    }
+
+    /// Call this before a login. If an issuer has signed the token with a new key, this waits for that key.
+    pub async fn wait_for_key(&self, token: &str) {
+        self.authenticator.users().wait_for_key(token).await;
+    }
+
+    /// Exchanges the token of an issuer for temporary credentials.
+    pub fn begin_session(
+        &self,
+        request: &SessionRequest<'_>,
+        now_ms: u64,
+        random: &dyn Random,
+    ) -> Result<TemporaryCredentials, SessionError> {
+        self.authenticator.users().begin_session(request, now_ms, random)
     }
 
     /// Like [`Self::authorize`], for an adapter that identifies its clients itself.

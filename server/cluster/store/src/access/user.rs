@@ -1,6 +1,7 @@
 //! The stored record of a user. `docs/internals/formats/users.md` describes its bytes.
 
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use aws_lc_rs::digest;
 use serde::{Deserialize, Serialize};
@@ -33,10 +34,18 @@ pub struct User {
 impl User {
     /// When the oldest access key that is still valid was created.
     pub fn oldest_access_key_ms(&self, now_ms: u64) -> Option<u64> {
-        let old = self.old_secrets.iter().filter(|old| old.expires_ms > now_ms).map(|old| &old.secrets);
-        old.chain([&self.secrets])
-            .find(|secrets| secrets.access_key.is_some())
-            .map(|secrets| secrets.created_ms)
+        let mut valid = self.secrets_with_ends().filter(|(_, end_ms)| now_ms < *end_ms);
+        valid.find(|(secrets, _)| secrets.access_key.is_some()).map(|(secrets, _)| secrets.created_ms)
+    }
+
+    /// The old secrets come first. Secrets without an end have the highest time.
+    pub(crate) fn secrets_with_ends(&self) -> impl Iterator<Item = (&UserSecrets, u64)> {
+        let old = self.old_secrets.iter().map(|old| (&old.secrets, old.expires_ms));
+        old.chain([(&self.secrets, self.secrets.expires_ms.unwrap_or(u64::MAX))])
+    }
+
+    pub(crate) fn can_log_in(&self, now_ms: u64) -> bool {
+        self.accepts_certificate || self.secrets_with_ends().any(|(_, end_ms)| now_ms < end_ms)
     }
 }
 
@@ -48,6 +57,9 @@ pub struct UserSecrets {
     #[serde(with = "serde_bytes")]
     pub(crate) token_hash: [u8; 32],
     pub(crate) access_key: Option<StoredAccessKey>,
+    /// The end of the token and of the access key. Requires cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_ms: Option<u64>,
 }
 
 /// The secrets before the last rotation. They stay valid for a while, so that clients can switch without downtime.
@@ -78,6 +90,11 @@ pub(crate) fn hash_token(token: &str) -> [u8; 32] {
 }
 
 impl UserSecrets {
+    /// Zero if the secrets have no end.
+    pub(crate) fn lifetime(&self) -> Duration {
+        Duration::from_millis(self.expires_ms.map_or(0, |end_ms| end_ms.saturating_sub(self.created_ms)))
+    }
+
     pub fn access_key_id(&self) -> Option<&str> {
         self.access_key.as_ref().map(|key| key.id.as_str())
     }
@@ -96,7 +113,7 @@ pub(super) mod tests {
 
     pub fn shop() -> User {
         let access_key = Some(StoredAccessKey { id: "EK1".into(), secret: "secret".into() });
-        let secrets = UserSecrets { created_ms: 5, token_hash: [0xaa; 32], access_key };
+        let secrets = UserSecrets { created_ms: 5, token_hash: [0xaa; 32], access_key, expires_ms: None };
         User {
             id: *b"0123456789abcdef",
             name: "shop".into(),
@@ -120,6 +137,8 @@ pub(super) mod tests {
 
         let secrets = [&b"\x93\x05\xc4\x20"[..], &[0xaa; 32], ACCESS_KEY].concat();
         assert_format(&user.secrets, &secrets);
+        let expiring = UserSecrets { expires_ms: Some(7), ..user.secrets.clone() };
+        assert_format(&expiring, &[&b"\x94"[..], &secrets[1..], b"\x07"].concat());
         let old_secrets = [&b"\x92"[..], &secrets, b"\x09"].concat();
         assert_format(user.old_secrets.as_ref().unwrap(), &old_secrets);
 

@@ -6,7 +6,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use elastickv_fsm::record;
+use elastickv_fsm::{ClusterVersion, record};
 use elastickv_txn::{Consistency, ExpectedKeyState, KeyCondition};
 use elastickv_types::key_spaces::{SHARING_RULES, USERS};
 use elastickv_types::{NodeName, Timestamp, millis};
@@ -40,6 +40,12 @@ pub enum UserError {
     Invalid(String),
     #[error("{0} is the last user with the role admin, and the access file lists no administrator")]
     LastAdministrator(String),
+    #[error("there is no issuer {0:?}")]
+    UnknownIssuer(String),
+    #[error("{0}")]
+    InvalidIssuer(String),
+    #[error("{0} needs cluster version 2; run `cluster finalize-upgrade`")]
+    OldVersion(&'static str),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -57,6 +63,8 @@ pub enum UserChange {
         privileges: Privileges,
         certificate: bool,
         access_key: bool,
+        /// How long the secrets are valid. Zero means forever.
+        lifetime: Duration,
     },
     Remove,
     Grant(Privileges),
@@ -66,6 +74,8 @@ pub enum UserChange {
     Rotate {
         access_key: bool,
         keep_old: Duration,
+        /// As for `Add`. `None` gives the new secrets the lifetime that the old ones had.
+        lifetime: Option<Duration>,
     },
     /// `None` keeps a limit, and zero removes it.
     Limit {
@@ -152,21 +162,21 @@ fn too_many_grants() -> UserError {
 }
 
 /// Names appear in logs and in the history. Redis clients use `default` for any user.
-fn check_name(name: &str) -> Result<(), UserError> {
+pub(super) fn check_name(name: &str) -> Result<(), String> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-' | '@');
     let begins_well = name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
     if begins_well && name.len() <= MAX_NAME_BYTES && name.chars().all(is_allowed) && name != "default" {
         return Ok(());
     }
-    Err(UserError::Invalid(format!(
+    Err(format!(
         "{name:?} is not a valid name: use up to {MAX_NAME_BYTES} letters, digits and . _ - @, but not \"default\""
-    )))
+    ))
 }
 
 impl UserRegistry {
     /// Returns after the members that answer have loaded the change.
     pub async fn change(&self, name: &str, change: &UserChange) -> Result<ChangedUser, UserError> {
-        check_name(name)?;
+        check_name(name).map_err(UserError::Invalid)?;
         let deadline = Instant::now() + self.kv.router().request_timeout();
         let mut changed = loop {
             let table = self.load(Consistency::Linearizable).await?;
@@ -182,29 +192,34 @@ impl UserRegistry {
 
     /// Like [`Self::change`], for the rules.
     pub async fn change_rules(&self, change: &SharingChange) -> Result<ChangedRules, UserError> {
-        let deadline = Instant::now() + self.kv.router().request_timeout();
-        let has_changed = loop {
-            let table = self.load(Consistency::Linearizable).await?;
+        let plan = |table: &UserTable| {
             let mut rules = SharingRules::clone(&table.rules);
             rules.apply(change).map_err(UserError::Invalid)?;
-            if rules == *table.rules {
-                break false;
-            }
-            let put = KeyUpdate::Put {
-                key: SHARING_RULES.into(),
-                value: record::encode(&rules),
-                expiry: Expiry::Never,
-            };
-            match self.write_row(&table, put).await {
-                Err(error) if error.kind() == ErrorKind::Conflict && Instant::now() < deadline => {}
-                result => break result.map(|()| true)?,
-            }
+            let value = record::encode(&rules);
+            let put = KeyUpdate::Put { key: SHARING_RULES.into(), value, expiry: Expiry::Never };
+            Ok((rules != *table.rules).then_some(put))
         };
-        Ok(ChangedRules { has_changed, unconfirmed: self.announce().await })
+        Ok(ChangedRules { has_changed: self.update_row(plan).await?, unconfirmed: self.announce().await })
+    }
+
+    /// Writes the row that `plan` returns for the current table. Returns false if there is none.
+    pub(super) async fn update_row(
+        &self,
+        plan: impl Fn(&UserTable) -> Result<Option<KeyUpdate>, UserError>,
+    ) -> Result<bool, UserError> {
+        let deadline = Instant::now() + self.kv.router().request_timeout();
+        loop {
+            let table = self.load(Consistency::Linearizable).await?;
+            let Some(update) = plan(&table)? else { return Ok(false) };
+            match self.write_row(&table, update).await {
+                Err(error) if error.kind() == ErrorKind::Conflict && Instant::now() < deadline => {}
+                result => return Ok(result.map(|()| true)?),
+            }
+        }
     }
 
     /// Makes all members load a change. Returns those that have not confirmed it.
-    async fn announce(&self) -> Vec<NodeName> {
+    pub(super) async fn announce(&self) -> Vec<NodeName> {
         let reload = ReloadUsers(self.clone());
         let confirm = async |member: MemberInfo| {
             self.kv
@@ -236,12 +251,12 @@ impl UserRegistry {
         name: &str,
         change: &UserChange,
     ) -> Result<ChangedUser, UserError> {
-        let now_ms = self.kv.router().groups().control().clock().wall_time().unix_ms();
+        let now_ms = self.now_ms();
         let old = all.get(name);
         let (mut user, mut secrets) = match change {
-            UserChange::Add { certificate, access_key, .. } => {
+            UserChange::Add { certificate, access_key, lifetime, .. } => {
                 self.check_new_user(all, name)?;
-                let (stored, shown) = self.new_secrets(*access_key, now_ms);
+                let (stored, shown) = self.new_secrets(*access_key, now_ms, *lifetime)?;
                 let user = User {
                     id: self.random.bytes16(),
                     name: name.to_owned(),
@@ -263,11 +278,13 @@ impl UserRegistry {
                 privileges.grant_to(&mut user)?
             }
             UserChange::Revoke(privileges) => privileges.revoke_from(&mut user)?,
-            UserChange::Rotate { access_key, keep_old } => {
-                let (stored, shown) =
-                    self.new_secrets(*access_key || user.secrets.access_key.is_some(), now_ms);
+            UserChange::Rotate { access_key, keep_old, lifetime } => {
+                let has_access_key = *access_key || user.secrets.access_key.is_some();
+                let lifetime = lifetime.unwrap_or(user.secrets.lifetime());
+                let (stored, shown) = self.new_secrets(has_access_key, now_ms, lifetime)?;
                 let replaced = std::mem::replace(&mut user.secrets, stored);
-                let expires_ms = now_ms.saturating_add(millis(*keep_old));
+                let expires_ms =
+                    now_ms.saturating_add(millis(*keep_old)).min(replaced.expires_ms.unwrap_or(u64::MAX));
                 user.old_secrets =
                     (!keep_old.is_zero()).then_some(OldSecrets { secrets: replaced, expires_ms });
                 secrets = Some(shown);
@@ -296,7 +313,9 @@ impl UserRegistry {
         let is_admin = |user: &User| user.roles.contains(&Role::Admin);
         let has_other_admin = || {
             self.authenticator.file_has_administrator()
-                || all.users().any(|other| other.name != name && is_admin(other))
+                || all
+                    .users()
+                    .any(|other| other.name != name && is_admin(other) && other.can_log_in(self.now_ms()))
         };
         if all.get(name).is_some_and(is_admin) && !new.is_some_and(is_admin) && !has_other_admin() {
             return Err(UserError::LastAdministrator(name.to_owned()));
@@ -316,7 +335,28 @@ impl UserRegistry {
         }
     }
 
-    fn new_secrets(&self, has_access_key: bool, created_ms: u64) -> (UserSecrets, NewSecrets) {
+    pub(super) fn now_ms(&self) -> u64 {
+        self.kv.router().groups().control().clock().wall_time().unix_ms()
+    }
+
+    pub(super) fn require_second_version(&self, what: &'static str) -> Result<(), UserError> {
+        if self.kv.router().groups().has_version(ClusterVersion::SECOND) {
+            Ok(())
+        } else {
+            Err(UserError::OldVersion(what))
+        }
+    }
+
+    fn new_secrets(
+        &self,
+        has_access_key: bool,
+        created_ms: u64,
+        lifetime: Duration,
+    ) -> Result<(UserSecrets, NewSecrets), UserError> {
+        let expires_ms = (!lifetime.is_zero()).then(|| created_ms.saturating_add(millis(lifetime)));
+        if expires_ms.is_some() {
+            self.require_second_version("an end date")?;
+        }
         let random = |length| {
             let mut bytes = vec![0; length];
             self.random.fill(&mut bytes);
@@ -327,10 +367,8 @@ impl UserRegistry {
         let access_key = has_access_key
             .then(|| StoredAccessKey { id: format!("EK{}", random(9).to_uppercase()), secret: random(20) });
         let secret_access_key = access_key.as_ref().map(|key| key.secret.clone());
-        (
-            UserSecrets { created_ms, token_hash: hash_token(&token), access_key },
-            NewSecrets { token, secret_access_key },
-        )
+        let stored = UserSecrets { created_ms, token_hash: hash_token(&token), access_key, expires_ms };
+        Ok((stored, NewSecrets { token, secret_access_key }))
     }
 
     async fn write_user(&self, all: &UserTable, name: &str, changed: &ChangedUser) -> Result<(), StoreError> {

@@ -3,6 +3,7 @@
 //! Every change also writes a *version row*. That row orders the changes, and shows whether a copy is current.
 
 mod change;
+mod issuers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
 use elastickv_txn::{Consistency, RangeScan, ReadAt};
 use elastickv_types::Timestamp;
-use elastickv_types::key_spaces::{SHARING_RULES, USERS};
+use elastickv_types::key_spaces::{SHARING_RULES, USERS, tag_of};
 use tokio::time::timeout;
 
 use crate::access::{Authenticator, Requester, SharingRules, User, UserTable, Users};
@@ -22,8 +23,10 @@ use crate::error::StoreError;
 use crate::kv::KeyValues;
 
 pub use change::{ChangedRules, ChangedUser, NewSecrets, Privileges, UserChange, UserError};
+pub use issuers::{IssuerChange, ListedIssuer, MappingTarget};
 
 const VERSION_KEY: Bytes = Bytes::from_static(USERS);
+const ISSUER_TAG: u8 = b't';
 const USER_TAG: u8 = b'u';
 /// A node that has missed the announcement of a change finds the change after this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -141,7 +144,7 @@ impl UserRegistry {
         }
         let mut table = UserTable::new(version);
         let mut scan = RangeScan {
-            // The rules come directly before the users.
+            // The rules and the issuers come directly before the users.
             start: Bytes::from_static(SHARING_RULES),
             end: [USERS, &[USER_TAG + 1]].concat().into(),
             at: ReadAt::Newest,
@@ -158,6 +161,8 @@ impl UserRegistry {
             for row in page.pairs {
                 if row.key == SHARING_RULES {
                     table.set_rules(&row.value, &earlier);
+                } else if tag_of(&row.key) == Some(ISSUER_TAG) {
+                    table.add_issuer_row(&row.value);
                 } else {
                     table.add_row(&row.value, &earlier);
                 }

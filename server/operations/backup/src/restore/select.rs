@@ -12,7 +12,7 @@ use elastickv_repository::{Backup, ErrorKind, Moment, Result};
 use elastickv_store::restore::{
     Rename, RestoreContext, RestoreSelection, RowMap, RowSource, SelectError, SelectResult,
 };
-use elastickv_store::{JournalKeys, NameHasher, Row, SharingRules, User, record};
+use elastickv_store::{Issuer, JournalKeys, NameHasher, Row, SharingRules, User, record};
 use elastickv_types::key_spaces::{
     JOURNALS, NAME_SECRET, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, SHARING_RULES, USERS,
 };
@@ -101,6 +101,10 @@ fn user_rows() -> Span {
 
 fn user_name(row: &Row) -> Option<String> {
     record::decode::<User>(&row.value).ok().map(|user| user.name)
+}
+
+fn issuer_name(row: &Row) -> Option<String> {
+    record::decode::<Issuer>(&row.value).ok().map(|issuer| issuer.name)
 }
 
 fn report_users(selection: &mut RestoreSelection, what: &str, names: &BTreeSet<String>) {
@@ -232,6 +236,9 @@ impl Backups {
         let existing = BTreeSet::from_iter(current.values().filter_map(user_name));
         let mut restored = context.backup.read(span.clone()).await?;
         let rules = restored.remove(SHARING_RULES);
+        let trusted = BTreeSet::from_iter(current.values().filter_map(issuer_name));
+        let untrusted = restored.values().filter_map(issuer_name).filter(|name| !trusted.contains(name));
+        report_users(selection, "issuers of the backup that are not restored", &untrusted.collect());
         let mut omitted = BTreeSet::from_iter(restored.values().filter_map(user_name));
         omitted.retain(|name| !existing.contains(name));
         let differing =

@@ -20,6 +20,7 @@ type Result<T> = std::result::Result<T, Refusal>;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const TERMINATOR: &str = "aws4_request";
+const SESSION_TOKEN: &str = "x-amz-security-token";
 const DATE_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const MAX_SKEW_MINUTES: i64 = 15;
 const MAX_REGION_BYTES: usize = 64;
@@ -32,6 +33,26 @@ pub struct Service {
     pub signed_headers: &'static [&'static str],
 }
 
+/// The access key that a request claims to be signed with.
+#[derive(Clone, derive_more::Debug)]
+#[debug("KeyName")]
+pub struct KeyName {
+    pub id: String,
+    pub session_token: Option<String>,
+}
+
+impl KeyName {
+    /// A presigned request has its session token in the query.
+    fn new(id: String, request: &Parts) -> Self {
+        let in_query = || {
+            let (_, token) =
+                query_parameters(request).find(|(name, _)| name.eq_ignore_ascii_case(SESSION_TOKEN))?;
+            Some(token.into_owned())
+        };
+        Self { id, session_token: header(request, SESSION_TOKEN).map(str::to_owned).or_else(in_query) }
+    }
+}
+
 /// A signature that has all its parts. Nothing is verified yet.
 #[derive(derive_more::Debug)]
 #[debug("Signature")]
@@ -39,7 +60,7 @@ pub struct Signature<'a> {
     service: Service,
     pub(crate) request: &'a Parts,
     algorithm: Cow<'a, str>,
-    pub key_id: String,
+    pub key: KeyName,
     /// The other parts of the credential: day, region, service and terminator.
     scope: [String; 4],
     signed_headers: Cow<'a, str>,
@@ -79,7 +100,8 @@ impl<'a> Signature<'a> {
             ))
         })?;
         let expires_seconds = query.get("X-Amz-Expires").and_then(|seconds| seconds.parse().ok());
-        Ok(Self { service, request, algorithm, key_id, scope, signed_headers, date, hex, expires_seconds })
+        let key = KeyName::new(key_id, request);
+        Ok(Self { service, request, algorithm, key, scope, signed_headers, date, hex, expires_seconds })
     }
 
     /// Any name is accepted that can be part of an ARN.

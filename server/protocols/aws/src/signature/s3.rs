@@ -15,8 +15,8 @@ use jiff::fmt::rfc2822::DateTimeParser;
 use percent_encoding::{AsciiSet, percent_decode_str, percent_encode};
 
 use super::{
-    ALGORITHM, ESCAPED, MAX_SKEW_MINUTES, Result, Service, Signature, TERMINATOR, header, incomplete, known,
-    mismatch, query_parameters, sha256, signing_key, verify_hex,
+    ALGORITHM, ESCAPED, KeyName, MAX_SKEW_MINUTES, Result, SESSION_TOKEN, Service, Signature, TERMINATOR,
+    header, incomplete, known, mismatch, query_parameters, sha256, signing_key, verify_hex,
 };
 use crate::{Refusal, RefusalKind};
 
@@ -29,7 +29,7 @@ const PAYLOAD_HASH: &str = "x-amz-content-sha256";
 #[derive(derive_more::Debug)]
 #[debug("S3Signature")]
 pub struct S3Signature<'a> {
-    pub key_id: String,
+    pub key: KeyName,
     is_presigned: bool,
     scheme: Scheme<'a>,
 }
@@ -68,7 +68,7 @@ impl<'a> S3Signature<'a> {
     ) -> Result<Option<Self>> {
         let query: BTreeMap<_, _> = query_parameters(request).collect();
         let version2 = |key_id: &str, base64: &str, date: &str, valid| Self {
-            key_id: key_id.to_owned(),
+            key: KeyName::new(key_id.to_owned(), request),
             is_presigned: !request.headers.contains_key("authorization"),
             scheme: Scheme::Version2 {
                 texts: version2_texts(request, date, host_bucket, is_subresource),
@@ -79,9 +79,9 @@ impl<'a> S3Signature<'a> {
         let authorization = header(request, "authorization");
         if query.contains_key("X-Amz-Algorithm") || authorization.is_some_and(|it| it.starts_with("AWS4-")) {
             let signature = Box::new(Signature::parse(SERVICE, request)?);
-            let key_id = signature.key_id.clone();
+            let key = signature.key.clone();
             let is_presigned = authorization.is_none();
-            return Ok(Some(Self { key_id, is_presigned, scheme: Scheme::Version4(signature) }));
+            return Ok(Some(Self { key, is_presigned, scheme: Scheme::Version4(signature) }));
         }
         if let Some(authorization) = authorization {
             let parts = authorization.strip_prefix("AWS ").and_then(|rest| rest.rsplit_once(':'));
@@ -118,16 +118,17 @@ impl<'a> S3Signature<'a> {
             value.ok_or_else(|| denied(&format!("Bucket POST must contain a field named '{name}'.")))
         };
         let policy = field("policy")?;
+        let key_name = |id| KeyName { id, session_token: fields.get(SESSION_TOKEN).cloned() };
         if let Ok(key_id) = field("awsaccesskeyid") {
             let base64 = field("signature")?.to_owned();
             let scheme = Scheme::Version2 { texts: vec![policy.into()], base64, valid: 0..=i64::MAX };
-            return Ok(Self { key_id: key_id.to_owned(), is_presigned: true, scheme });
+            return Ok(Self { key: key_name(key_id.to_owned()), is_presigned: true, scheme });
         }
         let parts = Vec::from_iter(field("x-amz-credential")?.split('/').map(str::to_owned));
         match <[String; 5]>::try_from(parts) {
             Ok([key_id, scope @ ..]) if scope[2] == SERVICE.name && scope[3] == TERMINATOR => {
                 let scheme = Scheme::Version4Policy { scope, policy, hex: field("x-amz-signature")? };
-                Ok(Self { key_id, is_presigned: true, scheme })
+                Ok(Self { key: key_name(key_id), is_presigned: true, scheme })
             }
             _ => Err(incomplete("The credential of the form is mal-formed".to_owned())),
         }

@@ -61,6 +61,7 @@ async fn log_in(session: &mut Session, user: &[u8], token: &[u8]) -> Result<()> 
     if session.client.is_killed() {
         return Err(NO_AUTH);
     }
+    session.store().access().wait_for_key(&String::from_utf8_lossy(token)).await;
     if session.access.log_in(user, token)? {
         return Ok(());
     }

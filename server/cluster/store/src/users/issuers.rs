@@ -1,0 +1,313 @@
+//! Changes the trusted issuers. Each is a row beside the users, so nodes load and confirm it in the same way.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use elastickv_fsm::record;
+use elastickv_txn::Consistency;
+use elastickv_types::key_spaces::USERS;
+
+use super::change::{ChangedRules, UserError, check_name};
+use super::{ISSUER_TAG, UserRegistry};
+use crate::access::{
+    Issuer, IssuerKeys, IssuerSettings, KeyRequests, Mapping, SessionSecret, StoredTarget, TokenPattern,
+    UserTable,
+};
+use crate::error::StoreError;
+use crate::kv::{Expiry, KeyUpdate};
+use crate::privilege::{Role, Roles};
+
+const MAX_ISSUERS: usize = 16;
+const MAX_MAPPINGS: usize = 500;
+const MAX_PATTERN_BYTES: usize = 1024;
+const MAX_URL_BYTES: usize = 512;
+const MAX_CA_BYTES: usize = 64 << 10;
+/// The upper limit is that of AWS.
+const SESSION_SECONDS: RangeInclusive<u32> = 1..=12 * 3600;
+
+#[derive(Debug)]
+pub enum IssuerChange {
+    /// Adds the issuer, or changes its settings.
+    Set(IssuerSettings, IssuerKeys),
+    Remove,
+    /// Replaces the mapping with the same pattern, if there is one.
+    Map(TokenPattern, MappingTarget),
+    Unmap(TokenPattern),
+    /// Replaces the secret of its temporary credentials.
+    Rotate,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum MappingTarget {
+    User(String),
+    Roles(Roles),
+}
+
+impl MappingTarget {
+    /// Exactly one of both must be given.
+    pub fn parse(user: String, roles: &[String]) -> Result<Self, UserError> {
+        let parse_role = |text: &String| {
+            let role = Role::OF_USERS.into_iter().find(|role| role.to_string() == *text);
+            role.ok_or_else(|| invalid("the roles are monitor, operate and admin; for data, map to a user"))
+        };
+        match (user.is_empty(), roles.is_empty()) {
+            (false, true) => Ok(Self::User(user)),
+            (true, false) => roles.iter().map(parse_role).collect::<Result<_, _>>().map(Self::Roles),
+            _ => Err(invalid("a mapping needs either a user or roles")),
+        }
+    }
+}
+
+/// An issuer with the mappings that are in force.
+#[derive(Debug)]
+pub struct ListedIssuer {
+    pub issuer: Issuer,
+    pub mappings: Vec<(TokenPattern, MappingTarget)>,
+}
+
+fn invalid(text: impl Into<String>) -> UserError {
+    UserError::InvalidIssuer(text.into())
+}
+
+impl IssuerSettings {
+    fn check(&self) -> Result<(), UserError> {
+        let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"?#@".contains(&byte);
+        let has_host = self.url.strip_prefix("https://").is_some_and(|rest| !rest.is_empty());
+        if !has_host || self.url.len() > MAX_URL_BYTES || !self.url.bytes().all(is_plain) {
+            return Err(invalid("the URL of an issuer must begin with https://, and have no query or user"));
+        }
+        if self.ca.len() > MAX_CA_BYTES || self.ca.contains("PRIVATE KEY") {
+            return Err(invalid("the CA file must contain only certificates, and at most 64 KiB"));
+        }
+        if !SESSION_SECONDS.contains(&self.max_session_seconds) {
+            return Err(invalid("temporary credentials can last between 1 second and 12 hours"));
+        }
+        Ok(())
+    }
+}
+
+impl TokenPattern {
+    /// Many issuers let anyone choose the audience, so an audience alone identifies nobody.
+    pub fn check(&self) -> Result<(), UserError> {
+        let has_empty_part = self.claims.iter().any(|(name, value)| name.is_empty() || value.is_empty());
+        if self.audience.is_empty() || self.claims.is_empty() || has_empty_part {
+            return Err(invalid("a mapping needs an audience, and at least one claim with a value"));
+        }
+        let has_inner_star = |value: &String| value.strip_suffix('*').unwrap_or(value).contains('*');
+        if self.audience.contains('*') || self.claims.values().any(has_inner_star) {
+            return Err(invalid("only the value of a claim can contain *, and only at its end"));
+        }
+        let text = self.to_string();
+        if text.len() > MAX_PATTERN_BYTES || text.contains(char::is_control) {
+            return Err(invalid(format!(
+                "the audience and the claims must be printable, and have at most {MAX_PATTERN_BYTES} bytes"
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn row_key(issuer: &Issuer) -> Bytes {
+    [USERS, &[ISSUER_TAG], &issuer.id].concat().into()
+}
+
+fn put(issuer: &Issuer) -> KeyUpdate {
+    KeyUpdate::Put { key: row_key(issuer), value: record::encode(issuer), expiry: Expiry::Never }
+}
+
+fn listed(table: &UserTable, issuer: &Issuer) -> ListedIssuer {
+    let with_target = |mapping: &Mapping| {
+        let target = match &mapping.target {
+            StoredTarget::User(_) => MappingTarget::User(table.user_of(mapping)?.name.clone()),
+            StoredTarget::Roles(roles) => MappingTarget::Roles(roles.clone()),
+        };
+        Some((mapping.pattern.clone(), target))
+    };
+    ListedIssuer {
+        issuer: issuer.clone(),
+        mappings: issuer.mappings.iter().filter_map(with_target).collect(),
+    }
+}
+
+impl UserRegistry {
+    /// The current issuers, in the order of their names.
+    pub async fn list_issuers(&self) -> Result<Vec<ListedIssuer>, StoreError> {
+        let table = self.load(Consistency::Linearizable).await?;
+        let mut issuers = Vec::from_iter(table.issuers().map(|issuer| listed(&table, issuer)));
+        issuers.sort_by(|one, other| one.issuer.name.cmp(&other.issuer.name));
+        Ok(issuers)
+    }
+
+    /// The copy on this node.
+    pub fn issuers(&self) -> Vec<Issuer> {
+        self.users().table().issuers().cloned().collect()
+    }
+
+    pub fn key_requests(&self) -> &KeyRequests {
+        &self.users().key_requests
+    }
+
+    /// Makes the checks of [`IssuerChange::Set`] before a node contacts the issuer. Returns the stored keys if the
+    /// settings are unchanged, because such a request must also work during an outage of the issuer.
+    pub async fn prepare_issuer(
+        &self,
+        name: &str,
+        settings: &IssuerSettings,
+    ) -> Result<Option<IssuerKeys>, UserError> {
+        let table = self.load(Consistency::Linearizable).await?;
+        self.check_settings(&table, name, settings)?;
+        let same = table.issuers().find(|issuer| issuer.name == name && issuer.settings == *settings);
+        Ok(same.map(|issuer| issuer.keys.clone()))
+    }
+
+    /// Returns after the members that answer have loaded the change.
+    pub async fn change_issuer(&self, name: &str, change: &IssuerChange) -> Result<ChangedRules, UserError> {
+        let has_changed = self.update_row(|table| self.plan_issuer(table, name, change)).await?;
+        Ok(ChangedRules { has_changed, unconfirmed: self.announce().await })
+    }
+
+    /// Does nothing if the issuer was changed or removed while a node fetched the keys.
+    pub async fn store_issuer_keys(&self, fetched_for: &Issuer, keys: &IssuerKeys) -> Result<(), UserError> {
+        let plan = |table: &UserTable| {
+            let current =
+                table.issuers().find(|it| it.id == fetched_for.id && it.settings == fetched_for.settings);
+            let outdated = current.filter(|issuer| issuer.keys != *keys);
+            Ok(outdated.map(|issuer| put(&Issuer { keys: keys.clone(), ..issuer.clone() })))
+        };
+        if self.update_row(plan).await? {
+            tracing::info!(issuer = fetched_for.name, "stored new keys of an issuer");
+            self.announce().await;
+        }
+        Ok(())
+    }
+
+    /// Ends all temporary credentials.
+    pub async fn replace_session_secrets(&self) -> Result<(), UserError> {
+        for ListedIssuer { issuer, .. } in self.list_issuers().await? {
+            self.change_issuer(&issuer.name, &IssuerChange::Rotate).await?;
+        }
+        Ok(())
+    }
+
+    fn check_settings(
+        &self,
+        table: &UserTable,
+        name: &str,
+        settings: &IssuerSettings,
+    ) -> Result<(), UserError> {
+        self.require_second_version("an issuer")?;
+        check_name(name).map_err(invalid)?;
+        settings.check()?;
+        match table.issuers().find(|issuer| (issuer.name == name) != (issuer.settings.url == settings.url)) {
+            // The same subject means somebody else at another issuer.
+            Some(issuer) if issuer.name == name => Err(invalid(format!(
+                "the issuer {name} has the URL {}; use another name, or remove it first",
+                issuer.settings.url
+            ))),
+            Some(issuer) => Err(invalid(format!("the issuer {} already has this URL", issuer.name))),
+            None if table.issuers().filter(|issuer| issuer.name != name).count() >= MAX_ISSUERS => {
+                Err(invalid(format!("a cluster can trust at most {MAX_ISSUERS} issuers")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn plan_issuer(
+        &self,
+        table: &UserTable,
+        name: &str,
+        change: &IssuerChange,
+    ) -> Result<Option<KeyUpdate>, UserError> {
+        let old = table.issuers().find(|issuer| issuer.name == name);
+        let mut issuer = match (old, change) {
+            (Some(old), _) => old.clone(),
+            (None, IssuerChange::Set(settings, keys)) => Issuer {
+                id: self.random.bytes16(),
+                name: name.to_owned(),
+                settings: settings.clone(),
+                keys: keys.clone(),
+                mappings: Vec::new(),
+                session_secret: self.new_session_secret(),
+            },
+            (None, _) => return Err(UserError::UnknownIssuer(name.to_owned())),
+        };
+        match change {
+            IssuerChange::Set(settings, keys) => {
+                self.check_settings(table, name, settings)?;
+                if issuer.settings != *settings {
+                    issuer.settings = settings.clone();
+                    issuer.keys = keys.clone();
+                }
+            }
+            IssuerChange::Remove => return Ok(Some(KeyUpdate::Delete { key: row_key(&issuer) })),
+            IssuerChange::Map(pattern, target) => self.add_mapping(table, &mut issuer, pattern, target)?,
+            IssuerChange::Unmap(pattern) => {
+                let count = issuer.mappings.len();
+                issuer.mappings.retain(|mapping| mapping.pattern != *pattern);
+                // A typing error must not look like a revocation.
+                if issuer.mappings.len() == count {
+                    return Err(invalid(format!("the issuer {name} has no mapping for {pattern}")));
+                }
+            }
+            IssuerChange::Rotate => issuer.session_secret = self.new_session_secret(),
+        }
+        Ok((Some(&issuer) != old).then(|| put(&issuer)))
+    }
+
+    fn add_mapping(
+        &self,
+        table: &UserTable,
+        issuer: &mut Issuer,
+        pattern: &TokenPattern,
+        target: &MappingTarget,
+    ) -> Result<(), UserError> {
+        pattern.check()?;
+        let target = match target {
+            MappingTarget::User(name) => {
+                StoredTarget::User(table.get(name).ok_or_else(|| self.unknown_user(table, name))?.id)
+            }
+            MappingTarget::Roles(roles) => StoredTarget::Roles(roles.clone()),
+        };
+        if issuer.mappings.iter().any(|mapping| mapping.pattern == *pattern && mapping.target == target) {
+            return Ok(());
+        }
+        // A user whose row is damaged may return.
+        let is_in_force = |mapping: &Mapping| table.has_target(mapping) || table.check_complete().is_err();
+        issuer.mappings.retain(|mapping| mapping.pattern != *pattern && is_in_force(mapping));
+        if issuer.mappings.len() >= MAX_MAPPINGS {
+            return Err(invalid(format!("an issuer can have at most {MAX_MAPPINGS} mappings; use prefixes")));
+        }
+        issuer.mappings.push(Mapping { id: self.random.bytes16(), pattern: pattern.clone(), target });
+        issuer.mappings.sort_by(|one, other| one.pattern.cmp(&other.pattern));
+        Ok(())
+    }
+
+    fn new_session_secret(&self) -> SessionSecret {
+        let mut bytes = [0; 32];
+        self.random.fill(&mut bytes);
+        SessionSecret { created_ms: self.now_ms(), bytes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_that_would_match_more_or_less_than_it_says_is_refused() {
+        let pattern = |audience: &str, claims: &[(&str, &str)]| TokenPattern {
+            audience: audience.to_owned(),
+            claims: claims.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        };
+        assert!(pattern("kv", &[("sub", "repo:shop/*")]).check().is_ok());
+        for wrong in [
+            pattern("kv", &[]),
+            pattern("", &[("sub", "a")]),
+            pattern("*", &[("sub", "a")]),
+            pattern("kv", &[("email", "*@example.com")]),
+            pattern("kv", &[("sub", "a\nb")]),
+        ] {
+            assert!(wrong.check().is_err(), "{wrong}");
+        }
+    }
+}

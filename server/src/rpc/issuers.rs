@@ -1,0 +1,105 @@
+//! The calls of `Users` about trusted issuers.
+
+use elastickv_proto::v1;
+use elastickv_proto::v1::change_issuer_request::Change;
+use elastickv_store::{
+    CallEffect, IssuerChange, IssuerSettings, ListedIssuer, MappingTarget, TokenPattern, UserError,
+};
+use elastickv_types::ErrorReason;
+use tonic::Status;
+
+use super::users::texts;
+use crate::error_response::ErrorResponse;
+use crate::issuer_keys;
+use crate::listener::Caller;
+use crate::node::Node;
+
+const USUAL_MAX_SESSION_SECONDS: u32 = 3600;
+
+pub(super) async fn list(node: &Node) -> Result<Vec<v1::Issuer>, Status> {
+    let issuers = node.store.users().list_issuers().await.map_err(|error| node.refusal(error))?;
+    Ok(issuers.into_iter().map(issuer_message).collect())
+}
+
+pub(super) async fn change(
+    node: &Node,
+    caller: &Caller,
+    v1::ChangeIssuerRequest { name, change }: v1::ChangeIssuerRequest,
+) -> Result<v1::ChangeIssuerResponse, Status> {
+    let refusal = |error| node.user_refusal(error);
+    let change = match change.ok_or_else(|| ErrorResponse::malformed("the request contains no change"))? {
+        Change::Set(settings) => prepare(node, &name, settings).await?,
+        Change::Remove(_) => IssuerChange::Remove,
+        Change::Map(v1::TokenMapping { pattern, user, roles }) => {
+            let pattern = parse_pattern(pattern.unwrap_or_default()).map_err(refusal)?;
+            IssuerChange::Map(pattern, MappingTarget::parse(user, &roles).map_err(refusal)?)
+        }
+        Change::Unmap(pattern) => IssuerChange::Unmap(parse_pattern(pattern).map_err(refusal)?),
+        Change::Rotate(_) => IssuerChange::Rotate,
+    };
+    caller.announce(&node.store, CallEffect::Changes, subject(&name, &change)).await?;
+    let done = node.store.users().change_issuer(&name, &change).await.map_err(refusal)?;
+    // The change is made, so a failure of this read must not look like a refusal.
+    let issuer = list(node).await.unwrap_or_default().into_iter().find(|issuer| issuer.name == name);
+    Ok(v1::ChangeIssuerResponse {
+        issuer,
+        changed: done.has_changed,
+        unconfirmed_members: texts(done.unconfirmed),
+        encrypted: node.store.encrypts_new_data(),
+        authenticates: node.store.access().requires_authentication(),
+    })
+}
+
+async fn prepare(node: &Node, name: &str, settings: v1::IssuerSettings) -> Result<IssuerChange, Status> {
+    let v1::IssuerSettings { url, ca, max_session_seconds: seconds } = settings;
+    let max_session_seconds = if seconds == 0 { USUAL_MAX_SESSION_SECONDS } else { seconds };
+    let settings = IssuerSettings { url, ca, max_session_seconds };
+    let stored = node.store.users().prepare_issuer(name, &settings).await;
+    let keys = match stored.map_err(|error| node.user_refusal(error))? {
+        Some(keys) => keys,
+        None => issuer_keys::fetch(&settings)
+            .await
+            .map_err(|cause| ErrorResponse::precondition(ErrorReason::IssuerUnreachable, cause))?,
+    };
+    Ok(IssuerChange::Set(settings, keys))
+}
+
+/// For the audit log.
+fn subject(name: &str, change: &IssuerChange) -> String {
+    match change {
+        IssuerChange::Set(settings, _) => format!("set {name} {}", settings.url),
+        IssuerChange::Remove => format!("remove {name}"),
+        IssuerChange::Map(pattern, MappingTarget::User(user)) => {
+            format!("map {name} {pattern} to user:{user}")
+        }
+        IssuerChange::Map(pattern, MappingTarget::Roles(roles)) => {
+            format!("map {name} {pattern} to role:{}", texts(roles).join(","))
+        }
+        IssuerChange::Unmap(pattern) => format!("unmap {name} {pattern}"),
+        IssuerChange::Rotate => format!("rotate {name}"),
+    }
+}
+
+fn parse_pattern(v1::TokenPattern { audience, claims }: v1::TokenPattern) -> Result<TokenPattern, UserError> {
+    let pattern = TokenPattern { audience, claims: claims.into_iter().collect() };
+    pattern.check().map(|()| pattern)
+}
+
+fn issuer_message(ListedIssuer { issuer, mappings }: ListedIssuer) -> v1::Issuer {
+    let mapping = |(TokenPattern { audience, claims }, target)| {
+        let pattern = Some(v1::TokenPattern { audience, claims: claims.into_iter().collect() });
+        match target {
+            MappingTarget::User(user) => v1::TokenMapping { pattern, user, roles: Vec::new() },
+            MappingTarget::Roles(roles) => {
+                v1::TokenMapping { pattern, user: String::new(), roles: texts(roles) }
+            }
+        }
+    };
+    let IssuerSettings { url, ca, max_session_seconds } = issuer.settings;
+    v1::Issuer {
+        name: issuer.name,
+        settings: Some(v1::IssuerSettings { url, ca, max_session_seconds }),
+        mappings: mappings.into_iter().map(mapping).collect(),
+        key_ids: issuer.keys.ids(),
+    }
+}
