@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 23] = [
+const FILES: [&str; 24] = [
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",

@@ -30,9 +30,9 @@ impl AuditLine<'_> {
     /// The journal gets a summary.
     pub fn write_refusal(self, authenticator: &dyn Authenticator) {
         if let Some(backlog) = authenticator.backlog() {
-            // A known actor has the form `KIND:NAME`, and further words may follow.
-            let name = self.actor.split_once(':').and_then(|(_, rest)| rest.split(" (").next());
-            let user = name.unwrap_or_default().to_owned();
+            // A known actor has the form `KIND:NAME`, and further words may follow. All strangers share one limit.
+            let known = self.actor.split(' ').next().and_then(|word| word.split_once(':'));
+            let user = known.map(|(_, name)| name.to_owned()).unwrap_or_default();
             let call = CallRecord { user, ..CallRecord::of_stranger(self.actor, self.address, self.call) };
             backlog.summarize(call, self.result);
         }
