@@ -76,10 +76,13 @@ impl Examination {
     pub fn examined(&mut self, what: &str, found: impl IntoIterator<Item = Finding>) {
         self.examined.push(what.to_owned());
         for finding in found {
+            // One member can have several of these, and each needs its own remedy.
+            let may_repeat =
+                matches!(finding.code, Code::RowsLost | Code::WorkerFailing | Code::CertificateEnds);
             let is_same = |known: &Finding| {
                 known.code == finding.code
                     && known.subject == finding.subject
-                    && (finding.code != Code::RowsLost || known.message == finding.message)
+                    && (!may_repeat || known.message == finding.message)
             };
             if !self.findings.iter().any(is_same) {
                 self.findings.push(finding);
