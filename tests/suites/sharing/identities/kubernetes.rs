@@ -93,7 +93,7 @@ impl Kubernetes {
             "create clusterrolebinding public-keys --clusterrole system:service-account-issuer-discovery \
              --group system:unauthenticated",
         )?;
-        self.wait_for("auth can-i get /openid/v1/jwks --as system:anonymous").await
+        self.wait_for("get --raw /openid/v1/jwks --as system:anonymous").await
     }
 
     /// The server forgets its old key.

@@ -54,6 +54,8 @@ async fn boto3_javascript_redis_and_the_command_line_use_one_token() -> Result<(
     let actor = format!("user:shop (k8s:{ACCOUNTS}:web)");
     let logs = trusting.cluster.logs();
     ensure!(logs.lines().any(|line| line.contains(&actor) && line.contains("CreateTable")), "no audit line");
+    let logins = trusting.cluster.journal("--user shop --call Login")?;
+    ensure!(logins.iter().any(|login| login["actor"] == actor), "{logins:#?}");
     ensure!(!logs.contains(token.rsplit('.').next().unwrap_or_default()), "a log contains the token");
 
     // As a kubelet does, the test replaces the file. The old token then stops working.

@@ -207,7 +207,7 @@ async fn logins_refusals_exports_and_marked_reads_are_recorded() -> Result<()> {
 
     trial.run("kv export --file all.ndjson")?;
     let line: Value = serde_json::from_str(&followed.next().context("the command has ended")??)?;
-    ensure!(line["kind"] == "AuditEntry" && line["data"]["subject"] == "kv:*", "{line}");
+    ensure!(line["kind"] == "AuditEntry" && line["item"]["subject"] == "kv:*", "{line}");
     user.grpc(0)?.scan_all(Consistency::Linearizable).await?;
     ensure!(count(&cluster, "--user clerk --call ReadAll")? == 1);
     ensure!(!cluster.logs().contains("hr/"), "a log contains a name");
@@ -236,6 +236,10 @@ async fn the_commands_match_their_transcripts_and_find_a_forgery() -> Result<()>
     let status = cluster.trial.run("audit status")?;
     let keys = JournalKeys(status["journals"][0]["cluster_id"].as_str().context("no id")?.parse()?);
     let operator = &mut cluster.trial.operator;
+    // The errors name the leader. The comparison treats all addresses of this form as equal.
+    for number in 1..=3 {
+        operator.add_placeholder(format!("127.0.0.1{number}"), &format!("10.0.0.1{number}"));
+    }
     operator.record("audit list --resource table:orders", 0)?;
     operator.record("audit status", 0)?;
     operator.record("audit verify", 0)?;

@@ -13,16 +13,15 @@ use tonic_prost::ProstCodec;
 use crate::sharing::{SharedCluster, YES};
 
 /// These commands send the RPCs that refuse an empty request before they announce it.
-const COMMANDS: [&str; 11] = [
+const COMMANDS: [&str; 10] = [
+    "user issuer remove unknown",
     "audit configure --keep 30d",
     "backup create full",
     "backup restore full",
-    "backup delete unknown --forget",
     "quota set redis/1 1GiB",
     "encryption rotate-dek --purpose raft",
     "encryption retire-dek --all",
-    "encryption replace-deks --no-wait",
-    "encryption goal pause",
+    "encryption replace-deks",
     "encryption rewrite --rate 1B/s --no-wait",
     "encryption rewrite cancel",
 ];
