@@ -173,7 +173,7 @@ impl Authorizer {
                 ));
             }
             Err(error) if error.why == FETCHING_KEYS => {
-                return Err(ErrorResponse::not_ready(USERS_NOT_LOADED, error.message));
+                return Err(ErrorResponse::not_ready(FETCHING_KEYS, error.message));
             }
             result => result?,
         };

@@ -5,10 +5,10 @@ use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use elastickv_store::Identity;
+use elastickv_store::{FETCHING_KEYS, Identity};
 use elastickv_sys::random;
 use elastickv_types::ErrorReason;
-use http::{HeaderMap, HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response, header};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -28,7 +28,7 @@ const MAX_REQUEST_ID_BYTES: usize = 128;
 #[derive(Clone, Debug)]
 pub struct Gateway {
     startup: Arc<Startup>,
-    running: Arc<OnceLock<AccessMiddleware>>,
+    running: Arc<OnceLock<Arc<AccessMiddleware>>>,
 }
 
 impl Gateway {
@@ -38,7 +38,7 @@ impl Gateway {
 
     /// From now on, the services of the running node answer.
     pub fn open(&self, node: &Arc<Node>, router: Router) {
-        self.running.get_or_init(|| AccessMiddleware { router, node: node.clone() });
+        self.running.get_or_init(|| Arc::new(AccessMiddleware { router, node: node.clone() }));
     }
 }
 
@@ -53,7 +53,7 @@ impl tower::Service<Request<Body>> for Gateway {
 
     fn call(&mut self, request: Request<Body>) -> ResponseFuture {
         if let Some(running) = self.running.get() {
-            return running.call(request);
+            return running.call(request, true);
         }
         let startup = self.startup.clone();
         Box::pin(async move { Ok(startup.answer(request).await) })
@@ -102,7 +102,17 @@ impl AccessMiddleware {
         Ok((class, Arc::new(caller), memory))
     }
 
-    fn call(&self, mut request: Request<Body>) -> ResponseFuture {
+    /// The first token after a rotation of its issuer's keys must not fail.
+    fn call_after_fetch(self: Arc<Self>, request: Request<Body>) -> ResponseFuture {
+        let credentials = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let token = credentials.and_then(|text| text.rsplit(' ').next()).unwrap_or_default().to_owned();
+        Box::pin(async move {
+            self.node.store.access().wait_for_key(&token).await;
+            self.call(request, false).await
+        })
+    }
+
+    fn call(self: &Arc<Self>, mut request: Request<Body>, may_wait: bool) -> ResponseFuture {
         let info = request.extensions().get::<ConnectionInfo>();
         let calls = info.map(|info| info.calls.clone()).unwrap_or_default();
         let admitted = self.admit(&request);
@@ -110,7 +120,8 @@ impl AccessMiddleware {
             Ok((class, ..)) => *class == AccessClass::Open,
             Err(refusal) => {
                 refusal.reason != ErrorReason::NotReady.name()
-                    || refusal.facts.get("why").is_some_and(|why| why == USERS_NOT_LOADED)
+                    || has_cause(refusal, USERS_NOT_LOADED)
+                    || has_cause(refusal, FETCHING_KEYS)
             }
         };
         if is_anonymous {
@@ -118,6 +129,9 @@ impl AccessMiddleware {
         }
         let (class, caller, memory) = match admitted {
             Ok(admitted) => admitted,
+            Err(refusal) if may_wait && has_cause(&refusal, FETCHING_KEYS) => {
+                return self.clone().call_after_fetch(request);
+            }
             Err(refusal) => {
                 self.node.metrics.record_rejected_call(&refusal.reason);
                 let response = Status::from(refusal).into_http();
@@ -156,6 +170,10 @@ impl AccessMiddleware {
             })
         })
     }
+}
+
+fn has_cause(refusal: &ErrorResponse, cause: &str) -> bool {
+    refusal.facts.get("why").is_some_and(|why| why == cause)
 }
 
 fn request_id(headers: &HeaderMap) -> String {
