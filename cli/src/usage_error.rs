@@ -56,7 +56,7 @@ fn to_cli_error(line: &[OsString], error: &clap::Error) -> CliError {
 fn command_elsewhere(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else { return None };
     let mut paths = paths_to(&Cli::command(), name, "");
-    paths.sort_by_key(String::len);
+    paths.sort_by_key(|path| (!path.starts_with("cluster "), path.len()));
     let (first, others) = paths.split_first()?;
     let others = if others.is_empty() { String::new() } else { format!("   # or {}", others.join(", ")) };
     Some(format!("{PROGRAM} {first}{others}"))

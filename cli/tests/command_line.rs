@@ -52,7 +52,9 @@ fn reads_endpoints_from_the_environment() {
 
 #[test]
 fn suggests_the_group_of_a_command() {
-    for (typed, wanted) in [("status", "cluster status   # or encryption status"), ("get", "kv get\n")] {
+    for (typed, wanted) in
+        [("status", "cluster status   # or audit status, encryption status"), ("get", "kv get\n")]
+    {
         let refused = admin(typed).assert().code(2);
         refused.stderr(contains(format!("  try   elastickv-admin {wanted}")));
     }

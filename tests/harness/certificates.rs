@@ -38,7 +38,7 @@ pub struct CertificateSpec {
 }
 
 const HOUR: i64 = 3600;
-/// For the CA and the owner, so that `doctor` does not warn about them.
+/// For the CA, the owner and the client ports, so that `doctor` does not warn about them.
 const LONG_VALIDITY: Range<i64> = -HOUR..1000 * 24 * HOUR;
 
 impl CertificateSpec {
@@ -119,7 +119,7 @@ impl TestCa {
     /// Issue a server certificate for host names or IP addresses, as a public CA does. It does not identify a node.
     pub fn issue_for_hosts(&self, file: &str, hosts: &[&str]) -> Result<CertificateFiles> {
         let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
-        let mut params = params(&CertificateSpec::client(file));
+        let mut params = params(&CertificateSpec { valid: LONG_VALIDITY, ..CertificateSpec::client(file) });
         params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         // Python 3.13 requires this extension, and the key usage of the CA.

@@ -144,7 +144,7 @@ super::entries! {
     JournalFull 1120 Refused {
         title: "the journal has no room for further calls of this user",
         state: "the call had no effect",
-        hint: "an administrator can raise its size or shorten its retention, with `audit configure`",
+        hint: "as an administrator: elastickv-admin audit configure --max-size SIZE",
         story: "A destructive call needs an entry in the journal, and one user must not displace the entries of others. \
             So the largest users are refused first, when the calls have filled three quarters of their space. Other \
             users are refused when it is full. The roles operate and admin are never refused for this reason.",

@@ -97,8 +97,9 @@ async fn check_warnings(trusting: &mut TrustingCluster) -> Result<()> {
     ensure!(!other.contains("EK-1117"), "{other}");
 
     let trial = &mut trusting.cluster.trial;
+    // The other finding is the paused placement.
     trial
-        .wait_for("doctor", |report| report["data"]["findings"].as_array().is_some_and(|all| all.len() == 1))
+        .wait_for("doctor", |report| report["data"]["findings"].as_array().is_some_and(|all| all.len() == 2))
         .await?;
     trial.operator.expect_error("EK-1117", "doctor", 0)?;
     trial.operator.advice("EK-1117").printed_by("doctor").resolves();

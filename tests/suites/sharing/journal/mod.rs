@@ -212,7 +212,7 @@ async fn logins_refusals_exports_and_marked_reads_are_recorded() -> Result<()> {
     ensure!(count(&cluster, "--user clerk --call ReadAll")? == 1);
     ensure!(!cluster.logs().contains("hr/"), "a log contains a name");
 
-    trial.run(&format!("encryption policy --max-age 1s {YES}"))?;
+    trial.run(&format!("encryption policy --max-age 10s {YES}"))?;
     wait::until_true("a rotation by the policy", wait::TIMEOUT, async || {
         cluster.last_intent("--user cluster --call ReplaceKeys").is_ok()
     })
@@ -265,8 +265,7 @@ async fn the_commands_match_their_transcripts_and_find_a_forgery() -> Result<()>
     let line = format!("kv delete-range --prefix a {YES} --tls-cert trial/shop.crt --tls-key trial/shop.key");
     operator.run_successfully("kv put a 1")?;
     operator.expect_error("EK-1120", &line, 3)?;
-    operator.run_successfully("audit configure --max-size 16MiB")?;
-    operator.run_successfully(&line)?;
+    operator.advice("EK-1120").with("SIZE", "16MiB").resolves();
     operator.compare_with_golden()?;
 
     let plain = ClusterConfig::on_tmpfs("no-journal").nodes(1).start().await?;

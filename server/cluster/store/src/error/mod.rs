@@ -102,9 +102,7 @@ pub enum StoreError {
         "the journal cannot record this call, so it was refused; try again, or run `elastickv-admin doctor`"
     )]
     JournalUnavailable,
-    #[error(
-        "the journal has no room for further calls of {user}; ask an administrator to run `elastickv-admin audit status`"
-    )]
+    #[error("the journal has no room for further calls of {user}; ask an administrator to raise its size")]
     JournalFull { user: String },
 }
 

@@ -19,6 +19,7 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::ReadAt;
 use elastickv_types::key_spaces::JOURNALS;
 use elastickv_types::{ClusterId, Timestamp, millis};
+use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -121,7 +122,7 @@ impl Journal {
     /// Like [`Self::begin`], for a call of an adapter. Does nothing if the call already has its entry.
     pub async fn announce(&self, call: &mut AuditedCall, effect: CallEffect) -> Result<(), StoreError> {
         if call.entry.is_none() && self.is_enabled() {
-            call.entry = Box::pin(self.begin(call.record(), call.is_privileged, effect)).await?;
+            call.entry = self.begin(call.record(), call.is_privileged, effect).boxed().await?;
         }
         Ok(())
     }

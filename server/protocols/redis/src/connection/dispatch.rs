@@ -266,7 +266,7 @@ impl<S: Transport> Connection<S> {
         self.pipeline.audit =
             match self.session.access.begin_audit(command, self.session.database, &words).await {
                 Ok(audit) => audit,
-                Err(refusal) => return Box::pin(self.reject(Some(command), refusal.into())).await,
+                Err(refusal) => return self.reject(Some(command), refusal.into()).await,
             };
         self.pipeline.push(command, words);
         if is_alone || self.pipeline.is_full() {
@@ -357,7 +357,7 @@ impl<S: Transport> Connection<S> {
     ) -> Result<Result<Response, StoreError>, Disconnect> {
         let mut sent = self.pipeline.commands.iter().take(request.commands.len());
         if sent.any(|(command, _)| command.runs_code() && command.may_write()) {
-            return Ok(Box::pin(self.session.run_scripts(request, kind)).await);
+            return Ok(self.session.run_scripts(request, kind).boxed().await);
         }
         let service = self.session.service.clone();
         let mut call = std::pin::pin!(service.call_leader(request, kind));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use elastickv_store::{Action, CallKind, ErrorKind, Role, StoreError};
+use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::utility::parse_database;
@@ -146,7 +147,7 @@ async fn execute_on_leader(
     let kind = call_kind(queued.data_commands().map(|(command, _)| *command));
     let began = Instant::now();
     let response = if queued.data_commands().any(|(command, _)| command.runs_code() && command.may_write()) {
-        Box::pin(session.run_scripts(request, kind)).await
+        session.run_scripts(request, kind).boxed().await
     } else {
         session.service.call_leader(request, kind).await
     };
