@@ -16,7 +16,11 @@ use crate::runner::leader::{find_leader, leader_target};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(runner: CommandRunner<'_>, args: &AuditListArgs) -> ExitStatus {
-    let mut report = AuditReport { position: args.after.unwrap_or(0), ..AuditReport::default() };
+    let mut report = AuditReport {
+        position: args.after.unwrap_or(0),
+        is_restored: args.journal.of_cluster.is_some(),
+        ..AuditReport::default()
+    };
     let result = match runner.perform(AuditReport::KIND, list(runner, args, &mut report)).await {
         Ok(()) => Ok(CommandOutput::read(report)),
         Err(error) if report.is_printed => {
@@ -97,7 +101,7 @@ pub(super) async fn page(
     Ok(session.call(CallPlan::read(leader_target(survey)), request, rpc::list_journal).await?.message)
 }
 
-/// Outcomes do not count towards the limit.
+/// An outcome usually shares a row with its intent, so outcomes count only towards a higher limit.
 async fn find_newest(
     session: &Session,
     survey: &Survey,
@@ -111,7 +115,7 @@ async fn find_newest(
         let page = page(session, survey, &request).await?;
         report.position = report.position.max(page.highest);
         for entry in page.entries.into_iter().map(AuditEntry::from) {
-            report.is_limited = calls == limit;
+            report.is_limited = calls == limit || report.entries.len() as u64 >= limit.saturating_mul(3);
             if report.is_limited {
                 break;
             }

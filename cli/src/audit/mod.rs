@@ -27,29 +27,42 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &AuditCommand) -> Ex
     }
 }
 
-/// The entry with a number. For an outcome, this is its intent.
+/// The intent of the call that has this entry, with its result if that is known.
 pub(crate) async fn find_call(
     session: &Session,
     survey: &Survey,
     number: u64,
 ) -> Result<AuditEntry, CliError> {
-    let find = async |number: u64| {
-        let request = v1::ListJournalRequest {
-            after: number.saturating_sub(1),
-            before: number.saturating_add(1),
-            ..Default::default()
-        };
-        let found = list::page(session, survey, &request).await?.entries.pop();
-        found.map(AuditEntry::from).ok_or_else(|| {
-            CliError::new(Code::Usage, format!("the journal has no entry {number}"))
-                .hint("{cli} audit list --changes")
-        })
+    let entries = async |request: v1::ListJournalRequest| {
+        let page = list::page(session, survey, &request).await?;
+        Ok::<_, CliError>(Vec::from_iter(page.entries.into_iter().map(AuditEntry::from)))
     };
-    let entry = find(number).await?;
-    match entry.intent {
-        Some(intent) => find(intent).await,
-        None => Ok(entry),
+    let find = async |number: u64| {
+        let (after, before) = (number.saturating_sub(1), number.saturating_add(1));
+        entries(v1::ListJournalRequest { after, before, ..Default::default() }).await?.pop().ok_or_else(
+            || {
+                CliError::new(Code::Usage, format!("the journal has no entry {number}"))
+                    .hint("{cli} audit list --changes")
+            },
+        )
+    };
+    let mut call = find(number).await?;
+    if let Some(intent) = call.intent {
+        call = find(intent).await?;
     }
+    // A large range is deleted in pages, and only the first entry precedes all of them.
+    loop {
+        let earlier =
+            entries(v1::ListJournalRequest { before: call.entry, newest_first: true, ..Default::default() })
+                .await?;
+        match earlier.into_iter().rfind(|earlier| call.continues(earlier)) {
+            Some(first) => call = first,
+            None => break,
+        }
+    }
+    let later = entries(v1::ListJournalRequest { after: call.entry, ..Default::default() }).await?;
+    let result = later.into_iter().find(|outcome| outcome.ends(&call)).and_then(|outcome| outcome.result);
+    Ok(AuditEntry { result: result.or(call.result), ..call })
 }
 
 async fn verify(

@@ -7,7 +7,7 @@ use elastickv_proto::v1::journal_entry::Kind;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
+use crate::output::ColumnVisibility::{Always, Wide};
 use crate::output::amounts::{Decimal, Millis, bytes_text, counted, non_empty, utc};
 use crate::output::notation::Notation;
 use crate::output::{Cell, Grid, Table, Tone};
@@ -67,6 +67,8 @@ pub struct AuditReport {
     pub position: u64,
     #[serde(skip)]
     pub is_printed: bool,
+    #[serde(skip)]
+    pub is_restored: bool,
 }
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -181,6 +183,40 @@ impl From<v1::JournalEntry> for AuditEntry {
 impl AuditEntry {
     pub const KIND: &'static str = "AuditEntry";
 
+    /// After a recovery, the number of a lost intent can belong to another call.
+    pub(super) fn ends(&self, intent: &Self) -> bool {
+        self.intent == Some(intent.entry) && self.is_request_of(intent)
+    }
+
+    /// Whether this is a further page of the same range delete.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        let is_page = self.call == "Txn/DeleteRange" && earlier.r#type == EntryType::Intent;
+        is_page && earlier.entry < self.entry && self.is_request_of(earlier)
+    }
+
+    fn is_request_of(&self, other: &Self) -> bool {
+        self.actor == other.actor && self.call == other.call && self.request_id == other.request_id
+    }
+
+    /// The result, if it shows that the call had no effect.
+    pub fn refusal(&self) -> Option<&str> {
+        const MAY_HAVE_EFFECT: &str =
+            "Ok OutcomeUnknown Abandoned Aborted Cancelled DeadlineExceeded Internal Unavailable Unknown";
+        self.result.as_deref().filter(|result| MAY_HAVE_EFFECT.split(' ').all(|other| other != *result))
+    }
+
+    /// A narrow table has no room for the kind of the credential.
+    fn short_actor(&self) -> String {
+        let name = self.actor.split_once(':').filter(|(kind, _)| !kind.contains(' ') && *kind != "role");
+        shown(name.map_or(&self.actor, |(_, name)| name))
+    }
+
+    /// The service of an RPC is omitted, unless the method means nothing without it.
+    fn short_call(&self) -> String {
+        let method = self.call.split_once('/').filter(|(service, _)| *service != "Jobs");
+        shown(method.map_or(&self.call, |(_, method)| method))
+    }
+
     fn second(&self) -> String {
         format!("{}Z", self.time.get(..19).unwrap_or_default())
     }
@@ -219,17 +255,15 @@ impl AuditReport {
         let mut merged = BTreeSet::new();
         let mut calls = self.entries.clone();
         for intent in calls.iter_mut().filter(|entry| entry.r#type == EntryType::Intent) {
-            // After a recovery, the number of a lost intent can belong to another call.
-            let is_same = |it: &&&AuditEntry| {
-                (&it.node, &it.call, &it.request_id) == (&intent.node, &intent.call, &intent.request_id)
-            };
-            if let Some(outcome) = outcomes.get(&intent.entry).filter(is_same) {
+            if let Some(outcome) = outcomes.get(&intent.entry).filter(|outcome| outcome.ends(intent)) {
                 merged.insert(outcome.entry);
                 intent.result.clone_from(&outcome.result);
                 intent.subject.clone_from(&outcome.subject);
             }
         }
         calls.retain(|entry| !merged.contains(&entry.entry));
+        // A summary is recorded up to a minute after its first call.
+        calls.sort_by(|one, other| one.time.cmp(&other.time));
         calls
     }
 
@@ -238,14 +272,14 @@ impl AuditReport {
         let grid = Grid::of(calls)
             .right("ENTRY", Always, |call| call.entry)
             .left("TIME", Always, AuditEntry::second)
-            .left("ACTOR", Always, |call| shown(&call.actor))
+            .left("USER", Always, AuditEntry::short_actor)
             .may_be_cut(12)
-            .left("CALL", Always, |call| shown(&call.call))
+            .left("CALL", Always, AuditEntry::short_call)
             .may_be_cut(12)
             .left("SUBJECT", Always, |call| text(&call.subject))
             .may_be_cut(14)
             .left("RESULT", Always, AuditEntry::result_cell)
-            .left("ADDRESS", IfRoom(2), |call| text(&call.address))
+            .left("ADDRESS", Wide, |call| text(&call.address))
             .left("NODE", Wide, |call| &call.node)
             .left("REASON", Wide, |call| text(&call.reason));
         Table::new().grid(grid)
@@ -262,10 +296,17 @@ impl Report for AuditReport {
             return Table::new().line("The journal has no such entry.");
         }
         let calls = self.calls();
-        let has_destroyed =
-            |call: &&AuditEntry| call.restore_point.is_some() && call.result.as_deref() == Some("Ok");
-        let undo = calls.iter().rfind(has_destroyed).map(|AuditEntry { entry, .. }| {
-            format!("To undo entry {entry}, run `backup restore --before {entry}`.")
+        let is_deletion = |call: &&AuditEntry| {
+            let is_first_page = !calls.iter().any(|earlier| call.continues(earlier));
+            call.restore_point.is_some()
+                && call.result.as_deref() == Some("Ok")
+                && call.call != "Backup/Restore"
+                && is_first_page
+        };
+        // The numbers of a restored journal mean other calls in this cluster.
+        let undo = calls.iter().rfind(is_deletion).filter(|_| !self.is_restored);
+        let undo = undo.map(|call| {
+            format!("To undo the last {}, run `backup restore --before {}`.", call.short_call(), call.entry)
         });
         let more = self.is_limited.then(|| "For earlier entries, raise --limit, or use --until.".to_owned());
         Self::grid(&calls).lines(more.into_iter().chain(undo).map(|text| Cell::new(Tone::Dim, text)))

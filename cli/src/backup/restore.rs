@@ -253,6 +253,14 @@ fn scope(args: &RestoreArgs) -> Result<Option<Scope>, CliError> {
 }
 
 fn restore_point(call: &AuditEntry) -> Result<Timestamp, CliError> {
+    if let Some(result) = call.refusal().filter(|_| call.restore_point.is_some()) {
+        let text = format!(
+            "entry {} has deleted nothing, because its result was {}",
+            call.entry,
+            result.escape_debug()
+        );
+        return Err(CliError::new(Code::Usage, text).hint("{cli} audit list --changes"));
+    }
     call.restore_point.map(|at| Timestamp::from_u64(at.0)).ok_or_else(|| {
         CliError::new(
             Code::Usage,
@@ -269,7 +277,7 @@ fn destroyed_scope(call: &AuditEntry) -> Result<Option<Scope>, CliError> {
             Code::Usage,
             format!("entry {} names no resource that can be restored by itself", call.entry),
         )
-        .hint("add what to restore, such as --prefix PREFIX")
+        .hint("add --prefix PREFIX; if a client has deleted the range in several calls, use the entry of the first")
     };
     let first = call.resources.first().ok_or_else(unknown)?;
     if first == "*" {

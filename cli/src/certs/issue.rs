@@ -128,14 +128,20 @@ pub(super) struct Authority(Issuer<'static, KeyPair>);
 
 impl Authority {
     pub fn load(dir: &Path) -> Result<Self, CliError> {
-        let load = || {
-            let (key, path) = (read_key(&dir.join("ca.key"))?, dir.join("ca.crt"));
-            Issuer::from_ca_cert_pem(&read_text(&path, OthersAccess::Read)?, key)
-                .map_err(|error| unusable(&path, error))
-        };
-        load().map(Self).map_err(|error: CliError| {
+        let path = dir.join("ca.crt");
+        let read = || Ok((read_key(&dir.join("ca.key"))?, read_text(&path, OthersAccess::Read)?));
+        let (key, pem) = read().map_err(|error: CliError| {
             error.hint(format!("elastickv-admin certs ca --dir {}", dir.display()))
-        })
+        })?;
+        // The certificates of another key would replace the working ones.
+        let (_, block) =
+            x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|error| unusable(&path, error))?;
+        let certificate = block.parse_x509().map_err(|error| unusable(&path, error))?;
+        if *certificate.public_key().subject_public_key.data != *key.der_bytes() {
+            let error = unusable(&dir.join("ca.key"), "it is not the key of ca.crt");
+            return Err(error.hint("put the right ca.key into the directory"));
+        }
+        Issuer::from_ca_cert_pem(&pem, key).map(Self).map_err(|error| unusable(&path, error))
     }
 
     /// Returns the certificate as PEM.

@@ -64,7 +64,7 @@ impl Caller {
         subject: impl Into<Subject>,
     ) -> Result<(), ErrorResponse> {
         self.set_subject(subject);
-        let entry = store.journal().begin(self.record(), self.actor.is_privileged(), effect).await;
+        let entry = store.journal().begin(self.record(), self.actor.rank(), effect).await;
         *self.entry.lock() =
             entry.map_err(|error| ErrorResponse::store(store.groups().control().handle(), error))?;
         Ok(())

@@ -14,7 +14,7 @@ use elastickv_fsm::ClusterVersion;
 use elastickv_proto::v1::backup_server::Backup;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::{self, backup_target, object_request, restore_request};
-use elastickv_repository::{BackupError, Location, Moment, RecoveredKey, StorageReply, Verb};
+use elastickv_repository::{BackupError, Location, Moment, RecoveredKey, StorageReply, Verb, time_text};
 use elastickv_store::{CallEffect, ResourceKind, Role, Subject};
 use elastickv_types::{ErrorReason, KekLabel, Span, SpanSet, Timestamp, millis};
 use tonic::{Request, Response, Status};
@@ -275,7 +275,12 @@ impl Backup for BackupService {
             skips_counts: request.skip_counts,
         };
         let restored = audited_scope(&self.node, &restore.scope).await;
-        let subject = restored.and(format!("at {moment:?} from {}", restore.target));
+        let at = match moment {
+            Moment::Newest => "newest".to_owned(),
+            Moment::Timestamp(at) => time_text(at.unix_ms()),
+            Moment::Time(unix_ms) => time_text(unix_ms),
+        };
+        let subject = restored.and(format!("at {at} from {}", restore.target));
         if request.dry_run {
             caller.set_subject(subject.with_prefix("dry run of "));
         } else {

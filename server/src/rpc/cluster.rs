@@ -347,7 +347,7 @@ impl Cluster for ClusterService {
         request: Request<v1::SetLogLevelRequest>,
     ) -> RpcResult<v1::SetLogLevelResponse> {
         let (caller, request) = Caller::with_message(request);
-        caller.announce(&self.node.store, CallEffect::Repairs, &request.level).await?;
+        caller.announce(&self.node.store, CallEffect::Repairs, format!("{:.200}", request.level)).await?;
         let before = self.logs.current();
         let duration = Some(Duration::from_millis(request.for_ms)).filter(|duration| !duration.is_zero());
         let set = self.logs.set(&request.level, duration);

@@ -235,13 +235,13 @@ impl Ranges for Node {
         let (caller, request) = Caller::with_message(request);
         if !request.dry_run {
             let before = self.store.groups().catalog().placement.unwrap_or(DEFAULT_SETTINGS);
-            caller
-                .announce(
-                    &self.store,
-                    CallEffect::Repairs,
-                    format!("{:?}", changed_settings(before, &request)),
-                )
-                .await?;
+            let PlacementSettings { replicas, range_bytes, dead_after_ms, paused } =
+                changed_settings(before, &request);
+            let state = if paused { "paused" } else { "running" };
+            let subject = format!(
+                "{state}, {replicas} replicas, ranges of {range_bytes} bytes, dead after {dead_after_ms} ms"
+            );
+            caller.announce(&self.store, CallEffect::Repairs, subject).await?;
         }
         self.as_control_leader(|leader| async move {
             let before = leader.catalog().placement;

@@ -21,7 +21,7 @@ const NAME: &str = "secret-plans";
 /// More than the rate limit of the log admits.
 const FLOOD: usize = 130;
 /// Applications repeat these very often. All other audited calls have an intent and an outcome.
-const SUMMARIZED: &str = "CreateTable CreateQueue CreateBucket PutObject PutObjectAcl CreateMultipartUpload DeleteObject \
+const SUMMARIZED: &str = "CreateTable CreateQueue CreateBucket PutObject CreateMultipartUpload DeleteObject \
     DeleteObjects RawPut";
 
 /// The lines of one user in the log of the first node.

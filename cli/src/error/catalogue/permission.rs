@@ -147,7 +147,7 @@ super::entries! {
         hint: "as an administrator: elastickv-admin audit configure --max-size SIZE",
         story: "A destructive call needs an entry in the journal, and one user must not displace the entries of others. \
             So the largest users are refused first, when the calls have filled three quarters of their space. Other \
-            users are refused when it is full. The roles operate and admin are never refused for this reason.",
+            users are refused when it is full. The role admin is never refused for this reason.",
     }
 
     NoJournal 1121 Refused {

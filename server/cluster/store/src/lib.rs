@@ -47,12 +47,12 @@ pub use elastickv_txn::{
 
 pub use access::{
     AUDIT_TARGET, AccessControl, AccessError, AccessKey, AccessKeyError, ActiveUser, AuditLine, AuditedCall,
-    AuthenticationError, Authenticator, Author, Backlog, BytesByResource, CallRecord, ConnectionSlot,
-    Credentials, FETCHING_KEYS, Grant, Identity, Issuer, IssuerKeys, IssuerSettings, JournalChange,
-    JournalSettings, Login, Marks, OldSecrets, OpenEntry, Payer, Permissions, Quotas, REDIS_CODE_RESOURCE,
-    Record, RecordKind, Requester, Resource, ResourceKeys, ResourceKind, SessionError, SessionRequest,
-    SharingChange, SharingRules, Subject, TemporaryCredentials, TokenPattern, UNKNOWN_ISSUER, UNMAPPED_TOKEN,
-    UNRESTRICTED, User, UserLimits, UserSecrets, Users, redis_databases,
+    AuthenticationError, Authenticator, Author, Backlog, BytesByResource, CallEffect, CallRecord, CallerRank,
+    ConnectionSlot, Credentials, FETCHING_KEYS, Grant, Identity, Issuer, IssuerKeys, IssuerSettings,
+    JournalChange, JournalSettings, Login, Marks, OldSecrets, OpenEntry, Payer, Permissions, Quotas,
+    REDIS_CODE_RESOURCE, Record, RecordKind, Requester, Resource, ResourceKeys, ResourceKind, SessionError,
+    SessionRequest, SharingChange, SharingRules, Subject, TemporaryCredentials, TokenPattern, UNKNOWN_ISSUER,
+    UNMAPPED_TOKEN, UNRESTRICTED, User, UserLimits, UserSecrets, Users, redis_databases,
 };
 pub use calls::{
     Call, CallKind, CallOrigin, EncodedCall, MemberInfo, Procedure, REPEAT_WINDOW, Router, Transport,
@@ -66,8 +66,8 @@ pub use executor::{
 };
 pub use groups::{Group, Groups, KeyAccess, MAX_ACCESS_KEY_BYTES, SAMPLE_EVERY, Sample, replica_store_id};
 pub use journal::{
-    CallEffect, Chain, Journal, JournalEntry, JournalFilter, JournalHead, JournalKeys, JournalPage,
-    JournalQuery, JournalRows, JournalStatus, Link, Verification,
+    Chain, Journal, JournalEntry, JournalFilter, JournalHead, JournalKeys, JournalPage, JournalQuery,
+    JournalRows, JournalStatus, Link, Verification,
 };
 pub use kv::{AtomicWrite, ChangeBatch, CrossGroupCommitter, Expiry, KeyUpdate, KeyValues};
 pub use names::{NameHash, NameHasher, NameSecret};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_repository::{Backup, BackupError, ErrorKind, Moment, Result, Summary};
-use elastickv_store::{CallEffect, CallRecord, Subject};
+use elastickv_store::{CallEffect, CallRecord, CallerRank, Subject};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{Timestamp, millis};
 use tokio::time::{sleep, timeout};
@@ -181,7 +181,8 @@ impl Backups {
         // A target with a lock can refuse the deletion for weeks. All attempts share one entry.
         if !self.deletions.lock().contains_key(id) {
             let call = CallRecord::of_cluster("DeleteBackup", Subject::named("backup", id));
-            let entry = self.store().journal().begin(call, true, CallEffect::Repairs).await;
+            let entry =
+                self.store().journal().begin(call, CallerRank::Administrator, CallEffect::Repairs).await;
             self.deletions.lock().extend(entry.ok().flatten().map(|entry| (id.to_owned(), entry)));
         }
         self.delete_objects(target, id).await?;

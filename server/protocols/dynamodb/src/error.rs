@@ -147,6 +147,7 @@ impl Error {
 impl From<StoreError> for Error {
     fn from(error: StoreError) -> Self {
         let exception = match error.kind() {
+            _ if matches!(error, StoreError::JournalFull { .. }) => Exception::LimitExceeded,
             ErrorKind::Unavailable | ErrorKind::StorageFull | ErrorKind::Conflict | ErrorKind::Locked => {
                 Exception::ServiceUnavailable
             }

@@ -253,7 +253,9 @@ impl S3Request<'_> {
         if !self.service.allows_public_data() {
             return Err(Code::AccessDenied.with(text));
         }
-        if self.operation.name == "CreateBucket" { self.announce(CallEffect::Changes).await } else { Ok(()) }
+        // An upload publishes only its own content, and applications repeat it very often.
+        let is_upload = matches!(self.operation.name, "PutObject" | "PostObject" | "CreateMultipartUpload");
+        if is_upload { Ok(()) } else { self.announce(CallEffect::Changes).await }
     }
 
     /// Checks a request that no grant allows. It learns nothing about a private bucket, not even that it exists.

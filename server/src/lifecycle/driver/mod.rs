@@ -12,7 +12,7 @@ use std::time::Duration;
 use elastickv_backup::Backups;
 use elastickv_fsm::{GoalPhase, JobPhase, KeyGoal};
 use elastickv_lifecycle::{ClusterView, Obstacle, Operations, policy};
-use elastickv_store::{CallEffect, CallRecord, OpenEntry};
+use elastickv_store::{CallEffect, CallRecord, CallerRank, OpenEntry};
 use elastickv_sys::backoff::Backoff;
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -182,7 +182,8 @@ impl KeyDriver {
         if self.policy_entry.lock().is_none() {
             let keys = Vec::from_iter(due.iter().map(|(key, _)| format!("key {key}"))).join(", ");
             let call = CallRecord::of_cluster("ReplaceKeys", format!("{keys}, by the key policy"));
-            let entry = self.node.store.journal().begin(call, true, CallEffect::Repairs).await;
+            let entry =
+                self.node.store.journal().begin(call, CallerRank::Administrator, CallEffect::Repairs).await;
             *self.policy_entry.lock() = entry.ok().flatten();
         }
         self.operations.replace_keys(&view, &due, &policy::work(&view.control, now), self.count_rows()).await

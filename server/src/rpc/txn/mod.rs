@@ -50,7 +50,7 @@ impl TxnService {
         let subject = self.subject_of(start, end).await;
         let mut audit =
             store.access().begin_audit(&caller.actor, caller.address, "Export", &caller.request_id, subject);
-        // An export may have to rescue data during an outage.
+        // An operator may have to rescue data during an outage.
         store
             .journal()
             .announce(&mut audit, CallEffect::Repairs)

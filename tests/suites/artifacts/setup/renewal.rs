@@ -193,6 +193,9 @@ fn check_other_authority(trial: &Trial) -> Result<()> {
     let before = files()?;
     trial.run("certs ca --dir other --name trial")?;
     trial.expect_failure("certs renew --dir other", "CertificateNotInstalled", "another CA")?;
+    let home = trial.operator.home();
+    fs::copy(home.join("authority/ca.crt"), home.join("other/ca.crt"))?;
+    trial.expect_failure("certs renew --dir other", "BadCredentials", "not the key of ca.crt")?;
     trial.expect_failure("certs renew --dir nowhere", "BadCredentials", "cert-manager")?;
     trial.expect_failure(&format!("{RENEW} --expect-cluster prod"), "ClusterMismatch", "prod")?;
     trial.run(&format!("{RENEW} --dry-run"))?;

@@ -69,7 +69,7 @@ async fn two_commands_find_a_deletion_and_undo_it() -> Result<()> {
 
     let listed = trial.operator.run("audit list --call DeleteTable", "", &[])?;
     let listed = String::from_utf8(listed.stdout)?;
-    ensure!(listed.contains("user:shop") && listed.contains("table:orders"), "{listed}");
+    ensure!(listed.contains("shop") && listed.contains("table:orders"), "{listed}");
     let entry = listed
         .split("--before ")
         .nth(1)
@@ -109,6 +109,24 @@ async fn check_other_deletions(cluster: &SharedCluster, user: &Tenant<'_>) -> Re
     trial.run("kv get größe*/1")?;
     trial.run("kv get other")?;
 
+    // This range is deleted in two calls, because it has two groups.
+    for key in ["left", "right"] {
+        trial.run(&format!("kv put {key} kept"))?;
+    }
+    trial.run(&format!("kv delete-range --all {YES}"))?;
+    cluster.undo(cluster.last_intent("--resource kv:right")?).await?;
+    trial.run("kv get left")?;
+
+    user.dynamodb(0)
+        .run("UpdateTable", json!({"TableName": "orders", "DeletionProtectionEnabled": true}))
+        .await?;
+    ensure!(user.dynamodb(0).run("DeleteTable", json!({"TableName": "orders"})).await.is_err());
+    let failed = cluster.last_intent("--call DeleteTable")?;
+    trial.expect_failure(
+        &format!("backup restore --before {failed} {YES}"),
+        "Usage",
+        "has deleted nothing",
+    )?;
     let grant = cluster.last_intent("--call ChangeUser")?;
     trial.expect_failure(&format!("backup restore --before {grant} {YES}"), "Usage", "not the deletion")?;
     trial.expect_failure(&format!("backup restore --before 999999 {YES}"), "Usage", "no entry")
@@ -136,7 +154,7 @@ async fn check_restores_keep_the_journal(cluster: &SharedCluster, user: &Tenant<
     let new = SharedCluster::with_kek("heir", &format!("--kek file:{home}/trial/nodes/n1/kek")).await?;
     new.trial.run(&format!("backup restore {home}/full {YES}"))?;
     ensure!(new.journal("--call DeleteTable")?.is_empty());
-    ensure!(new.journal(&format!("--call DeleteTable {of_cluster}"))?.len() == 2);
+    ensure!(new.journal(&format!("--call DeleteTable {of_cluster}"))?.len() == 4);
     new.trial.run(&format!("audit verify {of_cluster}"))?;
     new.trial.run("audit verify").map(drop)
 }
@@ -265,6 +283,11 @@ async fn the_commands_match_their_transcripts_and_find_a_forgery() -> Result<()>
     let line = format!("kv delete-range --prefix a {YES} --tls-cert trial/shop.crt --tls-key trial/shop.key");
     operator.run_successfully("kv put a 1")?;
     operator.expect_error("EK-1120", &line, 3)?;
+    wait::until("the warning", wait::TIMEOUT, async || {
+        ensure!(operator.run_json("doctor")?.to_string().contains("the journal is nearly full"));
+        Ok(())
+    })
+    .await?;
     operator.advice("EK-1120").with("SIZE", "16MiB").resolves();
     operator.compare_with_golden()?;
 

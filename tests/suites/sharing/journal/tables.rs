@@ -13,7 +13,7 @@ use tonic_prost::ProstCodec;
 use crate::sharing::{SharedCluster, YES};
 
 /// These commands send the RPCs that refuse an empty request before they announce it.
-const COMMANDS: [&str; 10] = [
+const COMMANDS: [&str; 11] = [
     "user issuer remove unknown",
     "audit configure --keep 30d",
     "backup create full",
@@ -22,6 +22,7 @@ const COMMANDS: [&str; 10] = [
     "encryption rotate-dek --purpose raft",
     "encryption retire-dek --all",
     "encryption replace-deks",
+    "encryption goal pause",
     "encryption rewrite --rate 1B/s --no-wait",
     "encryption rewrite cancel",
 ];

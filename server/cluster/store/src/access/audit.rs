@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::authenticator::Authenticator;
 use super::backlog::OpenEntry;
-use super::record::{CallRecord, Subject};
+use super::record::{CallRecord, CallerRank, Subject};
 
 /// The log target of audit lines. They are written at any log level.
 pub const AUDIT_TARGET: &str = "audit";
@@ -24,15 +24,23 @@ pub struct AuditLine<'a> {
     pub reason: &'a str,
 }
 
+/// Finds [`crate::Identity::name`] in the text of an identity. All strangers have the empty name, and so share one limit.
+fn name_in(actor: &str) -> &str {
+    let (first_word, login) = actor.split_once(' ').unwrap_or((actor, ""));
+    match first_word.split_once(':') {
+        Some(("role", _)) => login.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(login),
+        Some((_, name)) => name,
+        None => "",
+    }
+}
+
 impl AuditLine<'_> {
     /// Without a rate limit, any client could fill the disk. Each actor has its own limit, so it cannot hide the
     /// lines of other actors.
     /// The journal gets a summary.
     pub fn write_refusal(self, authenticator: &dyn Authenticator) {
         if let Some(backlog) = authenticator.backlog() {
-            // A known actor has the form `KIND:NAME`, and further words may follow. All strangers share one limit.
-            let known = self.actor.split(' ').next().and_then(|word| word.split_once(':'));
-            let user = known.map(|(_, name)| name.to_owned()).unwrap_or_default();
+            let user = name_in(self.actor).to_owned();
             let call = CallRecord { user, ..CallRecord::of_stranger(self.actor, self.address, self.call) };
             backlog.summarize(call, self.result);
         }
@@ -71,7 +79,7 @@ pub struct AuditedCall {
     /// It has no subject yet.
     pub(super) call: CallRecord,
     pub(super) subject: Subject,
-    pub(crate) is_privileged: bool,
+    pub(crate) rank: CallerRank,
     pub(crate) entry: Option<OpenEntry>,
     pub(super) is_logged: bool,
 }

@@ -11,14 +11,15 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::record::{CallRecord, RecordKind, shortened};
+use super::record::{CallEffect, CallRecord, RecordKind, shortened};
 
 const SUMMARY_PERIOD: Duration = Duration::from_secs(60);
-/// Operators and the cluster may queue twice as many records, so users cannot displace them.
+/// Administrators and the cluster may queue twice as many records, so users cannot displace them.
 const MAX_QUEUED_OF_USERS: usize = 4096;
+const MAX_QUEUED_OF_ONE_USER: usize = 512;
 const MAX_BATCH_RECORDS: usize = 100;
-/// Further kinds of calls of one user in one period share a summary.
-const MAX_SUMMARIES_OF_USER: usize = 32;
+/// Further calls of one user in one period are counted without their subjects. Successes and failures each have this limit.
+const MAX_SUMMARIES_OF_USER: usize = 24;
 const MAX_SUMMARIES: usize = 10_000;
 const MAX_SUMMARY_SUBJECT_BYTES: usize = 300;
 
@@ -39,7 +40,7 @@ pub(crate) type IntentTicket = watch::Sender<IntentState>;
 
 #[derive(Debug)]
 pub(crate) enum DraftKind {
-    Intent { ticket: IntentTicket, destroys_data: bool },
+    Intent { ticket: IntentTicket, effect: CallEffect },
     Outcome { ticket: Option<IntentTicket>, result: String },
     Summary { result: String, count: u64 },
 }
@@ -49,7 +50,7 @@ pub(crate) enum DraftKind {
 pub(crate) struct Draft {
     pub at: Instant,
     pub call: CallRecord,
-    /// The caller is neither an operator nor the cluster.
+    /// The caller is neither an administrator nor the cluster.
     pub is_limited: bool,
     pub kind: DraftKind,
 }
@@ -69,7 +70,8 @@ struct BacklogState {
     /// When the current period ends. It begins with its first call.
     period_end: Option<Instant>,
     counted: BTreeMap<SummaryKey, Draft>,
-    summaries_by_user: HashMap<String, usize>,
+    /// By the user, and by whether the calls have succeeded.
+    summaries_by_user: HashMap<(String, bool), usize>,
     /// The number of records and calls for which there was no room.
     omitted: u64,
     is_writing: bool,
@@ -123,8 +125,8 @@ impl Draft {
             DraftKind::Outcome { ticket, result } => {
                 let intent = match ticket.as_ref().map(|ticket| *ticket.borrow()) {
                     Some(IntentState::Written(number)) => Some(number),
-                    Some(_) if result == NOT_EXECUTED => return None,
-                    _ => None,
+                    Some(_) => return None,
+                    None => None,
                 };
                 RecordKind::Outcome { intent, result: result.clone() }
             }
@@ -151,6 +153,18 @@ impl BacklogState {
         self.summaries_by_user.clear();
     }
 
+    fn has_room_for(&self, draft: &Draft) -> bool {
+        let of_user = || self.queue.iter().filter(|queued| queued.call.user == draft.call.user).count();
+        match draft.kind {
+            // Its intent had a place, and a running call has at most one outcome.
+            DraftKind::Outcome { ticket: Some(_), .. } => true,
+            _ if draft.is_limited => {
+                self.queue.len() < MAX_QUEUED_OF_USERS && of_user() < MAX_QUEUED_OF_ONE_USER
+            }
+            _ => self.queue.len() < 2 * MAX_QUEUED_OF_USERS,
+        }
+    }
+
     fn take_batch(&mut self) -> Vec<Draft> {
         self.end_period_if_due();
         let ready = self.queue.iter().take(MAX_BATCH_RECORDS).take_while(|draft| !draft.awaits_intent());
@@ -166,7 +180,8 @@ impl BacklogState {
         self.begin_period();
         let is_known =
             |call: &CallRecord, result: &str| self.counted.contains_key(&SummaryKey::of(call, result));
-        let of_user = self.summaries_by_user.get(&call.user).copied().unwrap_or(0);
+        let kind = (call.user.clone(), result == "Ok");
+        let of_user = self.summaries_by_user.get(&kind).copied().unwrap_or(0);
         if of_user >= MAX_SUMMARIES_OF_USER && !is_known(&call, result) {
             call.actor = if call.user.is_empty() { "unknown".to_owned() } else { call.user.clone() };
             coarse(&mut call, &mut result);
@@ -176,7 +191,7 @@ impl BacklogState {
                 self.omitted += 1;
                 return;
             }
-            self.summaries_by_user.insert(call.user.clone(), of_user + 1);
+            self.summaries_by_user.insert(kind, of_user + 1);
         }
         let summary = self.counted.entry(SummaryKey::of(&call, result)).or_insert_with(|| {
             Draft::new(call, false, DraftKind::Summary { result: result.to_owned(), count: 0 })
@@ -196,10 +211,12 @@ impl Backlog {
         call.request_id.clear();
         call.reason.clear();
         self.state.lock().count(call, result, |call, result| {
-            call.call = "OtherCalls".to_owned();
             call.subject.clear();
             call.resources.clear();
-            *result = "Various";
+            if *result != "Ok" {
+                call.call = "OtherCalls".to_owned();
+                *result = "Various";
+            }
         });
         self.added.notify_one();
     }
@@ -220,18 +237,17 @@ impl Backlog {
         self: &Arc<Self>,
         call: CallRecord,
         is_limited: bool,
-        destroys_data: bool,
+        effect: CallEffect,
     ) -> Option<OpenEntry> {
         let ticket = IntentTicket::new(IntentState::Waiting);
-        let kind = DraftKind::Intent { ticket: ticket.clone(), destroys_data };
+        let kind = DraftKind::Intent { ticket: ticket.clone(), effect };
         let is_queued = self.push(Draft::new(call.clone(), is_limited, kind));
         is_queued.then(|| OpenEntry { backlog: self.clone(), call, is_limited, ticket, result: None })
     }
 
     fn push(&self, draft: Draft) -> bool {
         let mut state = self.state.lock();
-        let limit = if draft.is_limited { MAX_QUEUED_OF_USERS } else { 2 * MAX_QUEUED_OF_USERS };
-        let has_room = state.queue.len() < limit;
+        let has_room = state.has_room_for(&draft);
         if has_room {
             state.queue.push_back(draft);
         } else {
@@ -324,35 +340,39 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_flood_hides_neither_another_user_nor_a_marked_read() {
+    async fn a_flood_of_failures_hides_no_other_call() {
         let backlog = Backlog::default();
         let began = Instant::now();
         for number in 0..1000 {
             backlog.summarize(
                 call("flood", "CreateTable").about(&Subject::resource(&format!("table:{number}"))),
-                "Ok",
+                "NotPermitted",
             );
         }
+        backlog.summarize(call("flood", "DeleteObject").about(&Subject::resource("bucket:files")), "Ok");
         backlog.summarize_marked(call("flood", "Read"));
         backlog.summarize(call("shop", "Login"), "Ok");
         backlog.summarize(call("shop", "Login"), "Ok");
         let batch = backlog.next_batch().await;
         assert_eq!(began.elapsed(), SUMMARY_PERIOD);
-        assert_eq!(batch.len(), MAX_SUMMARIES_OF_USER + 3);
+        assert_eq!(batch.len(), MAX_SUMMARIES_OF_USER + 4);
         let count_of = |name: &str| match batch.iter().find(|draft| draft.call.call == name).unwrap().kind {
             DraftKind::Summary { count, .. } => count,
             _ => 0,
         };
-        assert_eq!(["OtherCalls", "Read", "Login"].map(count_of), [968, 1, 2]);
+        assert_eq!(["OtherCalls", "DeleteObject", "Read", "Login"].map(count_of), [976, 1, 1, 2]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_outcome_follows_its_intent_and_names_it() {
         let backlog = Arc::new(Backlog::default());
-        drop(backlog.add_intent(call("shop", "Withdrawn"), true, false));
+        drop(backlog.add_intent(call("shop", "Withdrawn"), true, CallEffect::Changes));
         assert!(backlog.is_written());
 
-        let entry = backlog.add_intent(call("shop", "DeleteTable"), true, true).unwrap().proceed();
+        let entry = backlog
+            .add_intent(call("shop", "DeleteTable"), true, CallEffect::DestroysData)
+            .unwrap()
+            .proceed();
         let ticket = entry.ticket.clone();
         entry.finish("Ok");
         assert_eq!(kinds(&backlog.next_batch().await), [RecordKind::Intent { restore_point: None }]);
@@ -362,11 +382,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn users_cannot_take_the_room_of_operators() {
+    async fn a_user_cannot_take_the_room_of_others_or_of_outcomes() {
         let backlog = Arc::new(Backlog::default());
-        let entries =
-            Vec::from_iter(std::iter::from_fn(|| backlog.add_intent(call("flood", "flushdb"), true, true)));
-        assert_eq!(entries.len(), MAX_QUEUED_OF_USERS);
-        assert!(backlog.add_intent(call("admin", "ChangeUser"), false, false).is_some());
+        let fill = |user: &str, is_limited| {
+            let add = || backlog.add_intent(call(user, "flushdb"), is_limited, CallEffect::Changes);
+            Vec::from_iter(std::iter::from_fn(add).map(OpenEntry::proceed))
+        };
+        let by_user = Vec::from_iter((0..9).map(|number| fill(&format!("user{number}"), true)));
+        assert_eq!(
+            Vec::from_iter(by_user.iter().map(Vec::len)),
+            [[MAX_QUEUED_OF_ONE_USER; 8].as_slice(), &[0]].concat()
+        );
+        let of_admin = fill("admin", false);
+        assert_eq!(of_admin.len(), MAX_QUEUED_OF_USERS);
+        drop((by_user, of_admin));
+        assert_eq!(backlog.state.lock().queue.len(), 4 * MAX_QUEUED_OF_USERS);
     }
 }

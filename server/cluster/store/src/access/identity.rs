@@ -16,6 +16,7 @@ use zeroize::Zeroizing;
 use super::author::Author;
 use super::grants::{NO_PERMISSIONS, Permissions, UNRESTRICTED};
 use super::issuers::Login;
+use super::record::CallerRank;
 use super::user::UserLimits;
 use crate::error::StoreError;
 use crate::privilege::{Action, Role, Roles};
@@ -122,8 +123,14 @@ impl Identity {
         }
     }
 
-    pub fn is_privileged(&self) -> bool {
-        self.has(Role::Operate) || self.has(Role::Admin)
+    pub fn rank(&self) -> CallerRank {
+        if self.has(Role::Admin) {
+            CallerRank::Administrator
+        } else if self.has(Role::Operate) {
+            CallerRank::Operator
+        } else {
+            CallerRank::User
+        }
     }
 
     pub fn require(&self, needs: Role) -> Result<(), StoreError> {

@@ -69,7 +69,7 @@ fn mark_text(mark: &Grant) -> String {
 }
 
 impl JournalSettings {
-    /// No setting removes the entry of a call earlier. Otherwise, an administrator could erase its own traces.
+    /// No setting removes an entry earlier. Otherwise, an administrator could erase its own traces.
     pub const MIN_KEEP_MS: u64 = 7 * DAY_MS;
 
     pub fn marks(&self) -> Vec<String> {

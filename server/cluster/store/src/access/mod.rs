@@ -54,7 +54,7 @@ pub use journal_settings::{JournalChange, JournalSettings, Marks};
 pub use limits::ConnectionSlot;
 pub(crate) use quotas::wait_for_budget;
 pub use quotas::{BytesByResource, Quotas};
-pub use record::{CallRecord, Record, RecordKind, Subject};
+pub use record::{CallEffect, CallRecord, CallerRank, Record, RecordKind, Subject};
 pub use requester::Requester;
 pub use sharing::{REDIS_CODE_RESOURCE, SharingChange, SharingRules, redis_databases};
 pub use user::{OldSecrets, User, UserLimits, UserSecrets};
@@ -107,7 +107,7 @@ impl AccessControl {
                 ..CallRecord::new(identity, address, call)
             },
             subject,
-            is_privileged: identity.is_privileged(),
+            rank: identity.rank(),
             entry: None,
             is_logged: false,
         }

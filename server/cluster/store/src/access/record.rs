@@ -12,6 +12,28 @@ const MAX_SUBJECT_BYTES: usize = 48 << 10;
 /// This is enough for a bucket with the longest key of an object.
 const MAX_RESOURCE_BYTES: usize = 1100;
 
+/// Decides how a call depends on its entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CallEffect {
+    /// The call is refused without its entry.
+    Changes,
+    /// Like `Changes`, and the entry has a restore point.
+    DestroysData,
+    /// An operator may need the call to make the journal available again. In that case, it is recorded afterwards. For a
+    /// [`CallerRank::User`], this is the same as `Changes`.
+    Repairs,
+}
+
+/// Decides when the journal may refuse a call.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CallerRank {
+    User,
+    /// Its repairs need no available journal.
+    Operator,
+    /// It is not even refused for lack of room. The cluster itself has this rank too.
+    Administrator,
+}
+
 /// What a call is about. The journal has the real names, and the log has ids in their place.
 #[derive(Clone, Default, derive_more::Debug)]
 #[debug("Subject({logged})")]

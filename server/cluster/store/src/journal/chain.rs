@@ -156,12 +156,24 @@ impl JournalHead {
         if kind == ChainKind::Calls { &mut self.calls } else { &mut self.summaries }
     }
 
-    /// Whether a user without privileges may begin another call. A large user must stop well before [`Self::expire`]
-    /// begins to make room, so it never displaces the entries of others.
-    pub(super) fn admits(&self, user_bytes: u64, settings: &JournalSettings) -> bool {
+    /// Whether there is room for a summary, or for a call of anyone but an administrator. A large user must stop well before
+    /// [`Self::expire`] begins to make room, so it never displaces the calls of others.
+    pub(super) fn admits(&self, record: &Record, usage: &BytesByUser, settings: &JournalSettings) -> bool {
         let room = settings.max_bytes / 2;
-        let limit = if user_bytes > room / 8 { room / 4 * 3 } else { room };
-        self.calls.bytes < limit || SafetyRule::JournalShares.is_disabled()
+        let is_large =
+            charged_user(record).and_then(|user| usage.get(user)).is_some_and(|bytes| *bytes > room / 8);
+        let limit = if is_large { room / 4 * 3 } else { room };
+        self.chain(ChainKind::of(record)).bytes < limit || SafetyRule::JournalShares.is_disabled()
+    }
+
+    /// What an operator must know before the journal refuses a call.
+    pub(super) fn lack_of_room(&self, settings: &JournalSettings) -> Option<&'static str> {
+        let room = settings.max_bytes / 2;
+        if self.calls.bytes > room / 3 * 2 {
+            Some("the journal is nearly full, and refuses the calls of its largest users first")
+        } else {
+            (self.summaries.bytes >= room).then_some("the journal is full, and drops new summaries")
+        }
     }
 
     pub(super) fn append(&mut self, record: Record, now_ms: u64, usage: &mut BytesByUser) -> EntryRow {
@@ -196,7 +208,7 @@ impl JournalHead {
                 row.decode().filter(|(_, entry)| ChainKind::of(&entry.record) == kind)
             {
                 let age_ms = now_ms.saturating_sub(entry.recorded_ms);
-                let is_protected = kind == ChainKind::Calls && age_ms < JournalSettings::MIN_KEEP_MS;
+                let is_protected = age_ms < JournalSettings::MIN_KEEP_MS;
                 let needs_room = chain.bytes > settings.max_bytes / 16 * 7;
                 if is_protected || (age_ms < settings.keep_ms && !needs_room) {
                     break;
@@ -345,6 +357,10 @@ mod tests {
             self.rows.push(self.head.append(record(user, kind), day * DAY_MS, &mut self.usage));
         }
 
+        fn admits(&self, user: &str, kind: ChainKind) -> bool {
+            self.head.admits(&record(user, kind), &self.usage, &small())
+        }
+
         fn expire(&mut self, settings: &JournalSettings, day: u64) {
             for kind in ChainKind::ALL {
                 let start = self.rows.partition_point(|row| row.number <= self.head.chain(kind).empty_up_to);
@@ -407,22 +423,23 @@ mod tests {
         let mut journal = Rows::default();
         journal.add("victim", ChainKind::Calls, 0);
         for _ in 0..5000 {
-            journal.add("flood", ChainKind::Summaries, 30);
-            if journal.head.admits(journal.usage.get("flood").copied().unwrap_or(0), &settings) {
-                journal.add("flood", ChainKind::Calls, 30);
+            for kind in ChainKind::ALL {
+                if journal.admits("flood", kind) {
+                    journal.add("flood", kind, 30);
+                }
             }
         }
         journal.expire(&settings, 30);
         assert_eq!(journal.rows[0].number, 1);
-        assert!(journal.head.admits(journal.usage["victim"], &settings));
+        assert!(journal.admits("victim", ChainKind::Calls) && journal.head.lack_of_room(&settings).is_some());
         assert!(journal.rows.iter().map(|row| row.value.len() as u64).sum::<u64>() < settings.max_bytes);
         assert_eq!(journal.problems(&[]), [""; 0]);
     }
 
     #[test]
-    fn a_lack_of_room_removes_no_call_of_the_last_week() {
+    fn a_lack_of_room_removes_no_entry_of_the_last_week() {
         let mut journal = Rows::default();
-        (0..5000).for_each(|_| journal.add("admin", ChainKind::Calls, 0));
+        ChainKind::ALL.repeat(2500).into_iter().for_each(|kind| journal.add("admin", kind, 0));
         journal.expire(&small(), 6);
         assert_eq!(journal.rows.len(), 5000);
         journal.expire(&small(), 7);

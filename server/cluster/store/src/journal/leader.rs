@@ -10,7 +10,7 @@ use bytes::Bytes;
 use elastickv_engine::Direction;
 use elastickv_fsm::record;
 use elastickv_sys::periodic;
-use elastickv_sys::worker::paced;
+use elastickv_sys::worker::{WorkerError, paced};
 use elastickv_txn::{ExpectedKeyState, KeyCondition, ReadAt};
 use elastickv_types::key_spaces::JOURNALS;
 use elastickv_types::{ClusterId, FullNodeId};
@@ -24,9 +24,10 @@ use crate::calls::{Call, Procedure};
 use crate::error::StoreError;
 use crate::groups::Group;
 use crate::kv::{AtomicWrite, Expiry, KeyUpdate};
+use crate::node::HostNode;
 use crate::users::UserRegistry;
 
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 const EXPIRY_PAGE_ROWS: usize = 200;
 
 /// A node sends the same batch again until it gets an answer.
@@ -35,7 +36,7 @@ pub(super) struct RecordBatch {
     pub cluster: ClusterId,
     pub node: FullNodeId,
     pub id: u64,
-    /// Each record, and whether the share of its user can refuse it.
+    /// Each record, and whether a lack of room can refuse it.
     pub records: Vec<(Record, bool)>,
 }
 
@@ -46,6 +47,7 @@ type EntryNumbers = Vec<Option<u64>>;
 pub(super) struct JournalLeader {
     rows: JournalRows,
     users: UserRegistry,
+    node: Arc<dyn HostNode>,
     /// Concurrent changes would only conflict.
     changing: tokio::sync::Mutex<()>,
 }
@@ -79,8 +81,8 @@ impl Procedure for JournalLeader {
 }
 
 impl JournalLeader {
-    pub fn new(rows: JournalRows, users: UserRegistry) -> Arc<Self> {
-        Arc::new(Self { rows, users, changing: tokio::sync::Mutex::default() })
+    pub fn new(rows: JournalRows, users: UserRegistry, node: Arc<dyn HostNode>) -> Arc<Self> {
+        Arc::new(Self { rows, users, node, changing: tokio::sync::Mutex::default() })
     }
 
     fn now_ms(&self) -> u64 {
@@ -141,8 +143,7 @@ impl JournalLeader {
         let mut changes = Vec::new();
         let mut numbers = EntryNumbers::new();
         for (record, is_limited) in &batch.records {
-            let used = usage.get(&record.call.user).copied().unwrap_or(0);
-            let is_admitted = !is_limited || head.admits(used, &settings);
+            let is_admitted = !is_limited || head.admits(record, &usage, &settings);
             let row = is_admitted.then(|| head.append(record.clone(), self.now_ms(), &mut usage));
             numbers.push(row.as_ref().map(|row| row.number));
             changes.extend(row.map(|row| put(keys.entry(row.number), row.value)));
@@ -163,23 +164,29 @@ impl JournalLeader {
     /// Runs on the leader of each group, because the journal can move.
     pub async fn expire_regularly(self: Arc<Self>, group: Arc<Group>) {
         let router = self.rows.0.router().clone();
-        let worker = router.supervisor().worker("journal retention");
+        let worker = router.supervisor().worker("journal size");
         loop {
             periodic::sleep(EXPIRY_INTERVAL).await;
             if router.groups().catalog().range_of(JOURNALS).group == group.id() {
                 worker.record_round(self.expire().await);
+            } else {
+                worker.end_round();
             }
         }
     }
 
-    async fn expire(&self) -> Result<(), StoreError> {
+    /// Fails if too little room remains, so that `doctor` and an alert report it.
+    async fn expire(&self) -> Result<(), WorkerError> {
         let settings = self.users.load_rules().await?.journal.clone().unwrap_or_default();
         for (keys, _) in self.rows.heads().await? {
             for kind in ChainKind::ALL {
                 while paced(self.expire_page(keys, kind, &settings)).await? {}
             }
         }
-        Ok(())
+        let Some(own) = self.node.cluster_id() else { return Ok(()) };
+        let (head, _) = self.head(JournalKeys(own)).await?;
+        let advice = |lack| WorkerError::permanent(format!("{lack}; see `audit status`, and raise its size"));
+        head.lack_of_room(&settings).map(advice).map_or(Ok(()), Err)
     }
 
     /// Returns whether further entries may have expired.

@@ -25,7 +25,8 @@ use tokio::time::{sleep, timeout};
 
 use self::leader::{JournalLeader, RecordBatch};
 use crate::access::{
-    AuditedCall, Backlog, CallRecord, Draft, DraftKind, IntentState, OpenEntry, Record, RecordKind, Requester,
+    AuditedCall, Backlog, CallEffect, CallRecord, CallerRank, Draft, DraftKind, IntentState, OpenEntry,
+    Record, RecordKind, Requester,
 };
 use crate::calls::{Call, CallKind, Procedure, Router};
 use crate::error::{ErrorKind, StoreError};
@@ -43,17 +44,6 @@ const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// If a group does not answer, a restore point is this much before its call. The clocks of nodes differ by less.
 const RESTORE_POINT_MARGIN_MS: u64 = 1_000;
-
-/// Decides how a call depends on its entry.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CallEffect {
-    /// The call is refused without its entry.
-    Changes,
-    /// Like `Changes`, and the entry has a restore point.
-    DestroysData,
-    /// An operator may need the call to make the journal available again. In that case, it is recorded afterwards.
-    Repairs,
-}
 
 #[derive(Clone, derive_more::Debug)]
 #[debug("Journal")]
@@ -87,7 +77,7 @@ impl Journal {
     ) -> Self {
         let journal =
             Self { rows: JournalRows(kv.clone()), node, backlog, obstacle: watch::Sender::default() };
-        let leader = JournalLeader::new(journal.rows.clone(), users.clone());
+        let leader = JournalLeader::new(journal.rows.clone(), users.clone(), journal.node.clone());
         let router = kv.router();
         router.register(leader.clone());
         router.register(Arc::new(journal.clone()));
@@ -122,7 +112,7 @@ impl Journal {
     /// Like [`Self::begin`], for a call of an adapter. Does nothing if the call already has its entry.
     pub async fn announce(&self, call: &mut AuditedCall, effect: CallEffect) -> Result<(), StoreError> {
         if call.entry.is_none() && self.is_enabled() {
-            call.entry = self.begin(call.record(), call.is_privileged, effect).boxed().await?;
+            call.entry = self.begin(call.record(), call.rank, effect).boxed().await?;
         }
         Ok(())
     }
@@ -131,13 +121,13 @@ impl Journal {
     pub async fn begin(
         &self,
         call: CallRecord,
-        is_privileged: bool,
+        rank: CallerRank,
         effect: CallEffect,
     ) -> Result<Option<OpenEntry>, StoreError> {
         let Some(backlog) = self.backlog.as_ref().filter(|_| self.is_enabled()) else { return Ok(None) };
-        let is_repair = effect == CallEffect::Repairs;
+        let is_repair = effect == CallEffect::Repairs && rank != CallerRank::User;
         let user = call.user.clone();
-        let Some(entry) = backlog.add_intent(call, !is_privileged, effect == CallEffect::DestroysData) else {
+        let Some(entry) = backlog.add_intent(call, rank != CallerRank::Administrator, effect) else {
             return if is_repair { Ok(None) } else { Err(StoreError::TooManyCalls) };
         };
         if SafetyRule::EntryBeforeEffect.is_disabled() {
@@ -215,7 +205,7 @@ impl Journal {
     async fn prepare(&self, cluster: ClusterId, drafts: Vec<Draft>) -> (Vec<Draft>, RecordBatch) {
         let router = self.router();
         let destroys_data =
-            |draft: &Draft| matches!(draft.kind, DraftKind::Intent { destroys_data: true, .. });
+            |draft: &Draft| matches!(draft.kind, DraftKind::Intent { effect: CallEffect::DestroysData, .. });
         let mut before_effects = None;
         if drafts.iter().any(destroys_data) {
             let begin = self.rows.0.begin(Requester::INTERNAL, ReadAt::Newest);
@@ -235,8 +225,10 @@ impl Journal {
                     let restore_point = Some(before_effects.filter(|_| is_waiting).unwrap_or(earlier));
                     kind = RecordKind::Intent { restore_point };
                 }
+                // A destructive call that has already gone on must not lose its entry. Only a full disk lets it go on.
+                let is_repair = matches!(draft.kind, DraftKind::Intent { effect: CallEffect::Repairs, .. });
+                let is_limited = matches!(kind, RecordKind::Summary { .. }) || (draft.is_limited && (is_waiting || is_repair));
                 let record = Record { time_ms, node: node.clone(), call: draft.call.clone(), kind };
-                let is_limited = draft.is_limited && is_waiting;
                 Some((draft, (record, is_limited)))
             })
             .unzip();

@@ -58,17 +58,24 @@ pub struct JournalStatus {
 #[derive(Clone, Debug)]
 pub struct JournalRows(pub(super) KeyValues);
 
+/// `pattern` is a name, a prefix with a final `*`, or a range of gRPC keys.
 fn covers(pattern: &str, resource: &str) -> bool {
-    pattern.strip_suffix('*').map_or(pattern == resource, |prefix| resource.starts_with(prefix))
+    if let Some(prefix) = pattern.strip_suffix('*') {
+        return resource.starts_with(prefix);
+    }
+    let range = pattern.strip_prefix("kv:").and_then(|keys| keys.split_once(".."));
+    let has_key = |((start, end), key): ((&str, &str), &str)| start <= key && (end.is_empty() || key < end);
+    pattern == resource || range.zip(resource.strip_prefix("kv:")).is_some_and(has_key)
 }
 
 impl JournalFilter {
     fn matches(&self, JournalEntry { record, .. }: &JournalEntry) -> bool {
         let CallRecord { actor, user, call, resources, .. } = &record.call;
         let is_resource = |name: &String| covers(&self.resource, name) || covers(name, &self.resource);
+        let login = actor.split_once(" (").and_then(|(_, rest)| rest.strip_suffix(')')).unwrap_or_default();
         let method = call.rsplit('/').next().unwrap_or_default();
         (self.since_ms..=self.until_ms.unwrap_or(u64::MAX)).contains(&record.time_ms)
-            && (self.user.is_empty() || self.user == *user || self.user == *actor)
+            && (self.user.is_empty() || [user, actor, login].contains(&self.user.as_str()))
             && (self.resource.is_empty() || resources.iter().any(is_resource))
             && (self.call.is_empty() || [call, method].iter().any(|it| it.eq_ignore_ascii_case(&self.call)))
             && !(self.omits_summaries && matches!(record.kind, RecordKind::Summary { .. }))

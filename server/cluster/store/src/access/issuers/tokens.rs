@@ -144,6 +144,10 @@ impl Users {
             error
         })?;
         parsed.check_signature(token)?;
+        // An issuer signs its notices of a logout with the same keys (RFC 8417).
+        if parsed.claims.get("events").is_some() {
+            return Err(refusal("InvalidToken", "the token reports an event, and is not for a login"));
+        }
         let subject = parsed.claims.get("sub").and_then(Value::as_str).unwrap_or_default();
         if !(1..=MAX_SUBJECT_BYTES).contains(&subject.len()) {
             let text = format!("the token needs the claim sub, with at most {MAX_SUBJECT_BYTES} bytes");
@@ -185,8 +189,8 @@ impl<'a> ParsedToken<'a> {
         if now_ms >= expires_ms && !SafetyRule::IssuerTokens.is_disabled() {
             return Err(AuthenticationError::token_expired());
         }
-        if time_ms(&self.claims, "nbf").is_some_and(|start_ms| start_ms > now_ms.saturating_add(MAX_SKEW_MS))
-        {
+        let start_ms = self.claims.get("nbf").map(|_| time_ms(&self.claims, "nbf").unwrap_or(u64::MAX));
+        if start_ms > Some(now_ms.saturating_add(MAX_SKEW_MS)) {
             return Err(refusal("TokenNotYetValid", "the token is not valid yet; check the clocks"));
         }
         Ok(expires_ms)
