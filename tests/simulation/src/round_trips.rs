@@ -52,7 +52,9 @@ async fn exercise(cluster: Arc<Cluster>, options: RoundTripOptions) -> Result<()
     workloads.retain(|workload| workload.title().contains(&options.only));
     for workload in workloads {
         for Load { clients, target } in workload.loads() {
-            let length = if workload.is_contended() { 100 } else { 8 * target.ceil() as u32 }.min(100);
+            // The latencies of these requests vary more, so their median needs a larger sample.
+            let varies = workload.is_contended() || workload == Workload::IndexedItem;
+            let length = if varies { 100 } else { 8 * target.ceil() as u32 }.min(100);
             let measured = round_trips::measure(workload, &nodes, clients, length).await;
             let Latencies { median, p99, fairness } = measured.context(workload.title())?;
             let title = workload.title();
