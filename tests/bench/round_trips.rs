@@ -1,10 +1,10 @@
 //! How many round trips a request needs, if relays delay all traffic between the nodes.
 //!
-//! The load is light, so these counts hardly depend on the machine. The simulation checks the same counts in the gate.
+//! The time for computing counts too, so a busy cluster needs enough cores. The simulation checks the pure counts in the gate.
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use elastickv_tests::cluster::{Cluster, Node};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::links::{LinkState, Links, NodeIndex};
 use elastickv_tests::round_trips::{self, DETECTION_TIME, Latencies, NODES, NodePorts, ROUND_TRIP, Workload};
 use elastickv_tests::{test_slots, workspace};
@@ -72,7 +72,9 @@ fn ports_of(node: &Node) -> NodePorts {
 
 /// Also returns the nodes that get the requests.
 async fn start(nodes: usize) -> Result<(Cluster, Vec<NodePorts>)> {
-    let config = elastickv::cluster_config(Medium::Tmpfs)?.encrypted().with_links();
+    // Only the testing server shows the keys of a table, at which it must be split.
+    let config = ClusterConfig::with_server_defaults("bench", workspace::testing_server()?);
+    let config = config.below(Medium::Tmpfs.dir()?).encrypted().with_links();
     let cluster = config.with_redis().with_dynamodb().with_s3().start_with_learners(nodes).await?;
     cluster.encrypt().await?;
     let leader = ports_of(elastickv::leader(&cluster).await?);

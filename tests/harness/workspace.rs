@@ -50,8 +50,9 @@ pub fn profile() -> &'static str {
 
 /// The server with the feature `testing`.
 pub fn testing_server() -> Result<PathBuf> {
+    static PATH: BuiltPath = OnceLock::new();
     from_environment(&["ELASTICKV_TESTING_BIN", "CARGO_BIN_EXE_elastickv_testing"])
-        .context("the server is unknown: run this test with cargo, or set ELASTICKV_TESTING_BIN")
+        .map_or_else(|| build_once(&PATH, "elastickv_testing"), Ok)
 }
 
 /// The testing program in tests, and the plain program in benchmarks.
@@ -89,7 +90,10 @@ fn build(program: &str) -> Result<PathBuf> {
     lock.lock().context("cannot take the build lock")?;
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(root()).args(["build", "--quiet"]);
-    if profile() == "release" {
+    if program.ends_with("_testing") {
+        cargo.args(["-p", "elastickv-tests", "--bin", program]);
+        cargo.args((profile() == "release").then_some("--release"));
+    } else if profile() == "release" {
         // Benchmarks use the programs exactly as they are installed.
         cargo.args(["--release", "-p", program, "--features", "pkcs11"]);
     } else {

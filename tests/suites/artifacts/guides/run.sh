@@ -177,6 +177,8 @@ cluster_by_hand() {
 
 operator_guide() {
     cluster_by_hand
+    # This block needs the cluster of a later page.
+    mv "$(grep -l 'certs renew' "$pending"/tls.*)" "$pending/renewal.1"
     pages tls kubernetes
 
     export CONFIRM=prod
@@ -186,7 +188,7 @@ operator_guide() {
     elastickv-admin user remove shop
     mkdir backup backups
     # From the page about members on, the cluster has data groups.
-    pages members users quotas audit audit-log backup
+    pages members renewal users quotas audit audit-log backup
     elastickv-admin kv put config/mode wrong
     pages restore locked-backups
     on-node m1 stop

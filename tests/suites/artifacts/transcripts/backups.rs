@@ -11,6 +11,7 @@ use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::{self, Operator};
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workspace;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{YES, finish, wait_for_json};
@@ -81,8 +82,11 @@ async fn commands(operator: &mut Operator, cluster: &Cluster, target: &Path) -> 
     operator.expect_error("EK-2209", &format!("backup verify plain --kek {kek}"), 3)?;
     operator.run_successfully("backup verify plain")?;
 
-    fs::rename(&dir, dir.with_extension("aside"))?;
-    fs::write(&dir, "")?;
+    // A node that finds nothing at the path would report another cause.
+    let aside = dir.with_extension("aside");
+    let exchange = || renameat_with(CWD, &dir, CWD, &aside, RenameFlags::EXCHANGE);
+    fs::write(&aside, "")?;
+    exchange()?;
     wait_for_json(operator, "the increments and the verification to fail", "backup list", |document| {
         document["data"]["cluster"]["problems"][0].is_string() && document.to_string().contains("EK-2217")
     })
@@ -95,8 +99,8 @@ async fn commands(operator: &mut Operator, cluster: &Cluster, target: &Path) -> 
     .await?;
     operator.expect_error("EK-2021", "doctor", 9)?;
     operator.run_successfully("backup schedule --off")?;
-    fs::remove_file(&dir)?;
-    Ok(fs::rename(dir.with_extension("aside"), &dir)?)
+    exchange()?;
+    Ok(fs::remove_file(&aside)?)
 }
 
 fn deletions(operator: &mut Operator) -> Result<()> {
