@@ -116,7 +116,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the certificate of the client {{ $labels.client }} expires in less than 30 days"
-          action: "Renew it, and give it to the client. The alert ends when the client has used it: elastickv-admin certs renew --dir DIR"
+          action: "`doctor` names the client. Renew its certificate, and give it to the client. The alert ends when the client has used it: elastickv-admin certs renew --dir DIR"
       - alert: ElastickvAuthorityExpiresSoon
         expr: (elastickv_ca_expires_unix_seconds > 0) - time() < 90 * 86400
         labels: {severity: warning}

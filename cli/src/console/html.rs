@@ -4,7 +4,7 @@ use comfy_table::CellAlignment;
 use maud::{Html, html};
 
 use crate::client::survey::natural_sort_key;
-use crate::error::{CliError, Warning};
+use crate::error::{CliError, Code, Warning};
 use crate::output::{Block, Cell, Column, ColumnVisibility, Table, Tone};
 use crate::progress::MemberProgressBar;
 
@@ -118,8 +118,10 @@ pub fn progress_bars(mut bars: Vec<MemberProgressBar>) -> Html {
 }
 
 pub fn error(error: &CliError, cli: &str) -> Html {
+    // A cluster without authentication has no journal, which is not a failure.
+    let tone = if error.code() == Code::NoJournal { "warn" } else { "bad" };
     html! {
-        div.notice.bad {
+        div class={ "notice " (tone) } {
             p { strong { (error.code()) } " " (error.message()) }
             @if !error.blocking().is_empty() {
                 ul { @for blocker in error.blocking() { li { strong { (blocker.member) } " " (blocker.reason) } } }

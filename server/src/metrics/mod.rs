@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use elastickv_backup::BackupState;
 use elastickv_consensus::GroupRole;
-use elastickv_store::{Authenticator, Group};
+use elastickv_store::{Authenticator, Group, Identity};
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
@@ -191,16 +191,17 @@ impl MetricsPage {
         let help = "When the first CA of this node expires, in Unix seconds; 0 without a certificate";
         self.gauge("ca_expires_unix_seconds", help, authority_ms.unwrap_or(0) / 1000);
 
-        let mut clients = certificates.map(|files| files.client_expiries().all()).unwrap_or_default();
-        let authorizer = &node.authorizer;
-        clients.retain(|name, _| {
-            authorizer.file_lists(name) || authorizer.users().by_certificate(name).is_some()
-        });
+        let clients = certificates.map(|files| files.client_expiries().all()).unwrap_or_default();
+        // The names of users are as secret as those of their resources.
+        let label = |name: String| match node.authorizer.users().by_certificate(&name) {
+            Some(Identity::User(user)) => Some(format!("user-{}", hex::encode(user.id()))),
+            _ => node.authorizer.file_lists(&name).then_some(name),
+        };
         self.family(
             "client_certificate_expires_unix_seconds",
             "When the newest certificate expires that a client has presented to this node, in Unix seconds",
             "client",
-            clients.into_iter().map(|(name, ms)| (name, ms / 1000)),
+            clients.into_iter().filter_map(|(name, ms)| Some((label(name)?, ms / 1000))),
         );
     }
 

@@ -72,6 +72,13 @@ pub struct ActiveUser {
     pub(super) usage: Arc<UserUsage>,
 }
 
+impl ActiveUser {
+    /// Random, and so it reveals nothing about the user.
+    pub fn id(&self) -> [u8; 16] {
+        self.author.id
+    }
+}
+
 impl fmt::Display for ActiveUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.login {
