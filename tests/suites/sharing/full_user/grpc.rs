@@ -94,7 +94,7 @@ fn request(files: &FileDescriptorSet, name: &str, has_values: bool, now: u64) ->
 pub async fn attack(user: &Tenant<'_>) -> Result<u32> {
     let files = FileDescriptorSet::decode(elastickv_proto::DESCRIPTORS)?;
     let client = user.grpc(0)?;
-    let rows = REQUIREMENTS.lines().filter(|row| row.ends_with("` | write |"));
+    let rows = REQUIREMENTS.lines().filter(|row| row.contains("` | write |"));
     let paths = Vec::from_iter(rows.filter_map(|row| row.split('`').nth(1)));
     ensure!(paths.len() >= 9, "{paths:?}");
     let mut accepted = 0;
