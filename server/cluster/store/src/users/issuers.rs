@@ -87,7 +87,7 @@ impl IssuerSettings {
 }
 
 impl TokenPattern {
-    /// Many issuers let anyone choose the audience, so an audience alone identifies nobody.
+    /// Many issuers let anyone choose the audience, so a pattern also needs a claim.
     pub fn check(&self) -> Result<(), UserError> {
         let has_empty_part = self.claims.iter().any(|(name, value)| name.is_empty() || value.is_empty());
         if self.audience.is_empty() || self.claims.is_empty() || has_empty_part {
@@ -199,7 +199,7 @@ impl UserRegistry {
         check_name(name).map_err(invalid)?;
         settings.check()?;
         match table.issuers().find(|issuer| (issuer.name == name) != (issuer.settings.url == settings.url)) {
-            // The same subject means somebody else at another issuer.
+            // A subject is unique only within its issuer, so the mappings must not pass to another URL.
             Some(issuer) if issuer.name == name => Err(invalid(format!(
                 "the issuer {name} has the URL {}; use another name, or remove it first",
                 issuer.settings.url
