@@ -95,7 +95,8 @@ pub(crate) async fn with_progress<T: Send + 'static>(
 /// Formats a line like `searching  42 %  1.2 GiB of 2.9 GiB  310 MiB/s  5s left`.
 pub fn progress_text(activity: &str, (done, all): (u64, u64), elapsed: Duration) -> String {
     let rate = done as f64 / elapsed.as_secs_f64().max(1e-3);
-    let percent = match (done * 100).checked_div(all) {
+    // The total can be an estimate. Once it is exceeded, it is unknown.
+    let percent = match (done * 100).checked_div(all).filter(|_| done <= all) {
         Some(percent) => percent,
         None if done == 0 => return activity.to_owned(),
         None => return format!("{activity}  {}  {}/s", bytes_text(done), bytes_text(rate as u64)),
@@ -115,6 +116,7 @@ mod tests {
         let text = progress_text("searching", (mib(300), mib(1200)), Duration::from_secs(10));
         assert_eq!(text, "searching  25 %  300 MiB of 1.2 GiB  30.0 MiB/s  30s left");
         assert_eq!(progress_text("searching", (0, 0), Duration::ZERO), "searching");
+        assert_eq!(progress_text("copying", (7, 3), Duration::from_secs(1)), "copying  7 B  7 B/s");
         let text = progress_text("searching", (0, 1), Duration::ZERO);
         assert_eq!(text, "searching  0 %  0 B of 1 B  0 B/s  1.0s left");
     }
