@@ -3,7 +3,7 @@
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_issuer_request::Change;
 use elastickv_store::{
-    CallEffect, IssuerChange, IssuerSettings, ListedIssuer, MappingTarget, TokenPattern, UserError,
+    CallEffect, IssuerChange, IssuerSettings, ListedIssuer, MappingTarget, Subject, TokenPattern, UserError,
 };
 use elastickv_types::ErrorReason;
 use tonic::Status;
@@ -64,19 +64,20 @@ async fn prepare(node: &Node, name: &str, settings: v1::IssuerSettings) -> Resul
     Ok(IssuerChange::Set(settings, keys))
 }
 
-/// For the audit log.
-fn subject(name: &str, change: &IssuerChange) -> String {
+fn subject(name: &str, change: &IssuerChange) -> Subject {
+    let issuer = |verb: &str| Subject::from(verb).and(Subject::named("issuer", name));
     match change {
-        IssuerChange::Set(settings, _) => format!("set {name} {}", settings.url),
-        IssuerChange::Remove => format!("remove {name}"),
-        IssuerChange::Map(pattern, MappingTarget::User(user)) => {
-            format!("map {name} {pattern} to user:{user}")
+        IssuerChange::Set(settings, _) => issuer("set").and(&settings.url),
+        IssuerChange::Remove => issuer("remove"),
+        IssuerChange::Map(pattern, target) => {
+            let target = match target {
+                MappingTarget::User(user) => Subject::resource(&format!("user:{user}")),
+                MappingTarget::Roles(roles) => format!("role:{}", texts(roles).join(",")).into(),
+            };
+            issuer("map").and(format!("{pattern} to")).and(target)
         }
-        IssuerChange::Map(pattern, MappingTarget::Roles(roles)) => {
-            format!("map {name} {pattern} to role:{}", texts(roles).join(","))
-        }
-        IssuerChange::Unmap(pattern) => format!("unmap {name} {pattern}"),
-        IssuerChange::Rotate => format!("rotate {name}"),
+        IssuerChange::Unmap(pattern) => issuer("unmap").and(pattern.to_string()),
+        IssuerChange::Rotate => issuer("rotate"),
     }
 }
 

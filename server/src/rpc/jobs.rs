@@ -26,6 +26,15 @@ use crate::listener::Caller;
 /// How often to query the members while a client watches a job.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+fn change_text(change: &JobChange) -> String {
+    let limit = |rate: &Option<ByteRate>| rate.map_or("no limit".to_owned(), |rate| rate.to_string());
+    match change {
+        JobChange::StartRewrite { rate } => format!("StartRewrite {}", limit(rate)),
+        JobChange::SetRate { rate } => format!("SetRate {}", limit(rate)),
+        other => format!("{other:?}"),
+    }
+}
+
 impl OperationRunner {
     /// Returns the job, and whether it has changed.
     async fn change_job(
@@ -36,7 +45,7 @@ impl OperationRunner {
         change: JobChange,
     ) -> Result<(v1::Job, bool), ErrorResponse> {
         let origin = (caller.for_history(), wire::reason(reason)?);
-        caller.announce(&self.node.store, CallEffect::Repairs, format!("{change:?}")).await?;
+        caller.announce(&self.node.store, CallEffect::Repairs, change_text(&change)).await?;
         let result = self.operations.change_job(job, origin, change).await;
         let changed = result.map_err(|error| self.request_failed(error))?.changed;
         Ok((self.current_job().await?.ok_or_else(|| unknown(job))?, changed))

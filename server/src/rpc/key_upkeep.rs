@@ -1,6 +1,7 @@
 //! `elastickv.v1.KeyUpkeep`: the key policy, the goals of operators, and the exposure.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_backup::{BackupState, RewrappedBackups};
 use elastickv_fsm::{
@@ -87,6 +88,18 @@ fn changed_policy(old: KeyPolicy, change: v1::KeyPolicy) -> KeyPolicy {
         rate: change.rate.map_or(old.rate, ByteRate::from_u64),
         lock_within_ms: change.lock_within_ms.map_or(old.lock_within_ms, unless_zero),
     }
+}
+
+fn policy_text(KeyPolicy { max_age_ms, window, rate, lock_within_ms }: KeyPolicy) -> String {
+    let duration = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();
+    let time = |minutes: u32| format!("{:02}:{:02}", minutes / 60, minutes % 60);
+    let settings = [
+        ("max age", max_age_ms.map(duration)),
+        ("window", window.map(|window| format!("{}-{}", time(window.start), time(window.end)))),
+        ("rate", rate.map(|rate| rate.to_string())),
+        ("lock within", lock_within_ms.map(duration)),
+    ];
+    settings.map(|(name, value)| format!("{name} {}", value.as_deref().unwrap_or("off"))).join(", ")
 }
 
 impl KeyUpkeepService {
@@ -242,7 +255,7 @@ impl KeyUpkeep for KeyUpkeepService {
         let _changing = self.driver.changing.lock().await;
         let old = self.runner.cluster_view().await?.control.upkeep.policy;
         let new = changed_policy(old, request.policy.unwrap_or_default());
-        caller.announce(&self.runner.node.store, CallEffect::Repairs, format!("{new:?}")).await?;
+        caller.announce(&self.runner.node.store, CallEffect::Repairs, policy_text(new)).await?;
         new.check().map_err(|text| ErrorResponse::bad_request(ErrorReason::BadPolicy, text))?;
         if new != old {
             save_upkeep(&self.runner.node, UpkeepChange::Policy(new)).await?;
@@ -318,7 +331,10 @@ impl KeyUpkeep for KeyUpkeepService {
             Wish::Erase(resource) => {
                 (CallEffect::Changes, Subject::from("Erase").and(self.concealed(resource).await?))
             }
-            other => (CallEffect::Repairs, format!("{other:?}").into()),
+            Wish::Encrypt => (CallEffect::Repairs, "Encrypt".into()),
+            Wish::ReplaceDeks => (CallEffect::Repairs, "ReplaceDeks".into()),
+            Wish::ReplaceKek { is_leaked: false } => (CallEffect::Repairs, "ReplaceKek".into()),
+            Wish::ReplaceKek { is_leaked: true } => (CallEffect::Repairs, "ReplaceKek leaked".into()),
         };
         caller.announce(&self.runner.node.store, effect, subject).await?;
         let origin = CommandOrigin {
