@@ -127,12 +127,16 @@ async fn examine_credentials(session: &Session, survey: &Survey, examination: &m
         }
     }
     if answers.iter().any(|answer| !answer.lists_all) {
-        examination.not_named("the ends of other tokens and access keys", "this needs the role admin");
+        examination.not_named("the ends of the credentials of others", "this needs the role admin");
     }
     if answers.iter().any(|answer| answer.own.is_some() || !answer.all.is_empty()) {
         let findings =
             answers.iter().flat_map(|answer| reports::of_expiries(answer, session.cluster_unix_ms()));
         examination.examined(CREDENTIAL_CHECK, findings);
+    }
+    if answers.iter().any(|answer| !answer.certificates.is_empty()) {
+        let findings = reports::of_clients(&answers, session.cluster_unix_ms());
+        examination.examined("certificates that clients have presented", findings);
     }
 }
 

@@ -70,7 +70,7 @@ impl<'a> AuthorizationRequest<'a> {
     }
 }
 
-/// The end of a token or an access key.
+/// The end of a token, an access key or a client certificate.
 #[derive(Debug)]
 pub struct CredentialExpiry {
     /// A user, or an entry of the access file.
@@ -142,6 +142,17 @@ impl Authorizer {
         }
         all.sort_by_key(|expiry| expiry.expires_ms);
         all
+    }
+
+    /// The newest certificate that each client has presented to this node. Clients that were removed are omitted.
+    pub fn certificate_expiries(&self) -> Vec<CredentialExpiry> {
+        let seen = self.certificates().map(|files| files.client_expiries().all()).unwrap_or_default();
+        let if_known = |(name, expires_ms): (String, u64)| {
+            let in_access_file = self.users.by_certificate(&name).is_none();
+            let is_known = !in_access_file || self.file_lists(&name);
+            is_known.then_some(CredentialExpiry { name, in_access_file, expires_ms })
+        };
+        seen.into_iter().filter_map(if_known).collect()
     }
 
     /// The end of the token of a call. The token of an issuer does not count, because its client renews it.

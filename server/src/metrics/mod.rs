@@ -186,22 +186,21 @@ impl MetricsPage {
     }
 
     fn read_certificates(&mut self, node: &Node) {
-        let certificates = node.authorizer.certificates();
-        let authority_ms = certificates.as_ref().and_then(|files| files.expiries().authority_ms);
+        let authority_ms = node.authorizer.certificates().and_then(|files| files.expiries().authority_ms);
         let help = "When the first CA of this node expires, in Unix seconds; 0 without a certificate";
         self.gauge("ca_expires_unix_seconds", help, authority_ms.unwrap_or(0) / 1000);
 
-        let clients = certificates.map(|files| files.client_expiries().all()).unwrap_or_default();
         // The names of users are as secret as those of their resources.
         let label = |name: String| match node.authorizer.users().by_certificate(&name) {
-            Some(Identity::User(user)) => Some(format!("user-{}", hex::encode(user.id()))),
-            _ => node.authorizer.file_lists(&name).then_some(name),
+            Some(Identity::User(user)) => format!("user-{}", hex::encode(user.id())),
+            _ => name,
         };
+        let clients = node.authorizer.certificate_expiries().into_iter();
         self.family(
             "client_certificate_expires_unix_seconds",
             "When the newest certificate expires that a client has presented to this node, in Unix seconds",
             "client",
-            clients.into_iter().filter_map(|(name, ms)| Some((label(name)?, ms / 1000))),
+            clients.map(|client| (label(client.name), client.expires_ms / 1000)),
         );
     }
 

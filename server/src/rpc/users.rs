@@ -14,7 +14,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
 use crate::error_response::ErrorResponse;
-use crate::listener::{Caller, CredentialExpiry};
+use crate::listener::{Caller, ConnectionInfo, CredentialExpiry};
 use crate::node::Node;
 
 const PAGE_USERS: usize = 500;
@@ -156,13 +156,22 @@ impl Users for Node {
         request: Request<v1::ListExpiriesRequest>,
     ) -> RpcResult<v1::ListExpiriesResponse> {
         let own = self.authorizer.own_expiry(request.metadata().as_ref());
+        let connection = request.extensions().get::<ConnectionInfo>();
+        let own_certificate = connection.and_then(|info| info.certificate.as_ref()?.names.common.clone());
         let (caller, _) = Caller::with_message(request);
         let lists_all = caller.actor.has(Role::Admin);
         let expiries = if lists_all { self.authorizer.expiries() } else { Vec::new() };
         let past = expiries.partition_point(|expiry| expiry.expires_ms <= self.clock.unix_ms());
         let first = past.saturating_sub(LISTED_EXPIRIES);
         let all = expiries.iter().take(past + LISTED_EXPIRIES).skip(first).map(expiry_message).collect();
-        Ok(Response::new(v1::ListExpiriesResponse { own: own.as_ref().map(expiry_message), all, lists_all }))
+        let mut certificates = self.authorizer.certificate_expiries();
+        certificates.retain(|client| lists_all && Some(&client.name) != own_certificate.as_ref());
+        Ok(Response::new(v1::ListExpiriesResponse {
+            own: own.as_ref().map(expiry_message),
+            all,
+            lists_all,
+            certificates: certificates.iter().map(expiry_message).collect(),
+        }))
     }
 
     async fn list_issuers(&self, _: Request<v1::ListIssuersRequest>) -> RpcResult<v1::ListIssuersResponse> {

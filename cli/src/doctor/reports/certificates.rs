@@ -1,6 +1,9 @@
-//! Findings about certificates that expire: those of the nodes, their client ports, their CAs and the caller.
+//! Findings about certificates that expire: those of the nodes, their client ports, their CAs and the clients.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use elastickv_proto::v1;
 
 use super::{Finding, Severity};
 use crate::client::{NodeDescription, Survey, SurveyedMember};
@@ -28,6 +31,25 @@ pub fn of_certificates(survey: &Survey, own_ms: Option<u64>, renewal: &str, now_
         nodes().filter_map(|node| node.evidence.certificate_expiries.as_ref()?.authority_ms).min();
     found.extend(authority_ms.and_then(|at| of_authority(at, now_ms)));
     found
+}
+
+/// A client may have shown its renewed certificate to only one node, so the latest end counts. An end in the past is only a
+/// note, because the client may be gone.
+pub fn of_clients(answers: &[&v1::ListExpiriesResponse], now_ms: u64) -> Vec<Finding> {
+    let mut ends = BTreeMap::new();
+    for client in answers.iter().flat_map(|answer| &answer.certificates) {
+        let end = ends.entry(&client.name).or_default();
+        *end = client.expires_ms.max(*end);
+    }
+    let of_client = |(name, at_ms): (&String, u64)| {
+        let finding =
+            expiring(name, &format!("the certificate of the client {name}"), at_ms, WARNING_PERIOD, now_ms)?;
+        let finding = finding
+            .with_means("once it has expired, the nodes reject this client")
+            .with_try("renew it, and give it to the client; this finding ends when the client has used it");
+        Some(if at_ms <= now_ms { finding.with_severity(Severity::Note) } else { finding })
+    };
+    ends.into_iter().filter_map(of_client).collect()
 }
 
 fn of_node(node: &NodeDescription, now_ms: u64) -> Option<Finding> {
@@ -71,8 +93,6 @@ fn expiring(subject: &str, what: &str, at_ms: u64, period: Duration, now_ms: u64
 
 #[cfg(test)]
 mod tests {
-    use elastickv_proto::v1;
-
     use super::*;
     use crate::client::survey::tests::{reply, three_voters};
 

@@ -46,7 +46,7 @@ mod tests {
     fn only_near_and_past_ends_are_reported() {
         let ending = |expires_ms| Expiry { name: "shop".into(), in_access_file: false, expires_ms };
         let all = [100, 101, 100 + WARNING_PERIOD_MS, 101 + WARNING_PERIOD_MS].map(ending).to_vec();
-        let found = of_expiries(&v1::ListExpiriesResponse { own: None, all, lists_all: true }, 100);
+        let found = of_expiries(&v1::ListExpiriesResponse { all, ..Default::default() }, 100);
         let severities = Vec::from_iter(found.iter().map(|finding| finding.severity));
         assert_eq!(severities, [Severity::Note, Severity::Warning, Severity::Warning]);
     }

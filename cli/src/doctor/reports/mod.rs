@@ -27,7 +27,7 @@ use crate::output::{Cell, Table, Tone};
 use crate::report::Report;
 use crate::report::service::ServiceView;
 
-pub use certificates::of_certificates;
+pub use certificates::{of_certificates, of_clients};
 pub use credentials::of_expiries;
 pub use jobs::{of_backups, of_goal, of_job, of_operation};
 pub use keys::{of_encryption, of_gate};

@@ -57,9 +57,10 @@ super::entries! {
         title: "a certificate expires soon",
         state: "once the certificate has expired, clients and members reject the node",
         hint: "{cli} certs renew --dir DIR   # the directory of the CA",
-        story: "`doctor` checks the certificates of the nodes and of their client ports, your own certificate, and the \
-                CAs. `certs renew` renews those of the nodes and your own, without a restart. If another tool issues \
-                a certificate, renew it there. The nodes load changed files within three seconds.",
+        story: "`doctor` checks the certificates of the nodes and of their client ports, the CAs, your own certificate, \
+                and those that other clients have presented. `certs renew` renews those of the nodes and your own, \
+                without a restart. If another tool issues a certificate, renew it there. \
+                The nodes load changed files within three seconds.",
     }
     JobStands 2013 Warnings {
         title: "a job, such as a rewrite, is paused or waiting",

@@ -75,6 +75,7 @@ async fn prometheus_feeds_the_dashboard_and_reports_a_dead_node() -> Result<()> 
         wait_for_data(address, &text).await?;
     }
     wait_for_data(address, r#"ALERTS{alertname="ElastickvQueueMessageOld"}"#).await?;
+    check_expiry_alerts(&trial, address).await?;
     let is_down = r#"ALERTS{alertname="ElastickvNodeDown",alertstate="firing"}"#;
     wait_for_data(address, &format!("sum(up) == 3 and on () absent({is_down})")).await?;
     trial.nodes[2].kill()?;
@@ -82,6 +83,25 @@ async fn prometheus_feeds_the_dashboard_and_reports_a_dead_node() -> Result<()> 
     let instance = format!("127.0.0.13:{}", trial.http_port);
     ensure!(alerts.len() == 1 && alerts[0]["metric"]["instance"] == instance, "{alerts:?}");
     println!("{} queries of the dashboard return data", queries.len());
+    Ok(())
+}
+
+async fn check_expiry_alerts(trial: &Trial, prometheus: SocketAddr) -> Result<()> {
+    let alerts = r#"ALERTS{alertname=~"Elastickv.*Expires.*"}"#;
+    wait_for_data(prometheus, &format!("absent({alerts})")).await?;
+    trial.run("user add ci monitor --valid-for 3d")?;
+    trial.add_user("job", "monitor")?;
+    trial.run("certs client job --dir trial --days 2")?;
+    trial.run("cluster status --tls-cert trial/job.crt --tls-key trial/job.key")?;
+    trial.run("certs renew --dir trial --days 2")?;
+    for name in [
+        "CertificateExpires",
+        "CertificateExpiresSoon",
+        "ClientCertificateExpiresSoon",
+        "CredentialExpiresSoon",
+    ] {
+        wait_for_data(prometheus, &format!(r#"ALERTS{{alertname="Elastickv{name}"}}"#)).await?;
+    }
     Ok(())
 }
 

@@ -125,6 +125,7 @@ async fn doctor_warns_and_renewal_names_what_it_cannot_do() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut trial = start("renewal").await?;
     check_warnings(&mut trial).await?;
+    check_other_client(&trial).await?;
     check_expired_operator(&trial).await?;
     check_other_authority(&trial)?;
 
@@ -160,11 +161,37 @@ async fn check_warnings(trial: &mut Trial) -> Result<()> {
         ensure!(metrics.contains(name), "{name} is missing in {metrics}");
     }
     trial.run(&format!("{RENEW} --days 2"))?;
+    let subjects = expiring(trial)?;
+    ensure!(subjects == ["n1", "n2", "n3", "operator"], "{subjects:?}");
+    trial.operator.advice("EK-2012").printed_by("doctor").resolves();
+    Ok(())
+}
+
+/// The owners of the certificates that `doctor` warns about.
+fn expiring(trial: &Trial) -> Result<Vec<Value>> {
     let findings = trial.operator.run_json("doctor")?["data"]["findings"].take();
     let expiring = findings.as_array().into_iter().flatten().filter(|finding| finding["code"] == "EK-2012");
-    let subjects = Value::from_iter(expiring.map(|finding| finding["subject"].clone()));
-    ensure!(subjects == serde_json::json!(["n1", "n2", "n3", "operator"]), "{findings}");
-    trial.operator.advice("EK-2012").printed_by("doctor").resolves();
+    Ok(expiring.map(|finding| finding["subject"].clone()).collect())
+}
+
+/// The client shows its renewed certificate to another node than its old one.
+async fn check_other_client(trial: &Trial) -> Result<()> {
+    trial.run(RENEW)?;
+    trial.add_user("shop", "monitor")?;
+    trial.run("certs client shop --dir authority --days 2")?;
+    let connect = async |node| {
+        let [ca, certificate, key] =
+            ["ca.crt", "shop.crt", "shop.key"].map(|name| trial.operator.home().join("authority").join(name));
+        let dialer = Dialer::load(&ca, Some((&certificate, &key)), None)?;
+        NodeClient::with_tls(&address(node, trial.port).to_string(), &dialer)?.describe().await?;
+        anyhow::Ok(())
+    };
+    connect(0).await?;
+    ensure!(expiring(trial)? == ["shop"]);
+    trial.run(RENEW)?;
+    ensure!(expiring(trial)? == ["shop"]);
+    connect(1).await?;
+    ensure!(expiring(trial)?.is_empty());
     Ok(())
 }
 
