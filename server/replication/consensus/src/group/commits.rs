@@ -10,12 +10,14 @@ use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{LogIndex, Term};
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::GroupHandle;
 use crate::recent_waits::RecentWaits;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A new leader checks this often for its first commit, because no proposal measures that one.
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// An idle group commits one probe in this time.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// After a commit of this length, the next probe follows at once, so that it soon shows whether the delay lasts.
@@ -207,8 +209,14 @@ impl GroupHandle {
     pub(super) fn start_checking_commits(&self) {
         let group = self.clone();
         self.supervisor().start("commit probes", async move {
+            let mut roles = group.inner.raft.server_metrics();
             loop {
-                periodic::sleep(CHECK_INTERVAL).await;
+                tokio::select! {
+                    biased;
+                    Ok(()) = roles.changed() => {}
+                    () = sleep(FIRST_CHECK_INTERVAL), if group.is_new_leader_without_commit() => {}
+                    () = periodic::sleep(CHECK_INTERVAL) => {}
+                }
                 // If a probe cannot be proposed, the group counts as stalled, as it does for a client.
                 if let Some(term) = group.check_commits()
                     && group.has_log_space_for(PROBE_BYTES)
@@ -218,6 +226,12 @@ impl GroupHandle {
                 }
             }
         });
+    }
+
+    /// A longer wait is slow in any case, so it needs no exact measurement.
+    fn is_new_leader_without_commit(&self) -> bool {
+        let is_new = |term: Term| self.inner.quorum.leading_since(term.get()).elapsed() < 2 * SLOW_COMMIT;
+        self.leading_term().is_some_and(is_new) && !self.has_working_leader()
     }
 
     /// Returns the term in which this node should propose a probe.
