@@ -23,7 +23,7 @@ use super::Hosting;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A voter that does not report its obstacles within this time is not chosen.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a node should not lead. The variants are ordered from the mildest to the most severe.
 #[derive(
@@ -166,7 +166,12 @@ impl Hosting {
         let mut candidates = group.transfer_candidates();
         candidates
             .retain(|node| progress.iter().any(|member| member.id == *node && group.is_current(member)));
-        let ask = |&node: &FullNodeId| async move { Some((node, self.obstacle_of(node).await.ok()?)) };
+        let ask = |&node: &FullNodeId| async move {
+            let obstacle = self.obstacle_of(node).await.ok()?;
+            let is_harmless =
+                obstacle == Some(LeadershipObstacle::SlowDisk) && self.is_stalled_beside(node).await;
+            Some((node, obstacle.filter(|_| !is_harmless)))
+        };
         let mut fitter: BTreeMap<_, _> =
             join_all(candidates.iter().map(ask)).await.into_iter().flatten().collect();
         fitter.retain(|_, obstacle| *obstacle != Some(own));

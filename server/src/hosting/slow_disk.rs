@@ -8,13 +8,16 @@ use elastickv_fsm::ClusterVersion;
 use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_types::millis;
+use elastickv_types::{FullNodeId, millis};
 
 use super::Hosting;
+use super::leadership::ANSWER_TIMEOUT;
 
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 /// A disk is slow in any case if a log entry waits this long for it.
 const SLOW_SYNC: Duration = Duration::from_secs(2);
+/// By default, a request has this time limit.
+const STALLED_SYNC: Duration = Duration::from_secs(5);
 /// A disk with shorter syncs is never slow, however fast the others are.
 const HARMLESS_SYNC: Duration = Duration::from_millis(250);
 /// With this gap, two nodes cannot take each other for the faster one because of noise.
@@ -39,6 +42,16 @@ impl Hosting {
     pub fn slow_sync(&self) -> Option<Duration> {
         let longest = self.sync_time(|times| times.longest);
         if longest >= SLOW_SYNC { Some(longest) } else { *self.slower_than_others.lock() }
+    }
+
+    /// Whether this disk is too slow for any request, and that of a member is much faster, even if it is slow too.
+    pub(super) async fn is_stalled_beside(&self, member: FullNodeId) -> bool {
+        let own = self.sync_time(|times| times.latest);
+        if own < STALLED_SYNC || !self.store.groups().has_version(ClusterVersion::SECOND) {
+            return false;
+        }
+        let other = self.store.call_member(&LatestSync, member, &(), ANSWER_TIMEOUT).await;
+        other.is_ok_and(|sync_ms| sync_ms <= millis(own / SLOWER_BY))
     }
 
     fn sync_time(&self, pick: fn(SyncTimes) -> Duration) -> Duration {
