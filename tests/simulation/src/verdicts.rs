@@ -13,6 +13,7 @@ use elastickv_health::{Availability, Health, Service};
 use elastickv_proto::v1::{DescribeResponse, KeyRange, ListRangesRequest, ScanRequest};
 use elastickv_tests::client::{CallError, CallResult, Consistency, NodeClient};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
@@ -131,15 +132,19 @@ async fn compare(
     let has_one_slow_disk = ailments == [Ailment::SlowDisk];
     let answers = describe(cluster).await;
     let health = Health::judge(&Vec::from_iter(&answers));
-    let mut later = Vec::new();
+    let later = Mutex::new(Vec::new());
+    let judge_again = || async {
+        let health = judge(cluster).await;
+        later.lock().push(health);
+    };
     let watch = async {
         loop {
             sleep(WATCH_INTERVAL).await;
-            later.push(judge(cluster).await);
+            judge_again().await;
         }
     };
     let experiences = tokio::select! {
-        experiences = join_all(samples.values().map(|key| experience(cluster, key))) => experiences,
+        experiences = join_all(samples.values().map(|key| experience(cluster, key, &judge_again))) => experiences,
         never = watch => never,
     };
     let mut are_all_steady = true;
@@ -150,7 +155,7 @@ async fn compare(
             let now = later.group(*group);
             now.leader != verdict.leader || (verdict.has_failed() && now.availability != verdict.availability)
         };
-        if later.iter().any(has_changed) {
+        if later.lock().iter().any(has_changed) {
             report.work.add("changing verdicts", 1);
             are_all_steady = false;
             continue;
@@ -200,8 +205,19 @@ fn check_readiness(answers: &[DescribeResponse], health: &Health, experiences: &
     Ok(())
 }
 
-/// Reads come first, so that they meet the state of the verdict, and not that of a waiting write.
-async fn experience(cluster: &Cluster, key: &Bytes) -> Experience {
+/// Reads come first, so that they meet the state of the verdict, and not that of a waiting write. A leader can lose
+/// its quorum for less than [`WATCH_INTERVAL`], so each failure is followed by `judge_again`.
+async fn experience<F: Future<Output = ()>>(
+    cluster: &Cluster,
+    key: &Bytes,
+    judge_again: &impl Fn() -> F,
+) -> Experience {
+    let observe = |time: Option<Duration>| async move {
+        if time.is_none() {
+            judge_again().await;
+        }
+        time
+    };
     let read = |client: NodeClient| async move {
         client.get(key.clone(), Consistency::Linearizable).await.map(drop)
     };
@@ -209,11 +225,11 @@ async fn experience(cluster: &Cluster, key: &Bytes) -> Experience {
         let range = Some(KeyRange { start: key.clone(), end: [key, b"0".as_slice()].concat().into() });
         client.scan(ScanRequest { range, ..ScanRequest::default() }).await.map(drop)
     };
-    let can_read = fastest(cluster, read).await.is_some();
-    let can_scan = fastest(cluster, scan).await.is_some();
+    let can_read = observe(fastest(cluster, read).await).await.is_some();
+    let can_scan = observe(fastest(cluster, scan).await).await.is_some();
     // The first write may share a sync that is about to end. The second one needs a whole sync.
-    let first = fastest(cluster, |client| write(client, key.clone())).await;
-    let second = fastest(cluster, |client| write(client, key.clone())).await;
+    let first = observe(fastest(cluster, |client| write(client, key.clone())).await).await;
+    let second = observe(fastest(cluster, |client| write(client, key.clone())).await).await;
     Experience { can_read, can_scan, write_time: first.and(second) }
 }
 
