@@ -232,6 +232,51 @@ async fn a_slow_leader_stays_if_no_faster_majority_is_left() -> Result<()> {
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs strace"]
+async fn a_stalled_leader_steps_down_although_a_follower_is_slow_too() -> Result<()> {
+    stall_leader_beside_slow_follower(&[]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow control"]
+async fn control_a_stalled_leader_that_does_not_compare_the_disks_stays() -> Result<()> {
+    let result = stall_leader_beside_slow_follower(&["--testing-without=disk-comparison"]).await;
+    ensure!(format!("{result:?}").contains("another leader to commit"), "{result:?}");
+    Ok(())
+}
+
+async fn stall_leader_beside_slow_follower(flags_of_leader: &[&str]) -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let config = ClusterConfig::on_tmpfs("stalled-leader").election_timeout(Duration::from_secs(3));
+    let cluster = config.traceable().start().await?;
+    cluster.kill(&[FIRST])?;
+    cluster
+        .node(FIRST)
+        .process
+        .change(|config| config.arguments.extend(flags_of_leader.iter().map(Into::into)));
+    cluster.start(FIRST)?;
+    cluster.settle(TIMEOUT).await?;
+    cluster.transfer_leadership(FIRST, TIMEOUT).await?;
+    let [leader, slow, fast] = cluster.leader_and_followers().await?;
+    let slow_disk = slow_down_disk(slow, "900ms")?;
+    wait::until("the follower to find its disk slow", TIMEOUT, async || {
+        put(leader, KEYS[0], 1).await?;
+        ensure!(slow.client().describe().await?.slow_sync_ms.is_some(), "its disk is not slow");
+        Ok(())
+    })
+    .await?;
+    let stalled_disk = slow_down_disk(leader, "8s")?;
+    wait::until("another leader to commit", TIMEOUT, async || {
+        put(fast, KEYS[0], 1).await?;
+        ensure!(cluster.group_leader(CONTROL_GROUP).await? != leader.index, "the stalled node leads");
+        Ok(())
+    })
+    .await?;
+    drop((slow_disk, stalled_disk));
+    cluster.finish().await
+}
+
 /// The leader keeps sending heartbeats to the follower that is left.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow"]
