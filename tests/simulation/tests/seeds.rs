@@ -341,7 +341,7 @@ fn controls_with_bugs_in_compaction_manifest_and_log_repair_disk_faults_lose_dat
         ("compaction-order", &["has stopped", "lost write", "differ"][..]),
         ("manifest-sync", &["a crash has damaged", "has stopped"]),
         ("lost-entries", &["lost write", "has stopped"]),
-        ("synced-end", &["lost write", "the leader lacks entry", "must have the same rows"]),
+        ("synced-end", &["lost write", "the leader lacks entry", "acknowledged entries are missing"]),
         ("log-repair", &["has stopped"]),
         ("ballast", &["a start without space"]),
     ]
