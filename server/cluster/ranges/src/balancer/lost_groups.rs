@@ -55,6 +55,8 @@ impl ControlLeader {
     }
 
     async fn give_up(self: &Arc<Self>, group: GroupId, lost: Vec<FullNodeId>) -> TaskResult {
+        // A recovery may be giving this group a quorum again, and then waits for its answer.
+        let Ok(_no_recovery) = self.recovery.try_read() else { return Ok(false) };
         // While this claim exists, no move into the group begins.
         let Some(_claim) = self.claim(Task::Move(group)) else { return Ok(false) };
         if self.catalog().groups_in_use().any(|used| used == group) {
