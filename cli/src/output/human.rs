@@ -59,7 +59,11 @@ fn fill(text: &str, columns: usize) -> Vec<String> {
             _ => {
                 let command_start = COMMAND_PREFIXES.iter().filter_map(|prefix| phrase.find(prefix)).min();
                 let (words, command) = phrase.split_at(command_start.unwrap_or(phrase.len()));
-                lines.extend(wrap(words, columns).into_iter().filter(|line| !line.is_empty()));
+                let (indent, words) = words.split_at(words.len() - words.trim_start().len());
+                let wrapped = wrap(words, columns.saturating_sub(indent.len()).max(1));
+                lines.extend(
+                    wrapped.iter().filter(|line| !line.is_empty()).map(|line| format!("{indent}{line}")),
+                );
                 lines.extend((!command.is_empty()).then(|| command.to_owned()));
             }
         }
