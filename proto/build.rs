@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 24] = [
+const FILES: &[&str] = &[
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",
@@ -25,6 +25,7 @@ const FILES: [&str; 24] = [
     "elastickv/v1/ranges.proto",
     "elastickv/v1/recovery.proto",
     "elastickv/v1/s3.proto",
+    "elastickv/v1/settings.proto",
     "elastickv/v1/sharing.proto",
     "elastickv/v1/sqs.proto",
     "elastickv/v1/txn.proto",

@@ -13,6 +13,8 @@ use crate::data::redis::args::RedisCommand;
 use crate::error::{CliError, Code};
 
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
+/// For each step. The test of a new backup target can take half a minute.
+const APPLY_DEADLINE: Duration = Duration::from_secs(60);
 const LONG_DEADLINE: Duration = Duration::from_secs(300);
 /// A member may need hours to build a snapshot of all data. It sends no response during this time.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(86_400);
@@ -90,6 +92,8 @@ fn default_deadline(command: &AdminCommand) -> Duration {
             | ClusterCommand::Add(_)
             | ClusterCommand::Recover(_),
         ) => LONG_DEADLINE,
+        AdminCommand::Cluster(ClusterCommand::Export(args)) if args.from_backup.is_some() => LONG_DEADLINE,
+        AdminCommand::Cluster(ClusterCommand::Apply(_)) => APPLY_DEADLINE,
         AdminCommand::Kv(
             KvCommand::List(_) | KvCommand::Show(_) | KvCommand::Watch(_) | KvCommand::Lock(_),
         ) => LONG_DEADLINE,

@@ -18,7 +18,8 @@
 //! 2. Commands that combine several groups: `console`, `support_bundle`, `doctor`.
 //! 3. The command groups: `encryption`, `cluster`, `backup`, `audit`, `setup`, `demo`, `data`, `sharing`, `users`,
 //!    `kms`, `certs`, `context`, `tools`.
-//! 4. What the groups share: `runner`, `ui`, `report`, `client`, `progress`, `args`, `local_files`, `output`, `error`.
+//! 4. What the groups share: `settings_file`, `runner`, `ui`, `report`, `client`, `progress`, `args`, `local_files`,
+//!    `output`, `error`.
 
 pub mod args;
 pub mod audit;
@@ -45,6 +46,7 @@ pub mod progress;
 pub mod report;
 mod runner;
 pub mod schema;
+pub mod settings_file;
 pub mod setup;
 pub mod sharing;
 pub mod support_bundle;

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use elastickv_sys::clock::SystemClock;
+use elastickv_sys::private_files;
 
 /// Maximum size of a key or value.
 pub const LONGEST_INPUT: u64 = 64 << 20;
@@ -79,6 +80,14 @@ pub fn lock(path: &Path, time_limit: Duration) -> io::Result<Option<File>> {
             Err(TryLockError::Error(error)) => return Err(error),
         }
     }
+}
+
+/// Fails unless this process may create a file at this path. Its directory must exist.
+pub fn check_creatable(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let dir = path.parent().unwrap_or(&path);
+    std::fs::metadata(dir)?;
+    private_files::check_writable_directory(dir)
 }
 
 pub fn exists(path: &Path) -> bool {

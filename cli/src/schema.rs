@@ -16,6 +16,7 @@ use crate::output::Query;
 use crate::report::envelope::{Envelope, Item, SCHEMA};
 use crate::report::{CommandOutput, NoReport, Report};
 use crate::runner::CommandResult;
+use crate::settings_file::SettingsFile;
 use crate::tools::reports::{SchemaReport, SchemaRow, SchemasReport};
 use crate::{
     audit, backup, certs, cluster, context, data, demo, doctor, encryption, kms, setup, sharing,
@@ -39,6 +40,7 @@ macro_rules! kinds {
                 document: root::<Envelope<'static, $report>>,
             },
         )+
+            DocumentKind { name: SettingsFile::KIND, form: "the file of `cluster apply`", document: SettingsFile::schema },
             item_kind::<AuditEntry>(AuditEntry::KIND),
             item_kind::<KeyValuePair>(KeyValuePair::KIND),
             item_kind::<WatchedChange>(WatchedChange::KIND),
@@ -62,6 +64,8 @@ kinds! {
     cluster::reports::LogLevelReport,
     cluster::activity::reports::ActivityReport,
     cluster::placement::reports::RebalanceReport,
+    cluster::settings::reports::ApplyReport,
+    cluster::settings::reports::SettingsReport,
     cluster::reports::SnapshotReport,
     cluster::reports::StatusReport,
     cluster::reports::UpgradeReport,
@@ -183,7 +187,9 @@ impl DocumentKind {
         let whole = schema.ensure_object();
         whole.insert("$id".to_owned(), format!("urn:{SCHEMA}:{}", self.name).into());
         whole.insert("title".to_owned(), self.name.into());
-        if let Some(properties) = whole.get_mut("properties").and_then(Value::as_object_mut) {
+        if let Some(properties) = whole.get_mut("properties").and_then(Value::as_object_mut)
+            && properties.contains_key("kind")
+        {
             properties.insert("schema".to_owned(), json!({ "const": SCHEMA }));
             properties.insert("kind".to_owned(), json!({ "const": self.name }));
         }

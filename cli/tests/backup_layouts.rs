@@ -70,6 +70,7 @@ pub fn backups() -> BackupsReport {
 
 fn restored(what: &str) -> RestoreReport {
     let restored = v1::Restored {
+        of_other_cluster: false,
         backup_id: newest().id,
         at: hours_ago(1),
         commit_ts: hours_ago(0),

@@ -20,5 +20,12 @@ mod elastickv {
     pub use crate::v1;
 }
 
+/// A call whose path has this prefix is a preview. A server that does not know previews sees an unknown RPC.
+pub const PREVIEW_PREFIX: &str = "/preview";
+/// The response to a preview has this header for each condition that only the real call can check.
+pub const UNCHECKED_HEADER: &str = "x-elastickv-unchecked";
+/// The position of the change that `Settings.PreviewChanges` has refused.
+pub const CHANGE_HEADER: &str = "x-elastickv-change";
+
 /// All file descriptors, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

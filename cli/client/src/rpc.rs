@@ -16,21 +16,30 @@ use elastickv_proto::v1::monitoring_client::MonitoringClient;
 use elastickv_proto::v1::ranges_client::RangesClient;
 use elastickv_proto::v1::recovery_client::RecoveryClient;
 use elastickv_proto::v1::s3_client::S3Client;
+use elastickv_proto::v1::settings_client::SettingsClient;
 use elastickv_proto::v1::sharing_client::SharingClient;
 use elastickv_proto::v1::sqs_client::SqsClient;
 use elastickv_proto::v1::txn_client::TxnClient;
 use elastickv_proto::v1::users_client::UsersClient;
 use elastickv_proto::{self as wire, v1};
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Uri};
 use tonic::{Request, Response, Status, Streaming};
 
 /// A page of a scan may be large.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
+/// With this extension, a request is a preview: the server checks it, and changes nothing.
+#[derive(Clone, Copy, Debug)]
+pub struct Preview;
+
 macro_rules! calls {
     ($($name:ident: $client:ident($request:ty) -> $response:ty;)+) => {
         $(pub async fn $name(channel: Channel, request: Request<$request>) -> Result<Response<$response>, Status> {
-            $client::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).$name(request).await
+            let client = match request.extensions().get::<Preview>() {
+                Some(Preview) => $client::with_origin(channel, Uri::from_static(wire::PREVIEW_PREFIX)),
+                None => $client::new(channel),
+            };
+            client.max_decoding_message_size(MAX_RESPONSE_BYTES).$name(request).await
         })+
     };
 }
@@ -84,6 +93,9 @@ calls! {
     list_expiries: UsersClient(v1::ListExpiriesRequest) -> v1::ListExpiriesResponse;
     list_issuers: UsersClient(v1::ListIssuersRequest) -> v1::ListIssuersResponse;
     change_issuer: UsersClient(v1::ChangeIssuerRequest) -> v1::ChangeIssuerResponse;
+    get_settings: SettingsClient(v1::GetSettingsRequest) -> v1::ClusterSettings;
+    get_backup_settings: SettingsClient(v1::GetBackupSettingsRequest) -> v1::ClusterSettings;
+    preview_changes: SettingsClient(v1::PreviewChangesRequest) -> v1::PreviewChangesResponse;
     list_quotas: SharingClient(v1::ListQuotasRequest) -> v1::ListQuotasResponse;
     change_sharing: SharingClient(v1::ChangeSharingRequest) -> v1::ChangeSharingResponse;
     resolve_resource: SharingClient(v1::ResolveResourceRequest) -> v1::ResolveResourceResponse;

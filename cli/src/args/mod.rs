@@ -136,6 +136,22 @@ pub fn endpoint(text: &str) -> Result<PeerAddress, String> {
         .map_err(|_| format!("{text:?} is not an address of the form HOST:PORT, such as {DEFAULT_ENDPOINT}"))
 }
 
+/// The minutes after midnight at which a daily window begins and ends. Both are zero for `off`.
+pub fn window(text: &str) -> Result<[u32; 2], &'static str> {
+    if text == "off" {
+        return Ok([0, 0]);
+    }
+    let minutes = |time: &str| {
+        let (hour, minute) = time.split_once(':')?;
+        let below = |part: &str, limit: u32| part.parse::<u32>().ok().filter(|number| *number < limit);
+        Some(below(hour, 24)? * 60 + below(minute, 60)?)
+    };
+    let times = text.split_once('-').and_then(|(start, end)| Some([minutes(start)?, minutes(end)?]));
+    times
+        .filter(|[start, end]| start != end)
+        .ok_or("expected two different times of day, such as 23:00-05:30, or off")
+}
+
 pub fn duration(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text) {
         Ok(time) if !time.is_zero() => Ok(time),

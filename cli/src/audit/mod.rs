@@ -118,7 +118,7 @@ async fn configure(session: &Session, args: &ConfigureArgs) -> CommandResult<Aud
         args.unmark.iter().map(|resource| format!("{resource} is no longer marked")).collect(),
         args.mark.iter().map(|resource| format!("the journal summarizes the reads of {resource}")).collect(),
     ];
-    session.preview(effects.concat())?;
+    session.describe_effects(effects.concat());
     session.set_unknown_outcome_hint("{cli} audit status");
     let request = v1::ConfigureJournalRequest {
         keep_ms: args.keep.map(millis),

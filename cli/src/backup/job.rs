@@ -163,7 +163,7 @@ impl<'a> LeaderJob<'a> {
     }
 
     /// All calls of a job can be repeated. Each has the full time limit of the command.
-    async fn call<M: Clone, T>(
+    pub(super) async fn call<M: Clone, T>(
         &self,
         request: &M,
         rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,

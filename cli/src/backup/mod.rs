@@ -8,7 +8,8 @@ mod list;
 mod recovery_key;
 pub mod reports;
 pub(crate) mod restore;
-mod schedule;
+pub(crate) mod schedule;
+pub(crate) mod settings;
 mod verify;
 
 use std::num::NonZeroU64;
@@ -23,10 +24,10 @@ pub(crate) use list::{kek_needs, known};
 use self::args::{BackupCommand, CreateArgs, SourceArgs};
 use self::reports::{BackupReport, BackupView};
 use crate::args::credentials::quoted;
-use crate::client::{Session, backup_rpc};
+use crate::client::{CallPlan, Session, Survey, TimeLimit, backup_rpc};
 use crate::error::{CliError, Code, ExitStatus};
 use crate::report::CommandOutput;
-use crate::runner::leader::find_leader;
+use crate::runner::leader::{find_leader, leader_target};
 use crate::runner::{CommandResult, CommandRunner};
 
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &BackupCommand) -> ExitStatus {
@@ -50,6 +51,9 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &BackupCommand) -> E
 async fn create(session: &Session, args: &CreateArgs) -> CommandResult<BackupReport> {
     let target = BackupTarget::parse(&args.target)?;
     let survey = find_leader(session, args.expect_cluster.as_deref()).await?;
+    if session.is_dry_run() {
+        check_creation(session, &survey, &target).await?;
+    }
     session.preview([format!("a full backup of {} is written to {target}", survey.cluster_name)])?;
     session.set_resume_hint("run the same command again to continue the backup");
     let job = LeaderJob::writing(session, &survey, &target)?;
@@ -62,6 +66,21 @@ async fn create(session: &Session, args: &CreateArgs) -> CommandResult<BackupRep
         Outcome::Created(backup) => Ok(CommandOutput::read(BackupReport(BackupView::from(&backup)))),
         Outcome::Restored(_) => Err(job::other_outcome()),
     }
+}
+
+async fn check_creation(session: &Session, survey: &Survey, target: &BackupTarget) -> Result<(), CliError> {
+    if target.is_local()
+        && target.0.check_writable()?
+        && let Ok(cluster) = survey.cluster_id.parse()
+    {
+        let repository = target.open()?;
+        repository.check_cluster(&repository.list().await?, cluster)?;
+    }
+    let job_id = session.new_request_id().as_bytes().to_vec().into();
+    let request = v1::CreateBackupRequest { job_id, target: Some(target.to_wire()), rate: 0 };
+    let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::write(leader_target(survey)) };
+    session.note_unchecked("whether all groups deliver their data, and whether the target has room for it");
+    session.check(plan, &request, backup_rpc::create_backup).await
 }
 
 /// Inserts the target into the hint of an error. Without a target, `backup list` shows that of the schedule.

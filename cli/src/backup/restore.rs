@@ -6,14 +6,15 @@ use std::time::Duration;
 use elastickv_proto::v1;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::restore_request::{Moment, RedisDatabases, Scope};
-use elastickv_repository::Moment as BackupMoment;
+use elastickv_repository::{Moment as BackupMoment, RecoverySecret};
 use elastickv_types::{RequestId, Timestamp};
+use futures_util::future::OptionFuture;
 
 use super::args::{RestoreArgs, SourceArgs};
 use super::job::other_outcome;
 use super::recovery_key::{NO_PROOF_OF_ORIGIN, keys_for_restore};
 use super::reports::{RestoreCancelReport, RestoreReport};
-use super::{BackupTarget, LeaderJob, known};
+use super::{BackupTarget, LeaderJob, known, settings};
 use crate::args::PointInTime;
 use crate::audit;
 use crate::audit::reports::AuditEntry;
@@ -86,10 +87,7 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
         ..request(&target, &args.source, moment)
     };
     if let Some(secret) = &secret {
-        let repository = target.open()?;
-        let chosen = repository.choose(args.source.id.as_deref(), moment).await?;
-        request.recovered_keys = keys_for_restore(&repository, &chosen, secret).await?;
-        request.backup_id = chosen.header.id;
+        add_recovered_keys(&mut request, &target, moment, secret).await?;
     }
     let planned = perform(&job, v1::RestoreRequest { dry_run: true, ..request.clone() }).await;
     let planned = planned.map_err(|error| match error.code() {
@@ -98,8 +96,18 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
         ),
         _ => error,
     })?;
+    // The restore does not depend on the offer, so a failure only makes the offer less exact.
+    let offer = planned.of_other_cluster.then(|| settings::of_plan(&job));
+    let offer = OptionFuture::from(offer).await.map(Result::ok);
+    let with_offer = async |report: RestoreReport| match &offer {
+        Some(stored) => {
+            let other_settings = settings::differences(session, stored.as_ref()).await;
+            RestoreReport { other_settings, cli: ui.cli().to_owned(), ..report }
+        }
+        None => report,
+    };
     if session.is_dry_run() {
-        return Ok(CommandOutput::read(report(&planned)));
+        return Ok(CommandOutput::read(with_offer(report(&planned)).await));
     }
     let mut consequences = report(&planned).consequences();
     consequences.extend(secret.map(|_| NO_PROOF_OF_ORIGIN.to_owned()));
@@ -119,7 +127,7 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RestoreArgs) -> Comma
     if restored.effects.is_empty() {
         restored.effects = planned.effects;
     }
-    let report = report(&restored);
+    let report = with_offer(report(&restored)).await;
     let has_changed = !report.changes_nothing();
     Ok(CommandOutput::changed(report, has_changed))
 }
@@ -168,7 +176,25 @@ impl SourceArgs {
     }
 }
 
-fn request(target: &BackupTarget, source: &SourceArgs, moment: BackupMoment) -> v1::RestoreRequest {
+pub(super) async fn add_recovered_keys(
+    request: &mut v1::RestoreRequest,
+    target: &BackupTarget,
+    moment: BackupMoment,
+    secret: &RecoverySecret,
+) -> Result<(), CliError> {
+    let repository = target.open()?;
+    let id = Some(request.backup_id.as_str()).filter(|id| !id.is_empty());
+    let chosen = repository.choose(id, moment).await?;
+    request.recovered_keys = keys_for_restore(&repository, &chosen, secret).await?;
+    request.backup_id = chosen.header.id;
+    Ok(())
+}
+
+pub(super) fn request(
+    target: &BackupTarget,
+    source: &SourceArgs,
+    moment: BackupMoment,
+) -> v1::RestoreRequest {
     v1::RestoreRequest {
         target: Some(target.to_wire()),
         backup_id: source.id.clone().unwrap_or_default(),
@@ -187,8 +213,11 @@ pub(crate) async fn perform(
 ) -> Result<v1::Restored, CliError> {
     let activity = if request.dry_run { "reading the manifests" } else { "restoring" };
     // Each new leader begins a plan again. With frequent elections, a plan that counts the changes would never end.
-    let request =
-        |losses| v1::RestoreRequest { job_id: job.id(), skip_counts: losses >= 2, ..request.clone() };
+    let request = |losses| v1::RestoreRequest {
+        job_id: job.id(),
+        skip_counts: request.skip_counts || losses >= 2,
+        ..request.clone()
+    };
     restored(job.run_each(activity, request, backup_rpc::restore).await.map_err(with_kek_hint)?)
 }
 
@@ -320,11 +349,11 @@ pub(crate) async fn cancel(session: &Session, args: &RestoreArgs) -> CommandResu
     let survey = begin_change(session, &args.change).await?;
     session.set_unknown_outcome_hint("run the same command again");
     let was_restoring = known(session, &survey).await?.restoring;
-    session.preview([if was_restoring {
+    session.describe_effects([if was_restoring {
         "the running restore is undone"
     } else {
         "nothing changes, because no restore is running"
-    }])?;
+    }]);
     let plan = CallPlan::idempotent_write(leader_target(&survey));
     let response =
         session.call(plan, &v1::CancelRestoreRequest {}, backup_rpc::cancel_restore).await?.message;

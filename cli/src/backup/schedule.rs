@@ -22,7 +22,7 @@ use crate::ui::Ui;
 /// The cluster version that can store `--not-needed`.
 const NOT_NEEDED_VERSION: u32 = 2;
 const HOUR_MS: u64 = 3_600_000;
-const DEFAULT_SCHEDULE: v1::BackupSchedule = v1::BackupSchedule {
+pub(crate) const DEFAULT_SCHEDULE: v1::BackupSchedule = v1::BackupSchedule {
     url: String::new(),
     every_ms: 15_000,
     full_every_ms: 24 * HOUR_MS,
@@ -35,7 +35,8 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &ScheduleArgs) -> Comm
     let url = args.target.as_deref().map(BackupTarget::parse).transpose()?.map(|target| target.to_string());
     let expected = args.expect.expect_cluster.as_deref();
     let survey = find_leader(session, expected).await?;
-    let mut request = v1::ScheduleBackupsRequest { schedule: None, not_needed: args.not_needed };
+    let mut request =
+        v1::ScheduleBackupsRequest { schedule: None, not_needed: args.not_needed, needed: false };
     if args.not_needed && survey.cluster_version() < Some(NOT_NEEDED_VERSION) {
         let text = format!("--not-needed requires cluster version {NOT_NEEDED_VERSION}");
         return Err(CliError::new(Code::VersionUnsupported, text)
@@ -44,7 +45,9 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &ScheduleArgs) -> Comm
     // `--off` must also work if the cluster cannot decode its schedule.
     if args.off {
         let declined = args.not_needed.then_some("doctor no longer warns that the cluster has no backups");
-        session.preview(["the cluster stops creating and deleting backups"].into_iter().chain(declined))?;
+        session.describe_effects(
+            ["the cluster stops creating and deleting backups"].into_iter().chain(declined),
+        );
     } else {
         let known = known(session, &survey).await?;
         let schedule = request.schedule.insert(changed(&known, url, args)?);
@@ -55,7 +58,7 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &ScheduleArgs) -> Comm
             "{} gets an increment every {every} and a full copy every {full}, kept for {keep}",
             schedule.url
         );
-        session.preview([&plan].into_iter().chain(&consequences))?;
+        session.describe_effects([&plan].into_iter().chain(&consequences));
         if !consequences.is_empty() {
             let cluster_name = &survey.cluster_name;
             let step = IrreversibleStep { consequences, cluster_name, expected, command: None };
@@ -110,29 +113,36 @@ fn check_number_of_copies(schedule: &v1::BackupSchedule) -> Result<(), CliError>
 
 /// The text of the confirmation prompt. Empty unless the new schedule deletes backups earlier than the old one.
 fn losses(known: &v1::KnownBackups, new: &v1::BackupSchedule, now_ms: u64) -> Vec<String> {
-    let mut lines = Vec::new();
-    let affected = Vec::from_iter(known.backups.iter().filter(|it| it.scheduled && it.target == new.url));
     let kept_ms = last_schedule(known).keep_ms;
-    let is_shorter = new.keep_ms < kept_ms;
-    if is_shorter && !affected.is_empty() {
-        lines.push(format!("backups are kept for {} instead of {}", Millis(new.keep_ms), Millis(kept_ms)));
-    }
+    let is_shorter = new.keep_ms < kept_ms && affected(known, new).next().is_some();
+    let shorter = format!("backups are kept for {} instead of {}", Millis(new.keep_ms), Millis(kept_ms));
+    is_shorter.then_some(shorter).into_iter().chain(deletions(known, new, now_ms)).collect()
+}
+
+fn affected<'a>(
+    known: &'a v1::KnownBackups,
+    new: &'a v1::BackupSchedule,
+) -> impl Iterator<Item = &'a v1::KnownBackup> {
+    known.backups.iter().filter(|it| it.scheduled && it.target == new.url)
+}
+
+/// Describes the existing backups that only the new schedule deletes.
+pub(crate) fn deletions(known: &v1::KnownBackups, new: &v1::BackupSchedule, now_ms: u64) -> Option<String> {
+    let is_shorter = new.keep_ms < last_schedule(known).keep_ms;
     let oldest_ms = now_ms.saturating_sub(new.keep_ms);
-    let expired = affected
-        .iter()
+    let expired = affected(known, new)
         .filter(|it| {
             (is_shorter || !it.managed || known.retention_paused)
                 && Timestamp::from_u64(it.until).unix_ms() < oldest_ms
         })
         .count();
-    if expired > 0 {
-        let backups = counted(expired as u64, "backup");
-        lines.push(format!(
+    let backups = counted(expired as u64, "backup");
+    (expired > 0).then(|| {
+        format!(
             "the cluster deletes {backups} from before {}, once it has verified a newer one",
             utc(oldest_ms)
-        ));
-    }
-    lines
+        )
+    })
 }
 
 #[cfg(test)]

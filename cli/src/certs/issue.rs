@@ -14,6 +14,7 @@ use rcgen::{
 use super::args::{CaArgs, ClientCertificateArgs, NodeCertificateArgs};
 use super::reports::{Credential, CredentialReport};
 use super::{check_name, make_files, report};
+use crate::args::ConsentArgs;
 use crate::error::{CliError, Code};
 use crate::output::amounts::utc;
 
@@ -28,7 +29,7 @@ pub fn authority(args: &CaArgs, now_ms: u64) -> Result<CredentialReport, CliErro
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate().map_err(creation_error)?;
     let certificate = params.self_signed(&key).map_err(creation_error)?;
-    let files = write_pair(&args.dir, "ca", certificate.pem(), &key)?;
+    let files = write_pair(args.consent, &args.dir, "ca", certificate.pem(), &key)?;
     Ok(issued(Credential::Authority, &args.name, files, args.days, now_ms))
 }
 
@@ -40,7 +41,7 @@ pub fn node(
 ) -> Result<CredentialReport, CliError> {
     let uri = NodeUri { cluster: args.cluster_name.clone(), name: args.name.clone() };
     let params = node_params(&uri, &args.host, DAY * args.days, now_ms)?;
-    let files = Authority::load(&args.dir)?.issue(params, dir, name)?;
+    let files = Authority::load(&args.dir)?.issue(args.consent, params, dir, name)?;
     Ok(issued(Credential::Node, args.name.as_str(), files, args.days, now_ms))
 }
 
@@ -73,7 +74,7 @@ pub(super) fn client_params(name: &str, lifetime: Duration, now_ms: u64) -> Cert
 pub fn client(args: &ClientCertificateArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
     check_name(&args.name)?;
     let params = client_params(&args.name, DAY * args.days, now_ms);
-    let files = Authority::load(&args.dir)?.issue(params, &args.dir, &args.name)?;
+    let files = Authority::load(&args.dir)?.issue(args.consent, params, &args.dir, &args.name)?;
     Ok(CredentialReport {
         access_list: Some("certificates"),
         access_entry: Some(format!("- name: {}\n  roles: [read]", args.name)),
@@ -124,7 +125,7 @@ fn read_key(path: &Path) -> Result<KeyPair, CliError> {
     KeyPair::from_pem(&read_text(path, OthersAccess::Nothing)?).map_err(|error| unusable(path, error))
 }
 
-pub(super) struct Authority(Issuer<'static, KeyPair>);
+pub(crate) struct Authority(Issuer<'static, KeyPair>);
 
 impl Authority {
     pub fn load(dir: &Path) -> Result<Self, CliError> {
@@ -152,15 +153,27 @@ impl Authority {
         Ok(params.signed_by(key, &self.0).map_err(creation_error)?.pem())
     }
 
-    fn issue(&self, params: CertificateParams, dir: &Path, name: &str) -> Result<Vec<String>, CliError> {
+    fn issue(
+        &self,
+        consent: ConsentArgs,
+        params: CertificateParams,
+        dir: &Path,
+        name: &str,
+    ) -> Result<Vec<String>, CliError> {
         let key = KeyPair::generate().map_err(creation_error)?;
-        write_pair(dir, name, self.sign(params, &key)?, &key)
+        write_pair(consent, dir, name, self.sign(params, &key)?, &key)
     }
 }
 
-fn write_pair(dir: &Path, name: &str, certificate: String, key: &KeyPair) -> Result<Vec<String>, CliError> {
+fn write_pair(
+    consent: ConsentArgs,
+    dir: &Path,
+    name: &str,
+    certificate: String,
+    key: &KeyPair,
+) -> Result<Vec<String>, CliError> {
     let key = (format!("{name}.key"), key.serialize_pem(), OthersAccess::Nothing);
-    make_files(dir, &[key, (format!("{name}.crt"), certificate, OthersAccess::Read)])
+    make_files(consent, dir, &[key, (format!("{name}.crt"), certificate, OthersAccess::Read)])
 }
 
 fn creation_error(error: impl std::fmt::Display) -> CliError {

@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 
 use self::args::{CertsCommand, TokenArgs};
 use self::reports::{Credential, CredentialReport};
+use crate::args::ConsentArgs;
 use crate::error::{CliError, Code, ExitStatus};
 use crate::local_files;
 use crate::report::CommandOutput;
@@ -26,7 +27,7 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &CertsCommand) -> Ex
     let now_ms = SystemClock::shared().unix_ms();
     let created = async |what: &str, dir: &Path, create: &dyn Fn() -> Result<CredentialReport, CliError>| {
         let work = async {
-            runner.session.preview([format!("a new {what} is written to {}", dir.display())])?;
+            runner.session.describe_effects([format!("a new {what} is written to {}", dir.display())]);
             Ok(CommandOutput::changed(create()?, true))
         };
         runner.show(work).await
@@ -46,14 +47,22 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &CertsCommand) -> Ex
     }
 }
 
-/// Creates the files. If any of them already exists, no file is created.
-fn make_files(dir: &Path, files: &[(String, String, OthersAccess)]) -> Result<Vec<String>, CliError> {
-    local_files::create_directory(dir).map_err(file_error(dir.display()))?;
+/// Creates the files. If any of them already exists, or in a dry run, no file is created.
+fn make_files(
+    consent: ConsentArgs,
+    dir: &Path,
+    files: &[(String, String, OthersAccess)],
+) -> Result<Vec<String>, CliError> {
+    private_files::check_writable_directory(dir).map_err(file_error(dir.display()))?;
     let paths: Vec<PathBuf> = files.iter().map(|(name, ..)| dir.join(name)).collect();
     if let Some(existing) = paths.iter().find(|path| local_files::exists(path)) {
         let text = format!("{} already exists", existing.display());
         return Err(CliError::new(Code::CredentialExists, text));
     }
+    if consent.dry_run {
+        return Ok(Vec::new());
+    }
+    local_files::create_directory(dir).map_err(file_error(dir.display()))?;
     for (path, (_, content, others)) in paths.iter().zip(files) {
         private_files::create_for(path, *others, content.as_bytes()).map_err(file_error(path.display()))?;
     }
@@ -84,7 +93,7 @@ fn write_secret(args: &TokenArgs, extension: &str) -> Result<(String, Vec<String
     SystemRandom::shared().fill(&mut bytes);
     let secret = URL_SAFE_NO_PAD.encode(bytes);
     let file = (format!("{}.{extension}", args.name), format!("{secret}\n"), OthersAccess::Nothing);
-    Ok((secret, make_files(&args.dir, &[file])?))
+    Ok((secret, make_files(args.consent, &args.dir, &[file])?))
 }
 
 fn access_key(args: &TokenArgs) -> Result<CredentialReport, CliError> {

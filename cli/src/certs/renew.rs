@@ -56,8 +56,8 @@ pub(crate) async fn run(runner: CommandRunner<'_>, args: &RenewArgs) -> CommandR
     // With --local, or without a context that uses TLS, there is no node to ask.
     if session.credentials().loaded.dialer().is_none() {
         check_has_work(&files, &args.dir)?;
-        session.preview(effects(&files))?;
-        write(&files)?;
+        session.describe_effects(effects(&files));
+        write(session, &files)?;
         return Ok(CommandOutput::changed(report, true));
     }
 
@@ -79,9 +79,9 @@ pub(crate) async fn run(runner: CommandRunner<'_>, args: &RenewArgs) -> CommandR
     });
     let outage =
         survey.as_ref().err().map(|error| format!("no node gets a new certificate: {}", error.message()));
-    session.preview(effects(&files).chain(node_effects).chain(outage.clone()))?;
+    session.describe_effects(effects(&files).chain(node_effects).chain(outage.clone()));
 
-    write(&files)?;
+    write(session, &files)?;
     cluster.begin_step();
     session.begin_concurrent_changes("run the command again");
     report.nodes =
@@ -90,7 +90,9 @@ pub(crate) async fn run(runner: CommandRunner<'_>, args: &RenewArgs) -> CommandR
     let problem = outage.map(|text| CliError::new(Code::CertificateNotInstalled, text).hint(COPY_FILES));
     let problem = problem.or_else(|| report.problem());
     let has_changed = !files.is_empty() || report.nodes.iter().any(|node| node.error.is_none());
-    Ok(CommandOutput::changed(report, has_changed).with_problem(problem))
+    CommandOutput::changed(report, has_changed)
+        .with_problem(problem)
+        .unless_refused_preview(session.is_dry_run())
 }
 
 fn check_has_work(files: &[RenewedFile], dir: &Path) -> Result<(), CliError> {
@@ -105,9 +107,15 @@ fn effects(files: &[RenewedFile]) -> impl Iterator<Item = String> {
     files.iter().map(|file| format!("{} is replaced", file.path.display()))
 }
 
-fn write<'a>(files: impl IntoIterator<Item = &'a RenewedFile>) -> Result<(), CliError> {
+/// A dry run only checks the directories.
+fn write<'a>(session: &Session, files: impl IntoIterator<Item = &'a RenewedFile>) -> Result<(), CliError> {
     for RenewedFile { path, pem, .. } in files {
-        local_files::replace_public(path, pem.as_bytes()).map_err(file_error(path.display()))?;
+        let written = if session.is_dry_run() {
+            local_files::check_creatable(path)
+        } else {
+            local_files::replace_public(path, pem.as_bytes())
+        };
+        written.map_err(file_error(path.display()))?;
     }
     Ok(())
 }
@@ -152,8 +160,9 @@ fn reconnect_if_expired(
     let session = runner.session;
     let has_expired = session.credentials().expiry_ms().is_some_and(|at| at <= session.unix_ms());
     let Some(own) = own.filter(|_| has_expired) else { return Ok(None) };
+    write(session, [own])?;
+    session.note_unchecked("whether the nodes accept their certificates, because yours has expired");
     session.preview(effects(files).chain(["the nodes are asked with your new certificate".to_owned()]))?;
-    write([own])?;
     Ok(Some(session.with_credentials(ClientCredentials::load(&runner.settings.credential_args())?)))
 }
 
@@ -213,7 +222,8 @@ async fn install(session: &Session, name: &str, signed: Result<Installation, Str
     let installed = async {
         let Installation { address, chain } = signed?;
         let request = v1::InstallCertificateRequest { chain };
-        let response = session.ask(&address, TimeLimit::Write, &request, rpc::install_certificate).await;
+        let response =
+            session.change_member(&address, TimeLimit::Write, &request, rpc::install_certificate).await;
         response.map_err(|failure| failure.brief())
     };
     NodeRenewal { name: name.to_owned(), error: installed.await.err() }

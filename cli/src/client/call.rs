@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use elastickv_client::raw::rpc::Preview;
 use elastickv_client::{Client, Error, Event, RejectionDetails};
 use elastickv_tls::TLS_REQUIRED;
 use elastickv_types::{ErrorReason, PeerAddress};
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -17,6 +18,15 @@ use crate::args::credentials::quoted;
 use crate::error::{Blocker, CliError, Code};
 use crate::output::notation::Notation;
 use crate::progress::ProgressText;
+
+const NO_PREVIEWS: &str = "whether the server accepts the change, because its build has no previews";
+
+fn as_preview_if<M>(is_preview: bool, mut request: Request<M>) -> Request<M> {
+    if is_preview {
+        request.extensions_mut().insert(Preview);
+    }
+    request
+}
 
 impl Session {
     /// The client for the current step. All its calls end with the deadline of that step.
@@ -48,21 +58,47 @@ impl Session {
         metadata
     }
 
-    /// Repeats a call until it succeeds, fails permanently or reaches the deadline.
+    /// Repeats a call until it succeeds, fails permanently or reaches the deadline. In a dry run, the server only checks
+    /// a write, and the command ends there.
     pub(crate) async fn call<M: Clone, T>(
         &self,
         plan: CallPlan,
         message: &M,
         rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<NodeResponse<T>, CliError> {
-        if plan.kind != CallKind::Read {
-            if self.is_dry_run() {
-                let error = CliError::new(Code::Unexpected, "this change has no preview");
-                return Err(error.state("nothing was changed"));
-            }
+        self.send(plan, message, rpc).await?.ok_or_else(|| self.end_dry_run())
+    }
+
+    /// In a dry run, the server checks a write, and the command continues. Otherwise, this does nothing.
+    pub(crate) async fn check<M: Clone, T>(
+        &self,
+        plan: CallPlan,
+        message: &M,
+        rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
+    ) -> Result<(), CliError> {
+        if self.is_dry_run() {
+            self.send(plan, message, rpc).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns `None` after a preview that the server has not refused.
+    async fn send<M: Clone, T>(
+        &self,
+        mut plan: CallPlan,
+        message: &M,
+        rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
+    ) -> Result<Option<NodeResponse<T>>, CliError> {
+        let is_preview = plan.kind != CallKind::Read && self.is_dry_run();
+        if is_preview {
+            plan.kind = CallKind::Read;
+        } else if plan.kind != CallKind::Read {
             self.op_id_is_fixed.set(true);
         }
-        let rpc = |channel, request| rpc(channel, request);
+        let rpc = |channel, request| {
+            let response = rpc(channel, as_preview_if(is_preview, request));
+            response.inspect_ok(|response| self.read_unchecked(response.metadata()))
+        };
         let call = async || self.client().call(plan.clone(), message, rpc).boxed_local().await;
         let mut result = call().await;
         if let Err(Error::Failed { failure, .. }) = &result
@@ -70,12 +106,18 @@ impl Session {
         {
             result = call().await;
         }
-        let response = result.map_err(|error| self.error(error))?;
+        let response = match result.map_err(|error| self.error(error)) {
+            Err(error) if is_preview && error.code() == Code::NotElastickv => {
+                self.note_unchecked(NO_PREVIEWS);
+                return Ok(None);
+            }
+            result => result?,
+        };
         // If `survey` has run, it has already warned about the use of a cached address.
         if self.facts.borrow().cluster_id.is_none() && self.client.other_members().contains(&response.from) {
             self.warn_of_remembered_member(&response.from);
         }
-        Ok(response)
+        Ok((!is_preview).then_some(response))
     }
 
     /// Calls a member that a survey has found, without retries.
@@ -88,6 +130,28 @@ impl Session {
     ) -> Result<NodeResponse<T>, RpcFailure> {
         let rpc = |channel, request| rpc(channel, request);
         self.client().ask(address, time_limit, message, rpc).await.map_err(with_flag_hint)
+    }
+
+    /// Like [`Self::ask`], for a change. In a dry run, the member only checks it, and the response is empty.
+    pub(crate) async fn change_member<M: Clone, T: Default>(
+        &self,
+        address: &PeerAddress,
+        time_limit: TimeLimit,
+        message: &M,
+        rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
+    ) -> Result<T, RpcFailure> {
+        let rpc = async |channel, request| {
+            let response = rpc(channel, as_preview_if(self.is_dry_run(), request)).await;
+            response.inspect(|response| self.read_unchecked(response.metadata()))
+        };
+        match self.ask(address, time_limit, message, rpc).await {
+            Ok(response) => Ok(response.message),
+            Err(failure) if self.is_dry_run() && failure.reason() == Some(ErrorReason::UnknownCall) => {
+                self.note_unchecked(NO_PREVIEWS);
+                Ok(T::default())
+            }
+            Err(failure) => Err(failure),
+        }
     }
 
     /// Shows the error and sleeps. Returns the error if the deadline comes first.

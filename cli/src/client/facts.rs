@@ -17,6 +17,7 @@ states! {
 /// This information is printed even if the command fails.
 #[derive(Debug, Default, Clone)]
 pub struct CommandFacts {
+    pub is_dry_run: bool,
     pub op_id: Option<RequestId>,
     pub cluster_id: Option<String>,
     pub members: Vec<MemberRow>,

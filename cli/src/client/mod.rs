@@ -8,6 +8,7 @@ mod discovery;
 mod facts;
 mod failover;
 pub mod outage;
+mod preview;
 mod resolve;
 pub mod survey;
 mod token;
@@ -32,6 +33,7 @@ pub use outage::no_leader;
 pub use survey::{GroupDescription, MembershipEntry, NodeDescription, NodeReply, Survey, SurveyedMember};
 
 use self::contexts::{KnownCluster, MembersFile};
+use self::preview::DryRun;
 use crate::args::{ConsentArgs, ContextName, PointInTime};
 use crate::error::{CliError, Code, Warning};
 use crate::progress::CommandProgress;
@@ -88,8 +90,7 @@ pub struct Session {
     /// The value of `--reason`.
     reason: String,
     consent: ConsentArgs,
-    /// What the command would have done after the end of its dry run.
-    preview: RefCell<Option<Vec<String>>>,
+    dry_run: RefCell<DryRun>,
     /// A write was sent and has not been answered.
     in_flight: Arc<AtomicBool>,
     /// A custom hint for the error `OutcomeUnknown`. The default hint suggests a retry with `--op-id`.
@@ -134,7 +135,7 @@ impl Session {
             hides_names: Cell::new(false),
             reason: String::new(),
             consent: ConsentArgs::default(),
-            preview: RefCell::default(),
+            dry_run: RefCell::default(),
             in_flight,
             unknown_outcome_hint: RefCell::new(None),
             facts: RefCell::new(CommandFacts::default()),
@@ -166,20 +167,6 @@ impl Session {
     /// The value of `--yes`.
     pub fn is_confirmed(&self) -> bool {
         self.consent.yes
-    }
-
-    /// Ends a dry run. A command calls this after its checks, and before its first change. The runner then prints the
-    /// `effects` instead of the error.
-    pub fn preview(&self, effects: impl IntoIterator<Item: Into<String>>) -> Result<(), CliError> {
-        if !self.is_dry_run() {
-            return Ok(());
-        }
-        self.preview.replace(Some(effects.into_iter().map(Into::into).collect()));
-        Err(CliError::new(Code::Declined, "this is a dry run"))
-    }
-
-    pub fn take_preview(&self) -> Option<Vec<String>> {
-        self.preview.take()
     }
 
     pub fn reason(&self) -> &str {
@@ -339,7 +326,7 @@ impl Session {
     }
 
     pub fn facts(&self) -> CommandFacts {
-        self.facts.borrow().clone()
+        CommandFacts { is_dry_run: self.is_dry_run(), ..self.facts.borrow().clone() }
     }
 
     /// The error of a command that was stopped by a signal.
@@ -380,7 +367,7 @@ impl Session {
     /// Call this before sending a change to several members. An interruption is then reported as an unknown outcome.
     pub fn begin_concurrent_changes(&self, hint: &str) {
         self.set_unknown_outcome_hint(hint);
-        self.in_flight.store(true, Ordering::Relaxed);
+        self.in_flight.store(!self.is_dry_run(), Ordering::Relaxed);
     }
 
     pub fn end_concurrent_changes(&self) {

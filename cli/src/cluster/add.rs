@@ -49,7 +49,7 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
     let writes = dir.map(|dir| format!("the files of {} are written to {}", node.name, dir.display()));
     let joins = (!only_files)
         .then(|| format!("{} at {} is a {part} of {}", node.name, node.host, survey.cluster_name));
-    session.preview(writes.into_iter().chain(joins))?;
+    session.describe_effects(writes.into_iter().chain(joins));
     let (files, has_written) = OptionFuture::from(dir.map(|dir| prepare_files(session, &survey, args, dir)))
         .await
         .transpose()?
@@ -69,7 +69,9 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
     if member.is_none() {
         add_when_started(session, &survey, args, report.files.as_ref()).await?;
     }
-    if !args.no_wait {
+    if session.is_dry_run() {
+        session.note_unchecked(format!("whether {} catches up", node.name));
+    } else if !args.no_wait {
         wait_until_caught_up(session, node).await?;
     }
     if promotes {
@@ -77,7 +79,7 @@ pub(crate) async fn run(session: &Session, args: &AddNodeArgs) -> CommandResult<
         let promotion = PromoteArgs {
             member: report.node.clone(),
             min_applied_index: None,
-            even_if_lagging: false,
+            even_if_lagging: session.is_dry_run(),
             previous: PreviousIndexArgs::default(),
             change: args.change.clone(),
         };
@@ -124,7 +126,9 @@ async fn prepare_files(
         plan.nodes.iter().find(|node| node.name == new.name && is_at(new, node.address.as_str()))
     {
         plan.check_bundle(dir, known)?;
-        plan.save(dir)?;
+        if !session.is_dry_run() {
+            plan.save(dir)?;
+        }
         return Ok((plan.view(dir, known), false));
     }
     // A new node may take the address of a removed one.
@@ -134,8 +138,12 @@ async fn prepare_files(
             || !is_at(new, node.address.as_str())
     });
     let node = plan.add(new, zone.as_ref())?;
-    plan.write_bundle(dir, &node, false, session.unix_ms())?;
-    plan.save(dir)?;
+    if session.is_dry_run() {
+        plan.check_new_bundle(dir, &node)?;
+    } else {
+        plan.write_bundle(dir, &node, false, session.unix_ms())?;
+        plan.save(dir)?;
+    }
     Ok((plan.view(dir, &node), true))
 }
 
@@ -183,6 +191,12 @@ async fn add_when_started(
         let Err(error) = session.call(plan.clone(), &request, rpc::add_learner).await else { return Ok(()) };
         if *no_wait || !matches!(error.code(), Code::MemberUnreachable | Code::NotReady) {
             return Err(error);
+        } else if session.is_dry_run() {
+            session.note_unchecked(format!(
+                "the KEK and the settings of {}, because it does not run yet",
+                node.name
+            ));
+            return session.preview([instruction]);
         } else if !session.sleep(RETRY_INTERVAL).await {
             return Err(error.hint(format!("{instruction}; then {RESUME}")));
         }

@@ -24,11 +24,11 @@ pub(crate) async fn drain(session: &Session, args: &DrainArgs) -> CommandResult<
         wait_until_dispensable(session, survey.clone(), &member).await?;
     }
     let moves = moves_replicas.then(|| "its replicas move to other members".to_owned());
-    session.preview(
+    session.describe_effects(
         [format!("{member} hands over its leadership, and reports that it is not ready")]
             .into_iter()
             .chain(moves),
-    )?;
+    );
     session.progress().say(format!("{member} is handing over its leadership"));
     let plan = CallPlan::write(CallTarget::Only(address.clone()));
     let response = session.call(plan, &DrainRequest {}, rpc::drain).await?.message;
@@ -66,20 +66,26 @@ async fn wait_until_dispensable(session: &Session, mut survey: Survey, member: &
     }
 }
 
-/// Before a removal: moves the replicas of a running member away, if other members can take them.
+/// Whether a running member has replicas that other members can take.
+pub(super) async fn can_move_replicas(
+    session: &Session,
+    survey: &Survey,
+    member: &SurveyedMember,
+) -> Result<bool, CliError> {
+    if member.facts().is_none_or(|facts| facts.groups.len() <= 1) {
+        return Ok(false);
+    }
+    let status = follow(session, survey, "reading the placement", |_| true).await?;
+    Ok(status.settings.is_some() && check_destinations(&status, &member.entry.name).is_ok())
+}
+
+/// Before a removal.
 pub(super) async fn move_replicas_away(
     session: &Session,
     survey: &Survey,
     member: &SurveyedMember,
 ) -> Result<(), CliError> {
     let name = &member.entry.name;
-    if member.facts().is_none_or(|facts| facts.groups.len() <= 1) {
-        return Ok(());
-    }
-    let status = follow(session, survey, "reading the placement", |_| true).await?;
-    if status.settings.is_none() || check_destinations(&status, name).is_err() {
-        return Ok(());
-    }
     set_draining_replicas(session, session.address_of(member)?, true).await?;
     if !wait_until_empty(session, survey, name).await {
         return Err(CliError::new(Code::MovesGoOn, format!("{name} still has replicas"))
@@ -91,7 +97,7 @@ pub(super) async fn move_replicas_away(
 
 pub(crate) async fn undrain(session: &Session, args: &ClusterNodeArgs) -> CommandResult<UndrainReport> {
     let (survey, member, address) = find(session, args).await?;
-    session.preview([format!("{member} is in service")])?;
+    session.describe_effects([format!("{member} is in service")]);
     let plan = CallPlan::write(CallTarget::Only(address.clone()));
     let mut unchanged = session.call(plan, &UndrainRequest {}, rpc::undrain).await?.message.unchanged;
     if survey.uses_catalog() {

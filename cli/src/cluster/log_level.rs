@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 
 use super::args::LogLevelArgs;
 use super::reports::{LogLevelReport, LogLevelRow};
-use crate::client::{CallKind, LogView, NodeResponse, Session, SurveyedMember, TimeLimit, rpc};
+use crate::client::{CallKind, LogView, Session, SurveyedMember, TimeLimit, rpc};
 use crate::error::CliError;
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
@@ -27,8 +27,9 @@ pub(crate) async fn run(session: &Session, args: &LogLevelArgs) -> CommandResult
         None => selected.into_iter().map(current_row).collect(),
         Some(request) => {
             let level = args.level.as_deref().unwrap_or("its configured level");
-            session
-                .preview(selected.iter().map(|member| format!("{} logs at {level}", member.entry.name)))?;
+            session.describe_effects(
+                selected.iter().map(|member| format!("{} logs at {level}", member.entry.name)),
+            );
             session.begin_concurrent_changes("{cli} cluster log-level   # shows the current levels");
             let results = join_all(selected.iter().map(|member| set(session, member, &request))).await;
             session.end_concurrent_changes();
@@ -37,7 +38,8 @@ pub(crate) async fn run(session: &Session, args: &LogLevelArgs) -> CommandResult
     };
     let report = LogLevelReport { cluster_name: survey.cluster_name, members };
     let (problem, changed) = (report.problem(), report.changed());
-    Ok(CommandOutput::changed(report, changed).with_problem(problem))
+    let output = CommandOutput::changed(report, changed).with_problem(problem);
+    output.unless_refused_preview(session.is_dry_run())
 }
 
 fn rows(
@@ -79,8 +81,8 @@ async fn set(
         return Ok(current_row(member));
     }
     let address = session.address_of(member)?;
-    match session.ask(&address, TimeLimit::Probe, request, rpc::set_log_level).await {
-        Ok(NodeResponse { message: v1::SetLogLevelResponse { before, now, .. }, .. }) => {
+    match session.change_member(&address, TimeLimit::Probe, request, rpc::set_log_level).await {
+        Ok(v1::SetLogLevelResponse { before, now }) => {
             Ok(LogLevelRow::changed(&member.entry.name, before.map(LogView::from), now.map(LogView::from)))
         }
         Err(failure) if matches!(failure.reason(), Some(BadLogLevel | NotPermitted | Unauthenticated)) => {

@@ -24,12 +24,12 @@ pub(crate) async fn promote(session: &Session, args: &PromoteArgs) -> CommandRes
     if entry.voter {
         return Ok(unchanged(MembershipStep::Promote, &survey, member));
     }
-    session.preview([format!(
+    session.describe_effects([format!(
         "{} becomes a voter: voters {} → {}",
         entry.name,
         survey.voters(),
         survey.voters() + 1
-    )])?;
+    )]);
     session.progress().say(format!("promoting {}", entry.name));
     let request = RaftAdminPromoteLearnerRequest {
         id: entry.name.clone(),
@@ -70,9 +70,8 @@ pub(crate) async fn remove(
         // An earlier run of this command may have removed the member. Only the leader knows, so ask the leader. No
         // confirmation is needed, because the name is not in the current membership.
         Err(unknown) if unknown.code() == Code::UnknownMember && args.member.parse::<NodeName>().is_ok() => {
-            if session.is_dry_run() {
-                return Err(unknown);
-            }
+            session
+                .describe_effects([format!("nothing changes, because {} was removed earlier", args.member)]);
             let response = send_removal(&args.member).await;
             let response =
                 response.map_err(|error| if error.code() == unknown.code() { unknown } else { error })?;
@@ -91,7 +90,12 @@ pub(crate) async fn remove(
         command: Some(format!("cluster remove {}", entry.name)),
     };
     confirm(session, ui, &step).await?;
-    super::drain::move_replicas_away(session, &survey, member).await?;
+    let moves_replicas = super::drain::can_move_replicas(session, &survey, member).await?;
+    if moves_replicas && session.is_dry_run() {
+        session.note_unchecked(format!("whether the other members can store the replicas of {}", entry.name));
+    } else if moves_replicas {
+        super::drain::move_replicas_away(session, &survey, member).await?;
+    }
     session.progress().say(format!("removing {}", entry.name));
     let silent_voter = survey.members.iter().find(|other| other.entry.voter && other.facts().is_none());
     let name_silent_voter = |error: CliError| match silent_voter {
@@ -101,7 +105,19 @@ pub(crate) async fn remove(
         }
         _ => error,
     };
-    let response = send_removal(&entry.name).await.map_err(name_silent_voter)?.message;
+    let response = match send_removal(&entry.name).await {
+        // The data groups of the real removal no longer need the member.
+        Err(error)
+            if error.code() == Code::QuorumLoss
+                && session.is_dry_run()
+                && moves_replicas
+                && silent_voter.is_none() =>
+        {
+            session.note_unchecked(format!("whether all groups keep their majority without {}", entry.name));
+            return Ok(unchanged(MembershipStep::Remove, &survey, member));
+        }
+        response => response.map_err(name_silent_voter)?.message,
+    };
     Ok(changed(MembershipStep::Remove, &survey, (&entry.name, &entry.address), &response))
 }
 

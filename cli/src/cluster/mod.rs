@@ -15,6 +15,7 @@ pub mod range;
 mod rebalance;
 pub mod recover;
 pub mod reports;
+pub mod settings;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 mod transfer_leader;
@@ -33,6 +34,8 @@ pub(crate) async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> 
     match command {
         ClusterCommand::Status(args) => watch(runner, &args.watching, || status::run(session)).await,
         ClusterCommand::Init(args) => runner.show(init::run(session, args)).await,
+        ClusterCommand::Export(args) => runner.show(settings::export(session, args)).await,
+        ClusterCommand::Apply(args) => runner.show(settings::apply(session, ui, args)).await,
         ClusterCommand::Add(args) => runner.show(add::run(session, args)).await,
         ClusterCommand::Activity(args) => {
             watch(runner, &args.watching, || activity::run(session, args)).await

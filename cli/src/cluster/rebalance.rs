@@ -78,7 +78,7 @@ fn request(args: &RebalanceArgs, dry_run: bool) -> v1::ConfigurePlacementRequest
 }
 
 /// What the operator must confirm. `after` is the result of a dry run.
-fn consequences(
+pub(super) fn consequences(
     survey: &Survey,
     before: Option<v1::PlacementSettings>,
     after: &v1::PlacementStatus,

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use super::args::SnapshotArgs;
 use super::reports::{SnapshotReport, SnapshotRow};
 use crate::client::survey::member_names;
-use crate::client::{CallKind, NodeResponse, RpcFailure, Session, Survey, SurveyedMember, TimeLimit, rpc};
+use crate::client::{CallKind, RpcFailure, Session, Survey, SurveyedMember, TimeLimit, rpc};
 use crate::error::CliError;
 use crate::output::amounts::Decimal;
 use crate::report::CommandOutput;
@@ -21,7 +21,7 @@ pub(crate) async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult
     let members = targets(&survey, args)?;
     let names = member_names(members.iter().copied());
     let purge = if args.purge { ", and the log entries that it covers are deleted" } else { "" };
-    session.preview([format!("a snapshot is written on {names}{purge}")])?;
+    session.describe_effects([format!("a snapshot is written on {names}{purge}")]);
     session.progress().say(format!("{names}: writing a snapshot"));
     let addresses = members.iter().map(|member| session.address_of(member)).collect::<Result<Vec<_>, _>>()?;
     session.begin_concurrent_changes("run it again; another snapshot does no harm");
@@ -33,7 +33,7 @@ pub(crate) async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult
             results.push((
                 *member,
                 group_id,
-                session.ask(address, TimeLimit::Work, &request, rpc::snapshot).await,
+                session.change_member(address, TimeLimit::Work, &request, rpc::snapshot).await,
             ));
         }
         results
@@ -41,7 +41,8 @@ pub(crate) async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult
     let results: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
     if let [(_, _, Err(failure))] = results.as_slice() {
         // The operator named a single member, so its failure is the failure of the command.
-        return Err(session.error_of(CallKind::Write, failure));
+        let kind = if session.is_dry_run() { CallKind::Read } else { CallKind::Write };
+        return Err(session.error_of(kind, failure));
     }
     session.end_concurrent_changes();
     let report = SnapshotReport {
@@ -52,7 +53,7 @@ pub(crate) async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult
     };
     let problem = report.problem();
     let any = results.iter().any(|(_, _, result)| result.is_ok());
-    Ok(CommandOutput::changed(report, any).with_problem(problem))
+    CommandOutput::changed(report, any).with_problem(problem).unless_refused_preview(session.is_dry_run())
 }
 
 fn targets<'a>(survey: &'a Survey, args: &SnapshotArgs) -> Result<Vec<&'a SurveyedMember>, CliError> {
@@ -72,12 +73,8 @@ fn targets<'a>(survey: &'a Survey, args: &SnapshotArgs) -> Result<Vec<&'a Survey
     Ok(members)
 }
 
-fn row(
-    member: &SurveyedMember,
-    group_id: u64,
-    result: &Result<NodeResponse<SnapshotResponse>, RpcFailure>,
-) -> SnapshotRow {
-    let response = result.as_ref().ok().map(|result| &result.message);
+fn row(member: &SurveyedMember, group_id: u64, result: &Result<SnapshotResponse, RpcFailure>) -> SnapshotRow {
+    let response = result.as_ref().ok();
     SnapshotRow {
         member: member.entry.name.clone(),
         group_id: Decimal(group_id),

@@ -30,7 +30,7 @@ pub(crate) async fn run(session: &Session, args: &TransferLeaderArgs) -> Command
         return Err(CliError::new(Code::NoSuccessor, "there is only one voter"));
     }
     let successor = target.map_or("an up-to-date voter", |target| &target.entry.name);
-    session.preview([format!("{from} hands over its leadership to {successor}")])?;
+    session.describe_effects([format!("{from} hands over its leadership to {successor}")]);
     session.progress().say(format!("{from} is handing over its leadership"));
     let request = RaftAdminTransferLeadershipRequest {
         target_id: target.map(|target| target.entry.name.clone()).unwrap_or_default(),

@@ -2,7 +2,8 @@
 
 use futures_util::future::join_all;
 
-use super::operation::{EncryptionStep, run_preflight_checks};
+use super::args::OperationArgs;
+use super::operation::{EncryptionStep, OperationRun, query_stage, run_preflight_checks};
 use super::reports::{CheckReport, JudgementView, MemberKek};
 use super::status;
 use crate::client::Session;
@@ -10,6 +11,22 @@ use crate::report::CommandOutput;
 use crate::runner::leader::find_leader;
 use crate::runner::{CommandResult, warn_all};
 
+pub(super) async fn preview(
+    session: &Session,
+    step: EncryptionStep,
+    args: &OperationArgs,
+) -> CommandResult<CheckReport> {
+    let expected = args.change.expect.expect_cluster.as_deref();
+    let output = run(session, step, expected).await?;
+    let survey = find_leader(session, expected).await?;
+    // The real command skips the preflight checks of a step that the cluster has completed.
+    let is_reached = step.is_reached(&query_stage(session, &survey).await?);
+    let refusal = output.problem.clone().filter(|_| !is_reached);
+    let checked = OperationRun::new(session, step, args, session.change_id()).check(&survey).await;
+    Ok(output.with_problem(refusal.or(checked.err())))
+}
+
+/// Only runs the preflight checks.
 pub(crate) async fn run(
     session: &Session,
     step: EncryptionStep,

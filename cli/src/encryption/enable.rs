@@ -39,11 +39,11 @@ pub(crate) async fn run(
         confirm(session, ui, &step).await?;
     }
     let is_done = is_complete(&stage);
-    session.preview([if is_done {
+    session.describe_effects([if is_done {
         "nothing changes, because all data is encrypted"
     } else {
         "older data is encrypted"
-    }])?;
+    }]);
     // A request would resume the goal of another operator.
     let other_goal = goal::current(session, &survey).await?.filter(|goal| is_done && !goal.encrypts);
     let followed = match other_goal {

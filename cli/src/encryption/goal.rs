@@ -225,14 +225,14 @@ async fn status(session: &Session, follows: bool) -> CommandResult<GoalReport> {
 async fn change(session: &Session, expect: &ExpectArgs, state: v1::JobState) -> CommandResult<GoalReport> {
     let survey = find_leader(session, expect.expect_cluster.as_deref()).await?;
     let goal = current(session, &survey).await?;
-    session.preview([match state {
+    session.describe_effects([match state {
         _ if goal.as_ref().map(GoalView::from).is_none_or(|goal| goal.is_over()) => {
             "nothing changes, because the cluster works on no goal"
         }
         v1::JobState::Paused => "the goal and its rewrite pause; a running operation still ends",
         v1::JobState::Cancelled => "the goal and its rewrite end; the finished steps stay in effect",
         _ => "the goal and its rewrite continue",
-    }])?;
+    }]);
     let request = v1::ChangeKeyGoalRequest {
         expected_cluster_id: expected_cluster_id(&survey),
         state: state.into(),

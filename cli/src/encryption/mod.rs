@@ -115,12 +115,11 @@ async fn run_retire(runner: CommandRunner<'_>, args: &RetireArgs) -> ExitStatus 
     }
 }
 
-/// Starts an operation. With `--dry-run`, only the preflight checks run.
+/// Starts an operation. With `--dry-run`, only its checks run.
 async fn step(runner: CommandRunner<'_>, step: EncryptionStep, args: &OperationArgs) -> ExitStatus {
     let CommandRunner { session, ui, .. } = runner;
     if session.is_dry_run() {
-        let expected = args.change.expect.expect_cluster.as_deref();
-        return runner.show(check::run(session, step, expected)).await;
+        return runner.show(check::preview(session, step, args)).await;
     }
     runner.show(operation::run(session, ui, step, args)).await
 }

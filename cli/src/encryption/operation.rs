@@ -281,6 +281,14 @@ impl<'a> OperationRun<'a> {
         Ok(None)
     }
 
+    /// In a dry run, the leader checks the request. That includes the role of the caller, and a running operation.
+    pub(crate) async fn check(&self, survey: &Survey) -> Result<(), CliError> {
+        if self.session.is_dry_run() {
+            self.send(leader_target(survey), &expected_cluster_id(survey)).await?;
+        }
+        Ok(())
+    }
+
     /// Starts the operation, and follows it until it has ended.
     pub(crate) async fn perform(&self, survey: &Survey) -> Result<v1::Operation, CliError> {
         let started = self.begin(survey).await?;
@@ -320,6 +328,10 @@ impl<'a> OperationRun<'a> {
                     ..Default::default()
                 };
                 let plan = CallPlan::write(target);
+                if self.session.is_dry_run() {
+                    self.session.check(plan, &request, encryption_rpc::$rpc).await?;
+                    return Ok(v1::Operation::default());
+                }
                 self.session.call(plan, &request, encryption_rpc::$rpc).await?.message.operation
             }};
         }

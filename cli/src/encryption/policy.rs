@@ -30,7 +30,7 @@ pub(crate) async fn run(session: &Session, args: &PolicyArgs) -> CommandResult<P
             session.call(CallPlan::read(leader), &v1::KeyReportRequest {}, encryption_rpc::report).await?;
         return Ok(CommandOutput::read(report(response.message.policy.unwrap_or_default())));
     };
-    session.preview(effects(&change))?;
+    session.describe_effects(effects(&change));
     let request =
         v1::SetKeyPolicyRequest { expected_cluster_id: expected_cluster_id(&survey), policy: Some(change) };
     let status =

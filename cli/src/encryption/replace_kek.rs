@@ -63,6 +63,9 @@ pub(crate) async fn run(
         consequences.push(format!("{cause}, so all DEKs are replaced too, which rewrites all data"));
     }
     confirm(session, ui, &IrreversibleStep::of_command(&survey, &args.expect, consequences, command)).await?;
+    session.note_unchecked(
+        "whether the old KEK is still needed afterwards, as by a backup that the nodes cannot reach",
+    );
 
     let followed =
         goal::pursue(session, &survey, Kind::ReplaceKek(ReplaceKek { leaked: args.leaked }), rate).await?;

@@ -38,6 +38,7 @@ pub(crate) async fn run(session: &Session, args: &ResyncArgs, named: bool) -> Co
         with_progress(session, reading, move |_| dir.local_key_state().map(|local_state| (local_state, dir)))
             .await??;
     let leader = if named { Some(query_leader(session, &dir).await?) } else { None };
+    session.note_unchecked("whether the keys are complete, and whether the disk has room for the file");
     session.preview([
         format!("the sidecar of {} is recreated, unless it is intact and current", dir.identity().node),
         "a copy of the old file is kept".to_owned(),

@@ -151,12 +151,33 @@ async fn start_or_find_rewrite(
     }
 }
 
+/// The preview of a retirement. It is not refused for findings that the command resolves itself.
+pub(super) async fn check(
+    session: &Session,
+    survey: &Survey,
+    args: &RetireArgs,
+    key: u32,
+) -> Result<(JudgementView, Option<CliError>), CliError> {
+    let step = EncryptionStep::Retire(key);
+    let judgement = run_preflight_checks(session, survey, step).await?;
+    let checked = OperationRun::new(session, step, &args.step, session.change_id()).check(survey).await;
+    let may_pass = judgement.is_resolved_by_prepare()
+        && !args.step.no_wait
+        && (args.prepare || !(judgement.waits_for_rewrite() || judgement.needs_rewrite()));
+    if may_pass && !judgement.has_passed() {
+        session.note_unchecked(format!(
+            "the checks with FAIL, which the command repeats after it has closed DEK {key} and counted its values"
+        ));
+    }
+    let problem = judgement.refusal().filter(|_| !may_pass).or(checked.err());
+    Ok((judgement, problem))
+}
+
 pub(crate) async fn simulate(session: &Session, args: &RetireArgs) -> CommandResult<SimulationReport> {
     let expected = args.step.change.expect.expect_cluster.as_deref();
     let (survey, v1::EncryptionKey { key_id: key, .. }) = find_key(session, args.key(), expected).await?;
     let backups = kek_needs(session, &survey).await;
-    let judgement = run_preflight_checks(session, &survey, EncryptionStep::Retire(key)).await?;
-    let problem = judgement.refusal();
+    let (judgement, problem) = check(session, &survey, args, key).await?;
     let report = SimulationReport::new(survey.cluster_name, key, judgement, backups);
     warn_all(session, report.judgement.warnings());
     Ok(CommandOutput::read(report).with_problem(problem))

@@ -47,20 +47,29 @@ pub(super) async fn run(
     let survey = find_leader(session, expect.expect_cluster.as_deref()).await?;
     let consequences = CONSEQUENCES.map(str::to_owned).to_vec();
     confirm(session, ui, &IrreversibleStep::of_command(&survey, expect, consequences, command)).await?;
+    if session.is_dry_run() {
+        for key in replaced_keys(session, &survey).await? {
+            super::retire::check(session, &survey, args, key.key_id).await?.1.map_or(Ok(()), Err)?;
+        }
+        session.preview(CONSEQUENCES)?;
+    }
     let mut retirements =
         Retirements { session, survey, args: &args.step, command, done: Vec::new(), has_closed_a_key: false };
     let result = retirements.retire(args.prepare.then_some(rate)).await;
     Ok(retirements.report(result.err()).await)
 }
 
+async fn replaced_keys(session: &Session, survey: &Survey) -> Result<Vec<v1::EncryptionKey>, CliError> {
+    let mut keys = keys::table(session, survey, false).await?.keys;
+    keys.retain(|key| matches!(key.state(), v1::KeyState::Retiring | v1::KeyState::Closed));
+    Ok(keys)
+}
+
 impl<'a> Retirements<'a> {
     /// If one key cannot be retired, this method continues with the others.
     async fn retire(&mut self, rewrite: Option<RateLimit>) -> Result<(), CliError> {
-        let keys = keys::table(self.session, &self.survey, false).await?.keys;
-        let is_replaced =
-            |key: &&v1::EncryptionKey| matches!(key.state(), v1::KeyState::Retiring | v1::KeyState::Closed);
         let mut needed = Vec::new();
-        for key in keys.iter().filter(is_replaced) {
+        for key in replaced_keys(self.session, &self.survey).await? {
             let (run, ended) = self.run_to_end(key.key_id).await?;
             let judgement = OperationView::from(&ended).judgement;
             self.has_closed_a_key |=

@@ -31,13 +31,10 @@ pub(crate) async fn start(
 ) -> CommandResult<JobReport> {
     let survey = begin_change(session, &args.change).await?;
     let (reason, rate) = (args.change.expect.reason.clone(), args.rate.unwrap_or(default_rate));
-    if session.is_dry_run() && get(session, &survey).await?.is_some_and(|job| !has_ended(&job)) {
-        session.preview(["no rewrite starts, because the last one has not ended"])?;
-    }
-    session.preview([format!(
+    session.describe_effects([format!(
         "all members encrypt their older data with the active DEK; rate: {}",
         rate_text(rate.to_wire())
-    )])?;
+    )]);
     // A rewrite from before the encryption of the log does not do the work of a later one.
     let note = ResumeNote::of(
         session,
@@ -48,7 +45,9 @@ pub(crate) async fn start(
         Err(error) if error.code() == Code::JobRunning && args.change.op_id.is_none() => {
             let is_same =
                 |job: &v1::Job| job.state() == v1::JobState::Running && note.recognize(&job.job_id).is_some();
-            (get(session, &survey).await?.filter(is_same).ok_or(error)?, false)
+            let job = get(session, &survey).await?.filter(is_same).ok_or(error)?;
+            session.preview(["the running rewrite continues"])?;
+            (job, false)
         }
         begun => begun.inspect(|_| note.record(session.change_id()))?,
     };
@@ -111,13 +110,13 @@ pub(crate) async fn change(
         let none = CliError::new(Code::NoSuchJob, "no rewrite was ever started");
         none.hint("{cli} encryption rewrite   # starts one")
     })?;
-    session.preview([match &change {
+    session.describe_effects([match &change {
         _ if has_ended(&job) => "nothing changes, because the rewrite has ended".to_owned(),
         Change::Pause(_) => "the rewrite pauses".to_owned(),
         Change::Resume(_) => "the rewrite continues".to_owned(),
         Change::Cancel(_) => "the rewrite ends; the next one starts from the beginning".to_owned(),
         Change::SetRate(new) => format!("the rate of the rewrite becomes {}", rate_text(new.rate)),
-    }])?;
+    }]);
     let reason = session.reason().to_owned();
     let request = v1::ChangeJobRequest { job_id: job.job_id, reason, change: Some(change) };
     let plan = CallPlan::idempotent_write(leader_target(&survey));

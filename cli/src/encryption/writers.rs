@@ -28,7 +28,7 @@ pub(crate) async fn register(session: &Session, args: &RegisterArgs) -> CommandR
         writers: writers.collect(),
         expected_cluster_id: expected_cluster_id(&survey),
     };
-    session.preview(names.values().map(|name| format!("{name} may encrypt")))?;
+    session.describe_effects(names.values().map(|name| format!("{name} may encrypt")));
     session.progress().say("the leader is registering the nodes");
     let plan = CallPlan::write(leader_target(&survey));
     let response = session.call(plan, &request, encryption_rpc::register_encryption_writer).await?.message;

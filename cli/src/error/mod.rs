@@ -40,6 +40,12 @@ impl CliError {
         Self { code, message: message.into(), state: None, hint: None, blocking: Vec::new(), cause: None }
     }
 
+    /// Puts a place or a step before the message.
+    pub fn at(mut self, place: impl std::fmt::Display) -> Self {
+        self.message = format!("{place}: {}", self.message);
+        self
+    }
+
     /// Appends to the message.
     pub fn with_detail(mut self, detail: &str) -> Self {
         self.message = format!("{}; {detail}", self.message);

@@ -68,6 +68,8 @@ impl From<ErrorReason> for Code {
             IssuerUnreachable => Code::IssuerUnreachable,
             BadGrant => Code::BadGrant,
             LastAdministrator => Code::LastAdministrator,
+            LockOut => Code::LockOut,
+            BadSecret => Code::BadSecret,
             QuotaExceeded => Code::QuotaExceeded,
             JournalFull => Code::JournalFull,
             NoJournal => Code::NoJournal,

@@ -13,8 +13,9 @@ use self::args::{GenerateArgs, KekPolicyArgs, KmsCommand};
 use self::reports::{KekMadeReport, KekPolicyReport, KekSchemesReport};
 use crate::client::Session;
 use crate::error::{CliError, Code, ExitStatus};
+use crate::local_files;
 use crate::report::CommandOutput;
-use crate::runner::{CommandResult, CommandRunner};
+use crate::runner::{CommandResult, CommandRunner, file_error};
 
 pub(crate) async fn run(runner: CommandRunner<'_>, command: &KmsCommand) -> ExitStatus {
     match command {
@@ -46,7 +47,11 @@ fn policy(args: &KekPolicyArgs) -> CommandResult<KekPolicyReport> {
 fn generate(session: &Session, args: &GenerateArgs) -> CommandResult<KekMadeReport> {
     let path =
         std::path::absolute(&args.file).map_err(|error| CliError::new(Code::LocalFile, error.to_string()))?;
-    session.preview([format!("a new KEK is written to {}, unless that file exists", path.display())])?;
+    if local_files::exists(&path) {
+        return Err(CliError::new(Code::KekFileExists, format!("{} already exists", path.display())));
+    }
+    local_files::check_creatable(&path).map_err(file_error(path.display()))?;
+    session.preview([format!("a new KEK is written to {}", path.display())])?;
     let random = SystemRandom::shared();
     file::generate(&path, &*random).map_err(|error| match error {
         KekError::Io { kind: ErrorKind::AlreadyExists, .. } => {

@@ -43,6 +43,8 @@ pub trait Report: Serialize + JsonSchema + 'static {
 pub struct PreviewReport {
     /// What the command would do.
     pub effects: Vec<String>,
+    /// The conditions that only the real change can check.
+    pub unchecked: Vec<String>,
 }
 
 impl Report for PreviewReport {
@@ -52,10 +54,11 @@ impl Report for PreviewReport {
         Table::new()
             .line("Dry run: nothing was changed. Without --dry-run:")
             .lines(self.effects.iter().map(|effect| format!("- {effect}")))
-            .line(Cell::new(
-                Tone::Dim,
-                "The change can still be refused, for example for a missing permission.",
-            ))
+            .lines(
+                self.unchecked
+                    .iter()
+                    .map(|condition| Cell::new(Tone::Dim, format!("Not checked: {condition}."))),
+            )
     }
 
     fn short(&self) -> String {
@@ -98,6 +101,17 @@ impl<R> CommandOutput<R> {
     pub fn with_problem(mut self, problem: Option<CliError>) -> Self {
         self.problem = problem;
         self
+    }
+
+    /// The report of a dry run would describe changes that have not happened, so its problem replaces it.
+    pub fn unless_refused_preview(self, is_dry_run: bool) -> Result<Self, CliError> {
+        match self.problem.clone().filter(|_| is_dry_run) {
+            Some(problem) => {
+                Err(problem
+                    .state("nothing was changed; without --dry-run, the command succeeds only in part"))
+            }
+            None => Ok(self),
+        }
     }
 }
 
@@ -145,6 +159,7 @@ impl<R> FinishedCommand<R> {
     /// Whether anything in the cluster has changed. `None` if this is unknown.
     pub fn changed(&self) -> Option<bool> {
         match &self.result {
+            Err(_) if self.facts.is_dry_run => Some(false),
             Ok(output) => output.changed,
             Err(error) => {
                 let still_running =

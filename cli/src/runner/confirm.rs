@@ -31,8 +31,12 @@ fn consent(yes: bool, expected: bool, can_ask: bool) -> Consent {
 }
 
 /// Waits for the operator's confirmation. The caller must first compare `step.expected` with the cluster's name.
+/// A dry run continues, as after [`Session::describe_effects`].
 pub(crate) async fn confirm(session: &Session, ui: &Ui, step: &IrreversibleStep<'_>) -> Result<(), CliError> {
-    session.preview(&step.consequences)?;
+    if session.is_dry_run() {
+        session.describe_effects(&step.consequences);
+        return Ok(());
+    }
     match consent(session.is_confirmed(), step.expected.is_some(), ui.can_ask()) {
         Consent::Given => Ok(()),
         Consent::Missing => Err(not_confirmed(step)),

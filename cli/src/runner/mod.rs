@@ -55,13 +55,18 @@ impl<'a> CommandRunner<'a> {
     }
 
     /// Prints the result, or the preview if a dry run has ended the command.
-    pub fn print<R: Report>(self, finished: FinishedCommand<R>) -> ExitStatus {
-        match self.session.take_preview() {
-            Some(effects) => {
-                self.ui.finish(self.finished(Ok(CommandOutput::read(PreviewReport { effects }))))
-            }
-            None => self.ui.finish(finished),
+    pub fn print<R: Report>(self, mut finished: FinishedCommand<R>) -> ExitStatus {
+        let unchecked = self.session.unchecked();
+        if let Some(effects) = self.session.previewed_effects(finished.error().is_some()) {
+            return self
+                .ui
+                .finish(self.finished(Ok(CommandOutput::read(PreviewReport { effects, unchecked }))));
         }
+        if finished.result.is_ok() {
+            let warning = |condition| Warning::new(Code::NotLookedAt, format!("not checked: {condition}"));
+            finished.facts.warnings.extend(unchecked.into_iter().map(warning));
+        }
+        self.ui.finish(finished)
     }
 
     /// Runs `work` until it ends or a signal interrupts it. `kind` is the `Report::KIND` of the command.

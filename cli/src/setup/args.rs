@@ -12,9 +12,10 @@ use crate::args::{ChangeArgs, ConsentArgs};
 pub const DEFAULT_PORT: u16 = 50051;
 
 pub(crate) const INIT_HELP: &str = "\
-The command writes a certificate authority, a directory for each node, and your
-own certificate. It also adds a context with the name of the cluster. It contacts
-no node. The cluster uses TLS, and encrypts its data from the first write on.
+The command writes a certificate authority, a directory for each node, your own
+certificate, and a first file for `cluster apply`. It also adds a context with the
+name of the cluster. It contacts no node. The cluster uses TLS, and encrypts its
+data from the first write on.
 
 If several nodes have the same host, each further node gets the next ports.
 

@@ -1,6 +1,7 @@
 //! The directory that `cluster init` writes. Each node has a *bundle* in it, with all files that the node needs.
 //!
 //! ```text
+//! settings.yaml, its schema       a first file for `cluster apply`
 //! cluster.yaml                    what a new bundle must contain
 //! ca.crt ca.key                   the certificate authority
 //! operator.crt operator.key       the identity in the context
@@ -243,6 +244,19 @@ impl ClusterPlan {
         Ok(())
     }
 
+    /// The checks of [`Self::write_bundle`].
+    pub fn check_new_bundle(&self, dir: &Path, node: &PlannedNode) -> Result<(), CliError> {
+        let bundle = node.bundle(dir);
+        if local_files::exists(&bundle) {
+            return Err(CliError::new(
+                Code::CredentialExists,
+                format!("{} already exists", bundle.display()),
+            ));
+        }
+        private_files::check_writable_directory(&bundle).map_err(file_error(bundle.display()))?;
+        certs::issue::Authority::load(dir).map(drop)
+    }
+
     /// A founder creates the cluster together with all nodes of the plan. Any other node joins.
     pub fn write_bundle(
         &self,
@@ -251,13 +265,8 @@ impl ClusterPlan {
         is_founder: bool,
         now_ms: u64,
     ) -> Result<(), CliError> {
+        self.check_new_bundle(dir, node)?;
         let bundle = node.bundle(dir);
-        if local_files::exists(&bundle) {
-            return Err(CliError::new(
-                Code::CredentialExists,
-                format!("{} already exists", bundle.display()),
-            ));
-        }
         let write = || {
             let certificate = NodeCertificateArgs {
                 consent: Default::default(),

@@ -20,9 +20,11 @@ use crate::error::{CliError, Code};
 use crate::kms::args::KekCheckArgs;
 use crate::report::CommandOutput;
 use crate::runner::{CommandResult, file_error};
+use crate::settings_file::{self, SettingsFile};
 use crate::{certs, kms, local_files};
 
 const AUTHORITY_DAYS: u32 = 3650;
+const SETTINGS_FILE: &str = "settings.yaml";
 const OPERATOR: &str = "operator";
 const ACCESS: &str = "\
 # These operators get in even if the cluster has no quorum. For applications, use `elastickv-admin user add`.
@@ -37,6 +39,7 @@ pub(crate) async fn run(session: &Session, args: &InitArgs) -> CommandResult<Ini
     let generated = args.generate_recovery_key.then(RecoverySecret::generate);
     let plan = plan(args, recovery_keys(args, generated.as_ref().map(|(public, _)| public))?)?;
     let existed = check_unused(&dir)?;
+    private_files::check_writable_directory(&dir).map_err(file_error(dir.display()))?;
     let contexts = Environment::of_process().store()?;
     check_new_context(&contexts.load()?, &context)?;
     check_kek(session, args).await?;
@@ -47,6 +50,7 @@ pub(crate) async fn run(session: &Session, args: &InitArgs) -> CommandResult<Ini
     ])?;
     let write = || {
         write_files(&plan, &dir, session.unix_ms())?;
+        write_settings(&dir)?;
         if let Some((_, private)) = &generated {
             private_files::create(&dir.join(RECOVERY_KEY_FILE), private.as_bytes())
                 .map_err(file_error(dir.display()))?;
@@ -173,6 +177,14 @@ pub fn write_files(plan: &ClusterPlan, dir: &Path, now_ms: u64) -> Result<(), Cl
     }
     plan.nodes.iter().try_for_each(|node| plan.write_bundle(dir, node, true, now_ms))?;
     plan.save(dir)
+}
+
+fn write_settings(dir: &Path) -> Result<(), CliError> {
+    let schema = format!("{:#}\n", SettingsFile::schema().as_value());
+    for (name, text) in [(SETTINGS_FILE, settings_file::TEMPLATE), (settings_file::SCHEMA_FILE, &schema)] {
+        private_files::create(&dir.join(name), text.as_bytes()).map_err(file_error(dir.display()))?;
+    }
+    Ok(())
 }
 
 pub fn context_entry(plan: &ClusterPlan, dir: &Path) -> Result<ContextEntry, CliError> {

@@ -121,8 +121,10 @@ impl Report for InitReport {
         ];
         table
             .lines(on_each.into_iter().filter(|_| nodes.iter().any(|node| !node.local)))
-            .line("Then add a user for each application:")
-            .line(format!("  elastickv-admin{context} user add NAME 'write=redis:*'"))
+            .line(format!("Then describe your users and backups in {dir}/settings.yaml, and apply it:"))
+            .line(format!(
+                "  elastickv-admin{context} cluster apply -f {dir}/settings.yaml --secrets-dir {dir}/secrets"
+            ))
             .line("")
             .line(format!("Clients need {dir}/ca.crt. Keep {dir}/ca.key secret, and away from the nodes."))
             .lines(kek)

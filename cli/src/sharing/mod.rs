@@ -70,7 +70,7 @@ pub(crate) async fn set_public_data(
 /// Returns the name of the cluster, and whether the rules have changed.
 async fn change(session: &Session, expect: &ExpectArgs, change: Change) -> Result<(String, bool), CliError> {
     let survey = find_leader(session, expect.expect_cluster.as_deref()).await?;
-    session.preview([match &change {
+    session.describe_effects([match &change {
         Change::SetQuota(quota) => {
             format!("{} has a quota of {}", quota.resource, bytes_text(quota.limit_bytes))
         }
@@ -79,7 +79,7 @@ async fn change(session: &Session, expect: &ExpectArgs, change: Change) -> Resul
             "anyone can read what `s3 list` shows as public or blocked".to_owned()
         }
         Change::AllowPublicData(false) => "all reads without a signature are refused".to_owned(),
-    }])?;
+    }]);
     let request = v1::ChangeSharingRequest { change: Some(change) };
     let done =
         session.call(CallPlan::write(leader_target(&survey)), &request, rpc::change_sharing).await?.message;

@@ -104,10 +104,8 @@ async fn change(
     if lifetime.is_some() {
         require_second_version(&survey, "--valid-for")?;
     }
-    if session.is_dry_run() {
-        let expiry = lifetime.map(|lifetime| format!("the new secrets expire after {lifetime}"));
-        session.preview(effects(session, &name, &change).await?.into_iter().chain(expiry))?;
-    }
+    let expiry = lifetime.map(|lifetime| format!("the new secrets expire after {lifetime}"));
+    session.describe_effects(effects(&name, &change).into_iter().chain(expiry));
     session.set_unknown_outcome_hint(format!(
         "{{cli}} user show {name}   # if new secrets were lost, use `user rotate`"
     ));
@@ -151,7 +149,7 @@ fn require_second_version(survey: &Survey, what: &str) -> Result<(), CliError> {
 }
 
 /// `plaintext` names a new secret that the cluster does not encrypt.
-fn warn_if_unprotected(session: &Session, authenticates: bool, plaintext: Option<&str>) {
+pub(crate) fn warn_if_unprotected(session: &Session, authenticates: bool, plaintext: Option<&str>) {
     if !authenticates {
         let text = "the nodes have no TLS, so they identify no client and enforce no grant";
         session.warn(Warning::new(Code::UsersUnprotected, text));
@@ -163,17 +161,7 @@ fn warn_if_unprotected(session: &Session, authenticates: bool, plaintext: Option
     }
 }
 
-async fn effects(session: &Session, name: &str, change: &Change) -> Result<Vec<String>, CliError> {
-    let is_new = matches!(change, Change::Add(_));
-    match show(session, name).await {
-        Ok(_) if is_new => {
-            return Err(
-                CliError::new(Code::UserExists, format!("the user {name} already exists")).fill("NAME", name)
-            );
-        }
-        Err(error) if !is_new || error.code() != Code::UnknownUser => return Err(error),
-        _ => {}
-    }
+fn effects(name: &str, change: &Change) -> Vec<String> {
     let each = |verb, privileges: &[String]| {
         Vec::from_iter(privileges.iter().map(|it| format!("{name} {verb} {it}")))
     };
@@ -183,7 +171,8 @@ async fn effects(session: &Session, name: &str, change: &Change) -> Result<Vec<S
             limit => format!("{name} has a limit of {limit} {what} on each node"),
         })
     };
-    Ok(match change {
+    match change {
+        Change::Set(_) => vec![format!("the user {name} is set")],
         Change::Add(add) => {
             [vec![format!("the user {name} is added")], each("gets", &add.privileges)].concat()
         }
@@ -201,7 +190,7 @@ async fn effects(session: &Session, name: &str, change: &Change) -> Result<Vec<S
                 .into_iter()
                 .chain(limit("requests per second", new.max_requests_per_second)),
         ),
-    })
+    }
 }
 
 pub(crate) fn warn_of_unconfirmed(session: &Session, members: &[String]) {

@@ -168,6 +168,11 @@ impl std::str::FromStr for DomainName {
 }
 
 impl Config {
+    /// Whether public data is allowed until an operator decides.
+    pub fn is_public_by_default(&self) -> bool {
+        self.dev_dir.is_some()
+    }
+
     pub fn new(settings: &ServerSettings, testing: TestingSettings) -> Result<Self, ConfigError> {
         let listen = settings.parse_as(SettingName::Listen, listen_address)?;
         let advertise = match settings.get(SettingName::Advertise) {

@@ -197,21 +197,27 @@ impl Hosting {
     }
 
     /// Starts draining, and hands over the leadership of all groups in parallel. Returns the result for each group that
-    /// this node led. A data group with a single voter is skipped, because only the balancer can give it a successor.
+    /// this node led.
     pub(crate) async fn drain(&self) -> Vec<(GroupHandle, Result<FullNodeId, LeaderTransferError>)> {
         self.set_obstacle(LeadershipObstacle::Draining, true);
         let transfer = |replica: Arc<HostedReplica>| async move {
             let (group, is_control) = (replica.handle(), replica.id.is_none());
-            let is_alone = group.status().membership.voters.iter().all(|voters| voters.len() == 1);
-            if !group.is_leader() || (is_alone && !is_control) {
-                return None;
-            }
             let result = group.transfer_leadership().await;
             // The balancer may have moved the leadership meanwhile.
             let has_moved = matches!(result, Err(LeaderTransferError::Group(GroupError::NotLeader { .. })));
             (is_control || !has_moved).then(|| (group.clone(), result))
         };
-        join_all(self.replicas().into_iter().map(transfer)).await.into_iter().flatten().collect()
+        join_all(self.groups_to_hand_over().into_iter().map(transfer)).await.into_iter().flatten().collect()
+    }
+
+    /// The groups that this node leads. A data group with a single voter is omitted, because only the balancer can give
+    /// it a successor.
+    pub(crate) fn groups_to_hand_over(&self) -> Vec<Arc<HostedReplica>> {
+        let must_hand_over = |replica: &Arc<HostedReplica>| {
+            let is_alone = replica.handle().status().membership.voters.iter().all(|voters| voters.len() == 1);
+            replica.handle().is_leader() && (replica.id.is_none() || !is_alone)
+        };
+        self.replicas().into_iter().filter(must_hand_over).collect()
     }
 
     /// Stops all running groups and persists their stores.

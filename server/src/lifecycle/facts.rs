@@ -11,11 +11,12 @@ use elastickv_keyring::KeyStatus;
 use elastickv_lifecycle::UsedKek;
 use elastickv_proto::v1;
 use elastickv_proto::v1::kek_probe_result::Outcome;
-use elastickv_types::{Commitment, KeyId, LogIndex, Purpose, WrappedKey};
+use elastickv_types::{ClusterId, Commitment, KeyId, LogIndex, Purpose, WrappedKey};
 
 use super::replicas::ReplicaFacts;
 use crate::build;
 use crate::convert::{self, encryption};
+use crate::identity::ClusterIdentity;
 use crate::keys::KeyManager;
 use crate::node::Node;
 
@@ -23,20 +24,31 @@ use crate::node::Node;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn capability(node: &Node, probe: Option<v1::KekProbe>) -> v1::CapabilityResponse {
+    capability_in(node, node.identity.cluster(), probe).await
+}
+
+/// What the node would answer as a member of `cluster`.
+pub(crate) async fn capability_in(
+    node: &Node,
+    cluster: Option<ClusterIdentity>,
+    probe: Option<v1::KekProbe>,
+) -> v1::CapabilityResponse {
     let probe = match &probe {
         None => None,
-        Some(probe) => Some(run_probe(node, probe).await),
+        Some(probe) => Some(run_probe(node, cluster.as_ref().map(|it| it.id), probe).await),
     };
+    let (cluster_id, cluster_name) = convert::cluster(cluster);
     v1::CapabilityResponse {
-        facts: Some(member_facts(node)),
+        facts: Some(v1::MemberFacts { cluster_id, cluster_name, ..member_facts(node) }),
         probe: probe.map(|(outcome, error)| v1::KekProbeResult { outcome: outcome.into(), error }),
         load_token: node.keys.as_ref().map_or(0, |keys| keys.store.load_token().get()),
     }
 }
 
-async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, String) {
+async fn run_probe(node: &Node, cluster: Option<ClusterId>, probe: &v1::KekProbe) -> (Outcome, String) {
     let Some(keys) = &node.keys else { return (Outcome::NoKek, String::new()) };
-    let Some((context, wrapped, commitment)) = decode_probe(node, probe) else {
+    let Some((context, wrapped, commitment)) = cluster.and_then(|cluster| decode_probe(cluster, probe))
+    else {
         return (Outcome::Mismatch, "cannot decode the KEK probe".to_owned());
     };
     match keys.keks().unwrap(context, &wrapped, commitment, PROBE_TIMEOUT).await {
@@ -48,8 +60,7 @@ async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, String) {
     }
 }
 
-fn decode_probe(node: &Node, probe: &v1::KekProbe) -> Option<(WrapContext, WrappedKey, Commitment)> {
-    let cluster = node.identity.cluster_id()?;
+fn decode_probe(cluster: ClusterId, probe: &v1::KekProbe) -> Option<(WrapContext, WrappedKey, Commitment)> {
     let purpose = encryption::purpose_from_wire(probe.purpose)?;
     let context = WrapContext { cluster, key: KeyId::from_u32(probe.key_id)?, purpose };
     Some((context, WrappedKey::new(probe.wrapped.clone())?, Commitment::from_slice(&probe.commitment)?))

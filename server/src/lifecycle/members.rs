@@ -22,7 +22,12 @@ impl ClusterMembers for Node {
         request: &'a CapabilityRequest,
     ) -> BoxFuture<'a, Result<MemberCapabilities, NoAnswer>> {
         Box::pin(async move {
-            let response = capability(self, member, request.probe.as_ref().map(probe_to_wire)).await;
+            let probe = request.probe.as_ref().map(probe_to_wire);
+            let response = if request.precedes_invitation {
+                self.peers.check_invitation(member, self.identity.cluster(), probe).await
+            } else {
+                capability(self, member, probe).await
+            };
             let response = response.map_err(|error| NoAnswer(error.to_string()))?;
             encryption::facts_from_wire(response)
                 .ok_or_else(|| NoAnswer("cannot decode its response".to_owned()))

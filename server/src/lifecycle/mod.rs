@@ -20,7 +20,7 @@ use elastickv_lifecycle::{ClusterGroups, Operations, OperationsParts};
 use crate::error_response::ErrorResponse;
 use crate::node::Node;
 
-pub(crate) use facts::{capability, key_wraps, member_facts};
+pub(crate) use facts::{capability, capability_in, key_wraps, member_facts};
 pub(crate) use replicas::{count_rows, last_row_count, rewrite_part};
 pub(crate) use revocation::lock_when_revoked;
 pub use sidecars::{file_key, sidecar_state};

@@ -1,5 +1,6 @@
 //! The access class of each RPC. An RPC that is not in the table is rejected.
 
+use elastickv_proto::PREVIEW_PREFIX;
 use elastickv_store::Role;
 
 /// The cluster id that the caller expects.
@@ -93,7 +94,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     (
         "elastickv.v1.Peer",
         AccessClass::Peer,
-        "Identify Invite Append Vote PreVote TakeLeadership OfferSnapshot SendSnapshot \
+        "Identify Invite CheckInvitation Append Vote PreVote TakeLeadership OfferSnapshot SendSnapshot \
          InstallSnapshot Capability KeyWraps RegisterWriters CopyEntries Call",
     ),
     ("EncryptionAdmin", AccessClass::State, "GetCapability"),
@@ -131,6 +132,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("elastickv.v1.Sharing", AccessClass::State, "ListQuotas"),
     ("elastickv.v1.Sharing", AccessClass::Admin, "ChangeSharing ResolveResource"),
     ("elastickv.v1.Audit", AccessClass::Admin, "ListJournal VerifyJournal GetJournalStatus ConfigureJournal"),
+    ("elastickv.v1.Settings", AccessClass::Admin, "GetSettings GetBackupSettings PreviewChanges"),
     ("grpc.health.v1.Health", AccessClass::Open, "Check Watch List"),
     ("grpc.reflection.v1.ServerReflection", AccessClass::Open, "ServerReflectionInfo"),
     ("grpc.reflection.v1alpha.ServerReflection", AccessClass::Open, "ServerReflectionInfo"),
@@ -158,6 +160,37 @@ const JOURNALED: &[(&str, &str)] = &[
     ("elastickv.v1.Certificates", "InstallCertificate"),
 ];
 
+/// These RPCs have a preview (ADR 123). Their handlers must stop before the first effect if `Caller::is_preview` is set.
+const PREVIEWED: &[(&str, &str)] = &[
+    ("elastickv.v1.Txn", "Commit DeleteRange"),
+    ("elastickv.v1.Sqs", "PurgeQueue StartRedrive CancelRedrive"),
+    ("elastickv.v1.Ranges", "ConfigurePlacement SplitRanges MergeRanges MoveRange"),
+    ("RaftAdmin", "AddLearner PromoteLearner RemoveServer TransferLeadership"),
+    ("elastickv.v1.Cluster", "Snapshot Drain Undrain SetLogLevel RaiseVersion AcceptClocks DeleteLostRows"),
+    (
+        "EncryptionAdmin",
+        "BootstrapEncryption RotateDEK RegisterEncryptionWriter EnableStorageEnvelope EnableRaftEnvelope",
+    ),
+    ("elastickv.v1.Encryption", "Rewrap Retire"),
+    ("elastickv.v1.KeyUpkeep", "SetPolicy SetGoal ChangeGoal"),
+    ("elastickv.v1.Jobs", "StartRewrite Change"),
+    ("elastickv.v1.Backup", "CreateBackup ScheduleBackups DeleteBackup CancelRestore"),
+    ("elastickv.v1.Users", "ChangeUser ChangeIssuer"),
+    ("elastickv.v1.Sharing", "ChangeSharing"),
+    ("elastickv.v1.Audit", "ConfigureJournal"),
+    ("elastickv.v1.Certificates", "InstallCertificate"),
+];
+
+fn lists(table: &[(&str, &str)], path: &str) -> bool {
+    let (service, rpc) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
+    table.iter().any(|(name, rpcs)| *name == service && rpcs.split(' ').any(|name| name == rpc))
+}
+
+/// If a path is that of a preview, returns the path of the real call.
+pub fn previewed_path(path: &str) -> Option<&str> {
+    path.strip_prefix(PREVIEW_PREFIX).filter(|real| real.starts_with('/') && lists(PREVIEWED, real))
+}
+
 /// What the journal has of the accepted calls of an RPC. It summarizes the refusals of all RPCs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Recording {
@@ -167,8 +200,7 @@ pub enum Recording {
 }
 
 pub fn recording_of(path: &str, class: AccessClass) -> Recording {
-    let (service, rpc) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
-    if JOURNALED.iter().any(|(name, rpcs)| *name == service && rpcs.split(' ').any(|name| name == rpc)) {
+    if lists(JOURNALED, path) {
         Recording::Journaled
     } else if class.is_privileged() {
         Recording::Summarized
@@ -214,6 +246,17 @@ pub mod tests {
             assert!(class_of(&path).is_some(), "{path}");
         }
         assert_eq!(class_of("/RawKV/Other"), None);
+    }
+
+    #[test]
+    fn only_a_listed_rpc_has_a_preview() {
+        assert_eq!(previewed_path("/preview/RaftAdmin/AddLearner"), Some("/RaftAdmin/AddLearner"));
+        for path in ["/RaftAdmin/AddLearner", "/preview/RaftAdmin/AddVoter", "/previewRaftAdmin/AddLearner"] {
+            assert_eq!(previewed_path(path), None, "{path}");
+        }
+        assert_eq!(class_of("/preview/RaftAdmin/AddVoter"), None);
+        let existing = all_rpcs().into_iter().filter(|(path, _)| lists(PREVIEWED, path));
+        assert_eq!(existing.count(), PREVIEWED.iter().flat_map(|(_, rpcs)| rpcs.split(' ')).count());
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub fn log_if_denied(authorizer: &Authorizer, caller: &Caller, response: &Respon
 }
 
 fn is_destructive(caller: &Caller) -> bool {
-    DESTRUCTIVE_RPCS.contains(&caller.path.as_str())
+    DESTRUCTIVE_RPCS.contains(&caller.path.as_str()) && !caller.is_preview
 }
 
 /// Whether a result shows that its call had no effect.
@@ -117,6 +117,10 @@ impl PendingAudit {
 
     fn write(&mut self, result: &str) {
         let Some(caller) = self.caller.take() else { return };
+        if caller.is_preview {
+            // Even without a subject, a preview must not look like a change.
+            caller.set_subject("this call");
+        }
         let entry = caller.entry.lock().take();
         match (entry, &self.store) {
             (Some(entry), _) => entry.finish(result),

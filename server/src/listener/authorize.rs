@@ -165,6 +165,15 @@ impl Authorizer {
     }
 
     pub fn authorize(&self, call: &AuthorizationRequest<'_>) -> Result<Identity, ErrorResponse> {
+        self.authorize_among(&self.users, call)
+    }
+
+    /// Like [`Self::authorize`], as if the cluster had these users.
+    pub fn authorize_among(
+        &self,
+        users: &Users,
+        call: &AuthorizationRequest<'_>,
+    ) -> Result<Identity, ErrorResponse> {
         let Some(authentication) = &self.authentication else { return Ok(Identity::Anonymous) };
         if call.class == AccessClass::Open {
             return Ok(Identity::Anonymous);
@@ -172,11 +181,11 @@ impl Authorizer {
         let certificate = call.connection.and_then(|info| info.certificate.as_deref());
         let token = call.headers.get(header::AUTHORIZATION).map(|value| value.to_str().ok().and_then(bearer));
         let token = token.map(|token| token.ok_or_else(unknown_token)).transpose()?;
-        let actor = match authentication.identify(&self.users, certificate, token, self.clock.unix_ms()) {
+        let actor = match authentication.identify(users, certificate, token, self.clock.unix_ms()) {
             // The caller may be a user. `Unauthenticated` would make it give up, instead of calling another node.
             Err(error)
                 if matches!(error.why, "UnknownToken" | "UnknownCertificate" | UNKNOWN_ISSUER)
-                    && !self.users.is_loaded() =>
+                    && !users.is_loaded() =>
             {
                 return Err(ErrorResponse::not_ready(
                     USERS_NOT_LOADED,

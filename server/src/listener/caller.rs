@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use elastickv_fsm::ActorName;
+use elastickv_proto::UNCHECKED_HEADER;
 use elastickv_store::{
     Action, CallEffect, CallRecord, Identity, OpenEntry, Requester, Resource, ResourceKind, Store,
     StoreError, Subject,
 };
 use http::{HeaderMap, HeaderName};
 use parking_lot::Mutex;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::connection::ConnectionInfo;
 use crate::error_response::ErrorResponse;
@@ -19,6 +20,10 @@ use crate::testing;
 const REASON_HEADER: &str = "x-reason-bin";
 /// The maximum length of the reason that a caller gives. The history of encryption operations has the same limit.
 const MAX_REASON_BYTES: usize = 512;
+
+/// Marks a request whose path had the prefix of previews.
+#[derive(Clone, Copy, Debug)]
+pub struct PreviewMark;
 
 /// The caller and the metadata of an authorized call.
 #[derive(Default, Debug)]
@@ -29,6 +34,8 @@ pub struct Caller {
     pub request_id: String,
     /// Only tests can set this. See [`Requester::is_internal`].
     pub is_internal: bool,
+    /// The handler makes its checks, and then ends with [`previewed`].
+    pub is_preview: bool,
     /// The reason given by the caller, or empty.
     pub reason: String,
     /// See [`Self::set_subject`].
@@ -45,6 +52,7 @@ impl Caller {
             path: request.uri().path().to_owned(),
             request_id,
             is_internal: testing::is_internal(request.headers()),
+            is_preview: request.extensions().get::<PreviewMark>().is_some(),
             reason: reason(request.headers()).unwrap_or_default(),
             subject: OnceLock::new(),
             entry: Mutex::default(),
@@ -53,10 +61,12 @@ impl Caller {
 
     /// Tells the audit log and the journal what the call is about. Without [`Self::announce`], it is only summarized.
     pub fn set_subject(&self, subject: impl Into<Subject>) {
-        self.subject.get_or_init(|| subject.into());
+        let prefix = if self.is_preview { "dry run of " } else { "" };
+        self.subject.get_or_init(|| subject.into().with_prefix(prefix));
     }
 
     /// Sets the subject, and waits until the call has its entry in the journal. Only then may the call take effect.
+    /// A preview gets no entry.
     pub(crate) async fn announce(
         &self,
         store: &Store,
@@ -64,9 +74,12 @@ impl Caller {
         subject: impl Into<Subject>,
     ) -> Result<(), ErrorResponse> {
         self.set_subject(subject);
-        let entry = store.journal().begin(self.record(), self.actor.rank(), effect).await;
-        *self.entry.lock() =
-            entry.map_err(|error| ErrorResponse::store(store.groups().control().handle(), error))?;
+        let refusal = |error| ErrorResponse::store(store.groups().control().handle(), error);
+        if self.is_preview {
+            return store.journal().check(self.actor.rank(), effect).await.map_err(refusal);
+        }
+        let entry = store.journal().begin(self.record(), self.actor.rank(), effect).await.map_err(refusal)?;
+        *self.entry.lock() = entry;
         Ok(())
     }
 
@@ -100,6 +113,15 @@ impl Caller {
             (actor, _) => actor.to_string(),
         })
     }
+}
+
+/// The response to a preview that has passed its checks. `unchecked` says what only the real call can show.
+pub fn previewed<T: Default>(unchecked: &[&'static str]) -> tonic::Response<T> {
+    let mut response = tonic::Response::new(T::default());
+    for text in unchecked {
+        response.metadata_mut().append(UNCHECKED_HEADER, MetadataValue::from_static(text));
+    }
+    response
 }
 
 fn reason(headers: &HeaderMap) -> Option<String> {

@@ -27,7 +27,7 @@ pub use authorize::{
 };
 pub use bounded_body::{charge_responses, is_refused_response};
 pub use call_memory::CallMemory;
-pub use caller::Caller;
+pub use caller::{Caller, PreviewMark, previewed};
 pub use connection::{ClientStream, ConnectionInfo};
 pub use connection_limit::ConnectionLimit;
 pub(crate) use reload::reload_changed_files;

@@ -109,9 +109,7 @@ impl Logs {
 
     /// Changes the log level for `duration`, or until the process ends. An empty level restores the configured level.
     pub fn set(self: &Arc<Self>, level: &str, duration: Option<Duration>) -> Result<(), LevelError> {
-        if let Some(duration) = duration.filter(|duration| *duration > MAX_DURATION) {
-            return Err(LevelError::TooLong(duration));
-        }
+        self.check(level, duration)?;
         let level = Some(level).filter(|level| !level.is_empty());
         let duration = duration.filter(|_| level.is_some());
         let until_ms = duration.map_or(0, |duration| self.clock.unix_ms().saturating_add(millis(duration)));
@@ -124,6 +122,15 @@ impl Logs {
             });
         }
         Ok(())
+    }
+
+    /// The checks of [`Self::set`].
+    pub fn check(&self, level: &str, duration: Option<Duration>) -> Result<(), LevelError> {
+        match duration.filter(|duration| *duration > MAX_DURATION) {
+            Some(duration) => Err(LevelError::TooLong(duration)),
+            None if level.is_empty() => Ok(()),
+            None => directives(&self.configured, level).map(drop),
+        }
     }
 
     fn replace(&self, state: &mut LevelState, level: Option<&str>, until_ms: u64) -> Result<u64, LevelError> {

@@ -134,6 +134,28 @@ impl Peers {
         self.wait_for_response(to, REQUEST_TIMEOUT, self.client(to)?.invite(request)).await.map(|_| ())
     }
 
+    /// Asks a node whether it would accept an invitation, and what it would then answer to [`Self::capability`].
+    pub(crate) async fn check_invitation(
+        &self,
+        to: &Member,
+        cluster: Option<ClusterIdentity>,
+        probe: Option<v1::KekProbe>,
+    ) -> Result<v1::CapabilityResponse, PeerError> {
+        let v1::Envelope { cluster_id, from_node, to_node, to_store, cluster_secret, .. } =
+            self.envelope(GroupId::CONTROL, to);
+        let invitation = v1::InviteRequest {
+            cluster_id,
+            cluster_name: cluster.map(|cluster| cluster.name.to_string()).unwrap_or_default(),
+            from_node,
+            to_node,
+            to_store,
+            cluster_secret,
+            ..v1::InviteRequest::default()
+        };
+        let request = v1::CheckInvitationRequest { invitation: Some(invitation), probe };
+        self.wait_for_response(to, CAPABILITY_TIMEOUT, self.client(to)?.check_invitation(request)).await
+    }
+
     /// Asks a member for the information that the preflight checks of encryption operations need.
     pub(crate) async fn capability(
         &self,

@@ -34,7 +34,7 @@ impl AwsServer {
         let sqs = SqsSettings { uses_tls, measurements: node.metrics.queues.clone() };
         let s3 = S3Settings {
             domain: node.config.s3_domain.clone(),
-            is_public_by_default: node.config.dev_dir.is_some(),
+            is_public_by_default: node.config.is_public_by_default(),
             uses_tls,
             gc_retention: node.config.gc_retention,
             statistics: node.metrics.buckets.clone(),

@@ -10,7 +10,7 @@ use elastickv_proto::v1::journal_entry::{Intent, Kind, Outcome, Summary};
 use elastickv_proto::v1::{self, journal_status};
 use elastickv_store::{
     CallEffect, CallRecord, Direction, JournalChange, JournalEntry, JournalFilter, JournalQuery, Link,
-    Record, RecordKind, SharingChange, Subject, Verification,
+    Record, RecordKind, SharingChange, SharingRules, Subject, Verification,
 };
 use elastickv_sys::periodic;
 use elastickv_types::{ClusterId, ErrorReason, Timestamp};
@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 use super::RpcResult;
 use crate::error_response::ErrorResponse;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 use crate::node::Node;
 
 const LARGEST_USERS: usize = 5;
@@ -95,6 +95,39 @@ async fn record_access_file(node: Arc<Node>) {
     }
 }
 
+impl Node {
+    pub(super) fn own_journal(&self) -> Result<ClusterId, ErrorResponse> {
+        let store = &self.store;
+        if !store.access().requires_authentication() {
+            let text = "this node identifies no client, so it keeps no journal";
+            return Err(ErrorResponse::precondition(ErrorReason::NoJournal, text));
+        }
+        self.identity.cluster_id().filter(|_| store.journal().is_enabled()).ok_or_else(|| {
+            ErrorResponse::precondition(
+                ErrorReason::ClusterVersionUnsupported,
+                "the journal needs cluster version 2",
+            )
+        })
+    }
+
+    /// An invalid change can have any size, so it must not become an entry.
+    pub(super) fn parse_journal_change(
+        &self,
+        v1::ConfigureJournalRequest { keep_ms, max_bytes, mark, unmark }: v1::ConfigureJournalRequest,
+    ) -> Result<JournalChange, ErrorResponse> {
+        self.own_journal()?;
+        let change = JournalChange { keep: keep_ms.map(Duration::from_millis), max_bytes, mark, unmark };
+        let mut settings = self.store.users().rules().journal.clone().unwrap_or_default();
+        settings.apply(&change).map_err(|text| ErrorResponse::bad_request(ErrorReason::BadPolicy, text))?;
+        Ok(change)
+    }
+}
+
+pub(super) fn settings_message(rules: &SharingRules) -> v1::JournalSettings {
+    let settings = rules.journal.clone().unwrap_or_default();
+    v1::JournalSettings { keep_ms: settings.keep_ms, max_bytes: settings.max_bytes, marks: settings.marks() }
+}
+
 impl AuditService {
     pub fn start(node: &Arc<Node>) -> Self {
         if node.store.access().requires_authentication() {
@@ -103,23 +136,9 @@ impl AuditService {
         Self { node: node.clone() }
     }
 
-    fn own_journal(&self) -> Result<ClusterId, ErrorResponse> {
-        let store = &self.node.store;
-        if !store.access().requires_authentication() {
-            let text = "this node identifies no client, so it keeps no journal";
-            return Err(ErrorResponse::precondition(ErrorReason::NoJournal, text));
-        }
-        self.node.identity.cluster_id().filter(|_| store.journal().is_enabled()).ok_or_else(|| {
-            ErrorResponse::precondition(
-                ErrorReason::ClusterVersionUnsupported,
-                "the journal needs cluster version 2",
-            )
-        })
-    }
-
     /// An empty id means this cluster.
     async fn journal(&self, id: &str) -> Result<ClusterId, Status> {
-        let own = self.own_journal()?;
+        let own = self.node.own_journal()?;
         if id.is_empty() {
             return Ok(own);
         }
@@ -132,12 +151,7 @@ impl AuditService {
 
     async fn settings(&self) -> Result<Option<v1::JournalSettings>, Status> {
         let rules = self.node.store.users().load_rules().await.map_err(|error| self.node.refusal(error))?;
-        let settings = rules.journal.clone().unwrap_or_default();
-        Ok(Some(v1::JournalSettings {
-            keep_ms: settings.keep_ms,
-            max_bytes: settings.max_bytes,
-            marks: settings.marks(),
-        }))
+        Ok(Some(settings_message(&rules)))
     }
 }
 
@@ -207,7 +221,7 @@ impl Audit for AuditService {
         &self,
         _: Request<v1::GetJournalStatusRequest>,
     ) -> RpcResult<v1::JournalStatus> {
-        let own = self.own_journal()?;
+        let own = self.node.own_journal()?;
         let rows = self.node.store.journal().rows();
         let statuses = rows.statuses().await.map_err(|error| self.node.refusal(error))?;
         let journals = statuses.into_iter().map(|status| journal_status::Journal {
@@ -232,13 +246,8 @@ impl Audit for AuditService {
         &self,
         request: Request<v1::ConfigureJournalRequest>,
     ) -> RpcResult<v1::ConfigureJournalResponse> {
-        let (caller, v1::ConfigureJournalRequest { keep_ms, max_bytes, mark, unmark }) =
-            Caller::with_message(request);
-        self.own_journal()?;
-        let change = JournalChange { keep: keep_ms.map(Duration::from_millis), max_bytes, mark, unmark };
-        // An invalid change can have any size, so it must not become an entry.
-        let mut settings = self.node.store.users().rules().journal.clone().unwrap_or_default();
-        settings.apply(&change).map_err(|text| ErrorResponse::bad_request(ErrorReason::BadPolicy, text))?;
+        let (caller, request) = Caller::with_message(request);
+        let change = self.node.parse_journal_change(request)?;
         let mut subject = Subject::default();
         if let Some(keep) = change.keep {
             subject = subject.and(format!("keep {}", humantime::format_duration(keep)));
@@ -252,7 +261,16 @@ impl Audit for AuditService {
             }
         }
         caller.announce(&self.node.store, CallEffect::Changes, subject).await?;
-        let done = self.node.change_rules(&SharingChange::Journal(change)).await?;
+        let change = SharingChange::Journal(change);
+        if caller.is_preview {
+            self.node
+                .draft_of_users()
+                .await?
+                .change_rules(&change)
+                .map_err(|error| self.node.rules_refusal(error))?;
+            return Ok(previewed(&[]));
+        }
+        let done = self.node.change_rules(&change).await?;
         Ok(Response::new(v1::ConfigureJournalResponse {
             settings: self.settings().await?,
             changed: done.has_changed,

@@ -21,13 +21,15 @@ use tonic::{Request, Response, Status};
 
 use super::{RpcResult, wire};
 use crate::error_response::ErrorResponse;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 use crate::node::Node;
 use crate::row_formats::ProtocolRows;
 
 pub(super) const REDIS_DATABASES: u8 = 16;
 const MAX_RECOVERED_KEYS: usize = 2;
 const MAX_DIRECTORY_BYTES: usize = 1024;
+pub(super) const UNCHECKED_TARGET: &str =
+    "whether all nodes may write to the target, and see the same objects there";
 
 pub fn start(node: &Arc<Node>) -> Arc<Backups> {
     let keys = node.keys.clone();
@@ -95,7 +97,7 @@ pub(super) fn refusal(error: BackupError) -> ErrorResponse {
     error.into()
 }
 
-fn job_id(raw: &[u8]) -> Result<JobId, ErrorResponse> {
+pub(super) fn job_id(raw: &[u8]) -> Result<JobId, ErrorResponse> {
     raw.try_into().map_err(|_| ErrorResponse::malformed("the id of a job has 16 bytes"))
 }
 
@@ -171,13 +173,56 @@ pub(super) fn known_backup(state: &BackupState, backup: &KnownBackup) -> v1::Kno
     }
 }
 
-fn restored(outcome: RestoreOutcome, effects: Vec<String>) -> v1::Restored {
+pub(super) fn schedule_message(schedule: &Schedule) -> v1::BackupSchedule {
+    v1::BackupSchedule {
+        url: schedule.target.clone(),
+        every_ms: millis(schedule.every),
+        full_every_ms: millis(schedule.full_every),
+        keep_ms: millis(schedule.keep),
+        max_hold_ms: millis(schedule.max_hold),
+        verify_rate: schedule.verify_rate.get(),
+    }
+}
+
+/// Also returns whether the cluster needs no backups. `None` leaves that as it is.
+pub(super) fn parse_schedule(
+    node: &Node,
+    request: v1::ScheduleBackupsRequest,
+) -> Result<(Option<Schedule>, Option<bool>), ErrorResponse> {
+    let Some(schedule) = request.schedule else {
+        if request.not_needed && !node.store.groups().has_version(ClusterVersion::SECOND) {
+            let text = "the cluster needs version 2 to record that it needs no backups";
+            return Err(ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, text));
+        }
+        return Ok((None, (request.not_needed || request.needed).then_some(request.not_needed)));
+    };
+    let schedule = Schedule {
+        target: checked_url(&schedule.url)?,
+        every: Duration::from_millis(schedule.every_ms),
+        full_every: Duration::from_millis(schedule.full_every_ms),
+        keep: Duration::from_millis(schedule.keep_ms),
+        max_hold: Duration::from_millis(schedule.max_hold_ms),
+        verify_rate: NonZeroU64::new(schedule.verify_rate).unwrap_or(Schedule::DEFAULT_VERIFY_RATE),
+    };
+    Ok((Some(schedule), None))
+}
+
+/// Returns what it could not check.
+pub(super) async fn check_schedule(
+    backups: &Backups,
+    schedule: Option<&Schedule>,
+) -> Result<&'static [&'static str], ErrorResponse> {
+    let Some(schedule) = schedule else { return Ok(&[]) };
+    Ok(if backups.check_schedule(schedule).await? { &[UNCHECKED_TARGET] } else { &[] })
+}
+
+fn restored(outcome: RestoreOutcome, effects: Vec<String>, of_other_cluster: bool) -> v1::Restored {
     let RestoreOutcome { backup_id, at, commit_ts, bytes, groups, changes } = outcome;
     let commit_ts = commit_ts.map_or(0, Timestamp::get);
     let changes = changes.map(|KeyChanges { added, changed, deleted, unchanged, kept_private, rows }| {
         v1::KeyChanges { added, changed, deleted, unchanged, kept_private, rows }
     });
-    v1::Restored { backup_id, at: at.get(), commit_ts, bytes, groups, changes, effects }
+    v1::Restored { backup_id, at: at.get(), commit_ts, bytes, groups, changes, effects, of_other_cluster }
 }
 
 fn object_request((number, request): (u64, elastickv_repository::StorageRequest)) -> v1::ObjectRequest {
@@ -209,18 +254,10 @@ impl BackupService {
     fn known_backups(&self) -> Result<v1::KnownBackups, ErrorResponse> {
         let state = BackupState::of(&self.node.store).map_err(refusal)?;
         let now = self.node.store.groups().control().clock().wall_time();
-        let schedule = |schedule: &Schedule| v1::BackupSchedule {
-            url: schedule.target.clone(),
-            every_ms: millis(schedule.every),
-            full_every_ms: millis(schedule.full_every),
-            keep_ms: millis(schedule.keep),
-            max_hold_ms: millis(schedule.max_hold),
-            verify_rate: schedule.verify_rate.get(),
-        };
         let unfinished = state.unfinished().iter().filter(|backup| !state.is_growing(&backup.id));
         Ok(v1::KnownBackups {
-            schedule: state.schedule.as_ref().map(schedule),
-            stopped_schedule: state.stopped_schedule.as_ref().map(schedule),
+            schedule: state.schedule.as_ref().map(schedule_message),
+            stopped_schedule: state.stopped_schedule.as_ref().map(schedule_message),
             retention_paused: state.is_retention_paused,
             not_needed: state.declined_at.is_some(),
             recovering: self.backups.is_recovering(),
@@ -246,6 +283,12 @@ impl Backup for BackupService {
             self.require_admin(&caller)?;
         }
         caller.announce(&self.node.store, CallEffect::Repairs, target.to_string()).await?;
+        if caller.is_preview {
+            // The client checks its own directory.
+            let BackupTarget::Shared(url) = &target else { return Ok(previewed(&[])) };
+            self.backups.check_target(url).await.map_err(refusal)?;
+            return Ok(previewed(&[UNCHECKED_TARGET]));
+        }
         self.backups.create(id, target, NonZeroU64::new(request.rate)).map_err(refusal)?;
         Ok(Response::new(v1::StartedJob {}))
     }
@@ -307,7 +350,9 @@ impl Backup for BackupService {
         };
         let outcome = outcome.transpose().map_err(refusal)?.map(|outcome| match outcome {
             JobOutcome::Created(backup) => Outcome::Created(known_backup(&BackupState::default(), &backup)),
-            JobOutcome::Restored(outcome, effects) => Outcome::Restored(restored(outcome, effects)),
+            JobOutcome::Restored(outcome, effects) => {
+                Outcome::Restored(restored(outcome, effects, self.backups.plans_other_cluster(id)))
+            }
         });
         let requests = requests.into_iter().map(object_request).collect();
         Ok(Response::new(v1::FollowJobResponse {
@@ -327,6 +372,9 @@ impl Backup for BackupService {
     ) -> RpcResult<v1::CancelRestoreResponse> {
         let (caller, _) = self.begin(request).await?;
         caller.announce(&self.node.store, CallEffect::Repairs, "").await?;
+        if caller.is_preview {
+            return Ok(previewed(&[]));
+        }
         let job = self.backups.cancel_restore().await.map_err(refusal)?;
         Ok(Response::new(v1::CancelRestoreResponse {
             job_id: job.map(Bytes::from_owner).unwrap_or_default(),
@@ -338,19 +386,8 @@ impl Backup for BackupService {
         request: Request<v1::ScheduleBackupsRequest>,
     ) -> RpcResult<v1::ScheduleBackupsResponse> {
         let (caller, request) = self.begin(request).await?;
-        let schedule = match request.schedule {
-            Some(schedule) => Some(Schedule {
-                target: checked_url(&schedule.url)?,
-                every: Duration::from_millis(schedule.every_ms),
-                full_every: Duration::from_millis(schedule.full_every_ms),
-                keep: Duration::from_millis(schedule.keep_ms),
-                max_hold: Duration::from_millis(schedule.max_hold_ms),
-                verify_rate: NonZeroU64::new(schedule.verify_rate).unwrap_or(Schedule::DEFAULT_VERIFY_RATE),
-            }),
-            None => None,
-        };
-        let declines = request.not_needed && schedule.is_none();
-        let off = if declines { "off, not needed" } else { "off" };
+        let (schedule, declines) = parse_schedule(&self.node, request)?;
+        let off = if declines == Some(true) { "off, not needed" } else { "off" };
         let describe = |schedule: &Schedule| {
             let [every, keep] = [schedule.every, schedule.keep].map(humantime::format_duration);
             format!("{} every {every}, keep {keep}", schedule.target)
@@ -358,13 +395,12 @@ impl Backup for BackupService {
         // Removing the schedule also ends the restores of a state that cannot be decoded.
         let effect = if schedule.is_some() { CallEffect::Changes } else { CallEffect::Repairs };
         caller.announce(&self.node.store, effect, schedule.as_ref().map_or(off.to_owned(), describe)).await?;
-        if declines && !self.node.store.groups().has_version(ClusterVersion::SECOND) {
-            let text = "the cluster needs version 2 to record that it needs no backups";
-            return Err(ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, text).into());
+        if caller.is_preview {
+            return Ok(previewed(check_schedule(&self.backups, schedule.as_ref()).await?));
         }
         let mut changed = self.backups.set_schedule(schedule).await.map_err(refusal)?;
-        if declines {
-            changed |= self.backups.decline().await.map_err(refusal)?;
+        if let Some(declines) = declines {
+            changed |= self.backups.set_declined(declines).await.map_err(refusal)?;
         }
         Ok(Response::new(v1::ScheduleBackupsResponse { changed, backups: Some(self.known_backups()?) }))
     }
@@ -387,6 +423,14 @@ impl Backup for BackupService {
     ) -> RpcResult<v1::DeleteBackupResponse> {
         let (caller, request) = self.begin(request).await?;
         caller.announce(&self.node.store, CallEffect::Changes, Subject::named("backup", &request.id)).await?;
+        if caller.is_preview {
+            self.backups.check_deletion(&request.id).await.map_err(refusal)?;
+            return Ok(previewed(if request.keep_objects {
+                &[]
+            } else {
+                &["whether the target allows deletions"]
+            }));
+        }
         self.backups.delete(&request.id, request.keep_objects).await.map_err(refusal)?;
         Ok(Response::new(v1::DeleteBackupResponse {}))
     }

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use super::RpcResult;
 use crate::error_response::ErrorResponse;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 use crate::node::Node;
 
 fn refused(cause: impl ToString) -> ErrorResponse {
@@ -51,6 +51,12 @@ impl Certificates for Node {
             .await?;
         let certificates = certificates_of(self)?;
         let now_ms = self.authorizer.clock.unix_ms();
+        if caller.is_preview {
+            let checked =
+                task::blocking(move || certificates.check_installable(request.chain.into_bytes(), now_ms));
+            checked.await.map_err(|error| Status::internal(error.to_string()))?.map_err(refused)?;
+            return Ok(previewed(&[]));
+        }
         let install = move || {
             certificates.install(request.chain.into_bytes(), now_ms).map(|()| certificates.expiries())
         };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_backup::Backups;
-use elastickv_consensus::{GroupHandle, GroupStatus, Lag, Member};
+use elastickv_consensus::{GroupHandle, GroupStatus, Lag, LeaderTransferError, Member};
 use elastickv_fsm::ClusterVersion;
 use elastickv_lifecycle::{Operations, RaiseVersionError};
 use elastickv_proto::v1;
@@ -26,7 +26,7 @@ use crate::convert::{self, index, millis, role};
 use crate::error_response::ErrorResponse;
 use crate::hosting::disk_space::delete_floor;
 use crate::hosting::{LeadershipObstacle, ReplicaProblem};
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 use crate::logging::Logs;
 use crate::lost_rows::LostRowDeletion;
 use crate::metrics;
@@ -309,8 +309,11 @@ impl Cluster for ClusterService {
     }
 
     async fn snapshot(&self, request: Request<v1::SnapshotRequest>) -> RpcResult<v1::SnapshotResponse> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
         let replica = wire::group(&self.node, request.group_id)?;
+        if caller.is_preview {
+            return Ok(previewed(&["whether the disks have room for the snapshots"]));
+        }
         let group = replica.handle();
         let snapshot = match request.purge {
             // A purge frees disk space, so its snapshot may use part of the reserved disk space.
@@ -329,14 +332,28 @@ impl Cluster for ClusterService {
         }))
     }
 
-    async fn drain(&self, _request: Request<v1::DrainRequest>) -> RpcResult<v1::DrainResponse> {
+    async fn drain(&self, request: Request<v1::DrainRequest>) -> RpcResult<v1::DrainResponse> {
+        let (caller, _) = Caller::with_message(request);
+        if caller.is_preview {
+            let mut led = self.node.hosting.groups_to_hand_over().into_iter();
+            return match led.find(|replica| replica.handle().transfer_candidates().is_empty()) {
+                Some(stuck) => {
+                    Err(ErrorResponse::transfer(stuck.handle(), LeaderTransferError::NoCandidate).into())
+                }
+                None => Ok(previewed(&[])),
+            };
+        }
         // Use a separate task, so that a client that disconnects cannot interrupt the drain halfway.
         let drained = elastickv_sys::task::spawn(drain(self.node.clone())).await;
         let drained = drained.map_err(|error| Status::internal(error.to_string()))?;
         Ok(drained.map(Response::new)?)
     }
 
-    async fn undrain(&self, _request: Request<v1::UndrainRequest>) -> RpcResult<v1::UndrainResponse> {
+    async fn undrain(&self, request: Request<v1::UndrainRequest>) -> RpcResult<v1::UndrainResponse> {
+        let (caller, _) = Caller::with_message(request);
+        if caller.is_preview {
+            return Ok(previewed(&[]));
+        }
         let was_draining = self.node.serving_state.set_draining(false);
         self.node.hosting.set_obstacle(LeadershipObstacle::Draining, false);
         Ok(Response::new(v1::UndrainResponse { unchanged: !was_draining }))
@@ -350,8 +367,12 @@ impl Cluster for ClusterService {
         caller.announce(&self.node.store, CallEffect::Repairs, format!("{:.200}", request.level)).await?;
         let before = self.logs.current();
         let duration = Some(Duration::from_millis(request.for_ms)).filter(|duration| !duration.is_zero());
-        let set = self.logs.set(&request.level, duration);
-        set.map_err(|error| ErrorResponse::bad_request(ErrorReason::BadLogLevel, error))?;
+        let refusal = |error| ErrorResponse::bad_request(ErrorReason::BadLogLevel, error);
+        if caller.is_preview {
+            self.logs.check(&request.level, duration).map_err(refusal)?;
+            return Ok(previewed(&[]));
+        }
+        self.logs.set(&request.level, duration).map_err(refusal)?;
         Ok(Response::new(v1::SetLogLevelResponse { before: Some(before), now: Some(self.logs.current()) }))
     }
 
@@ -363,8 +384,8 @@ impl Cluster for ClusterService {
         caller
             .announce(&self.node.store, CallEffect::Repairs, format!("version {}", request.version))
             .await?;
-        let raised = self.operations.raise_version(ClusterVersion(request.version)).await;
-        let changed = raised.map_err(|error| match error {
+        let version = ClusterVersion(request.version);
+        let refusal = |error| match error {
             RaiseVersionError::Propose(error) => ErrorResponse::proposal(self.node.control_group(), error),
             RaiseVersionError::MembershipChanging => {
                 ErrorResponse::new(Code::Aborted, ErrorReason::ChangeInProgress, error)
@@ -372,7 +393,12 @@ impl Cluster for ClusterService {
             RaiseVersionError::Blocked { .. } => {
                 ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, error)
             }
-        })?;
+        };
+        if caller.is_preview {
+            self.operations.check_version(version).await.map_err(refusal)?;
+            return Ok(previewed(&[]));
+        }
+        let changed = self.operations.raise_version(version).await.map_err(refusal)?;
         Ok(Response::new(v1::RaiseVersionResponse { unchanged: !changed }))
     }
 
@@ -384,6 +410,9 @@ impl Cluster for ClusterService {
         caller.announce(&self.node.store, CallEffect::Repairs, format!("group {}", request.group_id)).await?;
         let group = GroupId::from_u64(request.group_id)
             .ok_or_else(|| ErrorResponse::malformed("the group id is zero"))?;
+        if caller.is_preview {
+            return Ok(previewed(&["whether a last search still finds no copy of the rows"]));
+        }
         let control = self.node.store.groups().control().handle();
         let deleted =
             self.lost_rows.run(group).await.map_err(|error| ErrorResponse::store(control, error))?;
@@ -400,9 +429,12 @@ impl Cluster for ClusterService {
         caller
             .announce(&self.node.store, CallEffect::Repairs, format!("a step of {} ms", request.step_ms))
             .await?;
-        let accepted = self.node.hosting.time.accept(request.step_ms).await;
-        let changed =
-            accepted.map_err(|error| ErrorResponse::precondition(ErrorReason::ClockStepRefused, error))?;
+        let refusal = |error| ErrorResponse::precondition(ErrorReason::ClockStepRefused, error);
+        if caller.is_preview {
+            self.node.hosting.time.check_step(request.step_ms).await.map_err(refusal)?;
+            return Ok(previewed(&[]));
+        }
+        let changed = self.node.hosting.time.accept(request.step_ms).await.map_err(refusal)?;
         Ok(Response::new(v1::AcceptClocksResponse { unchanged: !changed }))
     }
 

@@ -18,6 +18,7 @@ use super::{RpcResult, cluster, wire};
 use crate::convert::{encryption, index};
 use crate::error_response::ErrorResponse;
 use crate::lifecycle::{member_facts, sidecar_state};
+use crate::listener::previewed;
 
 /// The maximum number of history records in a response.
 const MAX_RECORDS: usize = 500;
@@ -133,7 +134,10 @@ impl Encryption for OperationRunner {
     async fn rewrap(&self, request: Request<v1::RewrapRequest>) -> RpcResult<v1::RewrapResponse> {
         let (options, _) = OperationOptions::with_message(request);
         let kind = OperationKind::Rewrap;
-        let outcome = self.perform(kind, None, options, SuppliedValues::default(), |_| None).await?;
+        let Some(outcome) = self.perform(kind, None, options, SuppliedValues::default(), |_| None).await?
+        else {
+            return Ok(previewed(&[]));
+        };
         Ok(Response::new(v1::RewrapResponse { operation: Some(outcome.operation) }))
     }
 
@@ -142,7 +146,10 @@ impl Encryption for OperationRunner {
         let unknown = || ErrorResponse::malformed("the request contains no key id");
         let retires = Some(KeyId::from_u32(request.key_id).ok_or_else(unknown)?);
         let supplied = SuppliedValues { retires, ..SuppliedValues::default() };
-        let outcome = self.perform(OperationKind::Retire, None, options, supplied, |_| None).await?;
+        let Some(outcome) = self.perform(OperationKind::Retire, None, options, supplied, |_| None).await?
+        else {
+            return Ok(previewed(&[]));
+        };
         Ok(Response::new(v1::RetireResponse { operation: Some(outcome.operation) }))
     }
 

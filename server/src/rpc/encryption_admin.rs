@@ -20,7 +20,7 @@ use super::wire::local_epoch;
 use crate::build;
 use crate::convert::index;
 use crate::error_response::ErrorResponse;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 use crate::node::Node;
 
 fn node_id(raw: u64) -> Result<FullNodeId, ErrorResponse> {
@@ -133,7 +133,10 @@ impl EncryptionAdmin for OperationRunner {
         // keys.
         let has_keys = supplied.has_keys();
         let reached = |control: &ControlState| control.stage.bootstrap().filter(|_| !has_keys);
-        let outcome = self.perform(OperationKind::Bootstrap, None, options, supplied, reached).await?;
+        let Some(outcome) = self.perform(OperationKind::Bootstrap, None, options, supplied, reached).await?
+        else {
+            return Ok(previewed(&[]));
+        };
         Ok(Response::new(BootstrapEncryptionResponse {
             applied_index: first_index(&outcome),
             was_already_active: was_already_active(&outcome),
@@ -157,7 +160,11 @@ impl EncryptionAdmin for OperationRunner {
             Purpose::Storage => supplied.storage = key,
             Purpose::Raft => supplied.raft = key,
         }
-        let outcome = self.perform(OperationKind::Rotate, Some(purpose), options, supplied, |_| None).await?;
+        let Some(outcome) =
+            self.perform(OperationKind::Rotate, Some(purpose), options, supplied, |_| None).await?
+        else {
+            return Ok(previewed(&[]));
+        };
         Ok(Response::new(RotateDekResponse {
             applied_index: first_index(&outcome),
             operation: Some(outcome.operation),
@@ -182,6 +189,11 @@ impl EncryptionAdmin for OperationRunner {
             let node = node_id(entry.full_node_id)?;
             let given = Some(local_epoch(entry.local_epoch)?).filter(|epoch| *epoch != LocalEpoch::ZERO);
             for key in &keys {
+                if caller.is_preview {
+                    let checked = self.operations.check_registration(&view, node, *key, given).await;
+                    checked.map_err(|error| not_registered(&self.node, error))?;
+                    continue;
+                }
                 let result = self.operations.register_manually(node, *key, given).await;
                 let (epoch, done) = result.map_err(|error| not_registered(&self.node, error))?;
                 last_change = done.at.or(last_change);
@@ -192,6 +204,9 @@ impl EncryptionAdmin for OperationRunner {
                     changed: done.at.is_some(),
                 });
             }
+        }
+        if caller.is_preview {
+            return Ok(previewed(&[]));
         }
         let applied_index = last_change.unwrap_or(view.applied).get();
         Ok(Response::new(RegisterEncryptionWriterResponse { applied_index, registered }))
@@ -221,7 +236,11 @@ impl EncryptionAdmin for OperationRunner {
         let proposer = proposer(request.proposer_node_id, request.proposer_local_epoch)?;
         let supplied = SuppliedValues { proposer, ..SuppliedValues::default() };
         let reached = |control: &ControlState| control.stage.storage();
-        let outcome = self.perform(OperationKind::EnableStorage, None, options, supplied, reached).await?;
+        let Some(outcome) =
+            self.perform(OperationKind::EnableStorage, None, options, supplied, reached).await?
+        else {
+            return Ok(previewed(&[]));
+        };
         Ok(Response::new(EnableStorageEnvelopeResponse {
             applied_index: first_index(&outcome),
             capability_summary: summary(outcome.judgement.as_deref()),
@@ -239,7 +258,10 @@ impl EncryptionAdmin for OperationRunner {
         let proposer = proposer(request.proposer_node_id, request.proposer_local_epoch)?;
         let supplied = SuppliedValues { proposer, ..SuppliedValues::default() };
         let reached = |control: &ControlState| control.stage.raft();
-        let outcome = self.perform(OperationKind::EnableRaft, None, options, supplied, reached).await?;
+        let Some(outcome) = self.perform(OperationKind::EnableRaft, None, options, supplied, reached).await?
+        else {
+            return Ok(previewed(&[]));
+        };
         Ok(Response::new(EnableRaftEnvelopeResponse {
             applied_index: first_index(&outcome),
             capability_summary: summary(outcome.judgement.as_deref()),

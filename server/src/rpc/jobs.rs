@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use elastickv_fsm::JobChange;
+use elastickv_fsm::{CommandOrigin, JobChange, JobCommand, check_job_command};
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_job_request::Change;
 use elastickv_proto::v1::jobs_server::Jobs;
@@ -21,7 +21,7 @@ use super::wire;
 use crate::convert::encryption;
 use crate::error_response::ErrorResponse;
 use crate::lifecycle::count_rows;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 
 /// How often to query the members while a client watches a job.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,19 +36,27 @@ fn change_text(change: &JobChange) -> String {
 }
 
 impl OperationRunner {
-    /// Returns the job, and whether it has changed.
+    /// Returns the job, and whether it has changed. A preview returns `None`.
     async fn change_job(
         &self,
         job: OperationId,
         caller: &Caller,
         reason: String,
         change: JobChange,
-    ) -> Result<(v1::Job, bool), ErrorResponse> {
+    ) -> Result<Option<(v1::Job, bool)>, ErrorResponse> {
         let origin = (caller.for_history(), wire::reason(reason)?);
         caller.announce(&self.node.store, CallEffect::Repairs, change_text(&change)).await?;
+        if caller.is_preview {
+            self.cluster_view().await?;
+            let (actor, reason) = origin;
+            let origin = CommandOrigin { operation: job, actor, reason, at: self.node.wall_time() };
+            let state = self.node.control_group().applied().state;
+            let checked = check_job_command(&state, &JobCommand { origin, change });
+            return checked.map(|()| None).map_err(|rejection| ErrorResponse::rejected(&rejection));
+        }
         let result = self.operations.change_job(job, origin, change).await;
         let changed = result.map_err(|error| self.request_failed(error))?.changed;
-        Ok((self.current_job().await?.ok_or_else(|| unknown(job))?, changed))
+        Ok(Some((self.current_job().await?.ok_or_else(|| unknown(job))?, changed)))
     }
 
     /// The current job with the progress of all members.
@@ -72,7 +80,9 @@ impl Jobs for OperationRunner {
         self.check_cluster(&request.expected_cluster_id)?;
         let job = self.given_or_new_id(&request.job_id)?;
         let change = JobChange::StartRewrite { rate: ByteRate::from_u64(request.rate) };
-        let (job, changed) = self.change_job(job, &caller, request.reason, change).await?;
+        let Some((job, changed)) = self.change_job(job, &caller, request.reason, change).await? else {
+            return Ok(previewed(&[]));
+        };
         Ok(Response::new(v1::StartRewriteResponse { job: Some(job), was_running: !changed }))
     }
 
@@ -112,7 +122,9 @@ impl Jobs for OperationRunner {
             Change::SetRate(set) => JobChange::SetRate { rate: ByteRate::from_u64(set.rate) },
             Change::Cancel(_) => JobChange::Cancel,
         };
-        let (job, changed) = self.change_job(job, &caller, request.reason, change).await?;
+        let Some((job, changed)) = self.change_job(job, &caller, request.reason, change).await? else {
+            return Ok(previewed(&[]));
+        };
         Ok(Response::new(v1::ChangeJobResponse { job: Some(job), changed }))
     }
 

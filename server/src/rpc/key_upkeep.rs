@@ -24,7 +24,7 @@ use crate::error_response::ErrorResponse;
 use crate::lifecycle::driver::{GoalRequest, GoalStep, KeyDriver, Wish};
 use crate::lifecycle::exposure::{self, fingerprint};
 use crate::lifecycle::save_upkeep;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 
 #[derive(Debug)]
 pub struct KeyUpkeepService {
@@ -78,7 +78,20 @@ fn exposure_to_wire(exposure: Exposure) -> v1::Exposure {
     v1::Exposure { disk: disk.into(), backup: backup.into(), causes: causes.collect() }
 }
 
-fn changed_policy(old: KeyPolicy, change: v1::KeyPolicy) -> KeyPolicy {
+pub(super) fn policy_message(policy: KeyPolicy) -> v1::KeyPolicy {
+    v1::KeyPolicy {
+        max_age_ms: policy.max_age_ms,
+        window: policy.window.map(|DailyWindow { start, end }| v1::DailyWindow { start, end }),
+        rate: policy.rate.map(ByteRate::get),
+        lock_within_ms: policy.lock_within_ms,
+    }
+}
+
+pub(super) fn check_policy(policy: KeyPolicy) -> Result<(), ErrorResponse> {
+    policy.check().map_err(|text| ErrorResponse::bad_request(ErrorReason::BadPolicy, text))
+}
+
+pub(super) fn changed_policy(old: KeyPolicy, change: v1::KeyPolicy) -> KeyPolicy {
     let unless_zero = |ms: u64| Some(ms).filter(|ms| *ms > 0);
     let window =
         |v1::DailyWindow { start, end }| (start > 0 || end > 0).then_some(DailyWindow { start, end });
@@ -114,12 +127,7 @@ impl KeyUpkeepService {
             .zip(policy::oldest_age(&control, now))
             .and_then(|(due, age)| due.checked_sub(age));
         v1::KeyPolicyStatus {
-            policy: Some(v1::KeyPolicy {
-                max_age_ms: settings.max_age_ms,
-                window: settings.window.map(|DailyWindow { start, end }| v1::DailyWindow { start, end }),
-                rate: settings.rate.map(ByteRate::get),
-                lock_within_ms: settings.lock_within_ms,
-            }),
+            policy: Some(policy_message(settings)),
             next_ms: time_left.map(|left| now.get() + millis(left)),
             due,
             overdue: policy::overdue(&control, now).is_some(),
@@ -256,7 +264,10 @@ impl KeyUpkeep for KeyUpkeepService {
         let old = self.runner.cluster_view().await?.control.upkeep.policy;
         let new = changed_policy(old, request.policy.unwrap_or_default());
         caller.announce(&self.runner.node.store, CallEffect::Repairs, policy_text(new)).await?;
-        new.check().map_err(|text| ErrorResponse::bad_request(ErrorReason::BadPolicy, text))?;
+        check_policy(new)?;
+        if caller.is_preview {
+            return Ok(previewed(&[]));
+        }
         if new != old {
             save_upkeep(&self.runner.node, UpkeepChange::Policy(new)).await?;
         }
@@ -345,7 +356,12 @@ impl KeyUpkeep for KeyUpkeepService {
         };
         let rate = ByteRate::from_u64(request.rate);
         let begun = request.begun_index.map(LogIndex::new);
-        let is_new = self.driver.set_goal(GoalRequest { origin, wish, rate, begun }).await?;
+        let request = GoalRequest { origin, wish, rate, begun };
+        if caller.is_preview {
+            self.driver.check_goal(request).await?;
+            return Ok(previewed(&["the preflight checks of the later steps"]));
+        }
+        let is_new = self.driver.set_goal(request).await?;
         Ok(Response::new(self.goal_status(is_new)))
     }
 
@@ -382,6 +398,10 @@ impl KeyUpkeep for KeyUpkeepService {
         };
         caller.announce(&self.runner.node.store, CallEffect::Repairs, format!("{phase:?}")).await?;
         let origin = (caller.for_history(), wire::reason(request.reason)?);
+        if caller.is_preview {
+            self.runner.cluster_view().await?;
+            return Ok(previewed(&[]));
+        }
         let changed = self.driver.set_goal_phase(phase, origin).await?;
         Ok(Response::new(self.goal_status(changed)))
     }

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use elastickv_store::{FETCHING_KEYS, Identity};
 use elastickv_sys::random;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::ErrorReason;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use tonic::body::Body;
@@ -14,9 +15,9 @@ use tonic::{Code, Status};
 
 use crate::boot::Startup;
 use crate::error_response::{ErrorResponse, grpc_code};
-use crate::listener::access::{AccessClass, CLUSTER_HEADER, REQUEST_ID_HEADER, class_of};
+use crate::listener::access::{AccessClass, CLUSTER_HEADER, REQUEST_ID_HEADER, class_of, previewed_path};
 use crate::listener::audit;
-use crate::listener::{CallMemory, Caller, ConnectionInfo, USERS_NOT_LOADED, not_a_member};
+use crate::listener::{CallMemory, Caller, ConnectionInfo, PreviewMark, USERS_NOT_LOADED, not_a_member};
 use crate::node::Node;
 use crate::rpc::revalidate::revalidation;
 use crate::rpc::router::{ResponseFuture, Router};
@@ -51,7 +52,8 @@ impl tower::Service<Request<Body>> for Gateway {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> ResponseFuture {
+    fn call(&mut self, mut request: Request<Body>) -> ResponseFuture {
+        mark_preview(&mut request);
         if let Some(running) = self.running.get() {
             return running.call(request, true);
         }
@@ -169,6 +171,15 @@ impl AccessMiddleware {
                 response
             })
         })
+    }
+}
+
+/// A preview passes through the same layers and the same handler as the real call.
+fn mark_preview(request: &mut Request<Body>) {
+    let real = previewed_path(request.uri().path()).filter(|_| !SafetyRule::Previews.is_disabled());
+    if let Some(uri) = real.and_then(|path| path.parse().ok()) {
+        *request.uri_mut() = uri;
+        request.extensions_mut().insert(PreviewMark);
     }
 }
 

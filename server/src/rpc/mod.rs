@@ -29,6 +29,7 @@ mod removal;
 mod revalidate;
 mod router;
 mod s3;
+mod settings;
 mod sharing;
 mod single_write;
 mod slow_requests;
@@ -59,6 +60,7 @@ use elastickv_proto::v1::monitoring_server::MonitoringServer;
 use elastickv_proto::v1::peer_server::PeerServer;
 use elastickv_proto::v1::ranges_server::RangesServer;
 use elastickv_proto::v1::recovery_server::RecoveryServer;
+use elastickv_proto::v1::settings_server::SettingsServer;
 use elastickv_proto::v1::txn_server::TxnServer;
 use elastickv_proto::v1::users_server::UsersServer;
 use tokio::sync::watch;
@@ -131,6 +133,10 @@ pub fn start_services(
         .with(JobsServer::new(runner.clone()))
         .with(KeyUpkeepServer::new(key_upkeep::KeyUpkeepService { runner: runner.clone(), driver }))
         .with(large!(BackupServer::new(backup::BackupService {
+            node: node.clone(),
+            backups: backups.clone()
+        })))
+        .with(large!(SettingsServer::new(settings::SettingsService {
             node: node.clone(),
             backups: backups.clone()
         })))

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::ProposeError;
-use elastickv_fsm::{ChangeResult, ControlState, OperationKind, OperationRecord, UnixMillis};
+use elastickv_fsm::{
+    ChangeResult, ControlState, OperationKind, OperationRecord, UnixMillis, check_operation_start,
+};
 use elastickv_lifecycle::{
     BegunOperation, ClusterView, Judgement, OperationRequest, OperationRequestError, Operations,
     SuppliedValues, WaitReason, new_operation_id,
@@ -128,7 +130,7 @@ impl OperationRunner {
     }
 
     /// Executes an operation. If the cluster is already in the requested state, `reached` returns the log index at
-    /// which it entered that state.
+    /// which it entered that state. A preview returns `None`. It omits the preflight checks, which have their own RPC.
     pub(crate) async fn perform(
         &self,
         kind: OperationKind,
@@ -136,7 +138,7 @@ impl OperationRunner {
         options: OperationOptions,
         supplied: SuppliedValues,
         reached: impl Fn(&ControlState) -> Option<LogIndex>,
-    ) -> Result<OperationOutcome, ErrorResponse> {
+    ) -> Result<Option<OperationOutcome>, ErrorResponse> {
         self.check_cluster(&options.expected_cluster_id)?;
         let operation = self.given_or_new_id(&options.operation_id)?;
         let actor = options.caller.for_history();
@@ -161,12 +163,21 @@ impl OperationRunner {
             // Data groups may still be behind, for example after a deadline. The operation then waits for them again.
             let concerns_groups = view.has_placement() && kind != OperationKind::Bootstrap;
             if let Some(first) = reached(control).filter(|_| !concerns_groups) {
-                return Ok(self.already_reached(request, first).await);
+                return Ok((!options.caller.is_preview).then_some(self.already_reached(request, first).await));
             }
         }
+        if options.caller.is_preview {
+            let checked = if known { Ok(()) } else { check_operation_start(control, kind) };
+            return checked.map(|()| None).map_err(|rejection| ErrorResponse::rejected(&rejection));
+        }
+        self.run(request, options.detach).await.map(Some)
+    }
+
+    async fn run(&self, request: OperationRequest, detach: bool) -> Result<OperationOutcome, ErrorResponse> {
+        let operation = request.operation;
         match self.operations.begin(request).await.map_err(|error| self.request_failed(error))? {
-            BegunOperation::Ended(at, record) => self.finish(at, record, options.detach).await,
-            BegunOperation::Running if options.detach => Ok(OperationOutcome {
+            BegunOperation::Ended(at, record) => self.finish(at, record, detach).await,
+            BegunOperation::Running if detach => Ok(OperationOutcome {
                 operation: self.find(operation)?,
                 done: None,
                 judgement: self.operations.judgement(operation),

@@ -228,6 +228,38 @@ impl PeerService {
         Ok((convert::vote_call_from_wire(&request).ok_or_else(malformed)?, group))
     }
 
+    /// Returns the cluster that invites this node.
+    fn check_invitation_from(
+        &self,
+        caller: &Caller,
+        request: &v1::InviteRequest,
+    ) -> Result<ClusterIdentity, ErrorResponse> {
+        check_is_node(&caller.actor, &request.from_node)?;
+        self.check_receiver(&request.to_node, &request.to_store, self.node.identity.store_id())?;
+        let id = ClusterId::from_slice(&request.cluster_id).ok_or_else(malformed)?;
+        let name = request.cluster_name.parse().map_err(|_| malformed())?;
+        let expected = self.node.config.cluster_name.as_ref();
+        if expected.is_some_and(|expected| *expected != name) {
+            let text = format!("this node was not started for cluster {name}");
+            return Err(ErrorResponse::precondition(ErrorReason::ForeignCluster, text));
+        }
+        if self.node.identity.cluster().is_none() && !self.may_be_invited_by(&request.from_node) {
+            let text = format!("this node does not wait for an invitation from {}", request.from_node);
+            return Err(ErrorResponse::precondition(ErrorReason::NotWaiting, text));
+        }
+        if self.node.identity.cluster_id() == Some(id) {
+            let from = request.from_node.parse().map_err(|_| malformed())?;
+            self.check_member(&from, self.node.control_group(), &request.cluster_secret)?;
+        }
+        if let Some(ClusterIdentity { name, id }) = self.node.identity.cluster().filter(|own| own.id != id) {
+            return Err(ErrorResponse::precondition(
+                ErrorReason::ForeignCluster,
+                JoinError::Foreign { name, id },
+            ));
+        }
+        Ok(ClusterIdentity { id, name })
+    }
+
     fn check_receiver(&self, to_node: &str, to_store: &[u8], store: StoreId) -> Result<(), ErrorResponse> {
         let name = &self.node.config.node_name;
         if to_node == name.as_str() && to_store == store.as_bytes() {
@@ -272,38 +304,30 @@ impl Peer for PeerService {
 
     async fn invite(&self, request: Request<v1::InviteRequest>) -> RpcResult<v1::InviteResponse> {
         let (caller, request) = Caller::with_message(request);
-        check_is_node(&caller.actor, &request.from_node)?;
-        self.check_receiver(&request.to_node, &request.to_store, self.node.identity.store_id())?;
-        let id = ClusterId::from_slice(&request.cluster_id).ok_or_else(malformed)?;
-        let name = request.cluster_name.parse().map_err(|_| malformed())?;
-        let expected = self.node.config.cluster_name.as_ref();
-        if expected.is_some_and(|expected| *expected != name) {
-            let text = format!("this node was not started for cluster {name}");
-            return Err(ErrorResponse::precondition(ErrorReason::ForeignCluster, text).into());
-        }
-        if self.node.identity.cluster().is_none() && !self.may_be_invited_by(&request.from_node) {
-            let text = format!("this node does not wait for an invitation from {}", request.from_node);
-            return Err(ErrorResponse::precondition(ErrorReason::NotWaiting, text).into());
-        }
-        if self.node.identity.cluster_id() == Some(id) {
-            let from = request.from_node.parse().map_err(|_| malformed())?;
-            self.check_member(&from, self.node.control_group(), &request.cluster_secret)?;
-        }
+        let cluster = self.check_invitation_from(&caller, &request)?;
+        let id = cluster.id;
         let secret = (!request.cluster_secret.is_empty()).then_some(ClusterSecret(request.cluster_secret));
         let required = request.beginning.iter().map(required_snapshot).collect::<Option<RequiredSnapshots>>();
         let required = required.ok_or_else(malformed)?;
-        self.node.identity.join(&ClusterIdentity { id, name }, secret, &required).map_err(
-            |error| match error {
-                JoinError::Foreign { .. } => ErrorResponse::precondition(ErrorReason::ForeignCluster, error),
-                JoinError::Write(_) => ErrorResponse::new(Code::Internal, ErrorReason::Fault, error),
-            },
-        )?;
+        self.node.identity.join(&cluster, secret, &required).map_err(|error| match error {
+            JoinError::Foreign { .. } => ErrorResponse::precondition(ErrorReason::ForeignCluster, error),
+            JoinError::Write(_) => ErrorResponse::new(Code::Internal, ErrorReason::Fault, error),
+        })?;
         self.node.require_first_snapshot();
         if let (Some(keys), Some(key)) = (&self.node.keys, &request.file_key) {
             let encrypted = keys.encrypt_files_of_new_member(id, key, self.node.control_group()).await;
             encrypted.map_err(|error| ErrorResponse::new(Code::Internal, ErrorReason::Fault, error))?;
         }
         Ok(Response::new(v1::InviteResponse {}))
+    }
+
+    async fn check_invitation(
+        &self,
+        request: Request<v1::CheckInvitationRequest>,
+    ) -> RpcResult<v1::CapabilityResponse> {
+        let (caller, request) = Caller::with_message(request);
+        let cluster = self.check_invitation_from(&caller, &request.invitation.ok_or_else(malformed)?)?;
+        Ok(Response::new(lifecycle::capability_in(&self.node, Some(cluster), request.probe).await))
     }
 
     type AppendStream = BoxStream<'static, Result<v1::AppendResponse, Status>>;

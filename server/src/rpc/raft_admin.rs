@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::{
-    GroupError, GroupRole, GroupStatus, Member, MemberAdmission, MembershipChangeError, PeerError,
+    GroupError, GroupRole, GroupStatus, LeaderTransferError, Member, MemberAdmission, MembershipChange,
+    MembershipChangeError, PeerError,
 };
 use elastickv_fsm::{ClusterVersion, OperationKind, Rejection, SupportedVersions};
 use elastickv_lifecycle::{AdmitError, Operations};
@@ -23,7 +24,7 @@ use crate::convert::index;
 use crate::error_response::ErrorResponse;
 use crate::identity::RequiredSnapshots;
 use crate::lifecycle;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 use crate::node::Node;
 
 /// A learner can only become a voter if it is at most this many entries behind the leader.
@@ -219,8 +220,12 @@ impl RaftAdminService {
     /// If the cluster has DEKs, this method checks that the node supports encryption, and registers the node as a
     /// writer of the DEKs.
     async fn admit(&self, member: &Member) -> Result<MemberAdmission, ErrorResponse> {
+        self.operations.admit(member).await.map_err(|error| self.not_admitted(member, error))
+    }
+
+    fn not_admitted(&self, member: &Member, error: AdmitError) -> ErrorResponse {
         let name = &member.name;
-        self.operations.admit(member).await.map_err(|error| match error {
+        match error {
             AdmitError::Propose(error) => ErrorResponse::proposal(self.node.control_group(), error),
             AdmitError::Key(error) => ErrorResponse::new(Code::Unavailable, error.reason(), error),
             AdmitError::NotCapable(_) => {
@@ -234,6 +239,41 @@ impl RaftAdminService {
                 ErrorResponse::precondition(ErrorReason::PeerNotEncryptionRegistered, text)
                     .with("member", name)
             }
+        }
+    }
+
+    async fn preview_addition(&self, member: Member, previous_index: u64) -> Result<Changed, ErrorResponse> {
+        match self.node.peers.check_invitation(&member, self.node.identity.cluster(), None).await {
+            Ok(_) => {}
+            Err(PeerError::Refused { reason, .. }) if reason == ErrorReason::UnknownCall.name() => {
+                return Ok(previewed(&["the KEK and the settings of the node, because its build is older"]));
+            }
+            Err(error) => return Err(invitation_error(&member, &error)),
+        }
+        self.operations.check_admission(&member).await.map_err(|error| self.not_admitted(&member, error))?;
+        self.preview_change(MembershipChange::AddLearner(member), previous_index).await
+    }
+
+    async fn preview_change(
+        &self,
+        change: MembershipChange,
+        previous_index: u64,
+    ) -> Result<Changed, ErrorResponse> {
+        let group = self.node.control_group();
+        let checked = group.check_change(&change, expected(previous_index)).await;
+        checked.map(|_| previewed(&[])).map_err(|error| ErrorResponse::change(group, error))
+    }
+
+    /// The real transfer finds a silent successor only by its timeout.
+    async fn preview_transfer(&self, successor: &Member) -> Result<(), ErrorResponse> {
+        let group = self.node.control_group();
+        let name = &successor.name;
+        if !group.status().membership.is_voter(successor.id()) {
+            return Err(ErrorResponse::transfer(group, LeaderTransferError::NotAVoter(successor.id())));
+        }
+        self.node.peers.identify(name, &successor.address).await.map(drop).map_err(|error| {
+            let text = format!("{name} cannot take over: {error}");
+            ErrorResponse::new(Code::Aborted, ErrorReason::TransferTimedOut, text).with("member", name)
         })
     }
 
@@ -262,7 +302,13 @@ impl RaftAdminService {
         invited.map_err(|error| invitation_error(member, &error))
     }
 
-    async fn add(&self, id: &str, address: &str, previous_index: u64) -> Result<Changed, ErrorResponse> {
+    async fn add(
+        &self,
+        caller: &Caller,
+        id: &str,
+        address: &str,
+        previous_index: u64,
+    ) -> Result<Changed, ErrorResponse> {
         let status = self.require_leader()?;
         let name = wire::node_name(id)?;
         let address: PeerAddress =
@@ -281,6 +327,9 @@ impl RaftAdminService {
         self.check_membership(&status, previous_index)?;
         self.wait_until_applied(&status).await?;
         let (member, versions) = self.candidate(name, address, &status).await?;
+        if caller.is_preview {
+            return self.preview_addition(member, previous_index).await;
+        }
         self.invite(&member, versions, None).await?;
         loop {
             let admission = self.admit(&member).await?;
@@ -429,7 +478,7 @@ impl RaftAdmin for RaftAdminService {
         if status.membership.is_voter(name.full_id()) {
             return Ok(unchanged(&status));
         }
-        self.add(&request.id, &request.address, request.previous_index).await?;
+        self.add(&caller, &request.id, &request.address, request.previous_index).await?;
         self.wait_until_caught_up(&name, 0, CATCH_UP_TIMEOUT).await?;
         Ok(self.promote(&name, None, 0).await?)
     }
@@ -437,7 +486,7 @@ impl RaftAdmin for RaftAdminService {
     async fn add_learner(&self, request: Request<RaftAdminAddLearnerRequest>) -> Result<Changed, Status> {
         let (caller, request) = Caller::with_message(request);
         self.announce(&caller, &request.id).await?;
-        Ok(self.add(&request.id, &request.address, request.previous_index).await?)
+        Ok(self.add(&caller, &request.id, &request.address, request.previous_index).await?)
     }
 
     async fn promote_learner(
@@ -448,13 +497,23 @@ impl RaftAdmin for RaftAdminService {
         self.announce(&caller, &request.id).await?;
         let status = self.require_leader()?;
         let name = wire::node_name(&request.id)?;
-        status.membership.by_name(&name).ok_or_else(|| unknown_member(&name))?;
+        let member = status.membership.by_name(&name).ok_or_else(|| unknown_member(&name))?;
         if status.membership.is_voter(name.full_id()) && !status.membership_pending {
             return Ok(unchanged(&status));
         }
         if !request.skip_min_applied_check {
             // A new leader does not know the progress of its members yet.
             self.wait_until_caught_up(&name, request.min_applied_index, SETTLE_TIMEOUT).await?;
+        }
+        if caller.is_preview {
+            self.check_no_cutover()?;
+            self.operations
+                .check_admission(member)
+                .await
+                .map_err(|error| self.not_admitted(member, error))?;
+            return Ok(self
+                .preview_change(MembershipChange::Promote(member.id()), request.previous_index)
+                .await?);
         }
         Ok(self.promote(&name, None, request.previous_index).await?)
     }
@@ -472,6 +531,11 @@ impl RaftAdmin for RaftAdminService {
         }
         self.check_no_cutover()?;
         self.node.check_removal(&name).await?;
+        if caller.is_preview {
+            return Ok(self
+                .preview_change(MembershipChange::Remove(name.full_id()), request.previous_index)
+                .await?);
+        }
         let removed =
             self.node.control_group().remove(name.full_id(), expected(request.previous_index)).await;
         Ok(self.to_response(removed)?)
@@ -489,17 +553,29 @@ impl RaftAdmin for RaftAdminService {
             .find(|id| !id.is_empty());
         let refuse = |error| ErrorResponse::transfer(self.node.control_group(), error);
         let leader = match named {
+            None if caller.is_preview => {
+                let successor = self.node.control_group().transfer_candidates().into_iter().next();
+                successor.ok_or_else(|| refuse(LeaderTransferError::NoCandidate))?
+            }
             None => self.node.control_group().transfer_leadership().await.map_err(refuse)?,
             Some(id) => {
                 let name = wire::node_name(id)?;
-                status.membership.by_name(&name).ok_or_else(|| unknown_member(&name))?;
+                let successor = status.membership.by_name(&name).ok_or_else(|| unknown_member(&name))?;
                 if request.gated {
                     let min_index = index(status.committed).saturating_sub(request.max_lag);
                     self.wait_until_caught_up(&name, min_index, BATCHING_TIMEOUT).await?;
                 }
                 if name != self.node.config.node_name {
                     self.require_fit_to_lead(&name).await?;
-                    self.node.control_group().transfer_leadership_to(name.full_id()).await.map_err(refuse)?;
+                    if caller.is_preview {
+                        self.preview_transfer(successor).await?;
+                    } else {
+                        self.node
+                            .control_group()
+                            .transfer_leadership_to(name.full_id())
+                            .await
+                            .map_err(refuse)?;
+                    }
                 }
                 name.full_id()
             }

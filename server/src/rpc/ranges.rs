@@ -19,13 +19,14 @@ use super::range_names::RangeNames;
 use super::{RpcResult, wire};
 use crate::convert::ranges as convert;
 use crate::error_response::ErrorResponse;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 use crate::node::Node;
 
 const DEFAULT_PAGE_RANGES: usize = 1000;
 const MAX_PAGE_RANGES: usize = 10_000;
 /// With this limit, a page fits into the default message size of gRPC clients.
 const MAX_PAGE_KEY_BYTES: usize = 2 << 20;
+const UNCHECKED_MOVE: &str = "whether the receiving nodes can store the range";
 
 impl Node {
     pub(super) fn ranges_refusal(&self, error: RangesError) -> ErrorResponse {
@@ -150,7 +151,10 @@ fn page<'a>(
     (page, None)
 }
 
-fn changed_settings(old: PlacementSettings, request: &v1::ConfigurePlacementRequest) -> PlacementSettings {
+pub(super) fn changed_settings(
+    old: PlacementSettings,
+    request: &v1::ConfigurePlacementRequest,
+) -> PlacementSettings {
     PlacementSettings {
         replicas: request.replicas.map_or(old.replicas, |replicas| replicas.try_into().unwrap_or(u8::MAX)),
         range_bytes: request.range_bytes.unwrap_or(old.range_bytes),
@@ -232,7 +236,8 @@ impl Ranges for Node {
         &self,
         request: Request<v1::ConfigurePlacementRequest>,
     ) -> RpcResult<v1::ConfigurePlacementResponse> {
-        let (caller, request) = Caller::with_message(request);
+        let (caller, mut request) = Caller::with_message(request);
+        request.dry_run |= caller.is_preview;
         if !request.dry_run {
             let before = self.store.groups().catalog().placement.unwrap_or(DEFAULT_SETTINGS);
             let PlacementSettings { replicas, range_bytes, dead_after_ms, paused } =
@@ -260,8 +265,11 @@ impl Ranges for Node {
         &self,
         request: Request<v1::SplitRangesRequest>,
     ) -> RpcResult<v1::SplitRangesResponse> {
-        let keys = request.into_inner().keys;
+        let (caller, v1::SplitRangesRequest { keys }) = Caller::with_message(request);
         self.as_control_leader(|leader| async move {
+            if caller.is_preview {
+                return leader.check_splits(&keys).map(|()| v1::SplitRangesResponse::default());
+            }
             let created = leader.split_all(keys.clone()).await?;
             let catalog = leader.catalog();
             let ranges = keys.iter().map(|key| convert::range(catalog.range_of(key))).collect();
@@ -274,9 +282,17 @@ impl Ranges for Node {
         &self,
         request: Request<v1::MergeRangesRequest>,
     ) -> RpcResult<v1::MergeRangesResponse> {
-        let v1::MergeRangesRequest { left_range_id, right_range_id } = request.into_inner();
+        let (caller, v1::MergeRangesRequest { left_range_id, right_range_id }) =
+            Caller::with_message(request);
+        let (left, right) = (RangeId::new(left_range_id), RangeId::new(right_range_id));
+        if caller.is_preview {
+            let checked =
+                self.as_control_leader(|leader| async move { leader.check_merge(left, right) }).await?;
+            let (first, second) = checked.into_inner();
+            return Ok(previewed(if first.group == second.group { &[] } else { &[UNCHECKED_MOVE] }));
+        }
         self.as_control_leader(|leader| async move {
-            let merged = leader.merge(RangeId::new(left_range_id), RangeId::new(right_range_id)).await?;
+            let merged = leader.merge(left, right).await?;
             let catalog_version = leader.catalog().version.get();
             Ok(v1::MergeRangesResponse { catalog_version, range: Some(convert::range(&merged)) })
         })
@@ -287,6 +303,11 @@ impl Ranges for Node {
         let (caller, request) = Caller::with_message(request);
         caller.set_subject(format!("range {}", request.range_id));
         let target = move_target(&request).map_err(Status::from)?;
+        if caller.is_preview {
+            let id = RangeId::new(request.range_id);
+            self.as_control_leader(|leader| async move { leader.check_move(id, target).await }).await?;
+            return Ok(previewed(&[UNCHECKED_MOVE]));
+        }
         self.as_control_leader(|leader| async move {
             let before = leader.move_range(RangeId::new(request.range_id), target).await?;
             let survey = leader.survey().await?;

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 
 use super::RpcResult;
 use crate::error_response::ErrorResponse;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 use crate::node::Node;
 use crate::protocols::DataService;
 
@@ -53,11 +53,25 @@ impl Node {
 
     /// Also for the settings of the journal.
     pub(super) async fn change_rules(&self, change: &SharingChange) -> Result<ChangedRules, Status> {
-        self.store.users().change_rules(change).await.map_err(|error| match error {
+        self.store.users().change_rules(change).await.map_err(|error| self.rules_refusal(error))
+    }
+
+    pub(super) fn rules_refusal(&self, error: UserError) -> Status {
+        match error {
             UserError::Store(error) => self.refusal(error),
             invalid => bad_resource(invalid),
-        })
+        }
     }
+}
+
+pub(super) fn parse_change(request: v1::ChangeSharingRequest) -> Result<SharingChange, ErrorResponse> {
+    Ok(match request.change.ok_or_else(|| ErrorResponse::malformed("the request contains no change"))? {
+        Change::AllowPublicData(is_allowed) => SharingChange::PublicData(is_allowed),
+        Change::SetQuota(v1::Quota { resource, limit_bytes }) => {
+            SharingChange::SetQuota(resource, limit_bytes)
+        }
+        Change::RemoveQuota(resource) => SharingChange::RemoveQuota(resource),
+    })
 }
 
 impl Sharing for DataService {
@@ -94,24 +108,24 @@ impl Sharing for DataService {
     ) -> RpcResult<v1::ChangeSharingResponse> {
         let (caller, request) = Caller::with_message(request);
         let node = &self.node;
-        let (subject, change) = match request
-            .change
-            .ok_or_else(|| ErrorResponse::malformed("the request contains no change"))?
-        {
-            Change::AllowPublicData(is_allowed) => {
-                let verb = if is_allowed { "allow" } else { "deny" };
-                (Subject::from(verb).and("public data"), SharingChange::PublicData(is_allowed))
+        let subject = match &request.change {
+            Some(Change::AllowPublicData(is_allowed)) => {
+                Subject::from(if *is_allowed { "allow" } else { "deny" }).and("public data")
             }
-            Change::SetQuota(v1::Quota { resource, limit_bytes }) => (
-                Subject::from("set quota").and(node.conceal(&resource).await).and(limit_bytes.to_string()),
-                SharingChange::SetQuota(resource, limit_bytes),
-            ),
-            Change::RemoveQuota(resource) => (
-                Subject::from("remove quota").and(node.conceal(&resource).await),
-                SharingChange::RemoveQuota(resource),
-            ),
+            Some(Change::SetQuota(v1::Quota { resource, limit_bytes })) => {
+                Subject::from("set quota").and(node.conceal(resource).await).and(limit_bytes.to_string())
+            }
+            Some(Change::RemoveQuota(resource)) => {
+                Subject::from("remove quota").and(node.conceal(resource).await)
+            }
+            None => Subject::default(),
         };
+        let change = parse_change(request)?;
         caller.announce(&node.store, CallEffect::Changes, subject).await?;
+        if caller.is_preview {
+            node.draft_of_users().await?.change_rules(&change).map_err(|error| node.rules_refusal(error))?;
+            return Ok(previewed(&[]));
+        }
         let done = node.change_rules(&change).await?;
         let unconfirmed_members = done.unconfirmed.iter().map(ToString::to_string).collect();
         Ok(Response::new(v1::ChangeSharingResponse { changed: done.has_changed, unconfirmed_members }))

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use elastickv_proto::v1;
 use elastickv_proto::v1::sqs_server::Sqs;
 use elastickv_sqs::{self as sqs, Administration, MoveTask, QueueOverview, StoredMessage};
-use elastickv_store::{CallEffect, ResourceKind};
+use elastickv_store::{Action, CallEffect, ResourceKind};
 use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
 use crate::error_response::ErrorResponse;
-use crate::listener::Caller;
+use crate::listener::{Caller, previewed};
 use crate::protocols::DataService;
 
 impl DataService {
@@ -56,6 +56,10 @@ impl Sqs for DataService {
     async fn purge_queue(&self, request: Request<v1::QueueRequest>) -> RpcResult<v1::PurgeQueueResponse> {
         let (caller, request) = Caller::with_message(request);
         self.announce(&caller, CallEffect::DestroysData, &request.queue).await?;
+        if caller.is_preview {
+            self.admin(&caller).check_queue(&request.queue, Action::Drop).await.map_err(refusal(&caller))?;
+            return Ok(previewed(&[]));
+        }
         self.admin(&caller).purge(&request.queue, false).await.map_err(refusal(&caller))?;
         Ok(Response::new(v1::PurgeQueueResponse {}))
     }
@@ -65,6 +69,13 @@ impl Sqs for DataService {
         self.announce(&caller, CallEffect::Changes, &request.queue).await?;
         let destination = Some(request.destination.as_str()).filter(|name| !name.is_empty());
         let rate = request.messages_per_second.map(i64::from);
+        if caller.is_preview {
+            self.admin(&caller)
+                .check_move(&request.queue, destination, rate)
+                .await
+                .map_err(refusal(&caller))?;
+            return Ok(previewed(&["whether the destination of each message accepts it"]));
+        }
         let task = self
             .admin(&caller)
             .start_move(&request.queue, destination, rate)
@@ -85,6 +96,10 @@ impl Sqs for DataService {
     ) -> RpcResult<v1::CancelRedriveResponse> {
         let (caller, request) = Caller::with_message(request);
         self.announce(&caller, CallEffect::Changes, &request.queue).await?;
+        if caller.is_preview {
+            self.admin(&caller).check_queue(&request.queue, Action::Write).await.map_err(refusal(&caller))?;
+            return Ok(previewed(&[]));
+        }
         let task = request.id.first_chunk().copied().unwrap_or_default();
         match self.admin(&caller).cancel_move(&request.queue, task).await {
             Err(error) if error.code != sqs::Code::ResourceNotFoundException => Err(refusal(&caller)(error)),

@@ -7,14 +7,15 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::change_user_request::Change;
 use elastickv_proto::v1::users_server::Users;
 use elastickv_store::{
-    Action, CallEffect, ChangedUser, Privileges, Resource, Role, Subject, User, UserChange, UserError,
+    Action, CallEffect, ChangedUser, Privileges, Resource, Role, Subject, SuppliedAccessKey, User,
+    UserChange, UserDefinition, UserError, UserLimits, UsersDraft,
 };
 use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 
 use super::RpcResult;
 use crate::error_response::ErrorResponse;
-use crate::listener::{Caller, ConnectionInfo, CredentialExpiry};
+use crate::listener::{Caller, ConnectionInfo, CredentialExpiry, previewed};
 use crate::node::Node;
 
 const PAGE_USERS: usize = 500;
@@ -26,7 +27,7 @@ pub(super) fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<Stri
 }
 
 /// Also returns the words for the audit log.
-fn parse_change(change: Change) -> Result<(UserChange, &'static str, Vec<String>), UserError> {
+pub(super) fn parse_change(change: Change) -> Result<(UserChange, &'static str, Vec<String>), UserError> {
     Ok(match change {
         Change::Add(v1::change_user_request::Add {
             privileges: given,
@@ -37,6 +38,26 @@ fn parse_change(change: Change) -> Result<(UserChange, &'static str, Vec<String>
             let privileges = Privileges::parse(&given)?;
             let lifetime = Duration::from_millis(lifetime_ms);
             (UserChange::Add { privileges, certificate, access_key, lifetime }, "add", given)
+        }
+        Change::Set(set) => {
+            let access_key = match (set.access_key, set.access_key_id, set.secret_access_key) {
+                (false, ..) => SuppliedAccessKey::None,
+                (true, id, secret) if id.is_empty() && secret.is_empty() => SuppliedAccessKey::Unchanged,
+                (true, id, secret) => SuppliedAccessKey::Given { id, secret },
+            };
+            let definition = UserDefinition {
+                privileges: Privileges::parse(&set.privileges)?,
+                certificate: set.certificate,
+                limits: UserLimits {
+                    connections: NonZeroU32::new(set.max_connections),
+                    requests_per_second: NonZeroU32::new(set.max_requests_per_second),
+                },
+                lifetime: Duration::from_millis(set.lifetime_ms),
+                token: Some(set.token).filter(|token| !token.is_empty()),
+                access_key,
+                keep_old: Duration::from_millis(set.keep_old_ms),
+            };
+            (UserChange::Set(definition), "set", set.privileges)
         }
         Change::Remove(_) => (UserChange::Remove, "remove", Vec::new()),
         Change::Grant(it) => (UserChange::Grant(Privileges::parse(&it.privileges)?), "grant", it.privileges),
@@ -78,6 +99,7 @@ impl Node {
             UserError::LastAdministrator(_) => {
                 ErrorResponse::precondition(ErrorReason::LastAdministrator, text).into()
             }
+            UserError::UnusableSecret(_) => ErrorResponse::bad_request(ErrorReason::BadSecret, text).into(),
             UserError::UnknownIssuer(_) => {
                 ErrorResponse::new(Code::NotFound, ErrorReason::UnknownIssuer, text).into()
             }
@@ -89,7 +111,11 @@ impl Node {
         }
     }
 
-    fn user_message(&self, user: &User) -> v1::User {
+    pub(super) async fn draft_of_users(&self) -> Result<UsersDraft, Status> {
+        self.store.users().draft().await.map_err(|error| self.refusal(error))
+    }
+
+    pub(super) fn user_message(&self, user: &User) -> v1::User {
         let old_until = user.old_secrets.as_ref().map(|old| old.expires_ms);
         v1::User {
             name: user.name.clone(),
@@ -136,6 +162,13 @@ impl Users for Node {
             });
         }
         caller.announce(&self.store, CallEffect::Changes, subject).await?;
+        if caller.is_preview {
+            self.draft_of_users()
+                .await?
+                .change_user(&name, &change)
+                .map_err(|error| self.user_refusal(error))?;
+            return Ok(previewed(&[]));
+        }
         let ChangedUser { user, has_changed, secrets, unconfirmed } =
             self.store.users().change(&name, &change).await.map_err(|error| self.user_refusal(error))?;
         let (token, secret_access_key) =
@@ -183,7 +216,7 @@ impl Users for Node {
         request: Request<v1::ChangeIssuerRequest>,
     ) -> RpcResult<v1::ChangeIssuerResponse> {
         let (caller, request) = Caller::with_message(request);
-        super::issuers::change(self, &caller, request).await.map(Response::new)
+        super::issuers::change(self, &caller, request).await
     }
 
     async fn check_access(

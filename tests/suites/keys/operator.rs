@@ -55,7 +55,7 @@ async fn an_operator_encrypts_a_cluster_and_rotates_with_a_member_down() -> Resu
     from_one_endpoint(node, &home, "kv get clear", 0).await?;
     ensure!(fs::read_to_string(&members)?.contains(id), "{id} is not remembered");
     cluster.kill(&[offline])?;
-    let rejected = encryption(&cluster, "enable-raft-envelope --dry-run", 3).await?;
+    let rejected = encryption(&cluster, "rewrap-deks --dry-run", 3).await?;
     let blocking = rejected["error"]["blocking"].as_array().context("no blockers")?;
     ensure!(!blocking.is_empty() && blocking.iter().all(|entry| entry["member"] == node.name), "{rejected}");
     let rotated = encryption(&cluster, "rotate-dek --purpose storage", 0).await?;

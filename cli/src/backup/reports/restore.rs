@@ -5,6 +5,7 @@ use elastickv_types::Timestamp;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::args::credentials::quoted;
 use crate::error::{CliError, Code};
 use crate::output::amounts::{Decimal, Millis, bytes_text, counted, utc};
 use crate::output::{Cell, Table, Tone};
@@ -31,6 +32,11 @@ pub struct RestoreReport {
     pub changes: Option<KeyChangesView>,
     /// What happens to users, definitions and settings, in words.
     pub effects: Vec<String>,
+    /// For a backup of another cluster: the sections of the settings file in which it differs from this cluster.
+    pub other_settings: Vec<&'static str>,
+    /// The program and the options that select the cluster.
+    #[serde(skip)]
+    pub cli: String,
 }
 
 /// Counts keys, items, messages and objects.
@@ -67,6 +73,8 @@ impl RestoreReport {
                 rows: Decimal(changes.rows),
             }),
             effects: restored.effects.clone(),
+            other_settings: Vec::new(),
+            cli: String::new(),
         }
     }
 
@@ -120,6 +128,21 @@ impl RestoreReport {
         lines
     }
 
+    fn offer(&self) -> Vec<Cell> {
+        if self.other_settings.is_empty() {
+            return Vec::new();
+        }
+        let Self { cli, target, at_ts, .. } = self;
+        let sections = self.other_settings.join(", ");
+        vec![
+            Cell::new(Tone::Warn, format!("these settings of the backup are not restored: {sections}")),
+            "to take them over, save them, review them, and apply them:".into(),
+            format!("{cli} cluster export --from-backup {} --at {at_ts} > from-backup.yaml", quoted(target))
+                .into(),
+            format!("{cli} cluster apply -f from-backup.yaml").into(),
+        ]
+    }
+
     fn source(&self) -> String {
         format!("source: {} of backup {} in {}", bytes_text(self.bytes.0), self.backup_id, self.target)
     }
@@ -129,7 +152,7 @@ impl Report for RestoreReport {
     const KIND: &'static str = "Restore";
 
     fn table(&self) -> Table {
-        Table::new().line(self.sentence()).lines(self.details()).line(self.source())
+        Table::new().line(self.sentence()).lines(self.details()).line(self.source()).lines(self.offer())
     }
 
     fn short(&self) -> String {

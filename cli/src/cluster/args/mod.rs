@@ -12,6 +12,7 @@ use elastickv_types::LogIndex;
 use self::rebalance::RebalanceArgs;
 use super::activity::args::ActivityArgs;
 use super::recover::args::RecoverArgs;
+use super::settings::args::{ApplyArgs, ExportArgs};
 use crate::args::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs, duration};
 use crate::data::hot_keys::args::HotKeysArgs;
 use crate::setup::args::{ADD_HELP, AddNodeArgs, INIT_HELP, InitArgs};
@@ -40,6 +41,12 @@ pub enum ClusterCommand {
     /// Write the files of a new cluster with TLS and encryption: certificates, settings and your context
     #[command(after_help = INIT_HELP)]
     Init(InitArgs),
+
+    /// Print the users, quotas, policies and other settings as a YAML file, without secrets
+    Export(ExportArgs),
+
+    /// Make the settings match a file; with --dry-run, exits with 9 if they differ
+    Apply(ApplyArgs),
 
     /// Show all members with their role, health, progress, disk space and build
     #[command(after_help = "\
@@ -218,6 +225,7 @@ impl ClusterCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             Self::Add(args) => Some(SafetyOptions::of_change(&args.change)),
+            Self::Apply(args) => Some(SafetyOptions::of_many(&args.expect)),
             Self::Recover(args) => Some(SafetyOptions::of_many(&args.expect).asking()),
             Self::Promote(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Remove(args) => Some(SafetyOptions::of_change(&args.change).asking()),

@@ -25,7 +25,9 @@ pub(crate) async fn split(session: &Session, args: &SplitArgs) -> CommandResult<
     let keys = args.split_keys.iter().map(|typed| typed_bytes(typed, args.keys, "key").map(Into::into));
     let request = v1::SplitRangesRequest { keys: keys.collect::<Result<_, _>>()? };
     let survey = begin(session, &args.expect).await?;
-    session.preview(request.keys.iter().map(|key| format!("a range starts at {}", args.keys.show(key))))?;
+    session.describe_effects(
+        request.keys.iter().map(|key| format!("a range starts at {}", args.keys.show(key))),
+    );
     session.set_unknown_outcome_hint("run it again; a repeated split changes nothing");
     let plan = CallPlan::idempotent_write(leader_target(&survey));
     let response = session.call(plan, &request, ranges_rpc::split_ranges).await?.message;
@@ -70,7 +72,7 @@ pub(crate) async fn merge(session: &Session, args: &MergeArgs) -> CommandResult<
             }
         }
     }
-    session.preview([format!("the ranges {left} and {right} become one")])?;
+    session.describe_effects([format!("the ranges {left} and {right} become one")]);
     // A merge is not idempotent: afterwards, one of the two ids no longer exists.
     let plan = CallPlan::write(leader_target(&survey));
     let request = v1::MergeRangesRequest { left_range_id: left, right_range_id: right };
@@ -110,12 +112,12 @@ pub(crate) async fn move_range(
     let enables =
         (is_off && after > 0).then(|| format!("placement will be enabled with {replicas}, but paused"));
     let destination = args.to_group.map_or_else(|| nodes.join(", "), |group| format!("group {group}"));
-    session.preview(
+    session.describe_effects(
         [&format!("range {range_id} ({name}) moves to {destination}")]
             .into_iter()
             .chain(&reduces)
             .chain(&enables),
-    )?;
+    );
     confirm_change(session, ui, &survey, &args.expect, reduces.into_iter().chain(enables).collect()).await?;
     let plan = CallPlan::idempotent_write(leader_target(&survey));
     let request = v1::MoveRangeRequest { range_id, nodes, group_id: args.to_group.unwrap_or_default() };

@@ -62,11 +62,11 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> Comma
     if plan.groups.is_empty() {
         warn_all(session, other_outage(&survey));
     }
-    if session.is_dry_run() {
-        return Ok(CommandOutput::read(report));
-    }
     if report.ranges_from(RangeSource::Nothing) > 0 && !args.empty && !args.no_backup {
         return Ok(CommandOutput::read(report).with_problem(Some(needs_choice())));
+    }
+    if session.is_dry_run() {
+        return Ok(CommandOutput::read(report));
     }
     session.progress().clear();
     ui.preview(&report);

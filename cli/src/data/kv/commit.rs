@@ -8,7 +8,7 @@ use elastickv_proto::v1::condition::Expected;
 use super::args::{ExpectedVersion, WriteConditionArgs};
 use super::unavailable;
 use crate::args::ChangeArgs;
-use crate::client::{CallPlan, Session, rpc};
+use crate::client::{CallPlan, CallTarget, Session, rpc};
 use crate::error::{CliError, Code, ExitStatus};
 use crate::output::amounts::counted;
 use crate::output::notation::Notation;
@@ -39,9 +39,19 @@ pub(crate) async fn write_key(
         request_id: session.change_id().as_bytes().to_vec().into(),
         ..v1::CommitRequest::default()
     };
-    session.preview(effects(&request.mutations, &request.conditions))?;
+    session.describe_effects(effects(&request.mutations, &request.conditions));
     let result = session.call(plan, &request, rpc::commit).await;
     Ok(unavailable::explain(session, &key, result).await?.message)
+}
+
+/// In a dry run, the server checks a commit.
+pub async fn check(
+    session: &Session,
+    mutations: Vec<v1::Mutation>,
+    conditions: Vec<v1::Condition>,
+) -> Result<(), CliError> {
+    let request = v1::CommitRequest { mutations, conditions, ..v1::CommitRequest::default() };
+    session.check(CallPlan::write(CallTarget::Anyone), &request, rpc::commit).await
 }
 
 /// The preview of a commit. It has no values.

@@ -43,7 +43,8 @@ pub(crate) async fn run(session: &Session, args: &ImportArgs) -> CommandResult<I
         None => None,
     };
     if session.is_dry_run() {
-        session.preview([preview(&mut source)?])?;
+        session
+            .preview([preview(session, &mut source, sent.as_ref().map_or(0, |sent| sent.pairs)).await?])?;
     }
     let again = match path {
         Some(_) => "run the same command again; it continues",
@@ -54,20 +55,43 @@ pub(crate) async fn run(session: &Session, args: &ImportArgs) -> CommandResult<I
     Import { session, source, progress, report, again }.run(sent).await
 }
 
-/// Reads the rest of the input, so that a dry run finds invalid lines.
-fn preview(source: &mut ExportReader) -> Result<String, CliError> {
+/// Reads the rest of the input, and lets the server check each batch. `earlier` pairs are already imported.
+async fn preview(session: &Session, source: &mut ExportReader, earlier: u64) -> Result<String, CliError> {
     let mut pairs = 0;
     loop {
+        session.begin_step();
+        session.progress().say(format!("{pairs} pairs checked"));
         let batch = source.batch(None)?;
-        pairs += batch.pairs.len();
-        match batch.ending {
-            BatchEnd::Open => {}
-            BatchEnd::CutShort => return Ok(format!("pairs to write: {pairs}; the export is incomplete")),
-            BatchEnd::Told(_) => {
-                return Ok(format!("pairs to write: {pairs}; they replace existing values"));
-            }
+        pairs += batch.pairs.len() as u64;
+        let living =
+            Vec::from_iter(batch.pairs.iter().filter(|pair| !has_expired(session, pair)).map(mutation));
+        if !living.is_empty() {
+            commit::check(session, living, Vec::new()).await?;
+        }
+        if batch.ending != BatchEnd::Open {
+            return match problem(batch.ending, earlier + pairs) {
+                Some(error) => {
+                    Err(error.state("nothing was changed; without --dry-run, these pairs are written"))
+                }
+                None => Ok(format!("pairs to write: {pairs}; they replace existing values")),
+            };
         }
     }
+}
+
+fn has_expired(session: &Session, pair: &ExportedPair) -> bool {
+    pair.expire_at.is_some_and(|at| at.0 <= session.cluster_unix_ms())
+}
+
+fn problem(ending: BatchEnd, pairs: u64) -> Option<CliError> {
+    let text = match ending {
+        BatchEnd::Told(told) if told == pairs => return None,
+        BatchEnd::Told(told) => format!("the file contains {pairs} pairs, but its last line says {told}"),
+        BatchEnd::Open | BatchEnd::CutShort => {
+            format!("the file ends after {pairs} pairs, without its last line")
+        }
+    };
+    Some(CliError::new(Code::ExportCutShort, text))
 }
 
 fn report(path: Option<&std::path::Path>, sent: Option<&SentBatch>) -> ImportReport {
@@ -93,7 +117,7 @@ impl Import<'_> {
         let ended = self.batches(&mut sent).await;
         let changed = self.report.last_commit_ts.is_some();
         let problem = match ended {
-            Ok(ending) => self.problem(ending),
+            Ok(ending) => problem(ending, self.report.pairs.0),
             Err(error) if !changed => return Err(error),
             Err(error) => Some(commit::partial_write_error(error, &self.so_far(), self.again)),
         };
@@ -129,9 +153,8 @@ impl Import<'_> {
         if let Some(progress) = &self.progress {
             progress.note(batch, id, self.report.pairs.0, self.report.over.0)?;
         }
-        let now = self.session.cluster_unix_ms();
         let (over, living): (Vec<&ExportedPair>, Vec<&ExportedPair>) =
-            batch.pairs.iter().partition(|pair| pair.expire_at.is_some_and(|at| at.0 <= now));
+            batch.pairs.iter().partition(|pair| has_expired(self.session, pair));
         if !living.is_empty() {
             let request = v1::CommitRequest {
                 mutations: living.into_iter().map(mutation).collect(),
@@ -148,21 +171,6 @@ impl Import<'_> {
             commit::keep_partial_write(self.session, &self.so_far(), self.again);
         }
         Ok(())
-    }
-
-    fn problem(&self, ending: BatchEnd) -> Option<CliError> {
-        match ending {
-            BatchEnd::Told(pairs) if pairs == self.report.pairs.0 => None,
-            BatchEnd::Told(pairs) => {
-                let text =
-                    format!("the file contains {} pairs, but its last line says {pairs}", self.report.pairs);
-                Some(CliError::new(Code::ExportCutShort, text))
-            }
-            BatchEnd::Open | BatchEnd::CutShort => {
-                let text = format!("the file ends after {} pairs, without its last line", self.report.pairs);
-                Some(CliError::new(Code::ExportCutShort, text))
-            }
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 
-use elastickv_client::{Error, Lock};
+use elastickv_client::{Error, Lock, raw};
 use elastickv_sys::process;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::SignalKind;
@@ -32,6 +32,8 @@ async fn run_with_lock(runner: CommandRunner<'_>, args: &LockArgs) -> CommandRes
     session.set_unknown_outcome_hint("run it again; a lock that was acquired expires after its --ttl");
     let acquire = async {
         commit::begin(session, args.expect.expect_cluster.as_deref()).await?;
+        commit::check(session, vec![raw::put(format!("{}/holder", args.name), "", None)], Vec::new()).await?;
+        session.note_unchecked("whether the lock becomes free in time, and whether the command can run");
         session.preview([format!("the command runs while it holds the lock {}", args.name)])?;
         session
             .client_for_steps()

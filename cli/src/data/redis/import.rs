@@ -43,6 +43,7 @@ impl<'a> Import<'a> {
     pub(crate) async fn run(mut self) -> Result<(), CliError> {
         self.check_cluster_name().await?;
         let databases = self.find_databases().await?;
+        self.runner.session.note_unchecked("whether the cluster accepts each key and its value");
         self.runner.session.preview(
             databases
                 .iter()

@@ -99,7 +99,7 @@ async fn redrive(session: &Session, args: &RedriveArgs) -> CommandResult<Redrive
         let Some(v1::Redrive { id, .. }) = running else {
             return Ok(CommandOutput::changed(RedriveReport::of(&args.queue, None), false));
         };
-        session.preview([format!("the redrive of {} stops", args.queue)])?;
+        session.describe_effects([format!("the redrive of {} stops", args.queue)]);
         let request = v1::CancelRedriveRequest { queue: args.queue.clone(), id };
         session.call(CallPlan::idempotent_write(target()), &request, rpc::cancel_redrive).await?;
         let task = find(&request.id).await?;
@@ -107,10 +107,13 @@ async fn redrive(session: &Session, args: &RedriveArgs) -> CommandResult<Redrive
         return Ok(CommandOutput::changed(RedriveReport::of(&args.queue, task), is_cancelled));
     }
     let to = args.to.as_deref().unwrap_or("the queues that they came from");
-    session.preview([format!("the messages of {} move to {to}", args.queue)])?;
+    session.describe_effects([format!("the messages of {} move to {to}", args.queue)]);
     let destination = args.to.clone().unwrap_or_default();
     let mut task = match running {
-        Some(task) if task.destination == destination && task.messages_per_second == args.rate => task,
+        Some(task) if task.destination == destination && task.messages_per_second == args.rate => {
+            session.preview(["the running redrive continues"])?;
+            task
+        }
         Some(_) => {
             let text = "a redrive of this queue is running with another destination or rate";
             return Err(CliError::new(Code::RedriveRefused, text)

@@ -6,7 +6,7 @@ use elastickv_types::millis;
 
 use super::rewrite::JobArgs;
 use crate::args::sizes::RateLimit;
-use crate::args::{ExpectArgs, duration};
+use crate::args::{ExpectArgs, duration, window};
 
 pub(super) const POLICY_HELP: &str = "\
 A new cluster replaces its DEKs before they are 90 days old. It runs the steps of
@@ -135,19 +135,4 @@ impl PolicyArgs {
 
 fn millis_or_off(text: &str) -> Result<u64, String> {
     if text == "off" { Ok(0) } else { duration(text).map(|time| millis(time).max(1)) }
-}
-
-fn window(text: &str) -> Result<[u32; 2], &'static str> {
-    if text == "off" {
-        return Ok([0, 0]);
-    }
-    let minutes = |time: &str| {
-        let (hour, minute) = time.split_once(':')?;
-        let below = |part: &str, limit: u32| part.parse::<u32>().ok().filter(|number| *number < limit);
-        Some(below(hour, 24)? * 60 + below(minute, 60)?)
-    };
-    let times = text.split_once('-').and_then(|(start, end)| Some([minutes(start)?, minutes(end)?]));
-    times
-        .filter(|[start, end]| start != end)
-        .ok_or("expected two different times of day, such as 23:00-05:30, or off")
 }

@@ -191,6 +191,10 @@ impl JudgementView {
         self.is_blocked_by(&["RewriteAtWork"])
     }
 
+    pub fn needs_rewrite(&self) -> bool {
+        self.is_blocked_by(&["RowsLeft", "FilesLeft", "Leftovers"])
+    }
+
     /// The members (or "cluster") that have a blocking finding. Each appears once, in the order of the findings.
     fn blocked_places(&self) -> Vec<&str> {
         let mut places = Vec::new();
@@ -216,7 +220,7 @@ impl JudgementView {
         if self.gate == OperationKind::RetireDek && self.is_resolved_by_prepare() {
             return if self.waits_for_rewrite() {
                 "{cli} encryption rewrite status --watch   # then run this again".to_owned()
-            } else if self.is_blocked_by(&["RowsLeft", "FilesLeft", "Leftovers"]) {
+            } else if self.needs_rewrite() {
                 "{cli} encryption rewrite   # then run this again".to_owned()
             } else {
                 format!("{{cli}} encryption {command}   # takes the snapshots, and counts the values")

@@ -132,6 +132,29 @@ super::entries! {
                 never log at debug or trace, because they could log user data. The time given with --for must not \
                 exceed 24 hours.",
     }
+    BadSettingsFile 21 Usage {
+        title: "the settings file is not valid",
+        state: "nothing was changed",
+        hint: "elastickv-admin cluster apply --help   # shows an example of the file",
+        story: "The message names the line and the column. `elastickv-admin schema SettingsFile` prints a JSON Schema \
+            with all keys, which editors can use for completion.",
+    }
+
+    SettingsDiffer 22 FaultFound {
+        title: "the cluster differs from the settings file",
+        state: "nothing was changed",
+        hint: "run the command again without --dry-run, or change the file",
+        story: "The file is valid, and the servers would accept it. Either the file has changed, or an operator has \
+            changed the cluster with other commands. `audit list --changes` shows who did that.",
+    }
+
+    SettingsChanged 23 Conflict {
+        title: "the settings have changed since the plan was shown",
+        state: "nothing was changed",
+        hint: "run the same command again, and review the new plan",
+        story: "Another command has changed the settings while `cluster apply` waited for the confirmation.",
+    }
+
     Unexpected 99 Unexpected {
         title: "unexpected error",
         state: "unknown; check the data before you run the command again",

@@ -71,7 +71,7 @@ codes! {
     command_line {
         Usage UnknownMember AmbiguousMember BadInput UnknownCode ConfirmationNeeded Declined Interrupted
         Terminated BadName LocalFile BadContextFile UnknownContext ContextExists ContextFileBusy
-        ProtectedContext UnknownKind BadLogLevel Unexpected
+        ProtectedContext UnknownKind BadLogLevel BadSettingsFile SettingsDiffer SettingsChanged Unexpected
     }
     connecting {
         CannotConnect NoLeader NoQuorum NotReady NotElastickv NoAnswer OutcomeUnknown Busy LeaderMoved
@@ -81,7 +81,7 @@ codes! {
         Unauthenticated NotPermitted BadCredentials CredentialExists UnknownUser UserExists BadGrant LastAdministrator
         NotGranted UsersUnprotected QuotaExceeded BadResource
         UnknownIssuer BadIssuer IssuerUnreachable TokenCommandFailed CredentialEnds
-        JournalFull NoJournal
+        JournalFull NoJournal BadSecret LockOut
     }
     refusals {
         GateRefused GateWarns MemberSilent ForeignCluster WrongNode NodeNameUsed NotAVoter AlreadyAMember

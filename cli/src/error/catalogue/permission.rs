@@ -157,4 +157,21 @@ super::entries! {
         story: "A node without TLS identifies no client, and any client could forge its entries. It still writes audit \
             lines to its log.",
     }
+
+    BadSecret 1122 Usage {
+        title: "a supplied secret cannot be used",
+        state: "nothing was changed",
+        hint: "supply a random secret, such as the output of `openssl rand -hex 32`",
+        story: "A token and a secret access key need 32 to 256 ASCII characters that look random. The cluster stores a \
+            fast hash of a token, so a password is not good enough. No two users may have the same token, or the same \
+            id of an access key.",
+    }
+
+    LockOut 1123 Refused {
+        title: "the file would lock you out",
+        state: "nothing was changed",
+        hint: "keep your own user in the file, or let another administrator apply it",
+        story: "`cluster apply` never removes its caller, takes the role `admin` from it, or ends the credentials that it \
+            uses. To replace your own token, add `--keep-old 1h`.",
+    }
 }

@@ -4,6 +4,7 @@ pub mod args;
 pub mod reports;
 
 use std::collections::HashMap;
+use std::path::Path;
 
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_issuer_request::{Change, Remove, Rotate};
@@ -41,18 +42,19 @@ pub(super) async fn run(runner: CommandRunner<'_>, command: &IssuerCommand) -> E
 }
 
 fn settings(args: &SetIssuerArgs) -> Result<v1::IssuerSettings, CliError> {
-    let mut ca = String::new();
-    if let Some(path) = &args.ca_file {
-        let unusable = |cause: String| CliError::new(Code::BadIssuer, format!("{}: {cause}", path.display()));
-        let bytes =
-            local_files::read_at_most(path, MAX_CA_BYTES).map_err(|error| unusable(error.to_string()))?;
-        ca = String::from_utf8_lossy(&bytes).into_owned();
-        if !ca.contains("BEGIN CERTIFICATE") || ca.contains("PRIVATE KEY") {
-            return Err(unusable("the file must contain only certificates, in PEM format".to_owned()));
-        }
-    }
+    let ca = args.ca_file.as_deref().map(read_ca).transpose()?.unwrap_or_default();
     let max_session_seconds = args.max_session.as_secs().max(1).try_into().unwrap_or(u32::MAX);
     Ok(v1::IssuerSettings { url: args.url.clone(), ca, max_session_seconds })
+}
+
+pub(crate) fn read_ca(path: &Path) -> Result<String, CliError> {
+    let unusable = |cause: String| CliError::new(Code::BadIssuer, format!("{}: {cause}", path.display()));
+    let bytes = local_files::read_at_most(path, MAX_CA_BYTES).map_err(|error| unusable(error.to_string()))?;
+    let ca = String::from_utf8_lossy(&bytes).into_owned();
+    if !ca.contains("BEGIN CERTIFICATE") || ca.contains("PRIVATE KEY") {
+        return Err(unusable("the file must contain only certificates, in PEM format".to_owned()));
+    }
+    Ok(ca)
 }
 
 fn pattern(args: &PatternArgs) -> Result<v1::TokenPattern, CliError> {
@@ -81,7 +83,7 @@ async fn change(
     let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
     require_second_version(&survey, "an issuer")?;
     if session.is_dry_run() {
-        session.preview([effect(session, &name, &change).await?])?;
+        session.describe_effects([effect(session, &name, &change).await?]);
     }
     session.set_unknown_outcome_hint("{cli} user issuer list".to_owned());
     let request = v1::ChangeIssuerRequest { name: name.clone(), change: Some(change) };
@@ -106,9 +108,6 @@ async fn effect(session: &Session, name: &str, change: &Change) -> Result<String
     Ok(match change {
         Change::Set(settings) if exists => format!("the issuer {name} has new settings for {}", settings.url),
         Change::Set(settings) => format!("the cluster trusts {} as the issuer {name}", settings.url),
-        _ if !exists => {
-            return Err(CliError::new(Code::UnknownIssuer, format!("there is no issuer {name:?}")));
-        }
         Change::Map(mapping) => {
             let mapping = MappingView::from(mapping.clone());
             format!("tokens of {name} with {} get {}", mapping.pattern(), mapping.target())

@@ -187,6 +187,16 @@ pub fn check_replaceable(path: &Path) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, obstacle))
 }
 
+/// Fails unless this process may create files in a directory. If it is missing, the process must be able to create it.
+pub fn check_writable_directory(dir: &Path) -> io::Result<()> {
+    let dir = std::path::absolute(dir)?;
+    let existing = dir.ancestors().find(|path| fs::symlink_metadata(path).is_ok()).unwrap_or(&dir);
+    if !fs::metadata(existing)?.is_dir() {
+        return Err(io::ErrorKind::NotADirectory.into());
+    }
+    Ok(rustix::fs::access(existing, Access::WRITE_OK | Access::EXEC_OK)?)
+}
+
 /// Replaces a file that passes [`check_replaceable`]. After a crash, the file has either its old or its new content.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     check_replaceable(path)?;

@@ -84,6 +84,8 @@ pub enum SafetyRule {
     Grants,
     /// A destructive call waits until its entry is in the journal.
     EntryBeforeEffect,
+    /// A server checks a preview. Without this, it answers like 0.1.0.
+    Previews,
     /// One user cannot fill the journal.
     JournalShares,
     /// The token of an issuer needs the algorithm and the signature of its key, the right audience, and a future end.

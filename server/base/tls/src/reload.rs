@@ -168,11 +168,29 @@ impl ReloadingCertificates {
     /// Replaces the certificate file, and uses it at once. The certificate must pass all checks of a reload, with the
     /// current key and authorities. Blocks the thread.
     pub fn install(&self, pem: Vec<u8>, now_ms: u64) -> Result<(), TlsError> {
+        let _changing = self.changing.lock();
+        let (loaded, is_on_disk) = self.validate_new(pem, now_ms)?;
+        if !is_on_disk {
+            private_files::replace(&self.paths.certificate, &loaded.contents.certificate)
+                .map_err(|cause| self.not_replaceable(cause))?;
+        }
+        self.loaded.store(Arc::new(loaded));
+        *self.rejected.lock() = None;
+        Ok(())
+    }
+
+    /// The preview of [`Self::install`]. Blocks the thread.
+    pub fn check_installable(&self, pem: Vec<u8>, now_ms: u64) -> Result<(), TlsError> {
+        let (_, is_on_disk) = self.validate_new(pem, now_ms)?;
+        if is_on_disk { Ok(()) } else { self.check_replaceable() }
+    }
+
+    /// Also returns whether the file already has the certificate. The command may share a directory with the node.
+    fn validate_new(&self, pem: Vec<u8>, now_ms: u64) -> Result<(LoadedFiles, bool), TlsError> {
         let Self { paths, me, provider, .. } = self;
         if pem.len() as u64 > pem_files::MAX_FILE_BYTES {
             return Err(TlsError::certificate(&paths.certificate, "it is too long"));
         }
-        let _changing = self.changing.lock();
         let current = self.loaded.load_full();
         let contents = PemContents { certificate: pem, ..current.contents.clone() };
         let loaded = LoadedFiles::validate(contents, paths, me, provider, now_ms, current.generation + 1)?;
@@ -182,14 +200,7 @@ impl ReloadingCertificates {
         if on_disk != loaded.contents {
             return Err(TlsError::FilesChanged);
         }
-        // The command may have written the file already, if it shares a directory with the node.
-        if old != on_disk.certificate {
-            private_files::replace(&paths.certificate, &on_disk.certificate)
-                .map_err(|cause| self.not_replaceable(cause))?;
-        }
-        self.loaded.store(Arc::new(loaded));
-        *self.rejected.lock() = None;
-        Ok(())
+        Ok((loaded, old == on_disk.certificate))
     }
 
     /// Whether the files on disk are invalid and differ from the files in use.

@@ -75,6 +75,6 @@ pub use node::HostNode;
 pub use privilege::{Action, Role, Roles};
 pub use store::{Store, StoreParts};
 pub use users::{
-    ChangedRules, ChangedUser, IssuerChange, ListedIssuer, MappingTarget, NewSecrets, Privileges, UserChange,
-    UserError, UserRegistry,
+    ChangedRules, ChangedUser, IssuerChange, ListedIssuer, MappingTarget, NewSecrets, Privileges,
+    SuppliedAccessKey, UserChange, UserDefinition, UserError, UserOutcome, UserRegistry, UsersDraft,
 };

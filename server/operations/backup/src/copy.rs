@@ -141,6 +141,19 @@ impl Backups {
         if let BackupTarget::Shared(url) = target {
             BackupTarget::location(url)?.create()?;
         }
+        self.read_target(target).await
+    }
+
+    /// The preview of a new backup at a URL. It writes nothing, so it cannot show that all nodes may write there.
+    pub async fn check_target(&self, url: &str) -> Result<()> {
+        let location = BackupTarget::location(url)?;
+        if elastickv_sys::task::in_place(|| location.check_writable())? {
+            self.read_target(&BackupTarget::Shared(url.to_owned())).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_target(&self, target: &BackupTarget) -> Result<(Repository, Vec<Description>)> {
         let repository = self.repository(target)?;
         let listed = repository.list().await?;
         repository.check_cluster(&listed, self.cluster_id()?)?;
@@ -290,6 +303,7 @@ impl Backups {
         options: CopyOptions<'_>,
     ) -> Result<Summary> {
         manifest.placement = self.store().groups().catalog().placement.map(placement);
+        manifest.settings = self.settings_for_manifest();
         manifest.clock_leads = self.clock_leads(manifest.after.max(growing.known.from)).await;
         retry(options.retry_timeout, || backup.write_manifest(growing.known.summary, &manifest)).await
     }

@@ -26,6 +26,7 @@ mod rewrap;
 mod schedule;
 mod search;
 mod service;
+mod settings;
 mod state;
 mod target;
 mod unfinished;
@@ -39,6 +40,7 @@ pub use restore::{RestoreRequest, RestoreScope};
 pub use rewrap::RewrappedBackups;
 pub use search::{BackupFinding, WantedRows};
 pub use service::{BackupParts, Backups};
+pub use settings::{BackupSettings, ControlSettings};
 pub use state::{BackupState, KeyChanges, KnownBackup, RestoreOutcome, Schedule};
 pub use target::{BackupTarget, JobId};
 

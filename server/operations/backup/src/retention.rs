@@ -204,21 +204,32 @@ impl Backups {
         self.save(|state| state.forget(id)).await
     }
 
+    /// The preview of [`Self::delete`].
+    pub async fn check_deletion(&self, id: &str) -> Result<()> {
+        self.check_unused(&self.newest_state().await?.1?, id)
+    }
+
+    fn check_unused(&self, state: &BackupState, id: &str) -> Result<()> {
+        let obstacle = if state.is_growing(id) {
+            "the schedule still extends this backup"
+        } else if state.restore.as_ref().is_some_and(|restore| restore.source.id == id)
+            || self.is_recovering()
+        {
+            "a restore or a recovery may need this backup"
+        } else if state.unfinished().iter().any(|backup| backup.id == id) && self.jobs.is_creating_backup() {
+            "`backup create` is running, and may be writing this backup"
+        } else {
+            return Ok(());
+        };
+        Err(ErrorKind::BackupInUse.with(obstacle))
+    }
+
     /// Removes a backup from the list of the cluster, and deletes its objects unless `keeps_objects` is set. Idempotent.
     pub async fn delete(&self, id: &str, keeps_objects: bool) -> Result<()> {
-        let refused = |text| Err(ErrorKind::BackupInUse.with(text));
         let marked = self.update(|state| {
-            if state.is_growing(id) {
-                return refused("the schedule still extends this backup");
-            }
-            if state.restore.as_ref().is_some_and(|restore| restore.source.id == id) || self.is_recovering() {
-                return refused("a restore or a recovery may need this backup");
-            }
+            self.check_unused(state, id)?;
             let unfinished = state.unfinished().iter().find(|backup| backup.id == id).cloned();
             if let Some(unfinished) = &unfinished {
-                if self.jobs.is_creating_backup() {
-                    return refused("`backup create` is running, and may be writing this backup");
-                }
                 state.begun_by_hand.retain(|begun| Some(*begun) != unfinished.header_checksum);
             }
             let complete = state.backup_mut(id).filter(|_| !keeps_objects).and_then(|backup| {

@@ -127,10 +127,23 @@ impl Backups {
         .await
     }
 
-    /// Records that the cluster needs no backups, and returns whether that is new. Requires cluster version 2.
-    pub async fn decline(&self) -> Result<bool> {
+    /// The preview of [`Self::set_schedule`]. Returns whether the target is new.
+    pub async fn check_schedule(&self, schedule: &Schedule) -> Result<bool> {
+        schedule.check()?;
+        let is_new = self.state()?.schedule.is_none_or(|old| old.target != schedule.target);
+        if is_new {
+            self.check_target(&schedule.target).await?;
+        }
+        Ok(is_new)
+    }
+
+    /// Records whether the cluster needs no backups, and returns whether that is a change. Requires cluster version 2.
+    pub async fn set_declined(&self, declines: bool) -> Result<bool> {
         let now = self.now();
-        self.update(|state| Ok(state.decline(now))).await
+        self.update(|state| {
+            Ok(if declines { state.decline(now) } else { state.declined_at.take().is_some() })
+        })
+        .await
     }
 
     /// Also returns the complete backups in the target.

@@ -9,7 +9,7 @@ use elastickv_types::{KeyId, LoadToken, LocalEpoch};
 
 use crate::member_report::MemberCapabilities;
 use crate::operations::{DekError, Operations};
-use crate::ports::ClusterView;
+use crate::ports::{CapabilityRequest, ClusterView};
 use crate::preflight::{GateFinding, GateProblem, check_candidate};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -65,6 +65,17 @@ impl Operations {
                 .map_err(AdmitError::NotRegistered)?;
         }
         Ok(admission)
+    }
+
+    /// The preview of [`Self::admit`].
+    pub async fn check_admission(&self, candidate: &Member) -> Result<(), AdmitError> {
+        let view = self.cluster_view().await?;
+        if view.control.stage.bootstrap().is_none() {
+            return Ok(());
+        }
+        let precedes_invitation = !view.membership.members.contains_key(&candidate.id());
+        let request = CapabilityRequest { precedes_invitation, ..self.probe_request(&view).await? };
+        check_candidate(&view, &self.ask(candidate, &request).await).map(drop).map_err(AdmitError::blocked)
     }
 }
 

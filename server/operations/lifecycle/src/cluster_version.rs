@@ -2,7 +2,7 @@
 
 use elastickv_consensus::ProposeError;
 use elastickv_fsm::{ClusterVersion, Command, CommandAnswer};
-use elastickv_types::NodeName;
+use elastickv_types::{LogId, NodeName};
 
 use crate::operations::{MAX_ATTEMPTS, Operations};
 use crate::preflight::{GateProblem, version_blocker};
@@ -22,23 +22,29 @@ fn blockers_text(blockers: &[(NodeName, GateProblem)]) -> String {
 }
 
 impl Operations {
+    /// Returns the membership that supports the version. `None` if the cluster has already reached it.
+    pub async fn check_version(&self, to: ClusterVersion) -> Result<Option<LogId>, RaiseVersionError> {
+        let view = self.cluster_view().await?;
+        if to <= view.control.cluster_version {
+            return Ok(None);
+        }
+        let membership = view.membership_id.filter(|_| !view.changing);
+        let membership = membership.ok_or(RaiseVersionError::MembershipChanging)?;
+        let reports = self.ask_members(&view).await;
+        let blockers: Vec<_> = reports
+            .iter()
+            .filter_map(|report| Some((report.member.name.clone(), version_blocker(&view, report, to)?)))
+            .collect();
+        if !blockers.is_empty() {
+            return Err(RaiseVersionError::Blocked { to, blockers });
+        }
+        Ok(Some(membership))
+    }
+
     /// Raises the version if all voters and learners support it. Returns false if the cluster has already reached it.
     pub async fn raise_version(&self, to: ClusterVersion) -> Result<bool, RaiseVersionError> {
         for _ in 0..MAX_ATTEMPTS {
-            let view = self.cluster_view().await?;
-            if to <= view.control.cluster_version {
-                return Ok(false);
-            }
-            let membership = view.membership_id.filter(|_| !view.changing);
-            let membership = membership.ok_or(RaiseVersionError::MembershipChanging)?;
-            let reports = self.ask_members(&view).await;
-            let blockers: Vec<_> = reports
-                .iter()
-                .filter_map(|report| Some((report.member.name.clone(), version_blocker(&view, report, to)?)))
-                .collect();
-            if !blockers.is_empty() {
-                return Err(RaiseVersionError::Blocked { to, blockers });
-            }
+            let Some(membership) = self.check_version(to).await? else { return Ok(false) };
             // If the membership has changed meanwhile, the command is rejected and the new members are asked.
             let answer = self.parts.cluster.propose(Command::RaiseVersion { to, membership }).await?;
             if let CommandAnswer::Done(Ok(done)) = answer.result {

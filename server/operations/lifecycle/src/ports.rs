@@ -67,6 +67,8 @@ pub struct KekProbe {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CapabilityRequest {
     pub probe: Option<KekProbe>,
+    /// The node is no member, and may not belong to the cluster yet.
+    pub precedes_invitation: bool,
 }
 
 /// The members of the cluster, including this node.

@@ -72,6 +72,19 @@ impl Operations {
         given: Option<LocalEpoch>,
     ) -> Result<(LocalEpoch, RegistrationOutcome), RegisterError> {
         let view = self.cluster_view().await?;
+        let registration = self.check_registration(&view, node, key, given).await?;
+        let at = self.register_writer(&view, registration).await??;
+        Ok((registration.writer.epoch, RegistrationOutcome { at }))
+    }
+
+    /// Returns what [`Self::register_manually`] would register.
+    pub async fn check_registration(
+        &self,
+        view: &ClusterView,
+        node: FullNodeId,
+        key: KeyId,
+        given: Option<LocalEpoch>,
+    ) -> Result<WriterRegistryRow, RegisterError> {
         let member = view.membership.members.get(&node).ok_or(RegisterError::NotAMember(node))?;
         let response = self.parts.members.ask(member, &CapabilityRequest::default()).await;
         let facts = response.map_err(|no_answer| RegisterError::NoAnswer { node, reason: no_answer.0 })?;
@@ -85,8 +98,8 @@ impl Operations {
             return Err(RegisterError::OtherEpoch { node, key, found: epoch, given });
         }
         let registration = WriterRegistryRow { key, writer: EncryptionWriter { node, epoch, token } };
-        let at = self.register_writer(&view, registration).await??;
-        Ok((epoch, RegistrationOutcome { at }))
+        view.control.writers.check(&registration)?;
+        Ok(registration)
     }
 
     /// Registers one writer. Returns the index of the new log entry, or `None` if the writer was already registered.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_sys::files::{Files, SystemFiles};
+use elastickv_sys::private_files;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
@@ -117,6 +118,14 @@ impl Location {
     pub fn create(&self) -> Result<()> {
         let created = self.directory().map_or(Ok(()), |dir| SystemFiles.create_dir_all(&dir));
         created.map_err(|error| ErrorKind::TargetDenied.with(format!("cannot create {self}: {error}")))
+    }
+
+    /// The preview of [`Self::create`]. Returns false if the location is a directory that does not exist yet.
+    pub fn check_writable(&self) -> Result<bool> {
+        let Some(dir) = self.directory() else { return Ok(true) };
+        private_files::check_writable_directory(&dir)
+            .map_err(|error| ErrorKind::TargetDenied.with(format!("cannot write to {self}: {error}")))?;
+        Ok(SystemFiles.list(&dir).is_ok())
     }
 
     pub(crate) fn connect(&self) -> Result<Arc<dyn ObjectStore>> {

@@ -27,6 +27,9 @@ pub struct Manifest {
     pub digest: Option<Digest>,
     pub placement: Option<Placement>,
     pub clock_leads: Vec<ClockLead>,
+    /// The settings of the cluster that are not rows, as an encoded record. Requires cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Bytes>,
 }
 
 /// A manifest that is not complete.
@@ -208,10 +211,21 @@ mod tests {
             digest: Some(Digest { values: 3, sum: u128::from_be_bytes(*b"0123456789abcdef") }),
             placement: Some(Placement { replicas: 4, range_bytes: 5, dead_after_ms: 6 }),
             clock_leads: vec![ClockLead { at_ms: 7, by_ms: 8 }],
+            settings: None,
         };
         assert_format(
             &manifest,
             b"\x96\x01\x02\x90\x92\x03\xc4\x100123456789abcdef\x93\x04\x05\x06\x91\x92\x07\x08",
+        );
+        assert_format(
+            &Manifest {
+                digest: None,
+                placement: None,
+                clock_leads: Vec::new(),
+                settings: Some("s".into()),
+                ..manifest
+            },
+            b"\x97\x01\x02\x90\xc0\xc0\x90\xc4\x01s",
         );
     }
 

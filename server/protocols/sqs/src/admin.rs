@@ -14,7 +14,7 @@ use crate::error::{Code, Error, Result};
 use crate::service::SqsService;
 use crate::storage::{
     ChangeQueue, Depth, EndMove, GetQueue, ListMoves, ListQueues, MoveStatus, MoveTask, PeekMessages,
-    QueueChange, QueueId, QueueName, SHARDS, StartMove, StoredMessage,
+    QueueChange, QueueId, QueueName, SHARDS, StartMove, StoredMessage, check_start,
 };
 
 const PAGE_QUEUES: usize = 200;
@@ -114,6 +114,35 @@ impl Administration<'_> {
         destination: Option<&str>,
         rate: Option<i64>,
     ) -> Result<MoveTask> {
+        let task = self.plan_move(source, destination, rate).await?;
+        self.service.calls.run(StartMove(task.clone()), self.write_mode()).await?;
+        Ok(task)
+    }
+
+    /// Fails unless the queue exists, and the caller may do this with it.
+    pub async fn check_queue(&self, name: &str, action: Action) -> Result<()> {
+        self.service.calls.measure(self.queue(name, action).await?.id).await.map(drop)
+    }
+
+    /// The preview of [`Self::start_move`].
+    pub async fn check_move(&self, source: &str, destination: Option<&str>, rate: Option<i64>) -> Result<()> {
+        let task = self.plan_move(source, destination, rate).await?;
+        let mut is_missing = false;
+        if let Some(name) = destination {
+            match self.check_queue(name, Action::Write).await {
+                Err(error) if error.code == Code::QueueDoesNotExist => is_missing = true,
+                checked => checked?,
+            }
+        }
+        check_start(&self.service.calls.run(ListMoves(task.source.id), Mode::Read).await?, is_missing)
+    }
+
+    async fn plan_move(
+        &self,
+        source: &str,
+        destination: Option<&str>,
+        rate: Option<i64>,
+    ) -> Result<MoveTask> {
         let calls = &self.service.calls;
         let source = self.queue(source, Action::Write).await?;
         if let Some(rate) = rate.filter(|rate| !(1..=MAX_MOVE_RATE).contains(rate)) {
@@ -142,7 +171,7 @@ impl Administration<'_> {
                     .with("The destination must be another queue of the same type."));
             }
         }
-        let task = MoveTask {
+        Ok(MoveTask {
             id: self.service.port.random.bytes16(),
             source,
             destination: destination.map(str::to_owned),
@@ -154,9 +183,7 @@ impl Administration<'_> {
             moved: 0,
             to_move: depth.messages(),
             author: self.author.cloned(),
-        };
-        calls.run(StartMove(task.clone()), self.write_mode()).await?;
-        Ok(task)
+        })
     }
 
     /// Returns the latest tasks, newest first.

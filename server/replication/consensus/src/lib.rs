@@ -44,9 +44,9 @@ pub use elastickv_log::LostRecords;
 pub use group::{
     CommitState, CommitStatus, ComparisonFindings, ComparisonSchedule, CopyRequest, CopyResponse, EraseError,
     FileCounts, GroupError, GroupHandle, GroupParts, GroupTimestamps, InboundError, Lag, LeaderTransferError,
-    MemberAdmission, MembershipChangeError, OpenGroupError, PreparedGroup, ProposalAnswer, ProposalCallback,
-    ProposeError, SnapshotCopy, SnapshotOfferAnswer, SnapshotTaken, StartProgress, TakeSnapshotError,
-    claimed_last, open_log,
+    MemberAdmission, MembershipChange, MembershipChangeError, OpenGroupError, PreparedGroup, ProposalAnswer,
+    ProposalCallback, ProposeError, SnapshotCopy, SnapshotOfferAnswer, SnapshotTaken, StartProgress,
+    TakeSnapshotError, claimed_last, open_log,
 };
 pub use log_repair::{EntriesRequest, EntriesResponse, LogRepair, OpenedLog};
 pub use log_store::SyncTimes;

@@ -56,7 +56,8 @@ pub use perform::{
 pub use plan::{
     ChangedKey, CommandAnswer, CommittedData, CommittedWrite, Decision, EntryForm, EntryHeader,
     LockRejection, NoCommittedData, PlanningRule, PlanningRules, RangeChange, RangeRejection, RegistryUpdate,
-    TransactionResolution, WrongEntryForm, check_entry_header, check_request_age, is_always_clear, plan,
+    TransactionResolution, WrongEntryForm, check_catalog_command, check_entry_header, check_job_command,
+    check_operation_start, check_request_age, is_always_clear, plan,
 };
 pub use snapshot::{
     SnapshotFileError, SnapshotHead, SnapshotReader, SnapshotRows, SnapshotSection, SnapshotSummary,

@@ -38,7 +38,7 @@ pub enum ExpectedKeyState {
 
 impl ExpectedKeyState {
     /// `found` is the commit timestamp of the current value.
-    pub(crate) fn is_met_by(self, found: Option<Timestamp>) -> bool {
+    pub fn is_met_by(self, found: Option<Timestamp>) -> bool {
         match self {
             ExpectedKeyState::Absent => found.is_none(),
             ExpectedKeyState::Exists => found.is_some(),

@@ -102,13 +102,20 @@ impl TimeSync {
         self.state.lock().refused_step_ms
     }
 
-    /// Makes the cluster follow a refused step. Returns false if there is none.
-    pub(crate) async fn accept(self: &Arc<Self>, step_ms: i64) -> Result<bool, AcceptClocksError> {
+    /// Returns false if the cluster refuses no step. Fails if it refuses another one.
+    pub(crate) async fn check_step(self: &Arc<Self>, step_ms: i64) -> Result<bool, AcceptClocksError> {
         // The last regular measurement may be older than the step.
         match self.measure_step().await? {
-            0 => return Ok(false),
-            refused_ms if !is_same_step(refused_ms, step_ms) => return Err(AcceptClocksError::OtherStep),
-            _ => {}
+            0 => Ok(false),
+            refused_ms if is_same_step(refused_ms, step_ms) => Ok(true),
+            _ => Err(AcceptClocksError::OtherStep),
+        }
+    }
+
+    /// Makes the cluster follow a refused step. Returns false if there is none.
+    pub(crate) async fn accept(self: &Arc<Self>, step_ms: i64) -> Result<bool, AcceptClocksError> {
+        if !self.check_step(step_ms).await? {
+            return Ok(false);
         }
         let began = Instant::now();
         while began.elapsed() < ACCEPT_TIMEOUT {

@@ -102,12 +102,12 @@ impl KeyDriver {
         })
     }
 
-    pub(super) async fn request_erasure(
+    pub(super) async fn new_erasure(
         &self,
         control: &ControlState,
         goal: &KeyGoal,
         resource: String,
-    ) -> Result<(), ErrorResponse> {
+    ) -> Result<Erasure, ErrorResponse> {
         if control.goals.erasures_of(goal).filter(|other| other.resource != resource).count() >= MAX_ERASURES
         {
             return Err(refusal(format!("the goal has {MAX_ERASURES} erasures; wait until it has ended")));
@@ -119,15 +119,14 @@ impl KeyDriver {
             add_copies(&mut copies, earlier.iter().flat_map(|earlier| earlier.copies.clone()));
             copies.truncate(MAX_COPIES + 1);
         }
-        let erasure = Erasure {
+        Ok(Erasure {
             origin: goal.origin.clone(),
             requested: goal.requested,
             has_existed: exists || earlier.is_some_and(|earlier| earlier.has_existed),
             copies,
             stage: ErasureStage::Requested,
             resource,
-        };
-        save_upkeep(&self.node, UpkeepChange::Erasure(Box::new(erasure))).await
+        })
     }
 
     /// Saves the next stage, unless an operator has repeated the request meanwhile.

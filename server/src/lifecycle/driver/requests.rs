@@ -1,9 +1,10 @@
 //! Records the requests of operators as one goal.
 
 use elastickv_fsm::{
-    ActorName, ClusterVersion, CommandOrigin, GoalPhase, JobChange, JobPhase, KekGoal, KeyGoal, ReasonText,
-    UpkeepChange,
+    ActorName, ClusterVersion, CommandOrigin, Erasure, GoalPhase, JobChange, JobPhase, KekGoal, KeyGoal,
+    ReasonText, UpkeepChange,
 };
+use elastickv_lifecycle::ClusterView;
 use elastickv_types::{ByteRate, ErrorReason, LogIndex};
 
 use super::{GoalProgress, KeyDriver};
@@ -48,15 +49,40 @@ impl KeyDriver {
 
     /// Returns whether the goal is new.
     pub(crate) async fn set_goal(&self, request: GoalRequest) -> Result<bool, ErrorResponse> {
-        let GoalRequest { origin, wish, rate, begun } = request;
         let _changing = self.changing.lock().await;
         let view = self.cluster_view().await?;
         let last = self.goal();
-        if let Some(repeated) = last.as_ref().filter(|goal| goal.origin.operation == origin.operation) {
+        if let Some(repeated) = last.as_ref().filter(|goal| goal.origin.operation == request.origin.operation)
+        {
             return Ok(repeated.begun == repeated.requested);
         }
-        let unfinished = last.filter(|goal| !goal.phase.is_over());
-        let is_new = unfinished.is_none();
+        let is_new = last.is_none_or(|goal| goal.phase.is_over());
+        let (goal, erasure) = self.plan_goal(&view, request).await?;
+        // Without its goal, the record has no effect.
+        if let Some(erasure) = erasure {
+            save_upkeep(&self.node, UpkeepChange::Erasure(Box::new(erasure))).await?;
+        }
+        let (actor, reason) = (goal.origin.actor.clone(), goal.origin.reason.clone());
+        self.save_goal(goal).await?;
+        self.goal_changed.notify_one();
+        if !is_new {
+            self.change_rewrite(GoalPhase::Running, (actor, reason)).await?;
+        }
+        Ok(is_new)
+    }
+
+    /// The preview of [`Self::set_goal`].
+    pub(crate) async fn check_goal(&self, request: GoalRequest) -> Result<(), ErrorResponse> {
+        self.plan_goal(&self.cluster_view().await?, request).await.map(drop)
+    }
+
+    async fn plan_goal(
+        &self,
+        view: &ClusterView,
+        GoalRequest { origin, wish, rate, begun }: GoalRequest,
+    ) -> Result<(KeyGoal, Option<Erasure>), ErrorResponse> {
+        let unfinished = self.goal().filter(|goal| !goal.phase.is_over());
+        let mut erasure = None;
         let begun = begun.map_or(view.applied, |earlier| earlier.min(view.applied));
         let mut goal = KeyGoal {
             origin,
@@ -79,16 +105,9 @@ impl KeyDriver {
             }
             Wish::ReplaceDeks => goal.replaces_deks_until = goal.replaces_deks_until.or(Some(begun)),
             Wish::ReplaceKek { is_leaked } => goal.kek = Some(self.kek_goal(goal.kek, is_leaked).await?),
-            // Without its goal, the record has no effect.
-            Wish::Erase(resource) => self.request_erasure(&view.control, &goal, resource).await?,
+            Wish::Erase(resource) => erasure = Some(self.new_erasure(&view.control, &goal, resource).await?),
         }
-        let (actor, reason) = (goal.origin.actor.clone(), goal.origin.reason.clone());
-        self.save_goal(goal).await?;
-        self.goal_changed.notify_one();
-        if !is_new {
-            self.change_rewrite(GoalPhase::Running, (actor, reason)).await?;
-        }
-        Ok(is_new)
+        Ok((goal, erasure))
     }
 
     async fn kek_goal(&self, earlier: Option<KekGoal>, is_leaked: bool) -> Result<KekGoal, ErrorResponse> {

@@ -19,8 +19,8 @@ use futures_util::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
 use super::{RpcResult, wire};
-use crate::listener::Caller;
 use crate::listener::access::EXPORT_HEADER;
+use crate::listener::{Caller, previewed};
 use crate::node::Node;
 
 #[derive(Debug)]
@@ -121,6 +121,11 @@ impl Txn for TxnService {
             message.conditions.into_iter().map(commit::condition).collect::<Result<Vec<_>, _>>()?;
         let changes = message.mutations.into_iter().map(commit::change).collect::<Result<Vec<_>, _>>()?;
         let write = AtomicWrite { request_id, reads, conditions: &conditions, changes: &changes };
+        if caller.is_preview {
+            let checked = Box::pin(self.node.store.kv().check_write(caller.requester(), &write)).await;
+            checked.map_err(|error| self.node.refusal(error))?;
+            return Ok(previewed(&["whether the disks have room for the write"]));
+        }
         let done = self.node.store.kv().write(caller.requester(), &write).await;
         let done = done.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(CommitResponse {
@@ -152,6 +157,12 @@ impl Txn for TxnService {
                 self.subject_of(&range.start, &range.end).await,
             )
             .await?;
+        if caller.is_preview {
+            let checked =
+                self.node.store.kv().check_delete_range(caller.requester(), &range.start, &range.end).await;
+            checked.map_err(|error| self.node.refusal(error))?;
+            return Ok(previewed(&[]));
+        }
         let page =
             self.node.store.kv().delete_range(caller.requester(), request_id, &range.start, &range.end).await;
         let page = page.map_err(|error| self.node.refusal(error))?;

@@ -15,6 +15,7 @@ pub async fn schedule(cluster: &Cluster, schedule: v1::BackupSchedule) -> Result
     let request = &v1::ScheduleBackupsRequest {
         schedule: Some(v1::BackupSchedule { url: URL.to_owned(), ..schedule }),
         not_needed: false,
+        needed: false,
     };
     let call =
         |client: NodeClient| async move { Ok(client.backup().schedule_backups(request.clone()).await?) };

@@ -220,7 +220,8 @@ async fn damaged_file(operator: &mut Operator, cluster: &Cluster) -> Result<()> 
 async fn backups_can_be_declined_only_with_the_second_cluster_version() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("declined").nodes(1).with_tls().at_first_version().start().await?;
     let mut operator = Operator::of(&cluster)?;
-    let request = elastickv_proto::v1::ScheduleBackupsRequest { schedule: None, not_needed: true };
+    let request =
+        elastickv_proto::v1::ScheduleBackupsRequest { schedule: None, not_needed: true, needed: false };
     ensure!(cluster.nodes()[0].client().backup().schedule_backups(request).await.is_err());
     cluster.terminate(NodeIndex(0)).await?;
     cluster.nodes()[0].process.change(|config| {

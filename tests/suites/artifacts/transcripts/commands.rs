@@ -182,12 +182,15 @@ async fn rewrite_commands(operator: &mut Operator) -> Result<()> {
         operator.expect_error("EK-1607", &format!("encryption rewrite {line}"), 11)?;
     }
     let retiring = key(operator, "retiring")?;
-    operator.expect_error("EK-1201", &format!("encryption retire-dek --key-id {retiring} --dry-run"), 3)?;
+    operator.record_text(&format!("encryption retire-dek --key-id {retiring} --dry-run"), 0)?;
     let unconfirmed = operator.run_json(&format!("encryption retire-dek --key-id {retiring} --prepare"))?;
     let hint = unconfirmed["error"]["try"].as_str().unwrap_or_default();
     ensure!(hint.ends_with(" --prepare --yes --expect-cluster test"), "{unconfirmed}");
-    operator.advice("EK-1201").recorded().resolves();
-    operator.record_json(&format!("encryption retire-dek --key-id {retiring} {YES}"), 0)?;
+    operator.record(&format!("encryption retire-dek --key-id {retiring} {YES}"), 0)?;
+    operator.run_successfully("encryption rotate-dek --purpose storage")?;
+    let retiring = key(operator, "retiring")?;
+    operator.expect_error("EK-1201", &format!("encryption retire-dek --key-id {retiring} {YES}"), 3)?;
+    operator.advice("EK-1201").resolves();
     operator.run_successfully("encryption rotate-dek --purpose storage")?;
     let retiring = key(operator, "retiring")?;
     let line = format!("encryption retire-dek --key-id {retiring} --prepare");

@@ -39,7 +39,7 @@ async fn check_commands(cluster: &Cluster, hung: &Node) -> Result<()> {
         ("encryption status", 7),
         ("encryption keys list", 0),
         ("encryption rotate-dek --purpose storage --dry-run", 0),
-        ("encryption enable-raft-envelope --dry-run", 3),
+        ("encryption rewrap-deks --dry-run", 3),
         ("doctor", 9),
     ] {
         let started_at = Instant::now();

@@ -132,7 +132,7 @@ impl RetirementTest {
 
     /// The problems according to `--dry-run`, which changes nothing.
     async fn simulate(&self, key: u32) -> Result<RetireBlockers> {
-        self.problems(key, "--dry-run").await
+        self.problems(key, "--dry-run --no-wait").await
     }
 
     /// Wait until `--dry-run` reports exactly these problems. Files are ignored, because an interrupted rewrite may or

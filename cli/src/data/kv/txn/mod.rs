@@ -33,8 +33,10 @@ pub(crate) async fn run(session: &Session, args: &TxnArgs) -> CommandResult<TxnR
     let client = session.client();
     let committed = client.transaction_with(options, |txn| execute(session, txn, &steps, args)).await;
     let committed = committed.map_err(|error| session.error(error))?;
-    let effects = effects(&steps);
-    if !effects.is_empty() {
+    let (mutations, conditions) = writes(&steps);
+    if session.is_dry_run() && mutations.len() + conditions.len() > 0 {
+        let effects = Vec::from_iter(commit::effects(&mutations, &conditions));
+        commit::check(session, mutations, conditions).await?;
         session.preview(effects)?;
     }
     let commit = committed.commit;
@@ -98,8 +100,8 @@ async fn execute(
     Ok(rows)
 }
 
-/// The preview of a script: the last write of each key, and the conditions.
-fn effects(steps: &[ScriptStep]) -> Vec<String> {
+/// The last write of each key, and the conditions.
+fn writes(steps: &[ScriptStep]) -> (Vec<v1::Mutation>, Vec<v1::Condition>) {
     let mut mutations = BTreeMap::new();
     let mut conditions = Vec::new();
     for ScriptStep { key, act, .. } in steps {
@@ -112,5 +114,5 @@ fn effects(steps: &[ScriptStep]) -> Vec<String> {
             ScriptAction::Delete => _ = mutations.insert(key, raw::delete(key)),
         }
     }
-    commit::effects(&Vec::from_iter(mutations.into_values()), &conditions).collect()
+    (mutations.into_values().collect(), conditions)
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_fsm::{
-    CatalogCommand, DataGroup, PlacementSettings, RangeDescriptor, RangeMove, RangeRejection, ReplicaState,
+    Catalog, CatalogCommand, DataGroup, PlacementSettings, RangeDescriptor, RangeMove, RangeRejection,
+    ReplicaState, check_catalog_command,
 };
 use elastickv_store::StoreError;
-use elastickv_types::{FullNodeId, GroupId, LogIndex, NodeName, RangeId, Span};
+use elastickv_types::{FullNodeId, GroupId, LogIndex, NodeName, RangeId, Span, Timestamp};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
@@ -38,6 +39,17 @@ fn require(condition: bool, problem: String) -> Result<(), RangesError> {
     if condition { Ok(()) } else { Err(RangesError::InvalidPlacement(problem)) }
 }
 
+/// A data group with replicas on exactly these nodes. Prefers `current`.
+fn find_group(catalog: &Catalog, names: &BTreeSet<NodeName>, current: GroupId) -> Option<GroupId> {
+    let nodes: BTreeSet<FullNodeId> = names.iter().map(NodeName::full_id).collect();
+    let has_nodes = |group: &DataGroup| {
+        let staying = group.replicas.iter().filter(|(_, replica)| replica.state != ReplicaState::Leaving);
+        staying.map(|(node, _)| node).eq(&nodes)
+    };
+    let matching = catalog.groups.iter().filter(|(_, group)| has_nodes(group)).map(|(id, _)| *id);
+    matching.min_by_key(|group| *group != current)
+}
+
 impl ControlLeader {
     /// Enables placement or changes its settings. Returns the status with these settings, even in a dry run.
     pub async fn configure(
@@ -45,6 +57,15 @@ impl ControlLeader {
         settings: PlacementSettings,
         dry_run: bool,
     ) -> Result<PlacementStatus, RangesError> {
+        self.check_settings(settings)?;
+        if !dry_run {
+            self.propose(CatalogCommand::Configure(settings)).await?;
+            self.parts.wake.notify_one();
+        }
+        Ok(self.status(&Survey { settings: Some(settings), ..Survey::clone(&*self.survey().await?) }))
+    }
+
+    pub fn check_settings(&self, settings: PlacementSettings) -> Result<(), RangesError> {
         let PlacementSettings { replicas, range_bytes, dead_after_ms, .. } = settings;
         let election_timeout = self.parts.control().config().election_timeout;
         require(
@@ -58,12 +79,7 @@ impl ControlLeader {
         require(
             Duration::from_millis(dead_after_ms) >= election_timeout,
             format!("the dead-node timeout must be at least the election timeout, {election_timeout:?}"),
-        )?;
-        if !dry_run {
-            self.propose(CatalogCommand::Configure(settings)).await?;
-            self.parts.wake.notify_one();
-        }
-        Ok(self.status(&Survey { settings: Some(settings), ..Survey::clone(&*self.survey().await?) }))
+        )
     }
 
     /// Makes each key the start of a range. Returns the number of new ranges.
@@ -73,6 +89,22 @@ impl ControlLeader {
             stream::iter(keys).map(|key| async move { self.while_busy(|| self.split(&key, None)).await });
         let count = |sum, is_new| async move { Ok(sum + u64::from(is_new)) };
         splits.buffer_unordered(CONCURRENT_SPLITS).try_fold(0, count).await
+    }
+
+    /// The preview of [`Self::split_all`].
+    pub fn check_splits(&self, keys: &[Bytes]) -> Result<(), RangesError> {
+        let catalog = self.catalog();
+        for key in keys {
+            self.check_key(key)?;
+            let split =
+                CatalogCommand::Split { key: key.clone(), at: Timestamp::ZERO, expected_version: None };
+            match check_catalog_command(&catalog, split) {
+                // The real request waits for the end of the move.
+                Ok(()) | Err(RangeRejection::RangeMoving(_)) => {}
+                Err(rejection) => return Err(rejection.into()),
+            }
+        }
+        Ok(())
     }
 
     /// Returns false if the key already starts a range.
@@ -86,16 +118,26 @@ impl ControlLeader {
         Ok(self.parts.store.groups().control().limits().check_key(key)?)
     }
 
+    /// Returns both ranges.
+    pub fn check_merge(
+        &self,
+        left: RangeId,
+        right: RangeId,
+    ) -> Result<(RangeDescriptor, RangeDescriptor), RangesError> {
+        let (first, second) = (self.range(left)?, self.range(right)?);
+        if first.span.end.is_empty() || first.span.end != second.span.start {
+            return Err(RangeRejection::NotAdjacent { left, right }.into());
+        }
+        Ok((first, second))
+    }
+
     /// The merged range has the id of the left one.
     pub async fn merge(
         self: &Arc<Self>,
         left: RangeId,
         right: RangeId,
     ) -> Result<RangeDescriptor, RangesError> {
-        let (first, second) = (self.range(left)?, self.range(right)?);
-        if first.span.end.is_empty() || first.span.end != second.span.start {
-            return Err(RangeRejection::NotAdjacent { left, right }.into());
-        }
+        let (first, second) = self.check_merge(left, right)?;
         let span = Span { start: first.span.start.clone(), end: second.span.end.clone() };
         self.holds.lock().add(Hold::Merged(span.clone()));
         if first.group != second.group {
@@ -124,13 +166,44 @@ impl ControlLeader {
             MoveTarget::Group(group) => group,
             MoveTarget::Nodes(names) => self.find_or_create_group(&names, range.group).await?,
         };
+        self.check_destination(&range, to)?;
+        self.holds.lock().add(Hold::Moved(range.span.clone(), to));
+        self.while_busy(|| self.try_move(&range.span, to)).await?;
+        Ok(range)
+    }
+
+    /// The preview of [`Self::move_range`].
+    pub async fn check_move(&self, id: RangeId, target: MoveTarget) -> Result<(), RangesError> {
+        let range = self.range(id)?;
+        let to = match target {
+            MoveTarget::Group(group) => group,
+            MoveTarget::Nodes(names) => match find_group(&self.catalog(), &names, range.group) {
+                Some(group) => group,
+                None => return self.check_new_group(&names).await,
+            },
+        };
+        self.check_destination(&range, to)?;
+        let survey = self.complete_survey().await?;
+        // The real request finds this only after it has waited for the group.
+        let has_majority = |group| {
+            let replicas = survey.replica_states(group);
+            2 * replicas.keys().filter(|node| survey.report(**node).is_some()).count() > replicas.len()
+        };
+        match [range.group, to].into_iter().find(|group| *group != GroupId::CONTROL && !has_majority(*group))
+        {
+            Some(group) if to != range.group => {
+                Err(RangesError::Failed(format!("too few replicas of group {group} answer")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_destination(&self, range: &RangeDescriptor, to: GroupId) -> Result<(), RangesError> {
         if to != range.group {
             require(to != GroupId::CONTROL, "a range cannot move to the control group".to_owned())?;
             self.catalog().groups.get(&to).ok_or(RangeRejection::UnknownGroup(to))?;
         }
-        self.holds.lock().add(Hold::Moved(range.span.clone(), to));
-        self.while_busy(|| self.try_move(&range.span, to)).await?;
-        Ok(range)
+        Ok(())
     }
 
     fn range(&self, id: RangeId) -> Result<RangeDescriptor, RangesError> {
@@ -165,21 +238,15 @@ impl ControlLeader {
         }
     }
 
-    /// A data group with replicas on exactly these nodes. Prefers `current`.
     async fn find_or_create_group(
         &self,
         names: &BTreeSet<NodeName>,
         current: GroupId,
     ) -> Result<GroupId, RangesError> {
         let nodes: BTreeSet<FullNodeId> = names.iter().map(NodeName::full_id).collect();
-        let has_nodes = |group: &DataGroup| {
-            let staying = group.replicas.iter().filter(|(_, replica)| replica.state != ReplicaState::Leaving);
-            staying.map(|(node, _)| node).eq(&nodes)
-        };
         loop {
             let catalog = self.catalog();
-            let matching = catalog.groups.iter().filter(|(_, group)| has_nodes(group)).map(|(id, _)| *id);
-            if let Some(group) = matching.min_by_key(|group| *group != current) {
+            if let Some(group) = find_group(&catalog, names, current) {
                 return Ok(group);
             }
             self.check_new_group(names).await?;

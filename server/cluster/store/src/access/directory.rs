@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use elastickv_fsm::record;
 use elastickv_types::Timestamp;
+use elastickv_types::key_spaces::{SHARING_RULES, tag_of};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -15,8 +16,11 @@ use super::grants::Permissions;
 use super::identity::{AccessKey, ActiveUser, Identity};
 use super::issuers::{Issuer, KeyRequests, TrustedIssuer, VerifiedTokens};
 use super::sharing::SharingRules;
-use super::user::{StoredAccessKey, TOKEN_PREFIX, User, hash_token};
+use super::user::{StoredAccessKey, User, hash_token};
 use crate::error::StoreError;
+
+pub(crate) const ISSUER_TAG: u8 = b't';
+pub(crate) const USER_TAG: u8 = b'u';
 
 /// The copy of the users on this node.
 #[derive(derive_more::Debug)]
@@ -44,6 +48,23 @@ pub(crate) struct UserTable {
     pub(super) verified: VerifiedTokens,
 }
 
+/// The copy has no verified tokens.
+impl Clone for UserTable {
+    fn clone(&self) -> Self {
+        Self {
+            version: self.version,
+            by_name: self.by_name.clone(),
+            by_id: self.by_id.clone(),
+            by_token: self.by_token.clone(),
+            by_access_key: self.by_access_key.clone(),
+            has_damaged_row: self.has_damaged_row,
+            rules: self.rules.clone(),
+            issuers: self.issuers().cloned().map(TrustedIssuer::new).collect(),
+            verified: VerifiedTokens::default(),
+        }
+    }
+}
+
 impl UserTable {
     pub fn new(version: Timestamp) -> Self {
         Self { version: Some(version), ..Self::default() }
@@ -51,6 +72,16 @@ impl UserTable {
 
     pub fn get(&self, name: &str) -> Option<&User> {
         self.by_name.get(name).map(|(user, _)| user)
+    }
+
+    /// Adds a row of the users, the issuers or the rules.
+    pub fn add(&mut self, key: &[u8], row: &[u8], earlier: &Self) {
+        match tag_of(key) {
+            _ if key == SHARING_RULES => self.set_rules(row, earlier),
+            Some(ISSUER_TAG) => self.add_issuer_row(row),
+            Some(USER_TAG) => self.add_row(row, earlier),
+            _ => {}
+        }
     }
 
     /// The users in the order of their names.
@@ -109,6 +140,35 @@ impl UserTable {
         });
     }
 
+    /// The name of the user that has this token.
+    pub fn owner_of_token(&self, hash: &[u8; 32]) -> Option<&str> {
+        self.by_token.get(hash)?.0.name()
+    }
+
+    pub fn owner_of_access_key(&self, id: &str) -> Option<&str> {
+        self.by_access_key.get(id)?.0.identity.name()
+    }
+
+    /// Only a draft changes its table. `None` removes the user.
+    pub fn set_user(&mut self, name: &str, user: Option<User>) {
+        if let Some((old, _)) = self.by_name.remove(name) {
+            self.by_id.remove(&old.id);
+            for (secrets, _) in old.secrets_with_ends() {
+                self.by_token.remove(&secrets.token_hash);
+                self.by_access_key.remove(secrets.access_key_id().unwrap_or_default());
+            }
+        }
+        if let Some(user) = user {
+            self.insert(user, &Self::default());
+        }
+    }
+
+    /// Like [`Self::set_user`].
+    pub fn set_issuer(&mut self, name: &str, issuer: Option<Issuer>) {
+        self.issuers.retain(|old| old.record.name != name);
+        self.issuers.extend(issuer.map(TrustedIssuer::new));
+    }
+
     /// If `earlier` has the same user, its connections and requests still count towards the limits.
     fn insert(&mut self, user: User, earlier: &Self) {
         let same = earlier.by_name.get(&user.name).filter(|(known, _)| known.id == user.id);
@@ -146,8 +206,7 @@ impl Users {
 
     /// Also returns the end of the token, which the caller must check.
     pub fn by_token(&self, token: &str) -> Option<(Identity, u64)> {
-        let hash = token.starts_with(TOKEN_PREFIX).then(|| hash_token(token))?;
-        self.table.read().by_token.get(&hash).cloned()
+        self.table.read().by_token.get(&hash_token(token)).cloned()
     }
 
     pub fn by_access_key(&self, id: &str, now_ms: u64) -> Option<AccessKey> {
@@ -187,6 +246,14 @@ impl Users {
     pub(crate) fn replace(&self, table: Arc<UserTable>) {
         *self.table.write() = table;
         self.changes.send_replace(());
+    }
+
+    /// Changes the table of a draft. The first change copies it.
+    pub(crate) fn edit(&self, change: impl FnOnce(&mut UserTable)) {
+        let mut shared = self.table.write();
+        let table = Arc::make_mut(&mut shared);
+        change(table);
+        table.verified = VerifiedTokens::default();
     }
 
     pub(crate) async fn wait_until_loaded(&self) {

@@ -218,6 +218,11 @@ impl Grant {
         other.actions().any(|action| self.allows(action, other.resource()))
     }
 
+    /// Whether a list allows all that this grant allows.
+    pub(crate) fn is_included_in(&self, grants: &[Self]) -> bool {
+        self.actions().all(|action| grants.iter().any(|grant| grant.allows(action, self.resource())))
+    }
+
     fn has_resource_of(&self, other: &Self) -> bool {
         (self.kind, &self.name, self.is_prefix) == (other.kind, &other.name, other.is_prefix)
     }

@@ -42,6 +42,7 @@ pub use backlog::{Backlog, OpenEntry};
 pub(crate) use backlog::{Draft, DraftKind, IntentState};
 pub(crate) use directory::UserTable;
 pub use directory::Users;
+pub(crate) use directory::{ISSUER_TAG, USER_TAG};
 pub use grants::{Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
 pub use identity::{AccessKey, ActiveUser, Identity};
 pub(crate) use issuers::StoredTarget;

@@ -47,6 +47,13 @@ struct QuotaState {
     written: BytesByResource,
 }
 
+impl QuotaState {
+    fn check(&self, resource: &str, limit: u64, factor: u64) -> Result<(), StoreError> {
+        let is_full = self.full.get(resource).is_some_and(|used| *used >= limit.saturating_mul(factor));
+        if is_full { Err(StoreError::QuotaExceeded { limit }) } else { Ok(()) }
+    }
+}
+
 impl Quotas {
     pub(crate) fn new(
         authenticator: Arc<dyn Authenticator>,
@@ -86,13 +93,14 @@ impl Quotas {
         }
         let resource = resource.to_string();
         let Some((_, limit)) = rules.quota_of(&resource) else { return Ok(()) };
-        let QuotaState { full, written } = &mut *self.state.lock();
-        let is_full = full.get(&resource).is_some_and(|used| *used >= limit.saturating_mul(factor));
+        let mut state = self.state.lock();
+        let admitted = state.check(&resource, limit, factor);
+        let written = &mut state.written;
         if written.len() < MAX_WRITTEN_RESOURCES || written.contains_key(&resource) {
             let sum = written.entry(resource).or_default();
             *sum = sum.saturating_add(bytes as u64).saturating_add(WRITE_OVERHEAD_BYTES);
         }
-        if is_full { Err(StoreError::QuotaExceeded { limit }) } else { Ok(()) }
+        admitted
     }
 
     /// Checks the mutations of a gRPC client. A key counts for all its prefixes that have a quota. Returns how long the
@@ -118,6 +126,20 @@ impl Quotas {
             }
         }
         Ok(pause)
+    }
+
+    /// The preview of [`Self::admit_keys`]. It counts no bytes, and spends no budget.
+    pub(crate) fn check_keys(&self, mutations: &Mutations) -> Result<(), StoreError> {
+        let rules = self.authenticator.users().rules();
+        for (resource, prefix) in rules.key_prefixes() {
+            let mut puts = mutations.iter().filter(|mutation| matches!(mutation, Mutation::Put { .. }));
+            if puts.any(|put| put.key().starts_with(prefix.as_bytes()))
+                && let Some((_, limit)) = rules.quota_of(resource)
+            {
+                self.state.lock().check(resource, limit, 1)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks a row that does not pass through the executor, and waits if its resource writes too fast.

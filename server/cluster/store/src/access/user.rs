@@ -4,13 +4,16 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use aws_lc_rs::digest;
+use elastickv_types::millis;
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteArray;
 
 use super::grants::Grant;
 use crate::privilege::Roles;
 
 /// Lets secret scanners recognize a token.
 pub(crate) const TOKEN_PREFIX: &str = "ekv_";
+const REMEMBERED_SECRETS: usize = 16;
 
 #[derive(Clone, PartialEq, derive_more::Debug, Serialize, Deserialize)]
 #[debug("User({name})")]
@@ -29,6 +32,9 @@ pub struct User {
     pub old_secrets: Option<OldSecrets>,
     /// A script of this user could not be stopped. A new grant for scripts ends the suspension.
     pub are_scripts_suspended: bool,
+    /// The hashes of the last replaced tokens and secret access keys, newest first. Requires cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) replaced_secrets: Option<Vec<ByteArray<32>>>,
 }
 
 impl User {
@@ -44,6 +50,31 @@ impl User {
         old.chain([(&self.secrets, self.secrets.expires_ms.unwrap_or(u64::MAX))])
     }
 
+    /// The replaced secrets stay valid for `keep_old`, but not beyond their own end.
+    pub(crate) fn replace_secrets(&mut self, new: UserSecrets, now_ms: u64, keep_old: Duration) {
+        let replaced = std::mem::replace(&mut self.secrets, new);
+        let expires_ms = now_ms.saturating_add(millis(keep_old)).min(replaced.expires_ms.unwrap_or(u64::MAX));
+        self.old_secrets = (!keep_old.is_zero()).then_some(OldSecrets { secrets: replaced, expires_ms });
+    }
+
+    /// Remembers the secrets that `new` replaces, so that an old settings file cannot bring them back.
+    pub(crate) fn remember_replaced(&mut self, new: &UserSecrets) {
+        let pairs = self.secrets.hashes().zip(new.hashes());
+        let replaced = pairs.filter(|(old, new)| old != new).map(|(old, _)| ByteArray::new(old));
+        let earlier = self.replaced_secrets.take().into_iter().flatten();
+        let all = Vec::from_iter(replaced.chain(earlier).take(REMEMBERED_SECRETS));
+        self.replaced_secrets = (!all.is_empty()).then_some(all);
+    }
+
+    pub(crate) fn has_replaced(&self, secret: &str) -> bool {
+        self.replaced_secrets.iter().flatten().any(|hash| **hash == hash_token(secret))
+    }
+
+    /// A user without a token has this in place of a hash. It is unique, and no known text has this hash.
+    pub(crate) fn hash_of_no_token(&self) -> [u8; 32] {
+        std::array::from_fn(|position| self.id.get(position).copied().unwrap_or(0))
+    }
+
     pub(crate) fn can_log_in(&self, now_ms: u64) -> bool {
         self.accepts_certificate || self.secrets_with_ends().any(|(_, end_ms)| now_ms < end_ms)
     }
@@ -53,7 +84,7 @@ impl User {
 #[debug("UserSecrets")]
 pub struct UserSecrets {
     pub created_ms: u64,
-    /// A token is random and cannot be guessed, so no slow hash is needed.
+    /// A token is long and random, so no slow hash is needed.
     #[serde(with = "serde_bytes")]
     pub(crate) token_hash: [u8; 32],
     pub(crate) access_key: Option<StoredAccessKey>,
@@ -90,6 +121,11 @@ pub(crate) fn hash_token(token: &str) -> [u8; 32] {
 }
 
 impl UserSecrets {
+    fn hashes(&self) -> impl Iterator<Item = [u8; 32]> + use<> {
+        let key = self.access_key.as_ref().map(|key| hash_token(&key.secret));
+        [self.token_hash].into_iter().chain(key)
+    }
+
     /// Zero if the secrets have no end.
     pub(crate) fn lifetime(&self) -> Duration {
         Duration::from_millis(self.expires_ms.map_or(0, |end_ms| end_ms.saturating_sub(self.created_ms)))
@@ -125,6 +161,7 @@ pub(super) mod tests {
             secrets: secrets.clone(),
             old_secrets: Some(OldSecrets { secrets, expires_ms: 9 }),
             are_scripts_suspended: false,
+            replaced_secrets: None,
         }
     }
 
@@ -143,9 +180,9 @@ pub(super) mod tests {
         assert_format(user.old_secrets.as_ref().unwrap(), &old_secrets);
 
         let start: &[u8] = b"\x9a\xc4\x100123456789abcdef\xa4shop\x91\xa7monitor\x91";
-        assert_format(
-            &user,
-            &[start, GRANT, b"\xc3", LIMITS, b"\x04", &secrets, &old_secrets, b"\xc2"].concat(),
-        );
+        let bytes = [start, GRANT, b"\xc3", LIMITS, b"\x04", &secrets, &old_secrets, b"\xc2"].concat();
+        assert_format(&user, &bytes);
+        let rotated = User { replaced_secrets: Some(vec![ByteArray::new([0xbb; 32])]), ..user };
+        assert_format(&rotated, &[b"\x9b", &bytes[1..], b"\x91\xc4\x20", &[0xbb; 32]].concat());
     }
 }

@@ -125,7 +125,7 @@ impl Journal {
         effect: CallEffect,
     ) -> Result<Option<OpenEntry>, StoreError> {
         let Some(backlog) = self.backlog.as_ref().filter(|_| self.is_enabled()) else { return Ok(None) };
-        let is_repair = effect == CallEffect::Repairs && rank != CallerRank::User;
+        let is_repair = is_repair(rank, effect);
         let user = call.user.clone();
         let Some(entry) = backlog.add_intent(call, rank != CallerRank::Administrator, effect) else {
             return if is_repair { Ok(None) } else { Err(StoreError::TooManyCalls) };
@@ -153,6 +153,14 @@ impl Journal {
             IntentState::Waiting if !may_proceed => Err(self.refusal()),
             _ => Ok(Some(entry.proceed())),
         }
+    }
+
+    /// The preview of [`Self::begin`]. Fails if the call would wait for a journal that does not answer.
+    pub async fn check(&self, rank: CallerRank, effect: CallEffect) -> Result<(), StoreError> {
+        if !self.is_enabled() || is_repair(rank, effect) {
+            return Ok(());
+        }
+        self.rows.statuses().await.map(drop).map_err(|_| self.refusal())
     }
 
     fn refusal(&self) -> StoreError {
@@ -234,6 +242,11 @@ impl Journal {
             .unzip();
         (drafts, RecordBatch { cluster, node: router.me(), id: random::fast_u64(), records })
     }
+}
+
+/// Such a call goes on without its entry.
+fn is_repair(rank: CallerRank, effect: CallEffect) -> bool {
+    effect == CallEffect::Repairs && rank != CallerRank::User
 }
 
 fn settle(draft: &Draft, number: Option<u64>) {

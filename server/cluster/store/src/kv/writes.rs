@@ -1,6 +1,7 @@
 //! Atomic writes. If the outcome of a write is unknown, the node does not repeat it. The client can repeat a write
 //! safely if the write has a request id.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +9,10 @@ use bytes::Bytes;
 use elastickv_fsm::{CommittedWrite, KeySet, Mutation, Mutations, ReadSet, UnixMillis, request_created_at};
 use elastickv_mvcc::expiry;
 use elastickv_sys::pause_point;
-use elastickv_txn::{DeleteRangeResult, KeyCondition, LimitError, WriteError, WriteRequest};
-use elastickv_types::{KeySpan, RequestId};
+use elastickv_txn::{
+    Consistency, DeleteRangeResult, KeyCondition, LimitError, ReadAt, WriteError, WriteRequest,
+};
+use elastickv_types::{KeySpan, RequestId, Timestamp};
 
 use super::KeyValues;
 use super::across_groups::{CommitPlan, CrossGroupCommitter, GroupPart, first_key, split_write};
@@ -191,20 +194,7 @@ impl KeyValues {
         requester: Requester<'_>,
         write: &AtomicWrite<'_>,
     ) -> Result<CommittedWrite, StoreError> {
-        requester.identity.require(Role::Write)?;
-        self.check_request_time(requester, write.request_id)?;
-        requester.check_keys(Action::Write, write.changes.iter().map(KeyUpdate::key))?;
-        self.admit_keys(requester, write.conditions.iter().map(|condition| &condition.key))?;
-        let reads = write.reads.as_ref().map(|reads| requester.read_set(reads)).transpose()?;
-        let mutations =
-            Mutations::of(write.changes.iter().map(KeyUpdate::mutation)).map_err(LimitError::from)?;
-        let request = WriteRequest {
-            request_id: write.request_id,
-            reads,
-            conditions: write.conditions.to_vec(),
-            mutations,
-        };
-        self.router.groups().control().check_limits(&request)?;
+        let request = self.checked_request(requester, write)?;
         let admitted = if requester.is_internal {
             Ok(Duration::ZERO)
         } else {
@@ -228,6 +218,85 @@ impl KeyValues {
             request,
         )
         .await
+    }
+
+    fn checked_request(
+        &self,
+        requester: Requester<'_>,
+        write: &AtomicWrite<'_>,
+    ) -> Result<WriteRequest, StoreError> {
+        requester.identity.require(Role::Write)?;
+        self.check_request_time(requester, write.request_id)?;
+        requester.check_keys(Action::Write, write.changes.iter().map(KeyUpdate::key))?;
+        self.admit_keys(requester, write.conditions.iter().map(|condition| &condition.key))?;
+        let reads = write.reads.as_ref().map(|reads| requester.read_set(reads)).transpose()?;
+        let mutations =
+            Mutations::of(write.changes.iter().map(KeyUpdate::mutation)).map_err(LimitError::from)?;
+        let request = WriteRequest {
+            request_id: write.request_id,
+            reads,
+            conditions: write.conditions.to_vec(),
+            mutations,
+        };
+        self.router.groups().control().check_limits(&request)?;
+        Ok(request)
+    }
+
+    /// The preview of [`Self::write`]. It does not look for conflicts with `write.reads`.
+    pub async fn check_write(
+        &self,
+        requester: Requester<'_>,
+        write: &AtomicWrite<'_>,
+    ) -> Result<(), StoreError> {
+        let request = self.checked_request(requester, write)?;
+        self.quotas.check_keys(&request.mutations)?;
+        for KeyCondition { key, expected } in write.conditions {
+            let found = self.version_of(key).await?;
+            if !expected.is_met_by(found) {
+                return Err(WriteError::ConditionFailed { key: key.clone(), found }.into());
+            }
+        }
+        // One read of each group shows that the group has a quorum.
+        let catalog = self.router.groups().catalog();
+        let keys = write.changes.iter().map(KeyUpdate::key);
+        for key in BTreeMap::from_iter(keys.map(|key| (catalog.range_of(key).group, key))).into_values() {
+            self.check_available(key).await?;
+        }
+        Ok(())
+    }
+
+    /// The preview of [`Self::delete_range`].
+    pub async fn check_delete_range(
+        &self,
+        requester: Requester<'_>,
+        start: &Bytes,
+        end: &Bytes,
+    ) -> Result<(), StoreError> {
+        let end = &requester.range_end(Action::Drop, start, end)?;
+        requester.identity.require(Role::Write)?;
+        let catalog = self.router.groups().catalog();
+        let ranges = catalog.ranges_in(KeySpan { start, end });
+        for key in
+            BTreeMap::from_iter(ranges.map(|range| (range.group, start.max(&range.span.start)))).into_values()
+        {
+            // The empty key is no valid key.
+            self.check_available(&if key.is_empty() { Bytes::from_static(&[0]) } else { key.clone() })
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn version_of(&self, key: &Bytes) -> Result<Option<Timestamp>, StoreError> {
+        let read = self.get(Requester::INTERNAL, key, ReadAt::Newest, Consistency::Linearizable).await?;
+        Ok(read.found.map(|row| row.commit_ts))
+    }
+
+    /// A write can replace a damaged row.
+    async fn check_available(&self, key: &Bytes) -> Result<(), StoreError> {
+        match self.version_of(key).await {
+            Err(error) if error.kind() != ErrorKind::Damaged => Err(error),
+            _ => Ok(()),
+        }
     }
 
     fn check_request_time(&self, requester: Requester<'_>, id: Option<RequestId>) -> Result<(), WriteError> {

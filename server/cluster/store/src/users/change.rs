@@ -13,10 +13,10 @@ use elastickv_types::{NodeName, Timestamp, millis};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{ReloadUsers, USER_TAG, UserRegistry, VERSION_KEY};
+use super::{ReloadUsers, USER_TAG, UserDefinition, UserRegistry, VERSION_KEY};
 use crate::access::{
-    Grant, OldSecrets, Requester, ResourceKind, SharingChange, SharingRules, StoredAccessKey, TOKEN_PREFIX,
-    User, UserLimits, UserSecrets, UserTable, hash_token,
+    Grant, Requester, ResourceKind, SharingChange, SharingRules, StoredAccessKey, TOKEN_PREFIX, User,
+    UserLimits, UserSecrets, UserTable, hash_token,
 };
 use crate::calls::MemberInfo;
 use crate::error::{ErrorKind, StoreError};
@@ -40,6 +40,9 @@ pub enum UserError {
     Invalid(String),
     #[error("{0} is the last user with the role admin, and the access file lists no administrator")]
     LastAdministrator(String),
+    /// The text never has the secret.
+    #[error("{0}")]
+    UnusableSecret(String),
     #[error("there is no issuer {0:?}")]
     UnknownIssuer(String),
     #[error("{0}")]
@@ -66,6 +69,8 @@ pub enum UserChange {
         /// How long the secrets are valid. Zero means forever.
         lifetime: Duration,
     },
+    /// Adds the user, or makes it match.
+    Set(UserDefinition),
     Remove,
     Grant(Privileges),
     Revoke(Privileges),
@@ -127,7 +132,7 @@ impl Privileges {
         Ok(privileges)
     }
 
-    fn grant_to(&self, user: &mut User) -> Result<(), UserError> {
+    pub(super) fn grant_to(&self, user: &mut User) -> Result<(), UserError> {
         user.roles.extend(&self.roles);
         for grant in &self.grants {
             grant.add_to(&mut user.grants);
@@ -153,6 +158,12 @@ impl Privileges {
             None => Ok(()),
         }
     }
+}
+
+pub(super) fn plan_rules(table: &UserTable, change: &SharingChange) -> Result<SharingRules, UserError> {
+    let mut rules = SharingRules::clone(&table.rules);
+    rules.apply(change).map_err(UserError::Invalid)?;
+    Ok(rules)
 }
 
 fn too_many_grants() -> UserError {
@@ -193,8 +204,7 @@ impl UserRegistry {
     /// Like [`Self::change`], for the rules.
     pub async fn change_rules(&self, change: &SharingChange) -> Result<ChangedRules, UserError> {
         let plan = |table: &UserTable| {
-            let mut rules = SharingRules::clone(&table.rules);
-            rules.apply(change).map_err(UserError::Invalid)?;
+            let rules = plan_rules(table, change)?;
             let value = record::encode(&rules);
             let put = KeyUpdate::Put { key: SHARING_RULES.into(), value, expiry: Expiry::Never };
             Ok((rules != *table.rules).then_some(put))
@@ -245,7 +255,7 @@ impl UserRegistry {
         })
     }
 
-    fn plan_change(
+    pub(super) fn plan_change(
         &self,
         all: &UserTable,
         name: &str,
@@ -255,38 +265,23 @@ impl UserRegistry {
         let old = all.get(name);
         let (mut user, mut secrets) = match change {
             UserChange::Add { certificate, access_key, lifetime, .. } => {
-                self.check_new_user(all, name)?;
-                let (stored, shown) = self.new_secrets(*access_key, now_ms, *lifetime)?;
-                let user = User {
-                    id: self.random.bytes16(),
-                    name: name.to_owned(),
-                    roles: Roles::new(),
-                    grants: Vec::new(),
-                    accepts_certificate: *certificate,
-                    limits: UserLimits::default(),
-                    created_ms: now_ms,
-                    secrets: stored,
-                    old_secrets: None,
-                    are_scripts_suspended: false,
-                };
-                (user, Some(shown))
+                let (user, shown) = self.new_user(all, name, *access_key, *lifetime)?;
+                (User { accepts_certificate: *certificate, ..user }, Some(shown))
             }
+            UserChange::Set(_) if old.is_none() => (self.new_user(all, name, false, Duration::ZERO)?.0, None),
             _ => (old.cloned().ok_or_else(|| self.unknown_user(all, name))?, None),
         };
         match change {
             UserChange::Add { privileges, .. } | UserChange::Grant(privileges) => {
                 privileges.grant_to(&mut user)?
             }
+            UserChange::Set(definition) => self.define(all, &mut user, definition)?,
             UserChange::Revoke(privileges) => privileges.revoke_from(&mut user)?,
             UserChange::Rotate { access_key, keep_old, lifetime } => {
                 let has_access_key = *access_key || user.secrets.access_key.is_some();
                 let lifetime = lifetime.unwrap_or(user.secrets.lifetime());
                 let (stored, shown) = self.new_secrets(has_access_key, now_ms, lifetime)?;
-                let replaced = std::mem::replace(&mut user.secrets, stored);
-                let expires_ms =
-                    now_ms.saturating_add(millis(*keep_old)).min(replaced.expires_ms.unwrap_or(u64::MAX));
-                user.old_secrets =
-                    (!keep_old.is_zero()).then_some(OldSecrets { secrets: replaced, expires_ms });
+                self.replace_secrets(&mut user, stored, *keep_old);
                 secrets = Some(shown);
             }
             UserChange::Limit { connections, requests_per_second } => {
@@ -323,6 +318,33 @@ impl UserRegistry {
         Ok(())
     }
 
+    /// The user has no privileges yet.
+    fn new_user(
+        &self,
+        all: &UserTable,
+        name: &str,
+        has_access_key: bool,
+        lifetime: Duration,
+    ) -> Result<(User, NewSecrets), UserError> {
+        self.check_new_user(all, name)?;
+        let now_ms = self.now_ms();
+        let (stored, shown) = self.new_secrets(has_access_key, now_ms, lifetime)?;
+        let user = User {
+            id: self.random.bytes16(),
+            name: name.to_owned(),
+            roles: Roles::new(),
+            grants: Vec::new(),
+            accepts_certificate: false,
+            limits: UserLimits::default(),
+            created_ms: now_ms,
+            secrets: stored,
+            old_secrets: None,
+            are_scripts_suspended: false,
+            replaced_secrets: None,
+        };
+        Ok((user, shown))
+    }
+
     fn check_new_user(&self, all: &UserTable, name: &str) -> Result<(), UserError> {
         if all.get(name).is_some() {
             Err(UserError::Exists(format!("the user {name} already exists")))
@@ -339,6 +361,13 @@ impl UserRegistry {
         self.kv.router().groups().control().clock().wall_time().unix_ms()
     }
 
+    pub(super) fn replace_secrets(&self, user: &mut User, new: UserSecrets, keep_old: Duration) {
+        if self.kv.router().groups().has_version(ClusterVersion::SECOND) {
+            user.remember_replaced(&new);
+        }
+        user.replace_secrets(new, self.now_ms(), keep_old);
+    }
+
     pub(super) fn require_second_version(&self, what: &'static str) -> Result<(), UserError> {
         if self.kv.router().groups().has_version(ClusterVersion::SECOND) {
             Ok(())
@@ -347,16 +376,25 @@ impl UserRegistry {
         }
     }
 
+    pub(super) fn end_of_secrets(
+        &self,
+        created_ms: u64,
+        lifetime: Duration,
+    ) -> Result<Option<u64>, UserError> {
+        if lifetime.is_zero() {
+            return Ok(None);
+        }
+        self.require_second_version("an end date")?;
+        Ok(Some(created_ms.saturating_add(millis(lifetime))))
+    }
+
     fn new_secrets(
         &self,
         has_access_key: bool,
         created_ms: u64,
         lifetime: Duration,
     ) -> Result<(UserSecrets, NewSecrets), UserError> {
-        let expires_ms = (!lifetime.is_zero()).then(|| created_ms.saturating_add(millis(lifetime)));
-        if expires_ms.is_some() {
-            self.require_second_version("an end date")?;
-        }
+        let expires_ms = self.end_of_secrets(created_ms, lifetime)?;
         let random = |length| {
             let mut bytes = vec![0; length];
             self.random.fill(&mut bytes);

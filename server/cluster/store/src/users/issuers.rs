@@ -129,13 +129,17 @@ fn listed(table: &UserTable, issuer: &Issuer) -> ListedIssuer {
     }
 }
 
+/// In the order of their names.
+pub(super) fn list(table: &UserTable) -> Vec<ListedIssuer> {
+    let mut issuers = Vec::from_iter(table.issuers().map(|issuer| listed(table, issuer)));
+    issuers.sort_by(|one, other| one.issuer.name.cmp(&other.issuer.name));
+    issuers
+}
+
 impl UserRegistry {
     /// The current issuers, in the order of their names.
     pub async fn list_issuers(&self) -> Result<Vec<ListedIssuer>, StoreError> {
-        let table = self.load(Consistency::Linearizable).await?;
-        let mut issuers = Vec::from_iter(table.issuers().map(|issuer| listed(&table, issuer)));
-        issuers.sort_by(|one, other| one.issuer.name.cmp(&other.issuer.name));
-        Ok(issuers)
+        Ok(list(&*self.load(Consistency::Linearizable).await?))
     }
 
     /// The copy on this node.
@@ -147,22 +151,16 @@ impl UserRegistry {
         &self.users().key_requests
     }
 
-    /// Makes the checks of [`IssuerChange::Set`] before a node contacts the issuer. Returns the stored keys if the
-    /// settings are unchanged, because such a request must also work during an outage of the issuer.
-    pub async fn prepare_issuer(
-        &self,
-        name: &str,
-        settings: &IssuerSettings,
-    ) -> Result<Option<IssuerKeys>, UserError> {
-        let table = self.load(Consistency::Linearizable).await?;
-        self.check_settings(&table, name, settings)?;
-        let same = table.issuers().find(|issuer| issuer.name == name && issuer.settings == *settings);
-        Ok(same.map(|issuer| issuer.keys.clone()))
-    }
-
     /// Returns after the members that answer have loaded the change.
     pub async fn change_issuer(&self, name: &str, change: &IssuerChange) -> Result<ChangedRules, UserError> {
-        let has_changed = self.update_row(|table| self.plan_issuer(table, name, change)).await?;
+        let plan = |table: &UserTable| {
+            let old = table.issuers().find(|issuer| issuer.name == name);
+            Ok(match self.plan_issuer(table, name, change)? {
+                Some(new) => (Some(&new) != old).then(|| put(&new)),
+                None => old.map(|old| KeyUpdate::Delete { key: row_key(old) }),
+            })
+        };
+        let has_changed = self.update_row(plan).await?;
         Ok(ChangedRules { has_changed, unconfirmed: self.announce().await })
     }
 
@@ -189,7 +187,7 @@ impl UserRegistry {
         Ok(())
     }
 
-    fn check_settings(
+    pub(super) fn check_settings(
         &self,
         table: &UserTable,
         name: &str,
@@ -212,12 +210,13 @@ impl UserRegistry {
         }
     }
 
-    fn plan_issuer(
+    /// The issuer after the change. `None` after a removal.
+    pub(super) fn plan_issuer(
         &self,
         table: &UserTable,
         name: &str,
         change: &IssuerChange,
-    ) -> Result<Option<KeyUpdate>, UserError> {
+    ) -> Result<Option<Issuer>, UserError> {
         let old = table.issuers().find(|issuer| issuer.name == name);
         let mut issuer = match (old, change) {
             (Some(old), _) => old.clone(),
@@ -239,7 +238,7 @@ impl UserRegistry {
                     issuer.keys = keys.clone();
                 }
             }
-            IssuerChange::Remove => return Ok(Some(KeyUpdate::Delete { key: row_key(&issuer) })),
+            IssuerChange::Remove => return Ok(None),
             IssuerChange::Map(pattern, target) => self.add_mapping(table, &mut issuer, pattern, target)?,
             IssuerChange::Unmap(pattern) => {
                 let count = issuer.mappings.len();
@@ -251,7 +250,7 @@ impl UserRegistry {
             }
             IssuerChange::Rotate => issuer.session_secret = self.new_session_secret(),
         }
-        Ok((Some(&issuer) != old).then(|| put(&issuer)))
+        Ok(Some(issuer))
     }
 
     fn add_mapping(

@@ -3,6 +3,8 @@
 //! Every change also writes a *version row*. That row orders the changes, and shows whether a copy is current.
 
 mod change;
+mod definition;
+mod draft;
 mod issuers;
 
 use std::sync::Arc;
@@ -14,20 +16,20 @@ use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
 use elastickv_txn::{Consistency, RangeScan, ReadAt};
 use elastickv_types::Timestamp;
-use elastickv_types::key_spaces::{SHARING_RULES, USERS, tag_of};
+use elastickv_types::key_spaces::{SHARING_RULES, USERS};
 use tokio::time::timeout;
 
-use crate::access::{Authenticator, Requester, SharingRules, User, UserTable, Users};
+use crate::access::{Authenticator, ISSUER_TAG, Requester, SharingRules, USER_TAG, User, UserTable, Users};
 use crate::calls::{Call, Procedure};
 use crate::error::StoreError;
 use crate::kv::KeyValues;
 
 pub use change::{ChangedRules, ChangedUser, NewSecrets, Privileges, UserChange, UserError};
+pub use definition::{SuppliedAccessKey, UserDefinition};
+pub use draft::{UserOutcome, UsersDraft};
 pub use issuers::{IssuerChange, ListedIssuer, MappingTarget};
 
 const VERSION_KEY: Bytes = Bytes::from_static(USERS);
-const ISSUER_TAG: u8 = b't';
-const USER_TAG: u8 = b'u';
 /// A node that has missed the announcement of a change finds the change after this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const RULES_INTERVAL: Duration = Duration::from_secs(10);
@@ -159,13 +161,7 @@ impl UserRegistry {
         loop {
             let page = self.kv.scan(Requester::INTERNAL, &scan, consistency).await?.found;
             for row in page.pairs {
-                if row.key == SHARING_RULES {
-                    table.set_rules(&row.value, &earlier);
-                } else if tag_of(&row.key) == Some(ISSUER_TAG) {
-                    table.add_issuer_row(&row.value);
-                } else {
-                    table.add_row(&row.value, &earlier);
-                }
+                table.add(&row.key, &row.value, &earlier);
             }
             scan.at = ReadAt::Timestamp(page.at);
             scan.token = page.next;

@@ -95,7 +95,7 @@ fn select_prefix(prefix: &Bytes, new_prefix: Option<&Bytes>) -> Result<RestoreSe
     })
 }
 
-fn user_rows() -> Span {
+pub(super) fn user_rows() -> Span {
     Span { start: USERS.into(), end: JOURNALS.into() }
 }
 

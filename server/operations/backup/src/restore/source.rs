@@ -6,11 +6,12 @@ use elastickv_repository::{
     Backup, Contents, Description, ErrorKind, Moment, Repository, Result, WrappedBackupKey,
 };
 use elastickv_store::restore::{RowMap, RowSource, SelectResult};
-use elastickv_types::{Span, Timestamp};
+use elastickv_types::{ClusterId, Span, Timestamp};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::RestoreRequest;
+use super::select::user_rows;
 use crate::cluster_rows::{row_map, source_error};
 use crate::service::Backups;
 use crate::target::{BackupRef, JobId};
@@ -19,6 +20,8 @@ use crate::target::{BackupRef, JobId};
 pub(crate) struct PlanCache {
     pub plan: JobId,
     backup_id: String,
+    /// The cluster that has written the backup.
+    pub origin: ClusterId,
     pub contents: Contents,
     values: Mutex<Vec<(Span, RowMap)>>,
 }
@@ -27,6 +30,13 @@ pub(super) struct RestoreSource {
     pub reference: BackupRef,
     pub backup: Arc<Backup>,
     pub cache: Arc<PlanCache>,
+}
+
+impl PlanCache {
+    /// The rows of the users, the issuers and the sharing rules. `None` unless the plan is for all data.
+    pub fn user_rows(&self) -> Option<RowMap> {
+        self.values.lock().iter().find(|(span, _)| *span == user_rows()).map(|(_, rows)| rows.clone())
+    }
 }
 
 impl RestoreSource {
@@ -68,8 +78,13 @@ impl Backups {
         }
         let backup = Arc::new(self.open_complete(&reference).await?);
         let contents = backup.contents(moment).await?;
-        let cache =
-            Arc::new(PlanCache { plan, backup_id: reference.id.clone(), contents, values: Mutex::default() });
+        let cache = Arc::new(PlanCache {
+            plan,
+            backup_id: reference.id.clone(),
+            origin: backup.description().header.cluster_id,
+            contents,
+            values: Mutex::default(),
+        });
         *self.plan_cache.lock() = Some(cache.clone());
         self.downloads.mark_used();
         Ok(RestoreSource { reference, backup, cache })

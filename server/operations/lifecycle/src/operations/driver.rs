@@ -342,7 +342,7 @@ impl Operations {
             // This leader has no KEK. The leader's own report will show that problem.
             None => None,
         };
-        Ok(CapabilityRequest { probe })
+        Ok(CapabilityRequest { probe, precedes_invitation: false })
     }
 
     async fn wait_for_data_groups(&self, view: &ClusterView, goal: DataGroupGoal) -> Result<(), Halt> {

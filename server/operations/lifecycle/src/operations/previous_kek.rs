@@ -96,7 +96,9 @@ impl Operations {
             let is_listed =
                 |member: &&Member| waiting.iter().any(|it| it.member.as_ref() == Some(&member.name));
             let remaining: Vec<_> = view.membership.members.values().filter(|it| !is_listed(it)).collect();
-            let reports = self.ask_each(remaining, &CapabilityRequest { probe: Some(probe) }).await;
+            let reports = self
+                .ask_each(remaining, &CapabilityRequest { precedes_invitation: false, probe: Some(probe) })
+                .await;
             waiting.extend(reports.iter().filter_map(|report| needs_previous_kek(report, at, now)));
         }
         failpoint!(WrappingsProven);

@@ -29,7 +29,7 @@ pub use messages::{
     SentMessage, StoredMessage, UpdateMessages,
 };
 pub use queues::{ChangeQueue, CreateQueue, GetQueue, ListQueues, QueueChange, QueueSummary};
-pub use redrive::{EndMove, ListMoves, MoveStatus, MoveStep, MoveTask, StartMove};
+pub use redrive::{EndMove, ListMoves, MoveStatus, MoveStep, MoveTask, StartMove, check_start};
 pub use relay::Relay;
 pub use upkeep::{DeleteGarbage, Depth, FindWork, Garbage, Tidy};
 

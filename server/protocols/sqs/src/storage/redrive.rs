@@ -89,6 +89,19 @@ fn save_tasks(rows: &Transaction, queue: QueueId, tasks: Vec<MoveTask>) -> Resul
     put(rows, queue.record(DirectoryRow::MoveTasks, &[]), &MoveHistory { tasks })
 }
 
+/// `tasks` are the earlier tasks of the source.
+pub fn check_start(tasks: &[MoveTask], is_destination_missing: bool) -> Result<()> {
+    if is_destination_missing {
+        return Err(Error::no_resource("DestinationArn"));
+    }
+    if tasks.first().is_some_and(|task| task.status == MoveStatus::Running) {
+        return Err(Code::InvalidParameterValue.with(
+            "There is already a task running. Only one active task is allowed for a source queue arn at a given time.",
+        ));
+    }
+    Ok(())
+}
+
 fn running(tasks: &mut [MoveTask]) -> Option<&mut MoveTask> {
     tasks.first_mut().filter(|task| task.status == MoveStatus::Running)
 }
@@ -119,16 +132,9 @@ impl LeaderCommand<Error> for StartMove {
         let Self(task) = self;
         let id = task.source.id;
         let mut tasks = ListMoves(id).run(rows)?;
-        if let Some(name) = &task.destination {
-            Queue::find(rows, QueueName::of(rows, name).id)?
-                .ok_or_else(|| Error::no_resource("DestinationArn"))?;
-        }
-        if running(&mut tasks).is_some() {
-            return Err(Code::InvalidParameterValue.with(
-                "There is already a task running. Only one active task is allowed for a source queue arn at a given \
-                 time.",
-            ));
-        }
+        let destination =
+            task.destination.as_ref().map(|name| Queue::find(rows, QueueName::of(rows, name).id));
+        check_start(&tasks, matches!(destination.transpose()?, Some(None)))?;
         tasks.insert(0, MoveTask { started_ms: rows.now_ms(), ..task });
         tasks.truncate(KEPT_TASKS);
         save_tasks(rows, id, tasks)

@@ -66,7 +66,7 @@ pub use file_counts::FileCounts;
 pub use inbound::{InboundError, SnapshotOfferAnswer};
 pub use lag::Lag;
 pub use lost_records::claimed_last;
-pub use membership::{LeaderTransferError, MemberAdmission, MembershipChangeError};
+pub use membership::{LeaderTransferError, MemberAdmission, MembershipChange, MembershipChangeError};
 pub(crate) use open::log_dir;
 pub use open::{GroupParts, OpenGroupError, PreparedGroup, StartProgress, open_log};
 pub use propose::{ProposalAnswer, ProposalCallback, ProposeError};

@@ -36,6 +36,11 @@ pub fn plan(
     Ok(changes.into_iter().map(PlannedAction::ChangeCatalog).collect())
 }
 
+/// Whether the catalog accepts a command now.
+pub fn check(catalog: &Catalog, command: CatalogCommand) -> Result<(), RangeRejection> {
+    changes(catalog, catalog.version, command).map(drop)
+}
+
 fn changes(catalog: &Catalog, at: LogIndex, command: CatalogCommand) -> Changes {
     let joining = CatalogReplica { id: ReplicaId::new(at.get()), state: ReplicaState::Joining };
     let one_if = |is_needed: bool, change| Ok(is_needed.then_some(change).into_iter().collect());

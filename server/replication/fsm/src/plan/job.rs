@@ -45,6 +45,11 @@ pub fn plan(state: &GroupState, at: LogIndex, command: &JobCommand) -> Result<Pl
     }
 }
 
+/// Whether the state accepts a command now.
+pub fn check(state: &GroupState, command: &JobCommand) -> Result<(), Rejection> {
+    plan(state, LogIndex::default(), command).map(drop)
+}
+
 fn start(control: &ControlState, at: LogIndex, job: RewriteJob) -> Result<PlannedChange, Rejection> {
     let operation = job.id();
     match &control.job {

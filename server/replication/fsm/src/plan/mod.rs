@@ -43,10 +43,13 @@ use crate::command::{Command, GroupChange, GroupCommand};
 use crate::state::{GroupState, PlannedAction, Rejection};
 
 pub use answer::{CommandAnswer, CommittedWrite, Decision, RegistryUpdate, TransactionResolution};
+pub use catalog::check as check_catalog_command;
 pub use committed_data::{ChangedKey, CommittedData, NoCommittedData};
 pub(crate) use committed_data::{UnwrittenVersions, smaller_key};
 pub use entry_form::{WrongEntryForm, check_entry_header, is_always_clear};
+pub use job::check as check_job_command;
 pub use lock_rejection::LockRejection;
+pub use operation::may_begin as check_operation_start;
 pub use range_answer::{RangeChange, RangeRejection};
 pub use rules::{PlanningRule, PlanningRules};
 pub use write_batch::check_request_age;

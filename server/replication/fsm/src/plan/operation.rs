@@ -79,7 +79,8 @@ fn earlier_result(
     Ok(None)
 }
 
-fn may_begin(control: &ControlState, kind: OperationKind) -> Result<(), Rejection> {
+/// Fails if an operation of this kind cannot begin now.
+pub fn may_begin(control: &ControlState, kind: OperationKind) -> Result<(), Rejection> {
     if let Some(running) = &control.running {
         let (running, kind, begun) = (running.origin.operation, running.kind, running.begun);
         return Err(Rejection::OperationRunning { running, kind, begun });

@@ -16,9 +16,10 @@ use tokio::time::Instant;
 
 use super::status::progress;
 use super::{GroupError, GroupHandle, not_leader};
+use crate::GroupStatus;
 use crate::convert::{self, TypeConfig};
 use crate::member::{Member, MemberId, Membership};
-use reconfiguration::MembershipChange;
+pub use reconfiguration::MembershipChange;
 
 /// How often a leader checks for an unfinished membership change.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -191,22 +192,32 @@ impl GroupHandle {
         }
     }
 
-    async fn run_change(
+    /// Returns the status on which the change was checked.
+    pub async fn check_change(
         &self,
-        change: MembershipChange,
+        change: &MembershipChange,
         expected: Option<LogIndex>,
-        term: Option<Term>,
-    ) -> Result<LogIndex, MembershipChangeError> {
+    ) -> Result<GroupStatus, MembershipChangeError> {
         let status = self.status();
-        let current_id = status.membership_id;
-        let found = LogIndex::of(current_id);
+        let found = LogIndex::of(status.membership_id);
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(MembershipChangeError::Conflict { expected, found });
         }
         if status.membership_pending {
             return Err(MembershipChangeError::InProgress);
         }
-        self.check_majority(&change, &status.membership).await?;
+        self.check_majority(change, &status.membership).await?;
+        Ok(status)
+    }
+
+    async fn run_change(
+        &self,
+        change: MembershipChange,
+        expected: Option<LogIndex>,
+        term: Option<Term>,
+    ) -> Result<LogIndex, MembershipChangeError> {
+        let status = self.check_change(&change, expected).await?;
+        let current_id = status.membership_id;
         // The change fails if the membership has changed since the check.
         let unchanged = Precondition::LastMembershipLogId {
             last_membership_log_id: current_id.map(convert::raft_log_id),
