@@ -41,6 +41,10 @@ substitute() {
 before() {
     case $1 in
     *'encryption scan'*) stop_jobs ;;
+    *'apply -f prod/settings.yaml'*)
+        sed -n '/^users:/,/target:/p' "$root/docs/operator-guide/deploy.md" >example.yaml
+        substitute example.yaml >prod/settings.yaml
+        ;;
     *'cluster add n4'*) start_new_member 4 b ;;
     *'cluster add n5'*) start_new_member 5 c ;;
     *'cluster drain'*) elastickv-admin cluster rebalance --replicas 3 ;;
@@ -183,10 +187,12 @@ operator_guide() {
 
     export CONFIRM=prod
     data_dir=$HOME/prod/nodes/n3/data
-    pages deploy
-    create_data
-    elastickv-admin user remove shop
     mkdir backup backups
+    pages deploy settings
+    create_data
+    # The next pages create these again.
+    for name in shop prometheus; do elastickv-admin user remove $name; done
+    elastickv-admin quota remove redis/0
     # From the page about members on, the cluster has data groups.
     pages members renewal users quotas audit audit-log backup
     elastickv-admin kv put config/mode wrong

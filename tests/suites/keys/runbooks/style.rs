@@ -16,7 +16,7 @@ fn scripts() -> Result<Vec<PathBuf>> {
             scripts.push(path);
         }
     }
-    ensure!(scripts.len() == 9, "{scripts:?}");
+    ensure!(scripts.len() == 10, "{scripts:?}");
     Ok(scripts)
 }
 
