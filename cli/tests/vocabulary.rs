@@ -7,8 +7,13 @@ use elastickv_admin::args::PROGRAM;
 use elastickv_admin::command_list::{Cli, documented};
 use elastickv_admin::man_pages::manual;
 
-/// An example of each change. The test `sharing::previews` runs them on a cluster, and expects the error after `#`.
 const CHANGES: &str = include_str!("changes.txt");
+const EXAMPLES: [(&str, &str); 4] = [
+    ("HOME", "/home"),
+    ("NEW_NODE", "n4=10.0.0.14"),
+    ("REDIS_SOURCE", "10.0.0.5:6379"),
+    ("REDIS_TARGET", "10.0.0.11:6379"),
+];
 /// The last words of the other commands. Some write their output to a file. Each step of `ui` is a command of its own.
 const READS: &str = "activity attached can check completions demo digest disable doctor drill explain export get history \
     hot-keys list list-schemes man policy probe-node-id report resolve scan schema show status support-bundle test ui verify \
@@ -39,21 +44,34 @@ fn commands(parent: &Command, path: &str) -> BTreeMap<String, Command> {
 }
 
 fn parse(line: &str, options: &str) -> Cli {
-    let line = line.split(" # ").next().unwrap();
+    let mut line = line.split(" # ").next().unwrap().to_owned();
+    for (placeholder, example) in EXAMPLES {
+        line = line.replace(placeholder, example);
+    }
     let (start, program) = line.split_at(line.find(" -- ").unwrap_or(line.len()));
     let words =
         Vec::from_iter(format!("{PROGRAM} {start} {options}{program}").split_whitespace().map(Into::into));
     Cli::of_line(&words).unwrap_or_else(|error| panic!("{line} {options}: {error}"))
 }
 
+/// The lines with a command. The test `sharing::agreement` runs them on a cluster.
+fn cases() -> impl Iterator<Item = &'static str> {
+    CHANGES.lines().filter(|line| line.starts_with(char::is_lowercase))
+}
+
 fn violations(program: &Command) -> Vec<String> {
-    let changes = BTreeSet::from_iter(CHANGES.lines().map(|line| parse(line, "").path));
+    let paths = |is_refused: bool| {
+        let lines = cases().filter(|line| line.contains(" # ") == is_refused);
+        BTreeSet::from_iter(lines.map(|line| parse(line, "").path))
+    };
+    let (accepted, refused) = (paths(false), paths(true));
     let mut found = Vec::new();
     for (path, command) in commands(program, "") {
         let has = |option| command.get_arguments().any(|arg| arg.get_long() == Some(option));
         let only_reads = READS.split(' ').any(|verb| verb == command.get_name()) && !has("dry-run");
         let rules = [
-            (only_reads || changes.contains(&path), "is missing in changes.txt"),
+            (only_reads || accepted.contains(&path), "needs an accepted case in changes.txt"),
+            (only_reads || refused.contains(&path), "needs a refused case in changes.txt"),
             (!["simulate", "check", "preview", "plan"].into_iter().any(has), "has its own way to preview"),
             (!has("continue") && (!has("resume") || has("pause")), "has its own way to resume"),
         ];
@@ -67,12 +85,12 @@ fn each_command_is_a_read_or_a_known_change() {
     assert_eq!(violations(&Cli::command()), [""; 0]);
     let careless =
         Command::new("wipe").args(["simulate", "resume"].map(|name| clap::Arg::new(name).long(name)));
-    assert_eq!(violations(&Cli::command().subcommand(careless)).len(), 3);
+    assert_eq!(violations(&Cli::command().subcommand(careless)).len(), 4);
 }
 
 #[test]
 fn each_change_can_be_previewed_and_confirmed_and_is_protected() {
-    for line in CHANGES.lines() {
+    for line in cases() {
         let preview = parse(line, "--dry-run");
         assert!(preview.consent.dry_run && preview.command.safety().is_none(), "{line}");
         assert!(parse(line, "--yes").consent.yes, "{line}");

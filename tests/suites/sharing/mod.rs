@@ -1,5 +1,6 @@
 //! Several users share a cluster from `cluster init`, with data groups, a backup schedule and a public certificate.
 
+mod agreement;
 mod attacks;
 mod audit;
 mod clients;
@@ -12,6 +13,7 @@ mod previews;
 mod public_data;
 mod quotas;
 mod settings;
+mod settings_file;
 
 use std::fs;
 use std::ops::Deref;

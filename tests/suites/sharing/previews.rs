@@ -4,69 +4,88 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::dynamodb::simple_table;
-use elastickv_tests::{test_slots, wait, workspace};
+use elastickv_tests::transcripts::Operator;
+use elastickv_tests::{sqs, test_slots, wait, workspace};
 use serde_json::json;
 
-use super::{SharedCluster, YES};
+use super::{SharedCluster, YES, address};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: real processes"]
 async fn previews_change_nothing_and_names_follow_the_grants() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = SharedCluster::start("previews").await?;
+    let backup = prepare(&cluster).await?;
+    check_previews(&cluster, &backup)?;
+    check_completion(&cluster, &backup).await?;
+    check_range_names(&cluster)
+}
+
+/// Creates what the changes need. Returns the id of a backup, after which the backup target does not change.
+pub async fn prepare(cluster: &SharedCluster) -> Result<String> {
     let shop = cluster.add_user("shop", "all=*")?;
+    cluster.add_user("watcher", "monitor")?;
     shop.dynamodb(0).create_table(simple_table("orders")).await?;
-    shop.sqs(0).create("jobs", json!({})).await?;
-    shop.sqs(0).send("jobs", "message").await?;
+    let policy = json!({"deadLetterTargetArn": sqs::arn("jobs-failed"), "maxReceiveCount": 1}).to_string();
+    for (queue, attributes) in
+        [("jobs-failed", json!({})), ("jobs-slow", json!({})), ("jobs", json!({"RedrivePolicy": policy}))]
+    {
+        shop.sqs(0).create(queue, attributes).await?;
+    }
+    for queue in ["jobs", "jobs-failed"] {
+        shop.sqs(0).send(queue, "message").await?;
+    }
     shop.s3(0).run("PUT /photos", "").await?;
+    shop.s3(0).run("PUT /photos/large", "x".repeat(100_000)).await?;
     let trial = &cluster.trial;
+    let endpoints = [0, 1, 2].map(|node| address(node, trial.port).to_string()).join(",");
+    let identity = "--tls-ca trial/ca.crt --tls-cert trial/watcher.crt --tls-key trial/watcher.key";
     for line in [
+        &format!("context add watcher --endpoint {endpoints} {identity}"),
         "kv put kept 1",
         "kv export --file export.ndjson",
         "kv put kept 2",
-        "quota set redis/0 1GiB",
         "encryption rewrite",
     ] {
         trial.run(line)?;
     }
-    fs::write(trial.operator.home().join("script.txt"), "delete kept\n")?;
-    trial.wait_for("backup list", |report| report["data"]["backups"][0].is_object()).await?;
-    let backups = trial.run("backup list")?;
-    let backup = backups["backups"][0]["id"].as_str().context("no backup")?;
-    check_previews(&cluster, backup)?;
-    check_completion(&cluster, backup).await?;
-    check_range_names(&cluster)
+    fs::write(trial.operator.home().join("script.txt"), "delete new\n")?;
+    let restore = "backup restore --prefix kept --at newest --dry-run";
+    trial.wait_for(restore, |preview| preview["ok"] == true).await?;
+    trial.run("backup schedule --every 1h")?;
+    Ok(trial.run("backup list")?["backups"][0]["id"].as_str().context("no backup")?.to_owned())
 }
 
-fn state(cluster: &SharedCluster) -> Result<String> {
+/// The lines of `changes.txt`, without its comments.
+pub fn changes(backup: &str) -> Result<String> {
+    let text =
+        fs::read_to_string(workspace::root().join("cli/tests/changes.txt"))?.replace("BACKUP_ID", backup);
+    let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    Ok(lines.map(|line| format!("{line}\n")).collect())
+}
+
+pub fn state(operator: &Operator) -> Result<String> {
     let script = fs::read_to_string(workspace::root().join("tests/suites/sharing/state.sh"))?;
-    let output = cluster.trial.operator.script(&script)?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stdout)?)
+    Ok(String::from_utf8(operator.script(&script)?.stdout)?)
 }
 
+/// No line runs for real, so the outcomes may differ from those in the file.
 fn check_previews(cluster: &SharedCluster, backup: &str) -> Result<()> {
-    let before = state(cluster)?;
-    let mut wrong = Vec::new();
-    for line in fs::read_to_string(workspace::root().join("cli/tests/changes.txt"))?
-        .replace("BACKUP_ID", backup)
-        .lines()
-    {
-        let (line, error) = line.split_once(" # ").unwrap_or((line, ""));
+    let operator = &cluster.trial.operator;
+    let before = state(operator)?;
+    let is_accepted = |line: &&str| !line.starts_with(['$', '@']) && !line.contains(" # ");
+    for line in changes(backup)?.replace("NEW_NODE", &cluster.trial.node(4)).lines().filter(is_accepted) {
         let (start, program) = line.split_at(line.find(" -- ").unwrap_or(line.len()));
-        let output = cluster.trial.operator.run(&format!("{start} -o json --dry-run{program}"), "", &[])?;
-        let document: serde_json::Value = serde_json::from_slice(&output.stdout)?;
-        println!("{line}: {} {}", document["kind"], document["data"]["effects"]);
-        if document["changed"] != false || document["error"]["name"].as_str().unwrap_or_default() != error {
-            wrong.push(format!("{line}: {}", document["error"]));
-        }
+        let document = operator.run_json(&format!("{start} --dry-run{program}"))?;
+        ensure!(document["changed"] == false, "{line}: {document}");
     }
-    ensure!(wrong.is_empty(), "{wrong:#?}");
     cluster.trial.run(&format!("kv delete-range --all --dry-run {YES}"))?;
-    let after = state(cluster)?;
+    let after = state(operator)?;
     ensure!(after == before, "before:\n{before}\nafter:\n{after}");
+    let refused = format!("backup delete {backup} --dry-run");
+    cluster.trial.expect_failure(&refused, "BackupInUse", "schedule")?;
     cluster.trial.run("range split x --yes")?;
-    ensure!(state(cluster)? != before, "the comparison misses a real change");
+    ensure!(state(operator)? != before, "the comparison misses a real change");
     Ok(())
 }
 
@@ -99,7 +118,7 @@ fn check_range_names(cluster: &SharedCluster) -> Result<()> {
     cluster.add_user("keeper", "operate read=queue:jobs")?;
     let listed = trial.run("range list --tls-cert trial/keeper.crt --tls-key trial/keeper.key")?.to_string();
     ensure!(
-        listed.contains("some tables; queue jobs; some buckets") && !listed.contains("photos"),
+        listed.contains("some tables; queues jobs and others; some buckets") && !listed.contains("photos"),
         "{listed}"
     );
     Ok(())

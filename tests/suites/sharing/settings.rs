@@ -187,12 +187,15 @@ fn read(path: &str) -> Result<String> {
 }
 
 /// The fields or variants of a stored type. Another test keeps that file equal to the code.
-fn members_of(name: &str) -> Result<Vec<String>> {
+pub fn members_of(name: &str) -> Result<Vec<String>> {
     let mut members = Vec::new();
     for line in read("tests/compatibility/serialized.txt")?.lines() {
         let Some(rest) = line.strip_prefix(name) else { continue };
         if let Some(fields) = rest.strip_prefix('[') {
             members.extend(fields.split(' ').filter_map(|word| word.strip_suffix(':')).map(str::to_owned));
+        }
+        if rest.starts_with(" has as field ") {
+            members.extend(rest.rsplit(' ').find_map(|word| word.strip_suffix(':')).map(str::to_owned));
         }
         members.extend(rest.strip_prefix("::").filter(|variant| !variant.contains(' ')).map(str::to_owned));
     }
@@ -238,7 +241,7 @@ fn each_page_lists_the_settings_without_effect() -> Result<()> {
             effective: "name generation shards created_ms modified_ms purged_ms attributes original DelaySeconds \
                 MaximumMessageSize MessageRetentionPeriod ReceiveMessageWaitTimeSeconds VisibilityTimeout Policy \
                 ContentBasedDeduplication FifoQueue DeduplicationScope RedrivePolicy RedriveAllowPolicy KmsMasterKeyId \
-                KmsDataKeyReusePeriodSeconds SqsManagedSseEnabled",
+                KmsDataKeyReusePeriodSeconds SqsManagedSseEnabled redrive_author",
             ineffective: &[("FifoThroughputLimit", "FifoThroughputLimit"), ("tags", "Tags")],
         },
         StoredSettings {
@@ -246,7 +249,8 @@ fn each_page_lists_the_settings_without_effect() -> Result<()> {
             in_code: [members_of("s3: Bucket")?, members_of("s3: Setting")?, members_of("s3: Attributes")?]
                 .concat(),
             effective: "id name generation revision created_ms is_deleted versioning is_listable policy documents Cors \
-                Lifecycle PublicAccessBlock Ownership Notifications ObjectLock tags is_public is_encrypted lock",
+                Lifecycle PublicAccessBlock Ownership Notifications ObjectLock tags is_public is_encrypted lock \
+                events_author",
             ineffective: &[
                 ("location", "LocationConstraint"),
                 ("Tags", "Tagging"),

@@ -1,23 +1,21 @@
 # shellcheck shell=sh
-# Prints what the commands in cli/tests/changes.txt can change.
-set -e
-show() { "${admin:?}" --query "$@"; }
-show /data/settings audit status
-show /data/cluster/schedule backup list
-show '/data/backups/*/id' backup list
+# Prints what the commands in cli/tests/changes.txt can change. A command that fails prints nothing.
+show() { "${admin:?}" --query "$@" 2>/dev/null; }
+# The local files and the backup target.
+find . \( -name data -o -name kubernetes -o -name .cache -o -name elastickv-admin \) -prune -o -type f -exec cksum {} + | sort
 show '/data/members/*/{name,part,draining}' cluster status
-show /data/placement/settings cluster status
+# Without a majority, each other command would wait until its deadline.
+show /ok cluster wait --for leader --deadline 20s || exit 0
+show /data/settings cluster export
+show '/data/backups/*/id' backup list
 show '/data/members/*/log' cluster log-level
 show /data context list
 show '/data/operations/*/operation_id' encryption history
-show /data/job/begun_at encryption rewrite status
-"$admin" encryption policy -o short
+show '/data/job/{begun_at,rate}' encryption rewrite status
 show /data/pairs kv list
-show /data/quotas quota list
+show '/data/databases/*/keys' redis list
 show '/data/ranges/*/{range_id,group_id}' range list
-show /data/allows_public_data s3 list
 show '/data/messages/*/body' sqs show jobs
-show /data user list
+show '/data/messages/*/body' sqs show jobs-failed
+show /data/users user list
 show /data user issuer list
-ls . trial trial/nodes
-cat trial/*.crt

@@ -14,7 +14,7 @@ use elastickv_tests::redis::Connection;
 use elastickv_tests::s3::{Response, S3Client};
 use serde_json::Value;
 
-use self::kubernetes::Kubernetes;
+pub use self::kubernetes::Kubernetes;
 use super::SharedCluster;
 use crate::artifacts::setup::address;
 
