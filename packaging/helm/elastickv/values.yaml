@@ -22,6 +22,15 @@ behindTlsProxy: []
 # Settings of the server, as in `man elastickv`. Example: {gc-retention: 1h}
 settings: {}
 
+# The first pod runs `cluster apply --yes` when it starts, and after each change of these values or of the Secret.
+apply:
+  # The text of a settings file. Example: --set-file apply.file=settings.yaml
+  file: ""
+  # Example: [--prune, --keep-old=1h]
+  options: []
+  # The name of a Secret with the secrets of the users. The file refers to them as file:/run/user-secrets/KEY.
+  secret: ""
+
 storage:
   size: 20Gi
   className: ""

@@ -129,10 +129,26 @@ become_member() {
     admin cluster add "$name=$host:50051" --$part
 }
 
+# Applies the settings file whenever it or one of its secrets has changed. A failure is repeated until it succeeds.
+apply_settings() {
+    applied=""
+    while sleep 10; do
+        [ -e /script/settings.yaml ] || continue
+        wanted=$(cat /script/settings.yaml /script/apply-options /run/user-secrets/* 2>/dev/null || true)
+        [ "$wanted" != "$applied" ] || continue
+        # shellcheck disable=SC2046
+        if admin cluster apply -f /script/settings.yaml $(cat /script/apply-options) \
+            --yes --expect-cluster "$CLUSTER" --reason "the values of the chart"; then
+            applied=$wanted
+        fi
+    done
+}
+
 manage() {
     trap 'exit 0' TERM
     name=$(sed -n 's/^node-name: //p' $node/elastickv.yaml)
     until become_member; do sleep 2; done &
+    if [ "${POD##*-}" = 0 ]; then apply_settings & fi
     while true; do
         copy_certificates || echo "cannot renew the certificate of $name; run issue-certificates" >&2
         sleep 10 &

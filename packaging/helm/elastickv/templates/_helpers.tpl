@@ -27,4 +27,7 @@ volumeMounts:
   - { name: certificates, mountPath: /certificates }
   - { name: node, mountPath: /run/elastickv }
   - { name: data, mountPath: /var/lib/elastickv, readOnly: true }
+  {{- if .Values.apply.secret }}
+  - { name: user-secrets, mountPath: /run/user-secrets, readOnly: true }
+  {{- end }}
 {{- end }}

@@ -44,3 +44,7 @@ metadata:
   labels: {{- include "elastickv.labels" . | nindent 4 }}
 data:
   member.sh: | {{- .Files.Get "files/member.sh" | nindent 4 }}
+  {{- with .Values.apply.file }}
+  settings.yaml: {{ toJson . }}
+  apply-options: {{ join " " $.Values.apply.options | quote }}
+  {{- end }}

@@ -109,6 +109,9 @@ spec:
             defaultMode: 288
             items: [{ key: tls.crt, path: tls.crt }, { key: tls.key, path: tls.key }]
         {{- end }}
+        {{- with .Values.apply.secret }}
+        - { name: user-secrets, secret: { secretName: {{ quote . }}, defaultMode: 288 } }
+        {{- end }}
         - name: secret
           {{- with .Values.secret }}
           secret:
