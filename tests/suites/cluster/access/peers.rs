@@ -111,7 +111,7 @@ impl Sender {
         let call = v1::CallRequest { envelope: envelope.clone(), ..Default::default() };
         let result = match rpc {
             "Identify" => peer.identify(v1::IdentifyRequest {}).await.map(drop),
-            "Invite" => {
+            "Invite" | "CheckInvitation" => {
                 let v1::Envelope { cluster_id, from_node, to_node, to_store, cluster_secret, .. } =
                     self.envelope.clone();
                 let cluster_name = "test".to_owned();
@@ -125,7 +125,16 @@ impl Sender {
                     beginning: Vec::new(),
                     file_key: None,
                 };
-                peer.invite(request).await.map(drop)
+                if rpc == "Invite" {
+                    peer.invite(request).await.map(drop)
+                } else {
+                    peer.check_invitation(v1::CheckInvitationRequest {
+                        invitation: Some(request),
+                        probe: None,
+                    })
+                    .await
+                    .map(drop)
+                }
             }
             "Append" => peer.append(stream::iter([self.heartbeat(term)])).await.map(drop),
             "Vote" => peer.vote(ballot).await.map(drop),
@@ -182,7 +191,7 @@ async fn check_table(cluster: &Cluster, member: NodeIndex, removed: NodeIndex, g
     let page = std::fs::read_to_string(workspace::root().join("docs/security.md"))?;
     for rpc in all_rpcs()?.iter().filter_map(|path| path.strip_prefix("/elastickv.v1.Peer/")) {
         // An invitation names no group.
-        if rpc == "Invite" && group != CONTROL_GROUP {
+        if ["Invite", "CheckInvitation"].contains(&rpc) && group != CONTROL_GROUP {
             continue;
         }
         let mut row = format!("| `{rpc}` |");
