@@ -66,7 +66,10 @@ pub fn changes(backup: &str) -> Result<String> {
 
 pub fn state(operator: &Operator) -> Result<String> {
     let script = fs::read_to_string(workspace::root().join("tests/suites/sharing/state.sh"))?;
-    Ok(String::from_utf8(operator.script(&script)?.stdout)?)
+    let output = operator.script(&script)?;
+    let errors = String::from_utf8(output.stderr)?;
+    ensure!(!errors.contains("EK-0001"), "state.sh has a wrong command: {errors}");
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// No line runs for real, so the outcomes may differ from those in the file.

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
-# Prints what the commands in cli/tests/changes.txt can change. A command that fails prints nothing.
-show() { "${admin:?}" --query "$@" 2>/dev/null; }
+# Prints what the commands in cli/tests/changes.txt can change. A command may fail, for example without TLS.
+show() { "${admin:?}" --query "$@"; }
 # The local files and the backup target.
 find . \( -name data -o -name kubernetes -o -name .cache -o -name elastickv-admin \) -prune -o -type f -exec cksum {} + | sort
 show '/data/members/*/{name,part,draining}' cluster status
@@ -13,7 +13,7 @@ show /data context list
 show '/data/operations/*/operation_id' encryption history
 show '/data/job/{begun_at,rate}' encryption rewrite status
 show /data/pairs kv list
-show '/data/databases/*/keys' redis list
+show '/data/entries/*/key/text' redis list
 show '/data/ranges/*/{range_id,group_id}' range list
 show '/data/messages/*/body' sqs show jobs
 show '/data/messages/*/body' sqs show jobs-failed
