@@ -45,6 +45,7 @@ async fn runbooks_succeed_and_can_be_repeated_after_a_failure() -> Result<()> {
     let mut control = NodeControl::on(&cluster)?;
     check_invalid_arguments(&control).await?;
     encrypt_with_killed_member(&cluster, &control).await?;
+    check_settings(&cluster, &control).await?;
     recover_sidecar(&cluster, &control).await?;
     rotate_key(&cluster, &control).await?;
     replace_leaked_kek(&cluster, &control).await?;
@@ -69,6 +70,13 @@ async fn check_invalid_arguments(control: &NodeControl<'_>) -> Result<()> {
     let help = control.run("rotate.sh", &["--help"], 0).await?;
     ensure!(help.starts_with("rotate.sh CLUSTER KEY_ID"), "{help}");
     Ok(())
+}
+
+async fn check_settings(cluster: &Cluster, control: &NodeControl<'_>) -> Result<()> {
+    let file = cluster.scratch().join("settings.yaml");
+    fs::write(&file, "key-policy: {max-age: 30d}\n")?;
+    control.run("check-settings.sh", &[CLUSTER, text(&file), "review"], 0).await?;
+    control.run("check-settings.sh", &[CLUSTER, text(&file), "drift"], 9).await.map(drop)
 }
 
 /// The member is killed after the first cutover has started.
