@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::dynamodb::simple_table;
 use elastickv_tests::test_slots;
+use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::json;
 
 use super::{STRONG_TOKEN, export};
@@ -82,7 +83,10 @@ async fn one_file_sets_up_a_cluster_and_rebuilds_it_with_the_backups() -> Result
     new.run(&format!("{APPLY} {YES}"))?;
     ensure!(export(&new)?.to_string() == settings.to_string().replace(&target, &new_target));
     let account = new.account(&shop)?;
-    let cart = account.redis(2).await?.run("GET shop:cart").await?;
+    ensure!(!new_home.join("trial/secrets").exists(), "the users have got new secrets");
+    // A restore does not wait until all nodes know its users.
+    let mut redis = wait::until("the restored user", TIMEOUT, || account.redis(2)).await?;
+    let cart = redis.run("GET shop:cart").await?;
     ensure!(format!("{cart:?}").contains("tea"), "{cart:?}");
-    account.dynamodb(0).run("DescribeTable", json!({"TableName": "shop-orders"})).await.map(drop)
+    account.dynamodb(2).run("DescribeTable", json!({"TableName": "shop-orders"})).await.map(drop)
 }
