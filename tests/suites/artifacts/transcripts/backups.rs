@@ -86,7 +86,10 @@ async fn commands(operator: &mut Operator, cluster: &Cluster, target: &Path) -> 
     let aside = dir.with_extension("aside");
     let exchange = || renameat_with(CWD, &dir, CWD, &aside, RenameFlags::EXCHANGE);
     fs::write(&aside, "")?;
+    // An increment that is running would fail at a later step, also with another cause.
+    operator.run_successfully("backup schedule --every 1h")?;
     exchange()?;
+    operator.run_successfully("backup schedule --every 1s")?;
     wait_for_json(operator, "the increments and the verification to fail", "backup list", |document| {
         document["data"]["cluster"]["problems"][0].is_string() && document.to_string().contains("EK-2217")
     })
