@@ -182,7 +182,7 @@ struct StoredSettings {
     ineffective: &'static [(&'static str, &'static str)],
 }
 
-fn read(path: &str) -> Result<String> {
+pub fn read(path: &str) -> Result<String> {
     std::fs::read_to_string(workspace::root().join(path)).context(path.to_owned())
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use elastickv_admin::settings_file::SettingsFile;
 
-use crate::sharing::settings::members_of;
+use crate::sharing::settings::{members_of, read};
 
 /// A stored type, its settings as `FIELD=KEY`, and its other fields: states, secrets, and types of this list.
 const STORED: [(&str, &str, &str); 15] = [
@@ -42,6 +42,42 @@ const STORED: [(&str, &str, &str); 15] = [
         "",
     ),
 ];
+
+/// A setting in a new type needs a new kind of log entry, or a new kind of row. Each item has a file, the text in front
+/// of the names there, and the names whose settings are in [`STORED`].
+const CARRIERS: [(&str, &str, &str); 5] = [
+    (
+        SERIALIZED,
+        "fsm: Command::",
+        "Catalog Ceiling Group Job Operation Ownership PreWrite RaiseVersion RegisterWriter Resolve Step Transaction \
+         Upkeep WriteBatch",
+    ),
+    (SERIALIZED, "fsm: UpkeepChange::", "Erasure ExposeKek Goal Leak Policy"),
+    (
+        SERIALIZED,
+        "fsm: CatalogCommand::",
+        "AddReplica Assign BeginMove Configure CreateGroup EndMove Merge RemoveReplica SaveBackups SetReplicaState Split",
+    ),
+    (
+        "server/base/types/src/key_spaces.rs",
+        "pub const ",
+        "RESERVED_PREFIX S3_DIRECTORY S3_CHUNKS DYNAMODB_DEFINITIONS DYNAMODB_DATASETS NAME_SECRET S3_SHARDS \
+         SQS_DIRECTORY SQS_SHARDS REDIS_KEYS REDIS_CODE DYNAMODB_TOKENS USERS SHARING_RULES JOURNALS RESPONSE_TAG",
+    ),
+    ("server/cluster/store/src/access/directory.rs", "pub(crate) const ", "ISSUER_TAG USER_TAG"),
+];
+const SERIALIZED: &str = "tests/compatibility/serialized.txt";
+
+#[test]
+fn no_unknown_entry_or_row_can_carry_a_setting() -> Result<()> {
+    for (path, prefix, known) in CARRIERS {
+        let text = read(path)?;
+        let names = text.lines().filter_map(|line| line.strip_prefix(prefix)?.split([' ', '[', ':']).next());
+        let unknown = &BTreeSet::from_iter(names) ^ &BTreeSet::from_iter(known.split_whitespace());
+        ensure!(unknown.is_empty(), "{path}: list these, and add their settings to STORED: {unknown:?}");
+    }
+    Ok(())
+}
 
 #[test]
 fn each_stored_field_has_a_key_or_is_no_setting() -> Result<()> {
