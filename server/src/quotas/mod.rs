@@ -22,7 +22,7 @@ use tokio::time::Instant;
 pub use self::ledger::QuotaUsage;
 use self::ledger::{Ledger, Urgency};
 use self::resources::Listing;
-pub(crate) use self::resources::containers;
+pub(crate) use self::resources::{containers, tighter_quotas};
 
 const TICK: Duration = Duration::from_millis(400);
 /// Without writes to an unknown resource, the definitions are read this often.
@@ -124,7 +124,8 @@ impl QuotaAccounting {
     }
 
     async fn list_resources(&self) -> Result<(), StoreError> {
-        let Listing { limited, unlisted } = resources::with_quota(&self.store).await?;
+        let Listing { limited, unlisted } =
+            resources::with_quota(&self.store, &self.store.users().rules()).await?;
         let mut keys = vec![ResourceKeys { resource: None, spans: unlisted }];
         // The prefixes of gRPC keys can overlap. Each node finds them in the rules.
         for (name, resource) in limited.iter().filter(|(name, _)| !name.starts_with("kv:")) {

@@ -1,9 +1,9 @@
 //! Finds the resources that have a quota, and their keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use elastickv_backup::{ContainerKind, RowFormats};
-use elastickv_store::{Consistency, REDIS_CODE_RESOURCE, Store, StoreError, redis_databases};
+use elastickv_store::{Consistency, REDIS_CODE_RESOURCE, SharingRules, Store, StoreError, redis_databases};
 use elastickv_types::key_spaces::{
     DYNAMODB_DATASETS, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS,
 };
@@ -35,8 +35,7 @@ pub(super) struct Listing {
     pub unlisted: SpanSet,
 }
 
-pub(super) async fn with_quota(store: &Store) -> Result<Listing, StoreError> {
-    let rules = store.users().rules();
+pub(super) async fn with_quota(store: &Store, rules: &SharingRules) -> Result<Listing, StoreError> {
     if rules.quotas.is_empty() {
         return Ok(Listing::default());
     }
@@ -71,4 +70,42 @@ pub(super) async fn with_quota(store: &Store) -> Result<Listing, StoreError> {
         Some((resource, LimitedResource { id, limit, spans }))
     });
     Ok(Listing { limited: elastickv_sys::task::in_place(|| limited.collect()), unlisted })
+}
+
+/// The quotas in `new` that give a resource with data its first limit, or a lower one. If the data cannot be read, each
+/// new or lower quota counts.
+pub(crate) async fn tighter_quotas(
+    store: &Store,
+    old: &SharingRules,
+    new: &SharingRules,
+) -> BTreeSet<String> {
+    if old.quotas == new.quotas {
+        return BTreeSet::new();
+    }
+    tighter_for_data(store, old, new).await.unwrap_or_else(|_| {
+        let tighter = new.quotas.iter().filter(|(quota, limit)| is_tighter(old, quota, **limit));
+        tighter.map(|(quota, _)| quota.clone()).collect()
+    })
+}
+
+fn is_tighter(old: &SharingRules, resource: &str, limit: u64) -> bool {
+    old.quota_of(resource).is_none_or(|(_, old_limit)| limit < old_limit)
+}
+
+async fn tighter_for_data(
+    store: &Store,
+    old: &SharingRules,
+    new: &SharingRules,
+) -> Result<BTreeSet<String>, StoreError> {
+    let mut tighter = BTreeSet::new();
+    for (resource, LimitedResource { spans, .. }) in with_quota(store, new).await?.limited {
+        if let Some((quota, limit)) = new.quota_of(&resource)
+            && is_tighter(old, &resource, limit)
+            && !tighter.contains(quota)
+            && CurrentRows(store, Consistency::Linearizable).has_any(&spans).await?
+        {
+            tighter.insert(quota.to_owned());
+        }
+    }
+    Ok(tighter)
 }

@@ -14,11 +14,11 @@ use tonic::{Code, Request, Response, Status};
 
 use super::users::texts;
 use super::{RpcResult, audit, backup, issuers, key_upkeep, ranges, sharing, users};
-use crate::convert;
 use crate::error_response::ErrorResponse;
 use crate::listener::access::AccessClass;
 use crate::listener::{AuthorizationRequest, Caller, ConnectionInfo};
 use crate::node::Node;
+use crate::{convert, quotas};
 
 /// Enough to replace all users, quotas and mappings.
 const MAX_CHANGES: usize = 40_000;
@@ -165,6 +165,7 @@ impl Settings for SettingsService {
             return Err(ErrorResponse::malformed(format!("a preview can have {MAX_CHANGES} changes")).into());
         }
         let mut draft = self.current().await?;
+        let old_rules = draft.users.rules();
         let next_call = AuthorizationRequest {
             class: AccessClass::Admin,
             path: &caller.path,
@@ -196,10 +197,12 @@ impl Settings for SettingsService {
             let checked = node.store.journal().check(caller.actor.rank(), CallEffect::Changes).await;
             checked.map_err(|error| node.refusal(error))?;
         }
+        let tighter = quotas::tighter_quotas(&node.store, &old_rules, &draft.users.rules()).await;
         Ok(Response::new(v1::PreviewChangesResponse {
             outcomes,
             settings: Some(self.message(&draft.users, Some(draft.control))?),
             unchecked: texts(draft.unchecked),
+            tighter_quotas: texts(tighter),
         }))
     }
 }

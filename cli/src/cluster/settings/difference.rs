@@ -160,14 +160,6 @@ impl Difference {
             let new = after.issuers.as_ref().and_then(|issuers| issuers.get(name));
             self.mark(&KeyPath::of("issuers").join(name), issuer_loss(old, new));
         }
-        for (resource, old) in before.quotas.iter().flatten() {
-            let is_lower =
-                after.quotas.as_ref().and_then(|quotas| quotas.get(resource)).is_some_and(|new| new < old);
-            self.mark(
-                &KeyPath::of("quotas").join(resource),
-                is_lower.then_some("a resource above this size refuses new data"),
-            );
-        }
         let switch = after.public_data.filter(|_| after.public_data != before.public_data);
         let loss = switch.map(|switch| match switch {
             PublicData::Allow => "anyone can read what `s3 list` shows as public or blocked",

@@ -80,6 +80,9 @@ pub(crate) async fn apply(session: &Session, ui: &Ui, args: &ApplyArgs) -> Comma
         mark_consequences(session, &survey, &step, &mut difference).await?;
         needed.push(step);
     }
+    for quota in &preview.tighter_quotas {
+        difference.mark(&KeyPath::of("quotas").join(quota), ["a resource above this size refuses new data"]);
+    }
     for (user, line) in &secrets.notes {
         difference.note(user, line.clone());
     }
