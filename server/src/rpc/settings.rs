@@ -9,6 +9,7 @@ use elastickv_proto::v1::settings_server::Settings;
 use elastickv_proto::{CHANGE_HEADER, v1};
 use elastickv_ranges::DEFAULT_SETTINGS;
 use elastickv_store::{CallEffect, SharingChange, UsersDraft};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 
@@ -177,6 +178,7 @@ impl Settings for SettingsService {
             let checked = self.preview(&mut draft, change.request).await.and_then(|outcome| {
                 if outcome.changes
                     && node.authorizer.authorize_among(draft.users.users(), &next_call).is_err()
+                    && !SafetyRule::OwnLogin.is_disabled()
                 {
                     let text = format!(
                         "this change would lock you out: {} would lose its login or its role admin",

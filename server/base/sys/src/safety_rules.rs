@@ -86,6 +86,10 @@ pub enum SafetyRule {
     EntryBeforeEffect,
     /// A server checks a preview. Without this, it answers like 0.1.0.
     Previews,
+    /// A settings file cannot take the login or the role `admin` from the user who applies it.
+    OwnLogin,
+    /// A settings file cannot bring back a secret that was replaced.
+    ReplacedSecrets,
     /// One user cannot fill the journal.
     JournalShares,
     /// The token of an issuer needs the algorithm and the signature of its key, the right audience, and a future end.

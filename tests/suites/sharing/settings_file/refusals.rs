@@ -1,6 +1,7 @@
 //! A file changes nothing if any of its entries is refused.
 
 use anyhow::{Context, Result, ensure};
+use elastickv_tests::certificates::replace_file;
 use elastickv_tests::{test_slots, workspace};
 
 use super::{APPLY, STRONG_TOKEN, apply, export, write};
@@ -17,6 +18,8 @@ const GOOD_SECTIONS: [(&str, &str); 8] = [
     ("key-policy", "key-policy:\n  max-age: 30d\n"),
     ("placement", "placement:\n  dead-after: 1h\n"),
 ];
+
+const NEW_TOKEN: &str = "users: {boss: {roles: [admin], token: 'file:next.token'}}";
 
 /// A section, a last line for it, and a part of the error.
 const BAD_LINES: [(&str, &str, &str); 17] = [
@@ -69,7 +72,7 @@ async fn nothing_is_lost_by_accident() -> Result<()> {
     let cluster = SharedCluster::start("settings-losses").await?;
     let trial = &cluster.trial;
     let home = trial.operator.home();
-    std::fs::write(home.join("next.token"), STRONG_TOKEN)?;
+    replace_file(&home.join("next.token"), STRONG_TOKEN.as_bytes())?;
     apply(trial, "users: {boss: {roles: [admin]}, app: {grants: [all=redis:*]}}\nquotas: {redis/0: 1GiB}")?;
     let before = export(trial)?;
 
@@ -95,12 +98,8 @@ async fn nothing_is_lost_by_accident() -> Result<()> {
         trial.expect_failure(APPLY, "Confirm", "--yes")?;
     }
 
-    let endpoint = address(0, trial.port);
-    let as_boss = format!(
-        "{APPLY} {YES} --context none --endpoint {endpoint} --tls-ca trial/ca.crt --token-file secrets/boss.token"
-    );
-    let new_token = "users: {boss: {roles: [admin], token: 'file:next.token'}}";
-    for lock_out in ["users: {deputy: {roles: [admin]}}", "users: {boss: {roles: [operate]}}", new_token] {
+    let as_boss = format!("{APPLY} {YES} {}", login(trial, "secrets/boss.token"));
+    for lock_out in ["users: {deputy: {roles: [admin]}}", "users: {boss: {roles: [operate]}}", NEW_TOKEN] {
         write(trial, lock_out)?;
         trial.expect_failure(&as_boss, "LockOut", "boss")?;
     }
@@ -111,7 +110,47 @@ async fn nothing_is_lost_by_accident() -> Result<()> {
     // The file must not undo a rotation after a leak.
     trial.run(&format!("user rotate boss {YES}"))?;
     trial.expect_failure(&format!("{APPLY} {YES} --keep-old 1h"), "BadSecret", "replaced earlier")?;
-    check_renewal(trial)
+    check_renewal(trial)?;
+    check_marks_of_quotas(trial)?;
+
+    cluster.restart_with("--testing-without=own-login,replaced-secrets").await?;
+    check_without_the_rules(trial)
+}
+
+fn login(trial: &Trial, token_file: &str) -> String {
+    let endpoint = address(0, trial.port);
+    format!("--context none --endpoint {endpoint} --tls-ca trial/ca.crt --token-file {token_file}")
+}
+
+/// The control run: a file revives the replaced token, and then takes the role of its owner.
+fn check_without_the_rules(trial: &Trial) -> Result<()> {
+    let as_boss = login(trial, "next.token");
+    trial.run(&format!("user remove both {YES}"))?;
+    trial.expect_failure(&format!("cluster export {as_boss}"), "Unauthenticated", "token")?;
+    apply(trial, NEW_TOKEN)?;
+    write(trial, "users: {boss: {roles: [operate]}}")?;
+    trial.run(&format!("{APPLY} {YES} {as_boss}"))?;
+    trial.expect_failure(&format!("cluster export {as_boss}"), "NotPermitted", "boss")
+}
+
+fn check_marks_of_quotas(trial: &Trial) -> Result<()> {
+    trial.run("kv put used/key value")?;
+    apply(trial, "quotas: {'kv:used/*': 2GiB, 'kv:empty/*': 2GiB}")?;
+    for (quota, is_marked) in [
+        ("'kv:used/*': 1GiB", true),
+        ("'kv:used/*': 3GiB", false),
+        ("'kv:us*': 3GiB", true),
+        // The lower quota of the shorter prefix already limits these keys.
+        ("'kv:used/k*': 3GiB", false),
+        ("'kv:empty/*': 1GiB", false),
+        ("'table:*': 1GiB", false),
+    ] {
+        write(trial, &format!("quotas: {{{quota}}}"))?;
+        let plan = trial.operator.run_json("cluster apply -f settings.yaml --dry-run")?;
+        let change = &plan["data"]["changes"][0];
+        ensure!(change.is_object() && change["losses"][0].is_string() == is_marked, "{quota}: {plan}");
+    }
+    Ok(())
 }
 
 /// A new access key renews a user that has no token. Otherwise, the plan says that both secrets end together.

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use elastickv_sys::safety_rules::SafetyRule;
+
 use super::{Privileges, UserError, UserRegistry};
 use crate::access::{
     Grant, Identity, ResourceKind, StoredAccessKey, TOKEN_PREFIX, User, UserLimits, UserSecrets, UserTable,
@@ -67,7 +69,7 @@ fn weakness(secret: &str) -> Option<&'static str> {
 }
 
 fn check_new_secret(user: &User, what: &str, secret: &str) -> Result<(), UserError> {
-    if user.has_replaced(secret) {
+    if user.has_replaced(secret) && !SafetyRule::ReplacedSecrets.is_disabled() {
         return unusable(format!(
             "this {what} was replaced earlier, and may have leaked; put a new one into its source"
         ));
