@@ -168,8 +168,9 @@ impl Difference {
         self.mark(&KeyPath::of("public-data"), loss);
         let backups = before.backups.as_ref().zip(after.backups.as_ref());
         self.mark(&KeyPath::of("backups"), backups.and_then(|(old, new)| backups_loss(old, new)));
-        let journals = before.journal.as_ref().zip(after.journal.as_ref());
-        self.mark(&KeyPath::of("journal"), journals.map_or_default(|(old, new)| journal_losses(old, new)));
+        if let (Some(old), Some(new)) = (&before.journal, &after.journal) {
+            self.mark(&KeyPath::of("journal"), journal_losses(old, new));
+        }
     }
 
     /// Adds what only the servers know about a user.
